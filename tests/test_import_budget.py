@@ -11,6 +11,7 @@ import pytest
 from gossipd.core.commands import ChangeKeys, KeyOutcome
 from gossipd.core.serf.coordinates import Coordinate
 from tests.unit.ctl.daemon import a_daemon
+from tests.unit.rpc.fakes import a_member
 
 ROOT = Path(__file__).resolve().parent.parent
 INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | {
@@ -57,6 +58,15 @@ def test_gossipctl_members_imports_next_to_nothing(tmp_path, format):
     with a_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, f"members -o {format}")
     assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT == set()
+
+
+def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
+    """The launcher does not look where Fedora has it, nor where Debian has it after `make install`."""
+    names = [f"web-{number:03}" for number in range(250)]
+    with a_daemon(tmp_path / "rpc.sock") as daemon:
+        daemon.backend.member_list = [a_member(name, host) for host, name in enumerate(names)]
+        shown, imported = gossipctl(daemon, "members -o name")
+    assert shown.split() == names and "msgpack" not in imported
 
 
 def test_serf_members_imports_no_more(tmp_path):

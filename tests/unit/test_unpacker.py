@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from time import process_time
 
@@ -55,6 +56,15 @@ def test_a_long_reply_is_read_all_the_same():
     data = msgpack.packb({"Seq": 1}) + msgpack.packb(reply, use_bin_type=True) + b"\x07"
     assert len(data) > 3 * SHORT_BYTES_MAX
     assert read_all(data, 10_000) == [{"Seq": 1}, reply, 7]
+
+
+@pytest.mark.parametrize("package", [msgpack, None], ids=["with the package", "without"])
+@pytest.mark.parametrize("step", [1, 1000])
+def test_many_short_replies_are_read_whole_and_do_not_count_as_a_long_one(monkeypatch, package, step):
+    monkeypatch.setitem(sys.modules, "msgpack", package)
+    monkeypatch.setattr("gossipd.client.msgpack.REPLY_BYTES_MAX", 2000)
+    replies = [{"Name": f"\udcff{number}", "Payload": b"\xff"} for number in range(SHORT_BYTES_MAX // 20)]
+    assert read_all(b"".join(map(pack, replies)), step) == replies
 
 
 def test_more_than_any_reply_is_a_value_error():
