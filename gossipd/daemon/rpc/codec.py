@@ -22,18 +22,20 @@ _HEADER = re.compile(rb"\x82\xa7Command([\xa1-\xbf])([a-z-]+)\xa3Seq(?:([\0-\x7f
 
 
 class Requests(Unpacker):
-    """Headers and bodies, with text as bytes. A usual header takes a fourth of the time."""
+    """Headers and bodies, with text as bytes."""
 
     def __init__(self) -> None:
         super().__init__(bytes)
 
-    def __next__(self) -> object:
-        header = None if self._at else _HEADER.match(self.waiting)
-        if header is None or header[1][0] - 0xA0 != len(header[2]):
-            return super().__next__()
-        found = {b"Command": header[2], b"Seq": int.from_bytes(header[header.lastindex or 0], "big")}
-        del self.waiting[:header.end()]
-        return found
+    def header(self, command: str, seq: int) -> tuple[str, int]:
+        """The next object, as by `header_fields`: a usual one in a tenth of the time. Raises as `next`."""
+        usual = None if self._at else _HEADER.match(self.waiting)
+        if usual is not None:
+            length, name, number = usual.group(1, 2, usual.lastindex or 0)
+            if length[0] - 0xA0 == len(name):
+                del self.waiting[:usual.end()]
+                return name.decode(), int.from_bytes(number)
+        return header_fields(next(self), command, seq)
 
 
 # --- values: nil and a missing field give the zero value; each function raises Malformed for other types -------------

@@ -18,15 +18,17 @@ def test_a_usual_header_reads_as_any_other_however_it_is_split(command, seq):
     for at in (0, 9, len(data) - 2):
         requests = Requests()
         requests.feed(data[:at])
-        assert list(requests) == []
+        with pytest.raises(StopIteration):
+            requests.header("", 0)
         requests.feed(data[at:])
-        assert list(requests) == [{b"Command": command.encode(), b"Seq": seq}, 7]
+        assert (requests.header("", 0), list(requests)) == ((command, seq), [7])
 
 
 def test_a_header_with_a_wrong_length_is_not_a_usual_one():
     requests = Requests()
     requests.feed(b"\x82\xa7Command\xa4stopit\xa3Seq\x01")
-    assert next(requests) == {b"Command": b"stop", ord("i"): ord("t")}
+    with pytest.raises(Malformed, match="key of a field"):      # "i" is the key 105
+        requests.header("", 0)
 
 
 def test_a_body_may_be_a_map_an_array_or_nil():
