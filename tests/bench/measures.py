@@ -17,7 +17,8 @@ from tests.support.rpc import Connection, ask
 STEADY_HZ = 50
 ROWS = {
     "members": ("`gossipctl members`, `serf members`: time", " ms"),
-    "rpc": ("RPC request `members`: time", " ms"),
+    "rpc": ("RPC request `members`, small cluster: time", " ms"),
+    "rpc, large": ("RPC request `members`, large cluster: time", " ms"),
     "steady cpu": (f"{STEADY_HZ} events a second, small cluster: CPU time for each, all nodes", " ms"),
     "steady packets": (f"{STEADY_HZ} events a second, small cluster: packets for each, all nodes", ""),
     "steady cpu, large": (f"{STEADY_HZ} events a second, large cluster: CPU time for each, all nodes", " ms"),
@@ -28,7 +29,7 @@ ROWS = {
     "memory": ("idle: memory of a node (RSS)", " MB"),
     "crash": ("a crash: until all others list the node as failed", " s"),
 }
-"""The first four in the small cluster, the others in the large one."""
+"""The first row is of the small cluster; others that name none are of the large one."""
 Numbers = dict[str, float]
 
 
@@ -56,10 +57,11 @@ def small_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
 
 
 def large_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
-    """Joins, single and steady events, rest and a crash; about 6 * `seconds`."""
+    """Joins, single and steady events, rest, a client and a crash; about 7 * `seconds`."""
     joined = join(agents)
     time.sleep(3 * seconds)         # threads that the start needed end after 10 s, and take their CPU time along
-    return {"join": joined, **rest(agents, seconds), "event": single_events(agents, seconds),
+    return {"join": joined, **rest(agents, seconds), "rpc, large": members_by_rpc(agents[0], seconds),
+            "event": single_events(agents, seconds),
             **{f"{row}, large": number for row, number in steady_events(agents, seconds).items()},
             "crash": crash(agents)}
 
@@ -83,7 +85,8 @@ def members_by_rpc(agent: Agent, seconds: float) -> float:
     return median(times)
 
 
-def steady_events(agents: Sequence[Agent], seconds: float) -> Numbers:
+def steady_events(agents: Sequence[Agent], seconds: float, tries: int = 5) -> Numbers:
+    """Until all have all. A try in which an event is lost is repeated, as the wait for it would count, too."""
     count = int(seconds * STEADY_HZ)
     with ExitStack() as stack:
         streams, sender = subscribe(agents, stack), stack.enter_context(Rpc(agents[0]))
@@ -91,8 +94,11 @@ def steady_events(agents: Sequence[Agent], seconds: float) -> Numbers:
         for number in range(count):
             time.sleep(max(0.0, start + number / STEADY_HZ - time.perf_counter()))
             send_event(sender, number)
-        receive(streams, count)
-        return {"steady cpu": 1000 * (cpu_s(agents) - cpu) / count, "steady packets": (udp_packets() - packets) / count}
+        if receive(streams, count) or tries == 1:
+            return {"steady cpu": 1000 * (cpu_s(agents) - cpu) / count,
+                    "steady packets": (udp_packets() - packets) / count}
+    print(f"  an event did not reach all {len(agents)} nodes: once more", file=sys.stderr)
+    return steady_events(agents, seconds, tries - 1)
 
 
 def join(agents: Sequence[Agent]) -> float:
@@ -164,12 +170,15 @@ def subscribe(agents: Sequence[Agent], stack: ExitStack) -> list[Rpc]:
     return streams
 
 
-def receive(streams: Sequence[Rpc], count: int) -> None:
-    """Wait for `count` events on each stream. If one is lost, the wait ends with the client's timeout."""
+def receive(streams: Sequence[Rpc], count: int) -> bool:
+    """Wait for `count` events on each stream. False, after the client's timeout, if one is lost."""
+    complete = 0
     for stream in streams:
         with suppress(TimeoutError):
             for _ in range(2 * count):      # a header and a body
                 stream.read()
+            complete += 1
+    return complete == len(streams)
 
 
 def send_event(sender: Rpc, number: int) -> None:
