@@ -17,11 +17,11 @@ from tests.sim.world import World
 @pytest.mark.parametrize("seed", [1, 2, 5])
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = played("events", seed=seed)
-    assert number(run, "median_s") < 0.02
+    assert number(run, "median_s") < 0.02         # ten a second at random: about half of them share packets
     assert number(run, "missed_by_gossip") <= 2         # of 2000; the rest came by push/pull
 
 
-@pytest.mark.parametrize("nodes, loss, packets", [(5, 0.0, 2.0), (5, 0.05, 2.0), (8, 0.05, 6.0), (20, 0.0, 12.0)])
+@pytest.mark.parametrize("nodes, loss, packets", [(5, 0.0, 2.0), (5, 0.05, 2.0), (8, 0.05, 6.0), (20, 0.0, 10.5)])
 def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(nodes, loss, packets):
     run = played("steady-events", nodes=nodes, loss=loss)
     assert number(run, "median_s_at_1") < 0.01

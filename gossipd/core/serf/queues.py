@@ -52,7 +52,8 @@ class Queues:
 
     def heard(self, message: bytes, source: Address) -> bool:
         """True if we are broadcasting this message, too."""
-        return any(queue.heard(message, source) for queue in self.draining_order())
+        return (self._event.heard(message, source) or self._query.heard(message, source)
+                or self._intent.heard(message, source))
 
     def _add(self, clock: LamportClock, message: bytes, now: float, source: Address | None,
              on_done: Done | None = None, delay_s: float = 0.0) -> None:

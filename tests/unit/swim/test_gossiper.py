@@ -11,7 +11,7 @@ import pytest
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Rejected, SendDatagram
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
-from gossipd.core.swim.gossiper import BYTES_AT_ONCE
+from gossipd.core.swim.gossiper import BACKLOG_PACKETS, BYTES_AT_ONCE, PACE_MAX_S, QUIET_S
 from gossipd.core.swim.members import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
 from gossipd.core.wire.messages import (
@@ -99,8 +99,10 @@ def test_news_about_members_does_not_wait_for_user_messages_that_keep_coming() -
     assert len(bench.sent(Alive)) - before == retransmit_limit(4, 32)
 
 
-@pytest.mark.parametrize("sizes, most", [((70, 70), 40), ((1, 480), 60)], ids=["alike", "mixed"])
+@pytest.mark.parametrize("sizes, most", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)],
+                         ids=["alike", "mixed"])
 def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: tuple[int, int], most: int) -> None:
+    """A packet takes 18 of those that are alike."""
     bench, rng, depths = gossip_only(), Random(2), []
     bench.add(*MANY)
     for number in range(1000):
@@ -109,6 +111,48 @@ def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: t
         depths.append(len(bench.users))
     lengths = [len(effect.data) for effect in bench.out if isinstance(effect, SendDatagram)]
     assert mean(lengths[50:]) > 0.75 * bench.config.packet_bytes and max(depths) < most
+
+
+@pytest.mark.parametrize("earlier", [0, 50], ids=["first", "after steady ones"])
+@pytest.mark.parametrize("count, within_s", [(1, 0.031), (2, 0.11)])
+def test_no_copy_of_one_or_two_user_messages_waits_for_a_round(earlier: int, count: int, within_s: float) -> None:
+    bench = gossip_only()
+    bench.add(*MANY)
+    for number in range(earlier):
+        bench.membership.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
+        bench.run(10.02 + 0.02 * number)
+    quiet = 11.0 + PACE_MAX_S + QUIET_S
+    for number in range(count):
+        bench.run(quiet + 0.02 * number)
+        bench.membership.queue_user(bench.users, b"late %d" % number, quiet + 0.02 * number)
+    bench.run(quiet + within_s)
+    assert sum(message.payload.startswith(b"late") for message in bench.sent(User)) == count * bench.users.limit()
+
+
+def test_a_message_that_is_left_out_takes_no_room_in_the_packet() -> None:
+    queue = BroadcastQueue(lambda: 1)
+    queue.add(b"old", 0.0)
+    queue.add(b"new", 0.0, reached=[STRANGER])
+    assert queue.select(2, 5, 0.0, count_max=1, to=STRANGER) == [b"old"]
+    assert len(queue) == 0
+
+
+def test_nobody_gets_a_second_copy_before_enough_members_have_one() -> None:
+    queue = BroadcastQueue(lambda: 3, spread=lambda: 2)
+    queue.add(b"x", 0.0)
+    got = [queue.select(2, 100, 0.0, to=("127.0.0.1", port)) for port in (1, 1, 1, 2, 1, 2)]
+    assert got == [[b"x"], [], [], [b"x"], [b"x"], []]
+
+
+def test_all_copies_of_user_messages_that_keep_coming_go_to_different_members() -> None:
+    bench = gossip_only()
+    bench.add(*MANY[:19])
+    for number in range(200):
+        bench.membership.queue_user(bench.users, b"%70d" % number, 10.0 + 0.02 * number)
+        bench.run(10.02 + 0.02 * number)
+    bench.run(20.0)
+    copies = list(map(repr_of, bench.packets()))
+    assert len(copies) == len(set(copies)) == 200 * bench.users.limit()
 
 
 def test_copies_of_a_message_go_to_different_members() -> None:
