@@ -29,6 +29,16 @@ def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(
         assert number(run, f"median_s_at_{rate}") < 0.15 and number(run, f"packets_at_{rate}") < packets
 
 
+def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> None:
+    world = real_world(1, 20, acquainted=True, push_pull_interval_s=0.0)
+    ears = Ears(world)
+    for number in range(2000):
+        world.at(1.0 + number / 2000, ears.send, "n0", f"{number:05}", bytes(32))
+    world.run_until(2.2)
+    delays = ears.delays()
+    assert delays[20 * 2000 * 99 // 100] < 0.08
+
+
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
     played("events", seed=3, loss=0.33, seconds=120.0)      # with one seed in six somebody is taken for dead as well
 
