@@ -32,8 +32,8 @@ def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(
 def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> None:
     world = real_world(1, 20, acquainted=True, push_pull_interval_s=0.0)
     ears = Ears(world)
-    for number in range(2000):
-        world.at(1.0 + number / 2000, ears.send, "n0", f"{number:05}", bytes(32))
+    for sent in range(2000):
+        world.at(1.0 + sent / 2000, ears.send, "n0", f"{sent:05}", bytes(32))
     world.run_until(2.2)
     delays = ears.delays()
     assert delays[20 * 2000 * 99 // 100] < 0.08

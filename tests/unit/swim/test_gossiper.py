@@ -129,6 +129,16 @@ def test_no_copy_of_one_or_two_user_messages_waits_for_a_round(earlier: int, cou
     assert sum(message.payload.startswith(b"late") for message in bench.sent(User)) == count * bench.users.limit()
 
 
+def test_a_long_user_message_does_not_wait_for_the_end_of_short_ones() -> None:
+    bench = gossip_only()
+    bench.add(*MANY)
+    for number in range(90):
+        message = bytes(1200) if number == 50 else b"%40d" % number
+        bench.membership.queue_user(bench.users, message, 10.0 + 0.02 * number)
+        bench.run(10.02 + 0.02 * number)
+    assert sum(len(message.payload) == 1200 for message in bench.sent(User)) == bench.users.limit()
+
+
 def test_a_message_that_is_left_out_takes_no_room_in_the_packet() -> None:
     queue = BroadcastQueue(lambda: 1)
     queue.add(b"old", 0.0)
