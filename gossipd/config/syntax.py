@@ -67,7 +67,7 @@ def _cause(text: str, position: int, parsers_words: str) -> str:
     if not char and _UNCLOSED.search(parsers_words):
         return "the closing quote is missing"
     if char and char in "\"'" and ("',' delimiter" in parsers_words or "Unclosed" in parsers_words):
-        return "a comma is missing before this"
+        return "a quote is missing or one too many" if line.count(char) % 2 else "a comma is missing before this"
     if char and char in _OTHER_QUOTES:
         return f'text needs plain quotes, " instead of {char}'
     if char and not char.isprintable():

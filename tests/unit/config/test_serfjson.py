@@ -288,3 +288,10 @@ def test_numbers_of_any_length_in_an_address_are_told_in_a_line(read, name, addr
     except ConfigError as error:
         notices = (str(error),)
     assert [f"{name}: " in line for line in notices] == [True]
+
+
+def test_the_tags_file_beside_our_settings_is_not_taken_for_serfs_settings(tmp_path):
+    (tmp_path / "a.toml").write_text(f'node.tags_file = "{tmp_path}/tags.json"')
+    (tmp_path / "tags.json").write_text('{"role": "web"}')
+    config = load([str(tmp_path)])
+    assert (config.value("node", "tags"), config.notices) == ({"role": "web"}, ())

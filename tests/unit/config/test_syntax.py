@@ -33,7 +33,7 @@ def complaint(path, text):
     ("```toml", "this line is not part of the settings"), ("<<<<<<< HEAD", "Invalid statement"),
     ('name = "web1', "the closing quote is missing"), ("name = 'web1", "the closing quote is missing"),
     ('seeds = ["a" "b"]', "a comma is missing before this"), ("seeds = ['a' 'b']", "a comma is missing before this"),
-    ('tags = { role = "web"', "{ and } must be on one line"),
+    ('tags = { role = "web"', "{ and } must be on one line"), ('seeds = ["a""]', "a quote is missing or one too many"),
 ])
 def test_in_toml(tmp_path, line, cause):
     shown = line.replace("\u00a0", " ")
