@@ -22,7 +22,7 @@ from tests.support.require import find_program
 KINDS = ("serf", "gossipd")
 PAGE = ROOT / "docs/performance.md"
 MARK = "## Latest results\n"
-ROUND_S = 80        # of both kinds, with the usual arguments
+ROUND_S = 120       # of both kinds, with the usual arguments
 
 
 def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
