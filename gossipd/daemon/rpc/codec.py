@@ -28,7 +28,7 @@ class Requests(Unpacker):
         super().__init__(bytes)
 
     def header(self, command: str, seq: int) -> tuple[str, int]:
-        """The next object, as by `header_fields`: a usual one in a tenth of the time. Raises as `next`."""
+        """The next object, as by `header_fields`: a usual one by a shortcut. Raises as `next`."""
         usual = None if self._at else _HEADER.match(self.waiting)
         if usual is not None:
             length, name, number = usual.group(1, 2, usual.lastindex or 0)
