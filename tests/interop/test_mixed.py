@@ -29,15 +29,23 @@ class Mixed:
         options = ["-disable-compression"] if key else []
         self.s1, self.s2 = (lab.serf(name, key=key, tags=TAGS, options=options) for name in ("s1", "s2"))
         self.agents: list[Agent] = [self.g1, self.g2, self.s1, self.s2]
+        lab.start(*self.agents)
+        self._watches = [agent.watch("*") for agent in (self.g1, self.s1)]
 
     def make_whole(self) -> None:
-        """All four run and see each other."""
+        """All four run and see each other. g1 and s1 hold no join back, which would be merged with the next event."""
         for agent in self.agents:
             if not agent.running:
                 agent.start()
         for agent in self.agents[1:]:
             agent.join(*(seed.gossip for seed in (self.g1, self.s1) if seed is not agent))
         self.wait_until_all_see(LEAVE_S)
+        wait_until(lambda: all(map(self._has_told_of_all, self._watches)), "the joins are told", EVENT_S)
+
+    def _has_told_of_all(self, watch: Watch) -> bool:
+        last = {name: kind for kind, name in map(str.split, watch.told())}
+        others = [agent.name for agent in self.agents if agent is not watch.agent]
+        return all(last.get(name) in ("member-join", "member-update") for name in others)
 
     def wait_until_all_see(self, within_s: float, **others: str) -> None:
         """Those who run see each other alive, and `others` with the given statuses."""
