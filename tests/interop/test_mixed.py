@@ -10,6 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.processes import GOSSIPCTL, Agent, Lab, Serf, Watch, alive, wait_until, wait_until_all_see
+from tests.support.rpc import Connection, ask
 
 KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 TAGS = {"role": "web", "état": "prêt", "empty": ""}
@@ -100,6 +101,18 @@ def test_a_change_of_tags_is_an_event_for_both_kinds(clusters):
                        f"{watch} tells of both updates", EVENT_S)
             for name in ("g2", "s2"):
                 assert watch.agent.members()[name].tags == {"état": "prêt", "empty": "", "version": "2"}
+
+
+def test_a_client_that_polls_sees_each_change_at_once_with_both_kinds(clusters):
+    for agent in (clusters[0].g2, clusters[0].s2):
+        with Connection(agent) as connection:
+            for version in "34":
+                agent.set_tags({"version": version})
+                for seq in (1, 200, 70_000, 2**40):
+                    connection.send(ask("members", seq=seq))
+                    assert connection.read() == {"Error": "", "Seq": seq}
+                    tags = {one["Name"]: one["Tags"] for one in connection.read()["Members"]}
+                    assert tags[agent.name]["version"] == version
 
 
 @pytest.mark.parametrize("name", ["g2", "s2"])

@@ -15,27 +15,11 @@ from typing import Any
 from msgpack import Packer
 
 from gossipd.text import to_text
-from gossipd.unpacker import Malformed, Unpacker
+from gossipd.unpacker import Malformed
 
-_HEADER = re.compile(rb"\x82\xa7Command([\xa1-\xbf])([a-z-]+)\xa3Seq(?:([\0-\x7f])|\xcc(.)|\xcd(..)|\xce(.{4}))", re.S)
-"""The header that most clients send: length and name of the command, number."""
-
-
-class Requests(Unpacker):
-    """Headers and bodies, with text as bytes."""
-
-    def __init__(self) -> None:
-        super().__init__(bytes)
-
-    def header(self, command: str, seq: int) -> tuple[str, int]:
-        """The next object, as by `header_fields`: a usual one by a shortcut. Raises as `next`."""
-        usual = None if self._at else _HEADER.match(self.waiting)
-        if usual is not None:
-            length, name, number = usual.group(1, 2, usual.lastindex or 0)
-            if length[0] - 0xA0 == len(name):
-                del self.waiting[:usual.end()]
-                return name.decode(), int.from_bytes(number)
-        return header_fields(next(self), command, seq)
+_COMMAND, _SEQ = rb"\xa7Command\xa7members", rb"\xa3Seq(?:([\0-\x7f])|\xcc(.)|\xcd(..)|\xce(.{4}))"
+MEMBERS_REQUEST = re.compile(rb"\x82(?:%b%b|%b%b)" % (_COMMAND, _SEQ, _SEQ, _COMMAND), re.S)
+"""`members`, with its fields in either order. The one group that matches has the bytes of its number."""
 
 
 # --- values: nil and a missing field give the zero value; each function raises Malformed for other types -------------

@@ -6,29 +6,9 @@ from hypothesis import strategies as st
 from msgpack import packb
 
 from gossipd.daemon.rpc import codec
-from gossipd.daemon.rpc.codec import Malformed, Requests, encode, fields, header_fields, response, text, uint64
+from gossipd.daemon.rpc.codec import Malformed, encode, fields, header_fields, response, text, uint64
 
 SCHEMA = ((b"Node", codec.text), (b"Prune", codec.boolean))
-
-
-@pytest.mark.parametrize("command", ["stop", "members-filtered", "a" * 40])
-@pytest.mark.parametrize("seq", [0, 127, 128, 255, 256, 65535, 65536, 2**32 - 1, 2**32, 2**64 - 1])
-def test_a_usual_header_reads_as_any_other_however_it_is_split(command, seq):
-    data = packb({"Command": command, "Seq": seq}) + b"\x07"
-    for at in (0, 9, len(data) - 2):
-        requests = Requests()
-        requests.feed(data[:at])
-        with pytest.raises(StopIteration):
-            requests.header("", 0)
-        requests.feed(data[at:])
-        assert (requests.header("", 0), list(requests)) == ((command, seq), [7])
-
-
-def test_a_header_with_a_wrong_length_is_not_a_usual_one():
-    requests = Requests()
-    requests.feed(b"\x82\xa7Command\xa4stopit\xa3Seq\x01")
-    with pytest.raises(Malformed, match="key of a field"):      # "i" is the key 105
-        requests.header("", 0)
 
 
 def test_a_body_may_be_a_map_an_array_or_nil():

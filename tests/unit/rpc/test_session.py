@@ -7,6 +7,7 @@ from msgpack import packb
 
 from gossipd.core.commands import ForceLeave, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.daemon.rights import Right
 from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
@@ -119,6 +120,43 @@ def test_names_that_are_not_utf8_pass_through():
     client = Client(FakeBackend([a_member("\udcff\x00x", 1)]))
     client.send(MEMBERS)
     assert b"\xa3\xff\x00x" in b"".join(client.writes())
+
+
+# --- clients that poll ---
+
+@pytest.mark.parametrize("seq", [0, 10, 127, 128, 255, 256, 2570, 65535, 65536, 2**32 - 1])
+def test_a_poll_gets_the_reply_of_any_other_request(seq):
+    client = Client()
+    client.send({"Command": "members", "Seq": seq})
+    reply, = client.writes()
+    for request in ({"Command": "members", "Seq": seq}, {"Seq": seq, "Command": "members"}):
+        client.ask(MEMBERS)
+        assert client.session.answer_poll(packb(request)) == reply
+        assert client.ask({})[0] == ok(seq)     # an empty header repeats the last one
+        for other in (packb(request)[:-1], 2 * packb(request), packb(request | {"Command": "stats"}), b""):
+            assert client.session.answer_poll(other) == b""
+
+
+@pytest.mark.parametrize("meanwhile", [
+    pytest.param(lambda client: setattr(client.backend, "members_version", 2), id="the list has changed"),
+    pytest.param(lambda client: client.send(MEMBERS), id="a reply waits"),
+    pytest.param(lambda client: client.send_bytes(b"\x92"), id="a header is incomplete"),
+    pytest.param(lambda client: client.send({"Command": "event"}), id="a body is missing"),
+    pytest.param(lambda client: client.send({"Command": "leave"}), id="a command runs"),
+    pytest.param(lambda client: client.session.close(), id="the session is closed"),
+])
+def test_a_poll_takes_no_shortcut_when(meanwhile):
+    client = Client(FakeBackend(slow=True))
+    client.ask(MEMBERS)
+    meanwhile(client)
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+
+
+@pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Right.NONE}], ids=str)
+def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
+    client = Client(**options)
+    assert client.ask(MEMBERS)[0]["Error"]
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
 
 
 # --- filtered members ---
