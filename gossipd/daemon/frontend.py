@@ -60,6 +60,7 @@ class Frontend:
 
     def begin(self, daemon: Running) -> None:
         """The subsystems run: join the cluster."""
+        daemon.joiner.takes_own_address = False
         seeds = Seeds(daemon.engine, daemon.config.join, daemon.joiner.default_port)
         daemon.settings.on_change["join"] = lambda config: seeds.replace(config.join)
         daemon.nursery.start_soon(seeds.run)

@@ -90,11 +90,22 @@ def test_its_log_is_followed(cluster):
     assert following.wait(SEEN_S) == 0
 
 
+def test_the_own_address_may_be_one_of_several_and_for_serf_the_only_one(lab):
+    one, two = lab.serf("one"), lab.gossipd("two")
+    lab.start(one, two)
+    itself = f"gossipctl: could not join: {two.host} is the address of this node itself"
+    assert two.ctl("join", two.host) == (1, "", f"{itself}\n")
+    assert two.ctl("join", two.host, "a..b")[2] == f"{itself}; Failed to resolve a..b: lookup a..b: no such host\n"
+    alone = "gossipctl: no other member is alive yet: if this is the address of this machine, join another one\n"
+    assert one.ctl("join", one.host) == (0, "joined\n", alone)
+    by_serf = subprocess.check_output([one.program, "join", f"-rpc-addr={two.rpc}", two.host], timeout=SEEN_S)
+    assert by_serf == b"Successfully joined cluster by contacting 1 nodes.\n"
+    assert two.ctl("join", two.host, one.host) == (0, "joined through 2 of 2 addresses\n", "")
+
+
 def test_it_joins_leaves_and_is_told_to_forget(lab):
     one, two, three = lab.serf("one"), lab.gossipd("two"), lab.gossipd("three")
     lab.start(one, two, three)
-    alone = "gossipctl: no other member is alive yet: if this is the address of this machine, join another one\n"
-    assert two.ctl("join", two.host) == (0, "joined\n", alone)
     assert one.ctl("join", two.gossip) == (0, "joined\n", "")
     assert one.ctl("join", "127.0.0.1:1", three.gossip)[0] == 4
     code, _, errors = one.ctl("join", "127.0.0.1:1")
