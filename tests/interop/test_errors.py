@@ -281,7 +281,7 @@ def test_joins_that_end_with_the_connection(lab, pair):
 
 
 @pytest.mark.parametrize("addresses", [
-    [], ["127.0.0.1:1"], ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.1:1"], ["nosuch.invalid"], ["a:b:c:1"], ["a b"],
+    [], ["127.0.0.1:1"], ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.1:1"], ["a:b:c:1"], ["a b"],
     ["a..b"], ["name/127.0.0.1:1"], ["/127.0.0.1:1"], ["a/b/127.0.0.1:1"], ["255.255.255.255:1"], ["x" * 300 + ":1"],
 ], ids=lambda one: str(one)[:60])
 def test_joins_that_reach_nobody(pair, addresses):

@@ -57,8 +57,8 @@ def test_the_bind_address_may_be_written_in_many_ways(text, address):
 
 
 def test_an_address_that_cannot_be_found_is_an_error_for_people():
-    with pytest.raises(GossipdError, match="address 'no.such.host.invalid'"):
-        resolve("no.such.host.invalid", 7946)
+    with pytest.raises(GossipdError, match="address 'fe80::1%nosuch': Name or service not known"):
+        resolve("fe80::1%nosuch", 7946)
 
 
 def test_an_advertised_address_without_a_port_has_the_port_that_was_bound():

@@ -57,7 +57,7 @@ def use_everything(ann: Gossipd, bea: Gossipd, script_output: Path) -> None:
     with ann.client() as client:
         client.send_event("deploy", b"x" * 100)
         with pytest.raises(ClientError):
-            client.join(["nobody.invalid"])
+            client.join(["localhost:1"])
         client.join([bea.gossip])
         client.change_tags({"role": "web"}, [])
         client.install_key(b64encode(NEW_KEY).decode())
