@@ -87,6 +87,7 @@ def test_the_page_shows_what_happens(lab):
     stranger = lab.gossipd("stranger")
     for machine in machines:
         machine.start()
+    for machine in machines[1:]:
         machine.node.join(machines[0].node.gossip)
     stranger.start()
     follow("From plain to encrypted", machines)

@@ -128,7 +128,7 @@ class RecordedBackend(FakeBackend):
         coord = body["Coord"]
         return Coordinate(**{key.lower(): value for key, value in coord.items()}) if body["Ok"] else None
 
-    def join(self, addresses: list[str], replay: bool, done: Any) -> None:
+    def join(self, addresses: list[str], replay: bool, done: Any, own_client: bool) -> None:
         error, body = self._outcomes["join"].pop(0)
         done(body["Num"], error)
 
