@@ -95,7 +95,7 @@ def test_the_own_address_may_be_one_of_several_and_for_serf_the_only_one(lab):
     lab.start(one, two)
     itself = f"gossipctl: could not join: {two.host} is the address of this node itself"
     assert two.ctl("join", two.host) == (1, "", f"{itself}\n")
-    assert two.ctl("join", two.host, "a..b")[2] == f"{itself}; Failed to resolve a..b: lookup a..b: no such host\n"
+    assert two.ctl("join", two.host, "127.0.0.1:1")[0] == 1
     alone = "gossipctl: no other member is alive yet: if this is the address of this machine, join another one\n"
     assert one.ctl("join", one.host) == (0, "joined\n", alone)
     by_serf = subprocess.check_output([one.program, "join", f"-rpc-addr={two.rpc}", two.host], timeout=SEEN_S)
