@@ -152,6 +152,19 @@ def test_a_poll_takes_no_shortcut_when(meanwhile):
     assert client.session.answer_poll(packb(MEMBERS)) == b""
 
 
+def test_a_poll_takes_no_shortcut_while_memory_or_time_is_short():
+    now, held = 0.0, limits.Held()
+    budget = Budget(lambda: now)
+    client = Client(held=held, budget=budget)
+    client.ask(MEMBERS)
+    held.total = limits.HELD_BYTES_MAX
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+    held.total, now = 0, 2.0
+    assert client.session.answer_poll(packb(MEMBERS))
+    budget.charge()
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+
+
 @pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Right.NONE}], ids=str)
 def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
     client = Client(**options)
