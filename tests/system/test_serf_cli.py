@@ -100,7 +100,7 @@ def cluster(
     directory: Path, hosts: list[str], *flags: str, tags: bool = True
 ) -> Iterator[tuple[Stage, dict[str, RunningAgent]]]:
     """Agents at these addresses, all of them joined."""
-    stage = Stage(directory)
+    stage = Stage(directory, words={"no-such-host.invalid": "no..such.host"})       # needs no name server
     script = directory / "answer.sh"
     script.write_text(ANSWERS)
     script.chmod(0o755)
