@@ -20,6 +20,7 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.gossip import seeds
 from gossipd.daemon.gossip.join import is_ours
 from gossipd.daemon.gossip.seeds import entries, reason
+from gossipd.daemon.rpc.backend import Backend
 from gossipd.errors import GossipdError
 from tests.shell.test_cluster import Daemon, seconds_until
 from tests.shell.test_join import Names
@@ -60,6 +61,21 @@ async def test_a_seed_that_stops_and_returns_without_memory_is_joined_again():
             nursery.start_soon(again.run)
             assert await seconds_until(lambda: whole([made[0], again])) < 3.0
             nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("count", "texts", "expected"), [
+    (1, ["127.0.0.1", "127.0.0.9"], [("seeds", "alone, cannot join 127.0.0.9 (connection refused)")]),
+    (2, ["127.0.0.1", "127.0.0.9"], []),
+    (1, ["127.0.0.1"], []),
+])
+@in_virtual_time
+async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(count, texts, expected):
+    async with daemons(count, *texts) as (first, *_):
+        await trio.sleep(15.0)
+        for _ in range(100):
+            await trio.sleep(0.1)
+            troubles = Backend(first.engine, first.joiner.join).health()["Troubles"]
+            assert [(one["Cause"], one["Reason"]) for one in troubles] == expected
 
 
 @in_virtual_time

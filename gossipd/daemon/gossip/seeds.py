@@ -58,7 +58,7 @@ class Seeds:
         self._warnings = Throttle(WARNING_INTERVAL_S)
         self._seeds: dict[str, Seed] = {}
         self.replace(join)
-        engine.seeds = self.report
+        engine.seeds, engine.failing_seeds = self.report, self.failing
 
     def replace(self, join: JoinSection) -> None:
         """Use these settings from now on. What is known about seeds that stay remains."""
@@ -86,6 +86,9 @@ class Seeds:
     def report(self) -> dict[str, str]:
         """The state of each seed."""
         return {text: self._describe(seed) for text, seed in self._seeds.items()}
+
+    def failing(self) -> list[str]:
+        return [f"{text} ({problem})" for text, seed in self._seeds.items() if (problem := self._problem(seed))]
 
     def _describe(self, seed: Seed) -> str:
         if self._is_member(seed):
