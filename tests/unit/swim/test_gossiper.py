@@ -221,6 +221,15 @@ def test_each_packet_begins_with_the_name_of_the_cluster_and_is_no_longer_for_it
     assert max(map(len, parts)) <= COMPOUND_PARTS_MAX and max(map(len, packets)) <= bench.config.packet_bytes + 5
 
 
+def test_news_about_members_that_keeps_coming_shares_packets() -> None:
+    bench = gossip_only()
+    bench.add(*MANY)
+    for number in range(30):
+        bench.swim.on_alive(alive(f"new{number}"), STRANGER, 10.0 + 0.005 * number, bench.out)
+        bench.run(10.005 + 0.005 * number)
+    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == 3 * 6       # after 0, 10, 40 ... 130 ms
+
+
 def test_a_burst_of_news_fills_packets() -> None:
     bench = gossip_only()
     bench.add("bea")
