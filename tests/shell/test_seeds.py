@@ -48,6 +48,14 @@ def whole(made: list[Daemon]) -> bool:
     return all(daemon.sees() == everybody for daemon in made)
 
 
+def troubles(daemon: Daemon) -> list[dict[str, Any]]:
+    return Backend(daemon.engine, daemon.joiner.join).health()["Troubles"]
+
+
+def causes(daemon: Daemon) -> list[str]:
+    return [one["Cause"] for one in troubles(daemon)]
+
+
 @in_virtual_time
 async def test_a_seed_that_stops_and_returns_without_memory_is_joined_again():
     async with daemons(2, "127.0.0.2") as made:
@@ -74,8 +82,32 @@ async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(co
         await trio.sleep(15.0)
         for _ in range(100):
             await trio.sleep(0.1)
-            troubles = Backend(first.engine, first.joiner.join).health()["Troubles"]
-            assert [(one["Cause"], one["Reason"]) for one in troubles] == expected
+            assert [(one["Cause"], one["Reason"]) for one in troubles(first)] == expected
+
+
+@pytest.mark.parametrize("keys", [(bytes(range(16)),), ()], ids=["another key", "no key"])
+@in_virtual_time
+async def test_a_node_whose_key_keeps_it_from_its_seed_blames_only_the_key(keys):
+    async with daemons(1, keys=(bytes(16),)) as (seed,), trio.open_nursery() as nursery:
+        late = Daemon(seed.network, 2, ("127.0.0.1",), keys=keys)
+        nursery.start_soon(late.run)
+        for _ in range(200):
+            await trio.sleep(1.0)
+            assert causes(late) == ["own key"]
+        late.kill()
+
+
+@in_virtual_time
+async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_its_seeds_too():
+    async with daemons(2, "127.0.0.2", serf=SerfConfig(reconnect_timeout_s=30.0)) as made:
+        await seconds_until(lambda: whole(made))
+        made[1].kill()
+        await seconds_until(lambda: made[0].engine.node.listed() == 1)
+        assert made[0].engine.failing_seeds() and causes(made[0]) == ["isolated"]
+    async with daemons(1, "127.0.0.9") as (first,):
+        await seconds_until(lambda: first.engine.failing_seeds())
+        first.engine.waiting_for = "an address"
+        assert causes(first) == ["address"]
 
 
 @in_virtual_time
