@@ -39,6 +39,18 @@ def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> N
     assert delays[20 * 2000 * 99 // 100] < 0.08
 
 
+@pytest.mark.parametrize("rate", [2, 50])
+def test_members_that_have_just_failed_take_no_copies_from_those_that_live(rate: int) -> None:
+    world = real_world(1, 9, acquainted=True, push_pull_interval_s=0.0)
+    for number in range(5, 9):
+        world.crash(f"n{number}")
+    ears = Ears(world)
+    for sent in range(40):
+        world.at(8.0 + sent / rate, ears.send, "n0", f"{sent:02}", bytes(32))
+    world.run_until(30.0)
+    assert [len(ears.count(host.name)) for host in world.running()] == [40] * 5
+
+
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
     played("events", seed=3, loss=0.33, seconds=120.0)      # with one seed in six somebody is taken for dead as well
 
