@@ -53,6 +53,7 @@ def found(*arguments: Any, **evidence: Any) -> list[tuple[str, str]]:
     ("declared dead by ann: gossipd there responds late or not at all, but its machine does; no response for 4.0 s",
      "overload"),
     ("declared dead by ann: has another encryption key, or none; no response for 4.0 s", "key"),
+    ("declared dead by ann: gossipd there was stopped; no response for 6.0 s", "crash"),
     (SILENT, "down"),
     ("declared dead by serf", "down"),                          # Serf's agents do not say why
     (GONE, "missing"),
