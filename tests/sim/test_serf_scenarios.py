@@ -42,8 +42,8 @@ def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> N
 @pytest.mark.parametrize("rate", [2, 50])
 def test_members_that_have_just_failed_take_no_copies_from_those_that_live(rate: int) -> None:
     world = real_world(1, 9, acquainted=True, push_pull_interval_s=0.0)
-    for number in range(5, 9):
-        world.crash(f"n{number}")
+    for name in ("n5", "n6", "n7", "n8"):
+        world.crash(name)
     ears = Ears(world)
     for sent in range(40):
         world.at(8.0 + sent / rate, ears.send, "n0", f"{sent:02}", bytes(32))
