@@ -85,6 +85,20 @@ async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(co
             assert [(one["Cause"], one["Reason"]) for one in troubles(first)] == expected
 
 
+@in_virtual_time
+async def test_a_trouble_without_a_known_beginning_dates_from_when_it_was_first_seen():
+    async with daemons(1, "127.0.0.9") as (first,):
+        await trio.sleep(15.0)
+        backend, seen = Backend(first.engine, first.joiner.join), []
+        for unwritable in ("", "full", "full", "", "full"):
+            first.engine.unwritable = unwritable
+            seen.append({one.cause: one.since for one in backend.troubles()})
+            await trio.sleep(1.0)
+        assert [one["seeds"] for one in seen] == [15.0] * 5
+        assert [one.get("disk") for one in seen] == [None, 16.0, 16.0, None, 19.0]
+        assert backend.status().count("127.0.0.9") == 1
+
+
 @pytest.mark.parametrize("keys", [(bytes(range(16)),), ()], ids=["another key", "no key"])
 @in_virtual_time
 async def test_a_node_whose_key_keeps_it_from_its_seed_blames_only_the_key(keys):

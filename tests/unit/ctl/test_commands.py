@@ -50,6 +50,9 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
     ({}, "join a b", 4, "joined through 1 of 2 addresses\n", "gossipctl: 1 of 2 addresses could not be contacted\n"),
     ({"join_outcome": (0, NOT_JOINED)}, "join a b", 1, "",
      "gossipctl: could not join: Failed to join a: x; Failed to join b: y\n"),
+    ({"join_outcome": (0, "1 error occurred:\n\t* Failed to join a: EOF\n\n")}, "join a", 1, "",
+     "gossipctl: could not join: Failed to join a: EOF; it closed the connection: check the port, and that both have "
+     "the same encryption.label\n"),
     ({"join_outcome": (2, "")}, "join a b", 0, "joined through 2 of 2 addresses\n", ""),
     (OMEGA, "force-leave omgea", 3, "", "gossipctl: no member is named 'omgea'; did you mean 'omega'?\n"),
     (OMEGA, "forget nobody", 3, "", "gossipctl: no member is named 'nobody'\n"),
