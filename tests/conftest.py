@@ -15,7 +15,7 @@ from tests.support.require import MARK
 DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "hypothesis")
 
 
-SLOW = ("tests/interop/", "tests/system/", "tests/sim/")
+SLOW = ("tests/interop/", "tests/processes/", "tests/sim/")
 """Directories whose tests run first, and in any process unless they share a fixture."""
 
 

@@ -6,9 +6,9 @@ from binascii import b2a_base64
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gossipd.config.kinds import Key
 from gossipd.config.schema import Config, Given
 from gossipd.config.source import Beside, MissingFile, read_json, read_text
+from gossipd.config.value_types import Key
 from gossipd.errors import ConfigError
 
 CREDENTIALS = ("gossipd.key", "gossipd.sealed-key")

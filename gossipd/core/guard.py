@@ -34,7 +34,7 @@ class Guard:
 
 
 def place_of(error: Exception) -> str:
-    """Where it was raised: `gossipd.core.swim.swim:120`."""
+    """Where it was raised: `gossipd.core.swim.state:120`."""
     traceback = error.__traceback__
     if traceback is None:
         return type(error).__name__

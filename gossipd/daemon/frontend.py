@@ -12,8 +12,8 @@ from gossipd.core.events import Event
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.gossip.seeds import Seeds
-from gossipd.daemon.handlers.local import Launcher
-from gossipd.daemon.handlers.remote import Remote
+from gossipd.daemon.handlers.local_launcher import Launcher
+from gossipd.daemon.handlers.service_launcher import Remote
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import announce
 from gossipd.daemon.settings import Settings

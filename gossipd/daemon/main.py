@@ -13,7 +13,7 @@ from io import StringIO
 from gossipd.config.flags import Arguments, parse
 from gossipd.config.schema import Config
 from gossipd.daemon.check import read_settings, report
-from gossipd.daemon.processone import go_on_as_child
+from gossipd.daemon.system.pid1 import go_on_as_child
 from gossipd.errors import ConfigError, GossipdError
 
 EXIT_OK, EXIT_FAILED = 0, 1

@@ -1,7 +1,7 @@
 """Starts the daemon's tasks, so that an unexpected exception in one of them cannot end the daemon.
 
 In a plain nursery, the exception of one task cancels all others. This is the only module that calls `start_soon`;
-`tests/test_layers.py` enforces that.
+`tests/project/test_layers.py` enforces that.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import os
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import encode_tags
-from gossipd.daemon.rights import Rights, read_rights
+from gossipd.daemon.access import Rights, read_rights
 from gossipd.errors import CommandError, ConfigError, GossipdError
 
 

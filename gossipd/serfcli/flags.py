@@ -93,7 +93,7 @@ def _value(kind: str, name: str, value: str) -> object:
         if value.lstrip("+-").isdecimal() and len(value) < 20:
             return int(value)
     else:
-        from gossipd.config.kinds import read_duration
+        from gossipd.config.value_types import read_duration
 
         seconds = read_duration(value)
         if seconds is not None:

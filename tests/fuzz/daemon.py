@@ -15,16 +15,16 @@ from gossipd.core.effects import OpenExchange
 from gossipd.core.events import Event
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.snapshot_lines import Restored
+from gossipd.core.serf.snapshot import Restored
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
-from gossipd.daemon.accept import InvitationCommands
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.handlers.environment import standard_input, variables
+from gossipd.daemon.invitations import InvitationCommands
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import announce
 from gossipd.daemon.log.output import LogRing
-from gossipd.daemon.net import connect_tcp
+from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import Session
 from gossipd.daemon.settings import Settings

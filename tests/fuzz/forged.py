@@ -23,7 +23,7 @@ from gossipd.core.serf.messages import (
     encode_response,
     encode_user_event,
 )
-from gossipd.core.serf.queryfilters import NODES, TAG
+from gossipd.core.serf.queries.filters import NODES, TAG
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import USER, Ack, Alive, Dead, IndirectPing, Nack, Ping, PushPullEntry, Suspect

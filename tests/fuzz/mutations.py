@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 from random import Random
 from typing import Any
 
 import msgpack
 
-VECTORS = Path(__file__).resolve().parents[1] / "vectors"
+from tests.support.paths import ROOT
+
+VECTORS = ROOT / "tests/vectors"
 SEED_BYTES_MAX = 10_000
 INPUT_BYTES_MAX = 70_000        # a little more than a datagram holds
 DEPTH_MAX = 6

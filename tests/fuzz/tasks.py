@@ -14,15 +14,15 @@ import trio
 import trio.testing
 
 from gossipd.config.handlers import Hook
-from gossipd.core.eventfilters import parse_filters
+from gossipd.core.event_filters import parse_filters
 from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
-from gossipd.daemon.handlers.local import Launcher
+from gossipd.daemon.access import Rights
+from gossipd.daemon.handlers.dispatcher import Handlers, run_handlers
+from gossipd.daemon.handlers.local_launcher import Launcher
 from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, Outcome
-from gossipd.daemon.handlers.runner import Handlers, run_handlers
 from gossipd.daemon.handlers.user import HandlerError
-from gossipd.daemon.rights import Rights
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from gossipd.core.swim.members import ALIVE
+from gossipd.core.swim.table import ALIVE
 from gossipd.core.wire.messages import PushPullEntry
 from gossipd.core.wire.stream import encode_push_pull
 from tests.support.processes import Agent, Lab, free_host, wait_until

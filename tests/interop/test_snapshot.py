@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.core.serf.snapshot_lines import Restored
+from gossipd.core.serf.snapshot import Restored
 from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_together
 from tests.support.serf import replay
 

@@ -8,8 +8,8 @@ from statistics import median
 from gossipd.core.events import MEMBER_FAILED
 from gossipd.core.wire import messages as m
 from gossipd.core.wire.packet import Envelope
-from tests.sim.hearing import Ears
 from tests.sim.membership import start_and_join
+from tests.sim.recorders import Ears
 from tests.sim.run import Run
 from tests.sim.world import World
 

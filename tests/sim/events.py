@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from statistics import median
 
-from tests.sim.hearing import Ears
 from tests.sim.network import Quality
+from tests.sim.recorders import Ears
 from tests.sim.run import Run
 from tests.sim.world import World
 

@@ -24,7 +24,7 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.members import MemberState
+from gossipd.core.swim.table import MemberState
 from gossipd.core.wire.codec import decode, encode, pack
 from gossipd.core.wire.messages import USER, Ack, Alive, Dead, Ping, PushPullEntry, Suspect
 from gossipd.core.wire.packet import Envelope

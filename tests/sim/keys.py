@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from gossipd.core.commands import ChangeKeys, KeyOutcome
-from tests.sim.hearing import Ears, Mouths, ask_and_wait
 from tests.sim.network import Quality
+from tests.sim.recorders import Ears, Mouths, ask_and_wait
 from tests.sim.run import Run
 from tests.sim.world import World
 

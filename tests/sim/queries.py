@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.commands import QueryAnswer
-from tests.sim.hearing import Asked, Mouths, ask_and_wait
+from tests.sim.recorders import Asked, Mouths, ask_and_wait
 from tests.sim.run import Run
 from tests.sim.world import World
 

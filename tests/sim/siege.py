@@ -26,8 +26,8 @@ from random import Random
 from gossipd.core.addresses import unpack_ip
 from gossipd.core.serf.tags import decode_tags
 from tests.sim.forgeries import Attacker, Forgery, draw, read
-from tests.sim.hearing import ask_and_wait
 from tests.sim.poison import Siege
+from tests.sim.recorders import ask_and_wait
 
 NODES = 4
 NAMES = [f"n{number}" for number in range(NODES)]

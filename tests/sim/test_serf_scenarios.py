@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim.hearing import Ears
 from tests.sim.real import real_world
+from tests.sim.recorders import Ears
 from tests.sim.test_scenarios import number, played
 from tests.sim.world import World
 

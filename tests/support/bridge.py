@@ -1,4 +1,4 @@
-"""Hosts on a bridge that find each other by multicast DNS, for tests/system."""
+"""Hosts on a bridge that find each other by multicast DNS, for tests/processes."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, NEEDS_RESTART, SECTIONS, SETTINGS, Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
-from gossipd.ctl.table import COMMANDS, GLOBAL_OPTIONS, Command, Option
+from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS, Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS
 
 MAN = Path(__file__).resolve().parent.parent.parent / "man"

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.members import Member, MemberState, MemberTable, Status
+from gossipd.core.swim.table import Member, MemberState, MemberTable, Status
 from gossipd.core.wire.codec import pack
 from gossipd.text import to_bytes
 

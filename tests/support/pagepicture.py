@@ -11,7 +11,7 @@ from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
 from tests.support.browser import Browser
 from tests.unit.ctl.daemon import a_daemon
-from tests.unit.rpc.fakes import a_member
+from tests.unit.daemon.rpc.fakes import a_member
 
 RTT_MS = {"web1": 0.0, "web2": 0.4, "web3": 0.6, "web4": 0.5, "db1": 1.1, "db2": 1.3, "cache1": 0.9, "cache2": 0.8,
           "dr1": 14.0, "dr2": 15.0, "dr3": 13.0, "lb1": 0.5, "lb2": 0.7}

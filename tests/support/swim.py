@@ -9,8 +9,8 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect, OpenExchange, SendDatagram
 from gossipd.core.swim.broadcasts import BroadcastQueue, retransmit_limit
 from gossipd.core.swim.config import VERSIONS, SwimConfig
-from gossipd.core.swim.members import Member
-from gossipd.core.swim.membership import Membership
+from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.table import Member
 from gossipd.core.wire.codec import decode, pack
 from gossipd.core.wire.messages import USER, Alive, Message, PushPull, User
 from gossipd.core.wire.packet import Envelope

@@ -10,7 +10,7 @@ from gossipd.core.effects import WARNING, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
 from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
-from gossipd.core.swim.membership import Membership
+from gossipd.core.swim.memberlist import Membership
 from gossipd.core.timers import TimerQueue
 
 

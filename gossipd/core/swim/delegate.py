@@ -7,7 +7,7 @@ from typing import Protocol
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect
 from gossipd.core.swim.broadcasts import BroadcastQueue
-from gossipd.core.swim.members import Member
+from gossipd.core.swim.table import Member
 from gossipd.core.wire.messages import Alive
 
 

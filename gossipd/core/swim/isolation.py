@@ -18,7 +18,7 @@ from math import inf
 from gossipd.core.effects import Effect
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import Pings, Result
-from gossipd.core.swim.swim import Swim
+from gossipd.core.swim.state import Swim
 
 ROUNDS = 4
 """Unanswered rounds, each as long as the probe timeout. The link may fail for as long without consequences."""

@@ -109,7 +109,7 @@ class PushPullEntry:
     port: int
     meta: bytes
     incarnation: int
-    state: int                  # a MemberState (swim/members.py), or a number that we do not know
+    state: int                  # a MemberState (swim/table.py), or a number that we do not know
     vsn: bytes
 
 

@@ -115,7 +115,7 @@ def _tags(arguments: Arguments) -> int:
 def _tag_advice(key: str, value: str) -> str:
     from shlex import join
 
-    from gossipd.config.kinds import tags_in_list
+    from gossipd.config.value_types import tags_in_list
 
     meant = [f"{key}={value}" for key, value in tags_in_list(key, value).items()]
     return f"this sets one tag, {key}, to {value!r}; for several, write: tags set {join(meant)}" if meant else ""

@@ -66,7 +66,7 @@ def _key(arguments: Arguments) -> str:
 
 def _checked(text: str) -> str:
     """The key as members list it."""
-    from gossipd.config.kinds import Key
+    from gossipd.config.value_types import Key
 
     try:
         key = Key().read("".join(text.split()))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv6Interface
 
 from gossipd.core.mdns.links import MDNS_PORT, Link
-from gossipd.daemon.interfaces import ipv4_addresses, ipv6_table
+from gossipd.daemon.net.interfaces import ipv4_addresses, ipv6_table
 
 GROUP_V4, GROUP_V6 = "224.0.0.251", "ff02::fb"
 LINKS_MAX = 32                  # each takes two sockets

@@ -11,12 +11,12 @@ from random import Random
 
 import trio
 
-from gossipd.config.kinds import seeds_in, split_seed
 from gossipd.config.schema import JoinSection
 from gossipd.config.source import TEXT_BYTES_MAX, read_text
+from gossipd.config.value_types import seeds_in, split_seed
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.serf.localnode import FAILURES_SHOWN
-from gossipd.core.serf.search import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, Source
+from gossipd.core.serf.local_node import FAILURES_SHOWN
+from gossipd.core.serf.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, Source
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import is_ours, look_up_all
 from gossipd.daemon.handlers.environment import inherited
@@ -24,8 +24,8 @@ from gossipd.daemon.handlers.process import Child
 from gossipd.daemon.lifecycle import EXIT_GAVE_UP
 from gossipd.daemon.log.notices import hint
 from gossipd.daemon.log.throttle import Throttle, more
+from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import open_tasks
-from gossipd.daemon.threads import in_thread
 from gossipd.errors import GossipdError
 
 LOOK_TIMEOUT_S = 10.0       # for a DNS server or a command

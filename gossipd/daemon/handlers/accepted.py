@@ -14,10 +14,10 @@ from contextlib import suppress
 from dataclasses import asdict
 
 from gossipd.config.handlers import Hook
+from gossipd.config.loader import config_files, load
 from gossipd.config.source import MissingFile, read_json
-from gossipd.config.toml import config_files, load
 from gossipd.daemon.handlers.lookup import check_owner, choose, find_handler, read_handlers
-from gossipd.daemon.handlers.requests import Request
+from gossipd.daemon.handlers.protocol import Request
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.state.files import replace_file
 from gossipd.daemon.validation import check, rights_in

@@ -14,8 +14,8 @@ from typing import Any
 
 from msgpack import Packer
 
+from gossipd.msgpack_reader import Malformed
 from gossipd.text import to_text
-from gossipd.unpacker import Malformed
 
 _COMMAND, _SEQ = rb"\xa7Command\xa7members", rb"\xa3Seq(?:([\0-\x7f])|\xcc(.)|\xcd(..)|\xce(.{4}))"
 MEMBERS_REQUEST = re.compile(rb"\x82(?:%b%b|%b%b)" % (_COMMAND, _SEQ, _SEQ, _COMMAND), re.S)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.swim.members import SUSPECT, Member
+from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.re2.machine import Regex, Work
 from gossipd.re2.parser import RegexError
 

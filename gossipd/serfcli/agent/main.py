@@ -8,7 +8,7 @@ import signal
 import sys
 
 from gossipd.daemon.log.output import LogRing, change_level, install
-from gossipd.daemon.processone import go_on_as_child
+from gossipd.daemon.system.pid1 import go_on_as_child
 from gossipd.daemon.validation import check
 from gossipd.errors import GossipdError
 from gossipd.serfcli.agent.console import Console
@@ -16,7 +16,7 @@ from gossipd.serfcli.agent.settings import read
 from gossipd.serfcli.agent.syslog import Syslog
 from gossipd.serfcli.flags import FlagError
 from gossipd.serfcli.output import EXIT_FAILED, Failed, complain
-from gossipd.serfcli.table import usage
+from gossipd.serfcli.spec import usage
 
 log = logging.getLogger("gossipd.agent")
 

@@ -15,7 +15,7 @@ from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutc
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
 from tests.unit.ctl.daemon import a_daemon
-from tests.unit.rpc.fakes import FakeBackend, a_member
+from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 
 
 def test_members_are_typed(daemon):

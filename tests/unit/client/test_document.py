@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from itertools import islice
-from pathlib import Path
 
 import pytest
 
@@ -23,10 +22,11 @@ from gossipd.core.commands import (
 )
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
+from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import a_daemon
-from tests.unit.rpc.fakes import FakeBackend, NoLog, a_member
+from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "python-client.md"
+DOCUMENT = ROOT / "docs" / "python-client.md"
 EXAMPLES = re.findall(r"```python\n(.*?)```", DOCUMENT.read_text(), re.S)
 
 

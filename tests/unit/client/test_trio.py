@@ -19,7 +19,7 @@ from gossipd.core.commands import Respond, SendEvent
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
 from tests.unit.ctl.daemon import a_daemon
-from tests.unit.rpc.fakes import FakeBackend, NoLog, a_member
+from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 OK = {"Error": "", "Seq": 1}
 

@@ -4,8 +4,8 @@ import pytest
 
 import gossipd
 from gossipd.config.flags import FLAGS, parse
+from gossipd.config.loader import load
 from gossipd.config.schema import SETTINGS
-from gossipd.config.toml import load
 from gossipd.errors import ConfigError
 
 

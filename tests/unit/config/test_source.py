@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from gossipd.config.keyring import read_keyring
-from gossipd.config.serfjson import SerfFile
+from gossipd.config.loader import load
+from gossipd.config.serf_json import SerfFile
 from gossipd.config.source import TEXT_BYTES_MAX, read_text
-from gossipd.config.tagsfile import read_tags
-from gossipd.config.toml import load
+from gossipd.config.tags_file import read_tags
 from gossipd.errors import ConfigError
 
 READERS: dict[str, tuple[str, Callable[[str], object]]] = {

@@ -19,7 +19,7 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import WireError
 from tests.support.require import ROOT
-from tests.unit.rpc.fakes import Client, FakeBackend
+from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 REFUSALS = 100_000
 GROWTH_KB_MAX = 8 * 1024        # a leak of the 1000 bytes in each input would be 100 MB

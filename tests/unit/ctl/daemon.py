@@ -11,7 +11,7 @@ from typing import Any
 
 from gossipd.core.events import Event
 from gossipd.daemon.rpc.session import Session
-from tests.unit.rpc.fakes import FakeBackend, NoLog
+from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog
 
 
 class FakeDaemon:

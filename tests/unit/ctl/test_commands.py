@@ -15,13 +15,13 @@ from gossipd.core.commands import ChangeKeys, ForceLeave, Forget, ForgetOutcome,
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.wire.reasons import KEY_REASONS, SERFS_WORDS
 from gossipd.ctl.commands import events
-from gossipd.ctl.table import COMMANDS
+from gossipd.ctl.spec import COMMANDS
 from gossipd.daemon.rpc import session
 from gossipd.daemon.settings import Changes
 from gossipd.errors import how_to_get_access
 from tests.support.require import need_root
 from tests.unit.ctl.daemon import a_daemon
-from tests.unit.rpc.fakes import a_member, three_members
+from tests.unit.daemon.rpc.fakes import a_member, three_members
 
 SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0, reason="beta: no ack", rtt_s=0.00042)
 

@@ -1,4 +1,4 @@
-"""Completion: what is offered where. What the shells make of it is in tests/system/test_completion.py."""
+"""Completion: what is offered where. What the shells make of it is in tests/processes/test_completion.py."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from gossipd.config.flags import FLAGS
 from gossipd.ctl.commands.completion import FILE_VALUES, SHELLS, daemon_options
 from gossipd.ctl.main import main
-from gossipd.ctl.table import COMMANDS, FILES, FLAG, GLOBAL_OPTIONS
+from gossipd.ctl.spec import COMMANDS, FILES, FLAG, GLOBAL_OPTIONS
 from tests.support.require import need_program
-from tests.unit.rpc.fakes import a_member
+from tests.unit.daemon.rpc.fakes import a_member
 
 
 @pytest.fixture

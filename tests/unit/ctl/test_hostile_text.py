@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
-from tests.unit.rpc.fakes import a_member
+from tests.unit.daemon.rpc.fakes import a_member
 
 BYTES = "a\udc80\udcff\ud7ff\x00\x1b[2J\x9b\u202e\"\\\n\u2028"
 SHOWN = "a\\x80\\xff\ud7ff\x00\x1b[2J\x9b\u202e\"\\\n\u2028"

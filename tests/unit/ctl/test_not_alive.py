@@ -7,8 +7,8 @@ import json
 import pytest
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
-from gossipd.ctl import fates
-from tests.unit.rpc.fakes import a_member
+from gossipd.ctl.commands.query import summary as fates
+from tests.unit.daemon.rpc.fakes import a_member
 
 WEB = {"role": "web"}
 

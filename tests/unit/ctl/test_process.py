@@ -6,14 +6,14 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from gossipd.core.events import UserEvent
+from tests.support.paths import ROOT
 
-SERF = Path(__file__).resolve().parents[3] / "packaging" / "bin" / "serf"
-LAUNCHER = Path(__file__).resolve().parents[3] / "packaging" / "bin" / "gossipctl"
+SERF = ROOT / "packaging" / "bin" / "serf"
+LAUNCHER = ROOT / "packaging" / "bin" / "gossipctl"
 EVENT = UserEvent("deploy", b"x" * 50, 1, True)
 
 
@@ -62,7 +62,7 @@ def test_closed_and_full_standard_files_are_no_traceback(daemon, line, code, sai
 LATE = """
 import os, signal, sys
 def interrupt(event, about):
-    if event == "import" and about[0] in ("gossipd.ctl.table", "gossipd.serfcli.table"):
+    if event == "import" and about[0] in ("gossipd.ctl.spec", "gossipd.serfcli.spec"):
         os.kill(os.getpid(), signal.SIGINT)
 sys.addaudithook(interrupt)
 sys.argv[:] = sys.argv[1:]

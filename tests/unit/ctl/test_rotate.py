@@ -15,12 +15,12 @@ from gossipd.core.commands import ChangeKeys, Forget
 from gossipd.core.node import Node
 from gossipd.ctl.commands import rotate
 from tests.sim.checkers import Agreement
-from tests.sim.hearing import restart_from_disk
 from tests.sim.host import HostState
 from tests.sim.real import real_world
+from tests.sim.recorders import restart_from_disk
 from tests.sim.world import World
 from tests.unit.ctl.test_asking import stdin
-from tests.unit.rpc.fakes import FakeBackend
+from tests.unit.daemon.rpc.fakes import FakeBackend
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))
 REPLY_S = 60.0

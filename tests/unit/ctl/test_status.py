@@ -14,7 +14,7 @@ import pytest
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
 from gossipd.ctl.journal import since
-from tests.unit.rpc.fakes import a_member
+from tests.unit.daemon.rpc.fakes import a_member
 
 CRASHED = {"Cause": "crash", "Members": ["web2"], "Since": 1.7e9, "Reason": "gossipd does not run there",
            "Advice": "on web2: systemctl start gossipd"}

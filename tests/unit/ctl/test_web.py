@@ -1,4 +1,4 @@
-"""gossipctl web: what the page costs. tests/system/test_web.py has the rest."""
+"""gossipctl web: what the page costs. tests/processes/test_web.py has the rest."""
 
 from __future__ import annotations
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import json
 import re
-from pathlib import Path
 from time import process_time
 
 import pytest
@@ -14,8 +13,9 @@ from hypothesis import strategies as st
 
 from gossipd.re2.machine import PARSE_WORK, Regex, Work
 from gossipd.re2.parser import RegexError
+from tests.support.paths import ROOT
 
-FILTERS = Path(__file__).parents[2] / "vectors" / "serf" / "filters.json"
+FILTERS = ROOT / "tests/vectors" / "serf" / "filters.json"
 TAG_CASES = [case for case in json.loads(FILTERS.read_text())["cases"]
              if len(case["decoded"]) == 1 and isinstance(case["decoded"][0], dict) and "Tag" in case["decoded"][0]]
 

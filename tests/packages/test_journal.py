@@ -1,0 +1,82 @@
+"""What gossipctl finds in a real journal: why a start failed, and past events."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.packages.conftest import INSTALL
+from tests.support.booted import Booted
+
+SOON_S = 15.0
+DROP_IN = "/etc/systemd/system/gossipd.service.d/test.conf"
+
+
+@pytest.fixture(scope="module")
+def booted(packages):
+    with Booted(["web1"], packages) as network:
+        network.machines["web1"].run(f"{INSTALL}; useradd -m ann")
+        yield network.machines["web1"]
+
+
+@pytest.fixture
+def machine(booted):
+    yield booted
+    booted.run(f"rm -f /etc/gossipd/test.toml {DROP_IN}; systemctl daemon-reload; systemctl stop gossipd")
+
+
+@pytest.mark.parametrize(("path", "text", "reason"), [
+    ("/etc/gossipd/test.toml", "[join]\nseedz = []\n[log]\nlevl = 1\n",
+     "test.toml:2: join.seedz.*test.toml:4: log.levl"),
+    ("/etc/gossipd/test.toml", '[network]\nbind = "10.47.9.9"\n[log]\nformat = "json"\n', "10.47.9.9"),
+    ("/etc/gossipd/test.toml", '[snapshot]\npath = "/var/lib"\n', "/var/lib: Is a directory"),
+    (DROP_IN, "[Service]\nExecStart=\nExecStart=/usr/bin/gossipd --bogus\n", "unrecognized arguments: --bogus")])
+def test_status_names_the_reason_of_a_failed_start_and_no_older_error(machine, path, text, reason):
+    machine.run("systemctl start gossipd; echo old-mistake >/etc/gossipd/test.toml; ! systemctl reload gossipd")
+    machine.run("rm /etc/gossipd/test.toml")
+    machine.write(path, text)
+    machine.run("systemctl daemon-reload; ! systemctl restart gossipd")
+    status = "gossipctl status --nagios --timeout 1"
+    assert "not reloaded" not in machine.wait(f"{status} | grep '^CRITICAL: gossipd has failed: .*{reason}'", SOON_S)
+    machine.wait(f"{status} | grep -E 'may not read the system journal|Permission denied'", SOON_S, "ann")
+
+
+@pytest.mark.parametrize("format", ["auto", "json", "text"])
+def test_past_events_are_found_in_any_log_format_and_by_their_own_time(machine, format):
+    machine.write("/etc/gossipd/test.toml", f'[node]\nname = "{format}"\n[log]\nformat = "{format}"\n')
+    machine.run("systemctl start gossipd")
+    line = machine.wait(f"""gossipctl events --since 1h --type member-join --json | grep '"{format}"'""", SOON_S)
+    again = machine.run(f"gossipctl events --since {json.loads(line)['time']} --type member-join --json")
+    assert again == line
+    if format == "json":
+        logged = machine.run("journalctl -o cat GOSSIPD_EVENT=member-join GOSSIPD_MEMBER=json")
+        assert json.loads(logged)["text"].startswith("member-join name=json")
+
+
+def test_a_user_who_may_not_read_the_journal_is_told_so(machine):
+    machine.run("systemctl start gossipd")
+    said = machine.output("gossipctl events --since 1h; echo $?", "ann")
+    assert "may not read the system journal" in said and said.endswith("\n1\n")
+
+
+def test_the_history_is_that_of_the_daemon_that_is_asked(machine):
+    machine.run("systemctl start gossipd; systemd-run --uid=ann --unit=anns gossipd --node anns --bind 127.0.0.2:7000 "
+                "--rpc-socket /home/ann/rpc.sock")
+    try:
+        anns = "gossipctl events --since 1h --rpc-socket /home/ann/rpc.sock"
+        assert "web1" not in machine.wait(f"{anns} | grep -q anns && {anns}", SOON_S)
+        assert "anns" not in machine.run("gossipctl events --since 1h")
+    finally:
+        machine.run("systemctl stop anns")
+
+
+def test_the_check_warns_of_a_file_that_the_sandbox_hides(machine):
+    machine.write("/etc/gossipd/test.toml", '[join]\nseeds = ["file:/home/seeds"]\n')
+    assert "/home/seeds: the service cannot use this path" in machine.run("echo web2 >/home/seeds; gossipd --check")
+
+
+def test_an_invitation_says_why_the_service_does_not_start_and_does_not_leave_it_trying(machine):
+    machine.write("/etc/gossipd/test.toml", '[network]\nbind = "10.47.9.9"\n')
+    assert "gossipd has failed: cannot bind 10.47.9.9" in machine.run("! gossipctl invite")
+    assert machine.output("systemctl is-active gossipd").strip() in ("inactive", "failed")

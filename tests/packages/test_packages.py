@@ -1,0 +1,165 @@
+"""Installing, upgrading, removing and purging the packages, in each state that the service can be in."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.packages.conftest import INSTALL
+from tests.support.booted import BASE, Machine
+from tests.support.require import ROOT
+
+STATES = {
+    # what the admin did after the installation: (is-enabled, is-active) from then on
+    "true": ("disabled", "inactive"),
+    "systemctl start gossipd": ("disabled", "active"),
+    "systemctl enable --now gossipd": ("enabled", "active"),
+    "systemctl enable gossipd": ("enabled", "inactive"),
+    "systemctl mask gossipd": ("masked", "inactive"),
+}
+SIZE_MAX = 400_000
+
+
+def state(machine: Machine) -> tuple[str, ...]:
+    return tuple(machine.output("systemctl is-enabled gossipd; systemctl is-active gossipd").split()[-2:])
+
+
+def files(machine: Machine) -> set[str]:
+    """Everything of gossipd outside of /root and what every package leaves in dpkg's and systemd's own records."""
+    found = machine.run("find / -xdev \\( -path /root -o -path /proc \\) -prune -o -name '*gossip*' -print")
+    return {path for path in found.split() if not re.search("^/(root|var/(log|cache|tmp))|cgroup", path)}
+
+
+@pytest.mark.parametrize("done", STATES)
+def test_the_service_stays_as_the_admin_left_it_until_the_package_goes(boot, newer, done):
+    (machine,) = boot("a")
+    assert machine.output("id _gossipd").startswith("id: ")
+    machine.run(INSTALL)
+    assert state(machine) == ("disabled", "inactive")
+    machine.run(done)
+    machine.write("/etc/gossipd/own.toml", "[node]\ntags = { a = 'b' }\n")
+    assert state(machine) == STATES[done]
+    before = machine.run("systemctl show -P MainPID gossipd")
+
+    for package in newer:
+        machine.copy(package, "/root")
+    said = machine.run("apt-get install -y /root/*+1_all.deb")
+    assert state(machine) == STATES[done], said
+    if STATES[done][1] == "active":
+        machine.wait("gossipctl members", 5)
+        assert machine.run("systemctl show -P MainPID gossipd") != before
+        assert "2 settings files read: no errors" in said
+
+    machine.run("apt-get remove -y gossipd python3-gossipd")
+    assert machine.output("pgrep -f bin/gossipd") == ""
+    assert "Failed" not in machine.run("journalctl -u gossipd")
+    assert {"/etc/gossipd", "/etc/gossipd/gossipd.toml"} <= files(machine)
+
+    said = machine.run("apt-get install -y /root/*+1_all.deb")
+    if STATES[done] == ("disabled", "active"):
+        assert state(machine) == ("disabled", "inactive") and "gossipd.service is a disabled" in said
+    else:
+        assert state(machine) == STATES[done], said
+
+    machine.run("apt-get purge -y gossipd python3-gossipd")
+    masked = {"/etc/systemd/system/gossipd.service"} if "mask" in done else set()
+    assert files(machine) == {"/etc/gossipd", *masked}
+    assert machine.run("ls /etc/gossipd").split() == ["own.toml"]
+
+
+def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(boot, newer):
+    (machine,) = boot("a")
+    machine.run(INSTALL + " && systemctl start gossipd")
+    machine.write("/etc/gossipd/own.toml", "[node]\nnmae = 'x'\n")
+    before = machine.run("systemctl show -P MainPID gossipd")
+    for package in newer:
+        machine.copy(package, "/root")
+    said = machine.run("apt-get install -y /root/*+1_all.deb")
+    assert "own.toml:2: node.nmae: unknown setting" in said and "systemctl restart gossipd" in said
+    assert machine.run("systemctl show -P MainPID gossipd") == before
+    machine.run("gossipctl members")
+
+
+def test_programs_can_import_the_client_and_the_launchers_ignore_other_copies(boot):
+    (machine,) = boot("a")
+    machine.run(INSTALL + " && systemctl start gossipd")
+    machine.run("python3 -c 'from gossipd.client import Client; Client(\"/run/gossipd/rpc.sock\").members()'")
+    machine.run("cd /usr/local/lib/python3*/dist-packages && mkdir gossipd && echo 1/0 >gossipd/__init__.py")
+    machine.run("gossipctl members && gossipd --version && systemctl restart gossipd")
+
+
+def test_the_packages_own_test_passes(boot):
+    """autopkgtest's, which needs no autopkgtest."""
+    (machine,) = boot("a")
+    machine.run(INSTALL)
+    machine.copy(ROOT / "packaging/debian/tests/smoke", "/root")
+    machine.run("sh /root/smoke")
+
+
+def test_debians_serf_is_in_the_cluster_and_its_machine_goes_on_with_gossipd_serf(boot, packages):
+    web1, old = boot("web1", "old")
+    web1.run(INSTALL + " && systemctl start gossipd")
+    old.write("/etc/serf/serf.json", '{"retry_join": ["10.47.0.1"], "tags": {"role": "db"},'
+                                     ' "snapshot_path": "/var/lib/serf.snapshot"}')
+    (serf,) = (BASE / "root").glob("serf_*.deb")
+    old.run(f"dpkg -i /root/{serf.name}")
+    web1.wait("gossipctl members | grep 'old.*alive.*role=db'", 40)
+    assert "serf agent" in old.run("systemctl status serf")
+
+    settings = old.run("cat /etc/serf/serf.json")
+    old.copy(next((ROOT / "dist").glob("gossipd-serf_*.deb")), "/root")
+    old.run("apt-get install -y /root/*gossipd*.deb")
+    web1.wait("gossipctl members | grep 'old.*alive.*role=db'", 40)
+    assert "gossipd" in old.run("serf version")
+    assert old.run("cat /etc/serf/serf.json") == settings
+    assert "web1" in old.run("serf members")
+    old.run("systemctl restart serf")
+    web1.wait("gossipctl members | grep 'old.*alive.*role=db'", 20)
+    log = old.run("journalctl -u serf")
+    assert "Stopped serf.service - Serf agent (gossipd)." in log
+    assert "Cannot store" not in log and "Failed with result" not in log
+
+    old.run("apt-get purge -y serf")        # what its removal left
+    assert old.run("systemctl is-enabled serf") == "enabled\n"
+    old.power_off()
+    web1.wait("gossipctl members | grep 'old.*left'", 20)
+    old.boot()
+    web1.wait("gossipctl members | grep 'old.*alive.*role=db'", 40)
+
+    old.run("apt-get remove -y gossipd-serf")
+    old.run("apt-get install -y /root/gossipd-serf_*.deb")
+    old.wait("serf members | grep web1", 20)
+    old.run(f"apt-get remove -y gossipd-serf && dpkg -i /root/{serf.name} && apt-get purge -y gossipd-serf")
+    assert old.run("systemctl is-enabled serf; systemctl is-active serf") == "enabled\nactive\n"
+
+
+def test_gossipd_serf_starts_without_settings_and_returns_after_a_leave(boot):
+    (machine,) = boot("a")
+    machine.copy(next((ROOT / "dist").glob("gossipd-serf_*.deb")), "/root")
+    machine.run("apt-get install -y /root/*gossipd*.deb")
+    assert machine.output("systemctl is-enabled serf; systemctl is-active serf") == "disabled\ninactive\n"
+    machine.run("systemctl enable --now serf && serf members")
+    before = machine.run("systemctl show -P MainPID serf")
+    machine.run("serf leave")
+    machine.wait("serf members", 20)
+    assert machine.run("systemctl show -P MainPID serf") != before
+    machine.run("apt-get purge -y gossipd-serf")
+    assert machine.output("find /etc/systemd -name 'serf*'") == ""
+
+
+def test_the_packages_are_small(packages):
+    assert sum(package.stat().st_size for package in packages) <= SIZE_MAX
+
+
+def test_two_builds_are_the_same(packages: list[Path], tmp_path):
+    """The second one in another directory, at another time, in another language and time zone."""
+    tree = tmp_path / "other"
+    subprocess.run(["cp", "-r", ROOT / "build/deb/gossipd", tree], check=True)
+    subprocess.run(["dpkg-buildpackage", "--no-sign", "--build=binary"], cwd=tree, check=True, capture_output=True,
+                   env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "DEB_BUILD_OPTIONS": "nocheck", "LANG": "C.UTF-8",
+                        "TZ": "Asia/Tokyo"})
+    for package in packages:
+        assert (tmp_path / package.name).read_bytes() == package.read_bytes()

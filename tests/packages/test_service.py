@@ -1,0 +1,148 @@
+"""The installed service on three machines: setting up, restarts, failures, shutdowns, rights."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from tests.packages.conftest import follow_events, wait_until_whole
+from tests.support.booted import Booted, Failed
+from tests.support.pings import Pings
+from tests.support.processes import Watch
+
+EXPOSURE_MAX = 1.2
+MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
+
+
+@contextmanager
+def unnoticed(cluster: Booted, name: str) -> Iterator[None]:
+    """Nothing that happens to `name` in this context is an event for the others, or loses a packet."""
+    others = [machine for machine in cluster.machines.values() if machine.name != name]
+    watches = [Watch(machine, MEMBER_EVENTS) for machine in others]
+    with Pings(cluster[name].host, others[0].host.inside) as pings:
+        yield
+        time.sleep(1.0)     # what is refused now would have been refused later
+    wait_until_whole(cluster)
+    assert [watch.told() for watch in watches] == [[], []]
+    assert (pings.lost, pings.refused) == (0, []), pings.summary()
+
+
+def test_the_members_and_events_of_the_cluster_are_seen_on_each_machine(cluster):
+    web1, web2, _ = cluster.machines.values()
+    events = follow_events(web2, "--type user:deploy --count 1")
+    web1.run("gossipctl event deploy v7")
+    text, _ = events.communicate(timeout=10)
+    assert "deploy" in text and "v7" in text
+    web1.wait("systemctl status gossipd | grep '3 members'", 5)
+
+
+def test_changed_settings_take_effect_by_a_reload_and_a_mistake_changes_nothing(cluster):
+    web3, web1 = cluster.machines["web3"], cluster.machines["web1"]
+    web3.write("/etc/gossipd/tags.toml", '[node]\ntags = { role = "db" }\n')
+    web3.run("systemctl reload gossipd")
+    web1.wait("gossipctl members | grep web3 | grep role=db", 10)
+    web3.write("/etc/gossipd/tags.toml", '[node]\ntags = { role = "cache" }\nnam = "x"\n')
+    with pytest.raises(Failed):
+        web3.run("systemctl reload gossipd")
+    assert "/etc/gossipd/tags.toml:3: node.nam" in web3.run("journalctl -u gossipd")
+    assert "role=db" in web3.run("gossipctl members --name web3")
+    web3.write("/etc/gossipd/tags.toml", '[rpc]\nsocket = "/run/gossipd/other.sock"\n')
+    web3.run("systemctl restart gossipd && systemctl reload gossipd")       # it finds the socket
+    web3.run("rm /etc/gossipd/tags.toml && systemctl restart gossipd")
+    wait_until_whole(cluster)
+
+
+def test_a_restart_is_a_success_that_nobody_notices(cluster):
+    with unnoticed(cluster, "web1"):
+        cluster.machines["web1"].run("systemctl restart gossipd")
+    assert "Failed with result" not in cluster.machines["web1"].run("journalctl -u gossipd")
+
+
+def test_a_restart_that_takes_three_more_seconds_is_not_noticed(cluster):
+    web1 = cluster.machines["web1"]
+    web1.write("/etc/systemd/system/gossipd.service.d/slow.conf", "[Service]\nExecStartPre=/bin/sleep 3\n")
+    web1.run("systemctl daemon-reload")
+    with unnoticed(cluster, "web1"):
+        web1.run("systemctl restart gossipd")
+    web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload")
+
+
+def test_an_upgrade_is_not_noticed_and_followed_events_go_on(cluster, newer):
+    web1 = cluster.machines["web1"]
+    for package in newer:
+        web1.copy(package, "/root")
+    events = follow_events(web1, "--type user --count 1")
+    with unnoticed(cluster, "web1"):
+        web1.run("apt-get install -y /root/*+1_all.deb")
+    cluster.machines["web2"].run("gossipctl event hello")
+    assert "hello" in events.communicate(timeout=20)[0]
+
+
+def test_a_crash_is_not_noticed_if_the_daemon_is_soon_back(cluster):
+    web1 = cluster.machines["web1"]
+    with unnoticed(cluster, "web1"):
+        web1.run("systemctl kill -s KILL gossipd")
+        web1.wait("gossipctl members", 10)
+
+
+def test_a_daemon_that_hangs_is_restarted_and_the_journal_shows_where_it_hung(cluster):
+    web1 = cluster.machines["web1"]
+    web1.write("/etc/systemd/system/gossipd.service.d/impatient.conf", "[Service]\nWatchdogSec=2s\n")
+    web1.run("systemctl daemon-reload; systemctl restart gossipd")
+    before = web1.run("systemctl show -P MainPID gossipd")
+    web1.run("pid=$(systemctl show -P MainPID gossipd); kill -STOP $pid; sleep 2.5; kill -CONT $pid || true")
+    web1.wait(f"test $(systemctl show -P MainPID gossipd) != {before.strip()} && gossipctl members", 15)
+    assert "most recent call first" in web1.run("journalctl -u gossipd")
+    web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload; systemctl restart gossipd")
+    wait_until_whole(cluster)
+
+
+def test_the_sandbox_is_as_tight_as_promised(cluster):
+    said = cluster.machines["web1"].run("systemd-analyze security --no-pager gossipd | tail -n 1")
+    assert float(said.split(":")[1].split()[0]) <= EXPOSURE_MAX
+
+
+def test_a_stop_is_a_leave_and_the_next_start_returns(cluster):
+    web1, web2, _ = cluster.machines.values()
+    web1.run("systemctl stop gossipd")
+    web2.wait("gossipctl members | grep web1 | grep left", 5)
+    assert web1.run("systemctl show -P ExecMainStatus -P Result gossipd").split() == ["success", "0"]
+    web1.run("systemctl start gossipd")
+    wait_until_whole(cluster)
+
+
+def test_the_power_failure_of_one_machine_is_a_failure_until_it_is_back(cluster):
+    web1, _, web3 = cluster.machines.values()
+    web3.power_fails()
+    web1.wait("gossipctl members | grep web3 | grep failed", 15)
+    web3.boot()
+    wait_until_whole(cluster)
+
+
+def test_after_all_were_switched_off_the_cluster_is_whole_though_the_network_comes_late(cluster):
+    for machine in cluster.machines.values():
+        machine.power_off()
+    for machine in cluster.machines.values():
+        machine.host.run("ip", "link", "set", "eth0", "down")
+        machine.host.run("ip", "addr", "flush", "dev", "eth0")
+        machine.boot()
+    time.sleep(4)
+    for machine in cluster.machines.values():
+        machine.host.run("ip", "addr", "add", f"{machine.host.host}/24", "dev", "eth0")
+        machine.host.run("ip", "link", "set", "eth0", "up")
+    wait_until_whole(cluster, 10)
+
+
+def test_who_may_use_gossipctl(cluster):
+    """Root, the group gossipctl, and users named in the settings; others are told what to do."""
+    web1 = cluster.machines["web1"]
+    web1.run("useradd admin -G gossipctl && useradd reader && useradd visitor")
+    web1.write("/etc/gossipd/rights.toml", '[rpc]\nread = ["reader"]\n')
+    web1.run("systemctl reload gossipd")
+    web1.run("gossipctl event one", user="admin")
+    web1.run("gossipctl members", user="reader")
+    assert "not allowed" in web1.output("gossipctl event one", user="reader")
+    assert 'put read = ["USER"] below [rpc]' in web1.output("gossipctl members", user="visitor")

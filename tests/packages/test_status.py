@@ -1,0 +1,92 @@
+"""A member crashes: the pages about troubles and monitoring are true, and people find out what happened."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from tests.packages.conftest import wait_until_whole
+from tests.packages.test_pages import show
+from tests.support.pages import commands_in, files_of, text_of
+
+SENDMAIL = "#!/bin/sh\n{ echo \"to $*\"; cat; } >>/tmp/mail\n"
+TEXTFILES = "/var/lib/prometheus/node-exporter"
+FETCH = "python3 -c 'import urllib.request as u; print(u.urlopen(\"http://127.0.0.1:9946/metrics\").read().decode())'"
+FAILED = "gossipd_members_failed 1"
+SOON_S = 15.0
+RETURN_S = 60.0         # after a start, a member may take a while to return before it counts as missing
+
+
+@pytest.fixture(scope="module")
+def web1(cluster):
+    """It has all files of the page about monitoring, and web2 has crashed."""
+    web1, web2, _ = cluster.machines.values()
+    web1.run(f"useradd nagios; mkdir -p {TEXTFILES}")
+    web1.write("/usr/sbin/sendmail", SENDMAIL, 0o755)
+    for path, text in files_of("monitoring.md").items():
+        web1.write(path, text)
+    web1.run("gossipctl reload; systemctl daemon-reload")
+    web1.run("systemctl enable --now gossipd-metrics.timer gossipd-http.socket")
+    assert web1.run("systemctl show --value -p CollectMode gossipd-http@any.service") == "inactive-or-failed\n"
+    assert web1.run("gossipctl status") == "3 members, all is well\n"
+    web2.run("systemctl kill --signal=KILL gossipd; systemctl stop gossipd")
+    web1.wait("gossipctl members | grep web2 | grep failed", SOON_S)
+    yield web1
+    web2.run("systemctl start gossipd")
+    wait_until_whole(cluster)
+
+
+@pytest.mark.parametrize("page", ["trouble.md", "monitoring.md"])
+def test_commands_show_what_their_page_shows(web1, page):
+    shown = [(command, output) for name, command, output in commands_in(text_of(page)) if name == "web1"]
+    assert shown
+    for command, output in shown:
+        show(web1, command, output)
+
+
+def test_the_status_of_the_service_names_the_member_and_the_cause(web1):
+    web1.wait("systemctl status gossipd | grep 'Status: .* 1 failed; web2: gossipd does not run there'", SOON_S)
+
+
+def test_a_handler_mails_who_failed_and_why(web1):
+    mail = web1.wait("grep -q web2 /tmp/mail && cat /tmp/mail", SOON_S)
+    assert re.fullmatch(r"to -i root\nSubject: member-failed\n\nweb2: declared dead by web\d: port refused, .*\n", mail)
+
+
+def test_the_plug_in_works_for_a_user_who_may_only_read(web1):
+    (line,) = files_of("monitoring.md")["/etc/nagios/nrpe.d/gossipd.cfg"].splitlines()
+    said = web1.output(f"{line.partition('=')[2]}; echo $?", user="nagios")
+    assert said.startswith("CRITICAL: 3 members, 1 failed; web2: gossipd does not run there | ")
+    assert said.endswith("\n2\n")
+    assert "not allowed" in web1.output("gossipctl event one", user="nagios")
+
+
+def test_prometheus_gets_numbers_by_a_file_and_by_http_and_no_old_ones(web1):
+    web1.run("systemctl start gossipd-metrics")
+    assert web1.run(f"ls {TEXTFILES}") == "gossipd.prom\n"
+    assert FAILED in web1.run(f"cat {TEXTFILES}/gossipd.prom").splitlines()
+    assert FAILED in web1.run(FETCH).splitlines()
+    web1.run("systemctl stop gossipd; systemctl start gossipd-metrics")
+    assert web1.run(f"ls {TEXTFILES}") == ""
+    assert "closed connection without response" in web1.output(FETCH)
+    assert "0 loaded units" in web1.run("systemctl --failed")
+    web1.run("systemctl start gossipd")
+
+
+def test_the_journal_has_the_fields_that_the_page_names(web1):
+    entry = json.loads(web1.run("journalctl GOSSIPD_EVENT=member-failed --since yesterday -o json").splitlines()[0])
+    fields = re.findall(r"^\| `(\w+)` \|", text_of("monitoring.md"), re.MULTILINE)
+    assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= set(entry)
+    assert entry["GOSSIPD_MEMBER"] == "web2" and entry["GOSSIPD_REASON"].startswith("declared dead by ")
+
+
+def test_after_a_reboot_the_failure_is_still_known(web1):
+    command = "gossipctl events --since yesterday --type member-failed"
+    before = web1.run(command)
+    assert "  member-failed  web2  declared dead by " in before
+    web1.power_off()
+    web1.boot()
+    assert web1.run(command).startswith(before)
+    web1.wait("gossipctl status | grep '^web2: ' || { gossipctl status; false; }", RETURN_S)

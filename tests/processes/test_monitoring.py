@@ -1,0 +1,113 @@
+"""The files on the page about monitoring, as they stand there, with the programs that read them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import tomllib
+
+import pytest
+
+from gossipd.core.troubles import CAUSES
+from tests.support.pages import files_of
+from tests.support.processes import GOSSIPCTL, ROOT, Lab
+from tests.support.require import need_program
+
+WHAT = "alerts on the page about monitoring"
+FILES = files_of("monitoring.md")
+RULES = "/etc/prometheus/gossipd.rules.yml"
+REASON = '''web2: "quoted" $(reboot) `reboot` 'and' \\n; a\nsecond line'''
+LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_crit_failed$": "3"}
+
+
+@pytest.fixture(scope="module")
+def plug_in():
+    """Runs gossipctl's command lines with a daemon that is well."""
+    with Lab() as lab:
+        ana = lab.gossipd("ana")
+        ana.start()
+
+        def run(*argv):
+            assert argv[0] == "/usr/bin/gossipctl"
+            return subprocess.run([*GOSSIPCTL, *argv[1:]], cwd=ROOT, capture_output=True, text=True, timeout=30.0,
+                                  env={**os.environ, "GOSSIPCTL_RPC": str(ana.socket)})
+
+        yield run
+
+
+def promtool(*argv, text=None):
+    argv = [need_program("promtool", WHAT), *argv]
+    done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=60.0)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
+    nagios = re.search(r"command_line +(.*)", FILES["/etc/nagios4/conf.d/gossipd.cfg"])[1].split()
+    icinga = FILES["/etc/icinga2/conf.d/gossipd.conf"]
+    arguments = re.findall(r'"(--[\w-]+)" = "(.*)"', icinga)
+    icinga = [*json.loads(re.search(r"command = (.*)", icinga)[1]), *(word for pair in arguments for word in pair)]
+    for command in (nagios, icinga):
+        done = plug_in(*(LIMITS.get(word, word) for word in command))
+        assert (done.returncode, done.stderr) == (0, "")
+        assert done.stdout == "OK: 1 member, all is well | members=1 failed=0;0;2 troubles=0;0\n"
+
+
+def test_prometheus_takes_the_numbers_and_the_rules(plug_in, tmp_path):
+    promtool("check", "metrics", text=plug_in("/usr/bin/gossipctl", "metrics").stdout)
+    (tmp_path / "rules").write_text(FILES[RULES])
+    assert "SUCCESS: 6 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+
+
+@pytest.mark.parametrize(("series", "alerts"), [
+    # by metric of web1, its values each minute; what is reported after 20 minutes
+    ({"gossipd_members": "3x20", "gossipd_members_failed": "0x20", "gossipd_flaps_total": "7x20",
+      'gossipd_troubles{cause="restart"}': "1x20", 'gossipd_troubles{cause="stranger"}': "1x20"}, []),
+    ({"gossipd_members": "3x20", "gossipd_members_failed": "1x20", 'gossipd_troubles{cause="crash"}': "1x20"},
+     ["GossipdMembersFailed"]),
+    ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
+    ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
+    ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
+    ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
+    ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
+])
+def test_each_alert_is_for_its_trouble_alone(series, alerts, tmp_path):
+    (tmp_path / "rules").write_text(FILES[RULES])
+    names = re.findall(r"alert: (\w+)", FILES[RULES])
+    assert set(alerts) <= set(names)
+
+    def labelled(metric):
+        name, _, labels = metric.rstrip("}").partition("{")
+        return f'{name}{{{labels}{"," * bool(labels)}instance="web1",job="gossipd"}}'
+
+    values = [{"series": labelled(metric), "values": value} for metric, value in series.items()]
+    (tmp_path / "test").write_text(json.dumps({
+        "rule_files": ["rules"], "evaluation_interval": "1m",
+        "tests": [{"interval": "1m", "input_series": values, "promql_expr_test": [
+            {"expr": f'count(ALERTS{{alertname="{name}",alertstate="firing"}})', "eval_time": "20m",
+             "exp_samples": [{"labels": "{}", "value": 1}] if name in alerts else []} for name in names]}]}))
+    assert "SUCCESS" in promtool("test", "rules", str(tmp_path / "test"))
+
+
+def test_a_web_hook_gets_the_reason_as_it_is(tmp_path):
+    need_program("jq", WHAT)
+    page = (ROOT / "docs/monitoring.md").read_text()
+    script = tomllib.loads(re.search(r"^run = '''jq .*?'''$", page, re.MULTILINE | re.DOTALL)[0])["run"]
+    (tmp_path / "curl").write_text(f"#!/bin/sh\necho \"$*\" >{shlex.quote(str(tmp_path))}/arguments; exec cat\n")
+    (tmp_path / "curl").chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "GOSSIPD_REASON": REASON}
+    posted = subprocess.run(["/bin/sh", "-c", script], env=environment, capture_output=True, text=True,
+                            check=True).stdout
+    assert json.loads(posted) == {"text": REASON}
+    assert "-d @- https://" in (tmp_path / "arguments").read_text()
+
+
+def test_each_cause_has_its_row_on_the_page_about_troubles():
+    rows = re.findall(r"^\| (.*) \| `([a-z ]+)` \| .+ \|$", (ROOT / "docs/trouble.md").read_text(), re.MULTILINE)
+    (documented,) = re.findall(r"^\| `cause` \| string \| (.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
+    assert {cause for _, cause in rows} == set(re.findall(r"`([a-z ]+)`", documented))
+    said = {cause: " ".join(text for text, of in rows if of == cause) for _, cause in rows}
+    assert [text for cause, text, _ in CAUSES.values() if text not in said[cause]] == []

@@ -1,0 +1,40 @@
+"""packaging/gossipd.toml has every setting but those of the protocol, as the schema has them."""
+
+from __future__ import annotations
+
+import re
+
+from gossipd.config.loader import load
+from gossipd.config.schema import HANDLER_SETTINGS, SECTIONS, SETTINGS, Config
+from tests.support.example_toml import example
+from tests.support.paths import ROOT
+
+EXAMPLE = ROOT / "packaging/gossipd.toml"
+
+
+def test_the_example_is_the_schema():
+    assert EXAMPLE.read_text() == example(), "python -m tests.support.example_toml > packaging/gossipd.toml"
+
+
+def test_the_example_as_shipped_changes_nothing():
+    assert all(line.startswith("#") or not line for line in EXAMPLE.read_text().splitlines())
+    assert load([str(EXAMPLE)]).core == Config().core == {}
+
+
+def test_the_example_with_everything_switched_on_is_the_defaults(tmp_path):
+    file = tmp_path / "all.toml"
+    file.write_text(re.sub(r"^#(?! )", "", EXAMPLE.read_text(), flags=re.MULTILINE))
+    config = load([str(file)])
+    assert config.serf_config() == Config().serf_config()
+    assert config.swim_config("a", bytes(4), 1, 2, ()) == Config().swim_config("a", bytes(4), 1, 2, ())
+    assert list(config.given) == [(section, key) for section in SECTIONS for key in SETTINGS[section]]
+
+
+def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):
+    tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2]
+    assert re.findall(r"^# (\w+) = ", tail, flags=re.MULTILINE) == list(HANDLER_SETTINGS)
+    file = tmp_path / "handler.toml"
+    lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)      # that is for another event
+    file.write_text("[[handler]]\n" + "".join(f"{line}\n" for line in lines))
+    (hook,) = load([str(file)]).hooks
+    assert hook.filters == (("member-join", ""), ("user", "deploy")) and hook.timeout_s == 60.0

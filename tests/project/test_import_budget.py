@@ -1,0 +1,87 @@
+"""What a gossipctl that answers in 15 ms may import: a bare interpreter takes 11 of them."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from gossipd.core.commands import ChangeKeys, KeyOutcome
+from gossipd.core.serf.coordinates import Coordinate
+from tests.support.paths import ROOT
+from tests.unit.ctl.daemon import a_daemon
+from tests.unit.daemon.rpc.fakes import a_member
+
+INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | {
+    "builtins", "sys", "marshal", "posix", "zipimport", "time", "codecs", "encodings", "encodings.aliases",
+    "encodings.utf_8", "io", "abc", "stat", "posixpath", "genericpath", "os", "os.path", "__main__", "errno"}
+MEMBERS_MAY_IMPORT = {
+    "__future__", "_socket", "_struct", "struct",
+    "gossipd", "gossipd.errors", "gossipd.text", "gossipd.paths", "gossipd.msgpack_reader", "gossipd.client",
+    "gossipd.client.blocking", "gossipd.client.calls", "gossipd.client.session", "gossipd.client.records",
+    "gossipd.client.msgpack", "gossipd.client.filters",
+    "gossipd.ctl", "gossipd.ctl.main", "gossipd.ctl.spec", "gossipd.ctl.arguments", "gossipd.ctl.output",
+    "gossipd.ctl.connection", "gossipd.ctl.commands", "gossipd.ctl.commands.members", "gossipd.ctl.stdout",
+}
+SCRIPT = """
+import sys
+sys.path.insert(0, sys.argv[1])
+from gossipd.ctl.main import main
+code = main(sys.argv[2:])
+print(*sorted(sys.modules), file=sys.stderr)
+sys.exit(code)
+"""
+
+
+SERF_MAY_IMPORT = {
+    "__future__", "_socket", "_struct", "struct",
+    "gossipd", "gossipd.errors", "gossipd.text", "gossipd.paths", "gossipd.msgpack_reader", "gossipd.client",
+    "gossipd.client.blocking", "gossipd.client.calls", "gossipd.client.session", "gossipd.client.records",
+    "gossipd.client.msgpack", "gossipd.client.filters",
+    "gossipd.serfcli", "gossipd.serfcli.main", "gossipd.serfcli.spec", "gossipd.serfcli.flags",
+    "gossipd.serfcli.output", "gossipd.serfcli.client",
+}
+
+
+def gossipctl(daemon, line):
+    """stdout, and the modules that it has imported."""
+    done = subprocess.run([sys.executable, "-IS", "-c", SCRIPT, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
+                          capture_output=True, text=True)
+    assert done.returncode in (0, 3), done.stderr
+    return done.stdout, set(done.stderr.split())
+
+
+@pytest.mark.parametrize("format", ["table", "wide", "json"])
+def test_gossipctl_members_imports_next_to_nothing(tmp_path, format):
+    with a_daemon(tmp_path / "rpc.sock") as daemon:
+        shown, imported = gossipctl(daemon, f"members -o {format}")
+    assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT == set()
+
+
+def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
+    """The launcher does not look where Fedora has it, nor where Debian has it after `make install`."""
+    names = [f"web-{number:03}" for number in range(250)]
+    with a_daemon(tmp_path / "rpc.sock") as daemon:
+        daemon.backend.member_list = [a_member(name, host) for host, name in enumerate(names)]
+        shown, imported = gossipctl(daemon, "members -o name")
+    assert shown.split() == names and "msgpack" not in imported
+
+
+def test_serf_members_imports_no_more(tmp_path):
+    """Four times as long as the real one, which takes 6 ms, is 24 ms."""
+    script = SCRIPT.replace("gossipd.ctl.main", "gossipd.serfcli.main")
+    done = subprocess.run([sys.executable, "-IS", "-c", script, str(ROOT), "members", "-rpc-addr=127.0.0.1:1"],
+                          capture_output=True, text=True)
+    assert done.stdout.startswith("Error connecting to Serf agent: ")
+    assert set(done.stderr.split()) - INTERPRETER - SERF_MAY_IMPORT == set()
+
+
+@pytest.mark.parametrize("line", ["event x", "query x --node alpha", "rtt beta", "keys list", "keygen"])
+def test_other_commands_do_not_import_what_takes_long(tmp_path, line):
+    with a_daemon(tmp_path / "rpc.sock") as daemon:
+        daemon.backend.coordinates = {"alpha": Coordinate(), "beta": Coordinate()}
+        daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
+        _, imported = gossipctl(daemon, line)
+    assert imported & {"re", "socket", "typing", "dataclasses", "json", "msgpack", "logging", "argparse",
+                       "gossipd.re2.machine"} == set()

@@ -1,0 +1,152 @@
+"""Imports point down only, everywhere in a file: `docs/architecture.md`, "Who may import whom"."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from functools import cache
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+PACKAGE = ROOT / "gossipd"
+MODULES = {
+    ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__"): path
+    for path in sorted(PACKAGE.rglob("*.py"))
+}
+
+MAY_IMPORT: dict[str, tuple[str, ...]] = {
+    # folder or file of gossipd/ -> those below it
+    "errors": (),
+    "paths": ("errors",),
+    "re2": ("errors",),
+    "panic_threshold": (),
+    "text": (),
+    "msgpack_reader": (),
+    "core": ("errors", "text", "re2"),
+    "config": ("errors", "paths", "core"),
+    "client": ("errors", "text", "paths", "msgpack_reader", "re2"),
+    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config"),
+    "ctl": ("errors", "text", "paths", "re2", "panic_threshold", "config", "client"),
+    "trioclient": ("client",),
+    "serfcli": ("errors", "text", "client", "config", "core", "daemon"),
+    "__main__": ("daemon", "serfcli"),
+    "": (),
+}
+LAYERS_OF_CORE = ("wire", "swim", "serf", "node")       # each may import those before it, and what no layer owns
+
+# what computes is given time, chance and bytes: it may import no module that could fetch them
+COMPUTES = ("core", "re2")
+WORLD = ("trio", "os", "time", "socket", "signal", "pathlib", "logging", "select", "subprocess", "threading", "asyncio",
+         "selectors", "ssl", "secrets", "uuid", "tempfile", "shutil", "sdnotify")
+USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
+
+
+@cache
+def imports(path: Path) -> list[tuple[int, str]]:
+    """(line, module) of everything that a file imports, in functions and under TYPE_CHECKING too."""
+    return list(_imports(path))
+
+
+def _imports(path: Path) -> Iterator[tuple[int, str]]:
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from ((node.lineno, alias.name) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            assert node.level == 0, f"{path}:{node.lineno}: relative import"
+            module = node.module or ""
+            for alias in node.names:
+                whole = f"{module}.{alias.name}"
+                yield node.lineno, whole if whole in MODULES else module
+
+
+def within(module: str, parts: tuple[str, ...]) -> bool:
+    inner = module.removeprefix("gossipd").removeprefix(".")
+    return any(inner == one or inner.startswith(one + ".") for one in parts)
+
+
+def test_a_module_imports_only_what_lies_below_it():
+    assert [
+        f"{path}:{line}: {own or 'gossipd'} must not import {target}"
+        for name, path in MODULES.items() for own in [(name + ".").split(".")[1]]
+        for line, target in imports(path)
+        if target.startswith("gossipd.") and not within(target, (*MAY_IMPORT[own], own))
+    ] == []
+
+
+def test_a_layer_of_the_core_imports_no_layer_above_it():
+    assert [
+        f"{path}:{line}: {target}"
+        for index, layer in enumerate(LAYERS_OF_CORE)
+        for name, path in MODULES.items() if within(name, (f"core.{layer}",))
+        for line, target in imports(path)
+        if within(target, tuple(f"core.{above}" for above in LAYERS_OF_CORE[index + 1:]))
+    ] == []
+
+
+def test_what_computes_cannot_touch_the_world():
+    wrong = []
+    for name, path in MODULES.items():
+        forbidden = WORLD if within(name, COMPUTES) else () if within(name, USES_TRIO) else ("trio",)
+        wrong += [f"{path}:{line}: {target}" for line, target in imports(path)
+                  if target.partition(".")[0] in forbidden]
+    assert wrong == []
+
+
+def test_chance_is_handed_in_never_taken_from_the_random_module():
+    wrong = []
+    for name, path in MODULES.items():
+        if within(name, ("daemon", "ctl", "client")):
+            continue
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "random":
+                wrong += [f"{path}:{node.lineno}: random.{node.attr}"] if node.attr != "Random" else []
+            elif isinstance(node, ast.ImportFrom) and node.module == "random":
+                wrong += [f"{path}:{node.lineno}: {alias.name}" for alias in node.names if alias.name != "Random"]
+    assert wrong == []
+
+
+def test_nothing_of_gossipd_imports_the_client_for_trio():
+    found = [name for name, path in MODULES.items()
+             if "gossipd.client.trio" in {target for _, target in imports(path)}]
+    assert found == ["gossipd.trioclient"], "its older name"
+
+
+def test_no_two_modules_import_each_other():
+    graph = {name: {target for _, target in imports(path) if target in MODULES and target != name}
+             for name, path in MODULES.items()}
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        pytest.fail(" -> ".join(error.args[1]))
+
+
+def test_the_folders_and_files_of_the_daemon_import_each_other_in_one_direction():
+    graph: dict[str, set[str]] = {}
+    for name, path in MODULES.items():
+        if within(name, ("daemon",)) and name != "gossipd.daemon":
+            own = name.split(".")[2]
+            graph.setdefault(own, set()).update(
+                target.split(".")[2] for _, target in imports(path) if target.startswith("gossipd.daemon."))
+            graph[own].discard(own)
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        pytest.fail(" -> ".join(error.args[1]))
+
+
+def test_importing_a_package_imports_nothing_else():
+    for name, path in MODULES.items():
+        # the exception is for users: from gossipd.client import Client
+        if path.name == "__init__.py" and name != "gossipd.client":
+            assert list(imports(path)) == [], f"{path} must import nothing"
+
+
+def test_only_one_module_starts_tasks():
+    """It keeps their exceptions from ending the daemon."""
+    starters = {name for name, path in MODULES.items() for node in ast.walk(ast.parse(path.read_text()))
+                if isinstance(node, ast.Attribute) and node.attr in ("start_soon", "spawn_system_task")}
+    assert starters == {"gossipd.daemon.tasks"}

@@ -1,0 +1,125 @@
+"""The manual pages say what the program does: every flag and setting, and none that is not there."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from gossipd.config.flags import FLAGS, parse, parser
+from gossipd.config.schema import SETTINGS
+from gossipd.config.serf_json import KEYS
+from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.ctl.arguments import parse as parse_gossipctl
+from gossipd.ctl.output import Exit
+from gossipd.ctl.spec import COMMANDS
+from gossipd.daemon.handlers.environment import variables
+from gossipd.serfcli import main as serf
+from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
+from gossipd.serfcli.spec import ABOUT, CONNECTION
+from tests.support.manual import MAN, PAGES
+from tests.support.require import need_program
+from tests.unit.daemon.rpc.fakes import a_member
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_a_page_made_from_a_table_is_up_to_date(name):
+    assert (MAN / name).read_text() == PAGES[name](), "python -m tests.support.manual"
+
+
+def test_gossipds_page_has_every_flag_and_no_other():
+    text = (MAN / "gossipd.8").read_text()
+    options = [option for action in parser()._actions for option in action.option_strings]
+    synopsis, description = text.partition(".Sh DESCRIPTION")[::2]
+    listed = {f"-{flag}" for flag in re.findall(r"\.It Fl (?:h , )?(-[a-z-]+)", description)} | {"-h"}
+    assert listed == set(options)
+    assert {f"-{flag}" for flag in re.findall(r"Fl (-[a-z-]+)", synopsis)} == set(options) - {"-h"}
+
+
+@pytest.mark.parametrize("flag", FLAGS)
+def test_gossipds_page_names_the_values_as_the_help_does(flag):
+    assert f".It Fl {flag[1:]} Ar {FLAGS[flag][2]}\n" in (MAN / "gossipd.8").read_text()
+
+
+FROM_SERF = MAN / "gossipd-from-serf.7"
+WRONG_USAGE = 2     # argparse's
+PACKAGE = MAN.parent / "gossipd"
+
+
+def test_the_command_lines_for_those_who_come_from_serf_are_ones_that_the_programs_take():
+    lines = [shlex.split(line.partition(" > ")[0]) for line in re.findall(r"^\.Dl (.*)$", FROM_SERF.read_text(), re.M)]
+    assert {line[0] for line in lines} == {"gossipd", "gossipctl"}
+    for program, *argv in lines:
+        if program == "gossipd":
+            assert parse(argv).paths == ["/etc/serf/serf.json"]
+        else:
+            parse_gossipctl(argv)       # raises what it cannot read
+
+
+def test_what_is_named_to_those_who_come_from_serf_exists():
+    text = FROM_SERF.read_text()
+    settings = {f"{section}.{key}" for section, keys in SETTINGS.items() for key in keys}
+    known = {r"Ql gossipctl (\S+)": COMMANDS, r"Ql serf (\S+)": ABOUT, r"Cm ([a-z_.]+)": settings | {*KEYS},
+             r"Fl ([a-z0-9-]+)": {*AGENT_FLAGS, *CONNECTION}}
+    for pattern, names in known.items():
+        named = set(re.findall(pattern, text))
+        assert named and named <= set(names)
+
+
+def test_those_who_come_from_serf_are_told_all_exit_codes_and_no_other():
+    status = FROM_SERF.read_text().partition(".Sh EXIT STATUS\n")[2]
+    assert {int(code) for code in re.findall(r"^\.It (\d+)$", status, re.M)} == {
+        serf.EXIT_OK, serf.EXIT_FAILED, serf.EXIT_UNKNOWN, serf.INTERRUPTED}
+
+
+def page(name, section):
+    """The text of a section."""
+    return (MAN / name).read_text().partition(f".Sh {section}\n")[2].partition("\n.Sh ")[0]
+
+
+@pytest.mark.parametrize(("name", "where"), [
+    ("gossipctl.1", ["ctl", "client", "paths.py"]),
+    ("gossipd.8", ["daemon", "config", "__main__.py", "paths.py"]),
+    ("gossipd-from-serf.7", ["serfcli"]),
+])
+def test_a_page_has_every_variable_that_its_program_looks_at_and_no_other(name, where):
+    looked_at = set()
+    for path in [PACKAGE / one for one in where]:
+        for source in sorted(path.rglob("*.py")) if path.is_dir() else [path]:
+            looked_at |= set(re.findall(r'environ(?:\.get\(|\[)"(\w+)"', source.read_text()))
+    listed = re.findall(r"^\.It Ev (\w+)$", page(name, "ENVIRONMENT"), re.M)
+    assert sorted(listed) == sorted(looked_at)
+
+
+def test_no_other_part_looks_at_the_environment():
+    """`os.environb`, handed on to handlers, is none of it."""
+    lookers = {source.relative_to(PACKAGE).parts[0] for source in PACKAGE.rglob("*.py")
+               if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()}
+    assert lookers <= {"ctl", "paths.py", "daemon", "serfcli"}
+
+
+def test_the_page_of_handlers_has_every_variable_that_they_find_and_no_other():
+    found = set()
+    failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
+    for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
+        found |= {name.decode() for name in variables(event, "a", {})}
+    listed = re.findall(r"^\.It Ev (.*)$", (MAN / "gossipd-handlers.7").read_text(), re.M)
+    assert set(" , ".join(listed).split(" , ")) == found | {"SERF_TAG_ Ns Ar NAME"}
+
+
+def test_a_page_has_every_exit_code_of_its_program_and_no_other():
+    ours = {code for name, code in vars(Exit).items() if name.isupper()}
+    daemons = {int(code) for source in (PACKAGE / "daemon").rglob("*.py")
+               for code in re.findall(r"^EXIT_\w+ = (\d+)\b", source.read_text(), re.M)}
+    for name, codes in (("gossipctl.1", ours), ("gossipd.8", daemons | {WRONG_USAGE})):
+        listed = re.findall(r"^\.It (\d+)$", page(name, "EXIT STATUS"), re.M)
+        assert sorted(map(int, listed)) == sorted(codes)
+
+
+@pytest.mark.parametrize("path", sorted(MAN.iterdir()), ids=lambda path: path.name)
+def test_mandoc_finds_nothing_wrong(path):
+    mandoc = need_program("mandoc", "manual pages")
+    found = subprocess.run([mandoc, "-T", "lint", str(path)], capture_output=True, text=True).stdout
+    assert [line for line in found.splitlines() if "referenced manual not found" not in line] == []

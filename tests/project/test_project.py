@@ -1,0 +1,82 @@
+"""The frame of the project: one version, two commands, nothing skipped in silence."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import tomllib
+from functools import cache
+from pathlib import Path
+
+import gossipd
+from tests.support.paths import ROOT
+
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+
+
+@cache
+def tracked_files() -> list[Path]:
+    """Every text file of the project, as git knows them; in a tree without git, all that is not generated."""
+    listed = subprocess.run(["git", "-C", str(ROOT), "ls-files", "-z"], capture_output=True, text=True)
+    if listed.returncode == 0 and listed.stdout:
+        paths = [ROOT / name for name in listed.stdout.split("\0") if name]
+    else:
+        generated = {".venv", "build", "dist", "__pycache__", ".git"}
+        paths = [path for path in ROOT.rglob("*") if path.is_file() and not generated & set(path.parts)]
+    return [path for path in paths if path.is_file() and b"\0" not in path.read_bytes()[:8000]]
+
+
+def python_files(directory: str) -> list[Path]:
+    return [path for path in tracked_files() if path.suffix == ".py" and path.is_relative_to(ROOT / directory)]
+
+
+def test_the_version_stands_in_one_place():
+    assert re.fullmatch(r"\d+\.\d+\.0", gossipd.__version__), "packaging/version has the last number"
+    assert "version" in PYPROJECT["project"]["dynamic"] and "version" not in PYPROJECT["project"]
+    quoted = [path for path in python_files("gossipd") if f'"{gossipd.__version__}"' in path.read_text()]
+    assert quoted == [ROOT / "gossipd/__init__.py"]
+
+
+def test_the_changelog_begins_with_this_version():
+    versions = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert f"{versions[0]}.0" == gossipd.__version__
+
+
+def test_readme_names_exactly_three_commands():
+    commands = re.findall(r"^make [a-z-]+$", (ROOT / "README.md").read_text(), re.MULTILINE)
+    assert set(commands) == {"make deb", "make demo", "make test"}
+
+
+def test_ci_runs_the_test_command_of_the_readme_with_nothing_left_out():
+    script = (ROOT / ".ci/run").read_text()
+    assert "make test" in script and "GOSSIPD_TEST_REQUIRE=all" in script
+    assert os.access(ROOT / ".ci/run", os.X_OK)
+
+
+def test_every_directory_with_tests_is_a_package():
+    """Otherwise two test files of one name in different directories collide."""
+    wanted = {path.parent for path in python_files("tests")}
+    assert sorted(path for path in wanted if not (path / "__init__.py").exists()) == []
+
+
+def test_no_test_is_skipped_in_silence():
+    """Only `need` may skip: it says what was not tested, and fails where everything is required."""
+    silent = re.compile(r"pytest\.(skip|importorskip|xfail)\(|mark\.(skip|skipif|xfail)\b|unittest\.skip")
+    here = Path(__file__).resolve()
+    allowed = {here, ROOT / "tests/support/require.py"}
+    assert [str(path) for path in python_files("tests")
+            if path not in allowed and silent.search(path.read_text())] == []
+
+
+def test_sources_have_a_readable_size():
+    long = {str(path.relative_to(ROOT)): size for path in python_files("gossipd")
+            if (size := len(path.read_text().splitlines())) > 600}
+    assert long == {}, "ask which second noun lives there"
+
+
+def test_no_file_names_a_package_host_or_leaves_something_for_later():
+    forbidden = re.compile(r"py" r"pi\.org|python" r"hosted|deb\.debian\.org|\bTO" r"DO\b|\bFIX" r"ME\b")
+    found = {str(path.relative_to(ROOT)): forbidden.findall(path.read_text(errors="replace"))
+             for path in tracked_files()}
+    assert {name: words for name, words in found.items() if words} == {}

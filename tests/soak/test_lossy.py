@@ -1,0 +1,26 @@
+"""Two gossipd and two Serf agents under packet loss, for ten minutes: `make soak`, or `pytest tests/soak`."""
+
+from __future__ import annotations
+
+import time
+
+from tests.support.netns import Network
+from tests.support.processes import wait_until_together
+from tests.support.require import need_iptables
+
+LOSSY_S, RECOVER_S = 600.0, 120.0
+LOSS = ("-m", "statistic", "--mode", "random", "--probability", "0.1")      # of what comes in, UDP and TCP
+
+
+def test_nobody_is_declared_dead_by_either_kind_while_each_host_loses_a_tenth(lab):
+    need_iptables("mixed clusters under packet loss")
+    kinds = {"g1": "gossipd", "g2": "gossipd", "s1": "serf", "s2": "serf"}
+    net = lab.keep(Network(kinds))
+    agents = [lab.agent(kind, name, net[name].host, net[name].inside) for name, kind in kinds.items()]
+    lab.gather(*agents)
+    watches = [agent.watch("member-failed", "member-leave", "member-reap") for agent in agents]
+    for agent in agents:
+        net[agent.name].run("iptables", "-A", "INPUT", "-i", "eth0", *LOSS, "-j", "DROP")
+    time.sleep(LOSSY_S)
+    wait_until_together(*agents, within_s=RECOVER_S)
+    assert [watch.told() for watch in watches] == [[], [], [], []]

@@ -1,0 +1,58 @@
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from gossipd.config.schema import Config, NodeSection
+from gossipd.config.tags_file import read_tags, restore_tags, tags_text
+from gossipd.errors import ConfigError
+
+
+@given(st.dictionaries(st.text(), st.text()))
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+def test_any_tags_are_read_as_they_were_written(tmp_path: Path, tags):
+    (tmp_path / "x").write_text(tags_text(tags))
+    assert read_tags(str(tmp_path / "x")) == tags
+
+
+def test_tags_that_are_not_utf8_survive(tmp_path):
+    (tmp_path / "x").write_text(tags_text({"a": "\udcff"}))
+    assert read_tags(str(tmp_path / "x")) == {"a": "\udcff"}
+
+
+@pytest.mark.parametrize(("text", "tags"), [    # as Serf 0.9.4 wrote it; what it takes as well
+    ('{\n  "a": "\\u003cé\\u003e\\u2028\\u0008\\u000c\x7f",\n  "b": "2"\n}', {"a": "<é>\u2028\b\f\x7f", "b": "2"}),
+    ("null", {}), ("{}", {}), ('{"a": null, "b": "x"}', {"a": "", "b": "x"})])
+def test_serfs_files_are_read(tmp_path, text, tags):
+    (tmp_path / "x").write_text(text)
+    assert read_tags(str(tmp_path / "x")) == tags
+
+
+@pytest.mark.parametrize("text", ["", '["a"]', '"x"', "5", '{"a": 1}', '{"a": {}}', "{}x", "{", 9999 * "["])
+def test_other_files_are_refused_by_name(tmp_path, text):
+    (tmp_path / "x.json").write_text(text)
+    with pytest.raises(ConfigError, match=r"x\.json:(1:)? ") as refusal:
+        read_tags(str(tmp_path / "x.json"))
+    assert "\n" not in str(refusal.value)
+
+
+def test_the_tag_that_is_no_text_is_named(tmp_path):
+    (tmp_path / "x").write_text('{"role": "web", "port": 8080}')
+    with pytest.raises(ConfigError, match="; port needs quotes around 8080$"):
+        read_tags(str(tmp_path / "x"))
+
+
+def test_a_file_that_is_not_there_is_no_error_and_leaves_the_tags(tmp_path):
+    path = str(tmp_path / "none")
+    config = replace(Config(), node=NodeSection(tags_file=path))
+    assert read_tags(path) is None and restore_tags(config) is config
+
+
+def test_the_tags_of_the_file_are_the_nodes(tmp_path):
+    (tmp_path / "tags").write_text('{"a": "1"}')
+    config = replace(Config(), node=NodeSection(tags_file=str(tmp_path / "tags")))
+    assert restore_tags(config).serf_config().tags == {"a": "1"}

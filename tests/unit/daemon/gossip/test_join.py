@@ -1,0 +1,207 @@
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from gossipd.core.commands import Join
+from gossipd.core.effects import Reply
+from gossipd.core.serf.local_node import lines_of_errors, list_of_errors
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip.join import (
+    ADDRESSES_OF_NAME_MAX,
+    JOINS_MAX,
+    LOOKUP_TIMEOUT_S,
+    Joiner,
+)
+from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.tasks import Tasks
+from gossipd.errors import CommandError
+from tests.support.fakenode import FakeNode, refusing
+from tests.support.memory import MemoryNetwork
+from tests.support.virtual import in_virtual_time
+
+PORT = 7950
+
+
+class Names(trio.abc.HostnameResolver):
+    """A name service of our own: trio asks it instead of the system's."""
+
+    def __init__(self, **names: list[str]) -> None:
+        self.names = {name.replace("_", "-"): hosts for name, hosts in names.items()}
+        self.asked: list[str] = []
+
+    async def getaddrinfo(self, host: Any, port: Any, *args: Any, **kwargs: Any) -> Any:
+        name = host.decode() if isinstance(host, bytes) else host
+        self.asked.append(name)
+        if name == "slow":
+            await trio.sleep_forever()
+        if name == "busy":
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        if name not in self.names:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [_entry(address, port) for address in self.names[name]]
+
+    async def getnameinfo(self, sockaddr: Any, flags: int) -> Any:
+        raise NotImplementedError
+
+
+def _entry(host: str, port: int) -> Any:
+    if ":" in host:
+        return socket.AF_INET6, socket.SOCK_STREAM, 6, "", (host, port, 0, 0)
+    return socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port)
+
+
+class Joins:
+    """A Joiner over a fake node, which remembers the joins."""
+
+    def __init__(self, nursery: trio.Nursery) -> None:
+        self.node = FakeNode()
+        self.commands: list[Join] = []
+        self.contacted = 1
+        self.error = ""
+        self.node.on_command = self._join
+        self.engine = Engine(  # type: ignore[arg-type]
+            self.node, MemoryNetwork().port(("127.0.0.1", PORT)), Lifecycle(), trio.current_time, lambda: 0.0)
+        self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), PORT)
+        self.outcomes: list[tuple[object, str]] = []
+
+    def _join(self, command: Any, id: int) -> list[Any]:
+        self.commands.append(command)
+        return [Reply(id, self.contacted, "" if self.contacted else self.error)]
+
+    def join(self, *texts: str, replay: bool = False, own_client: bool = False) -> None:
+        self.joiner.join(list(texts), replay, lambda result, error: self.outcomes.append((result, error)), own_client)
+
+
+@asynccontextmanager
+async def a_joiner(**names: list[str]) -> AsyncIterator[Joins]:
+    trio.socket.set_custom_hostname_resolver(Names(**names))
+    async with trio.open_nursery() as nursery:
+        yield Joins(nursery)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_addresses_and_all_those_of_names_are_joined_in_the_order_given():
+    """Serf has a form with a node's name in front."""
+    async with a_joiner(seeds=["192.0.2.1", "2001:db8::1", "192.0.2.1"], other=["192.0.2.9"]) as joins:
+        joins.join("192.0.2.2:8000", "seeds", "[2001:db8::2]:9", "2001:db8::3", "bea/192.0.2.4:8000", "other",
+                   replay=True)
+    command, = joins.commands
+    assert command.addresses == [
+        ("192.0.2.2", 8000), ("192.0.2.1", PORT), ("2001:db8::1", PORT), ("2001:db8::2", 9), ("2001:db8::3", PORT),
+        ("192.0.2.4", 8000), ("192.0.2.9", PORT)]
+    assert command.replay and joins.outcomes == [(1, "")]
+
+
+@pytest.mark.parametrize(("texts", "responding", "contacted", "why"), [
+    (["me"], 1, 0, "me is the address of this node itself"),
+    (["me", "nosuch"], 1, 0, "no such host"),
+    (["me", "bea"], 0, 0, "refused"),
+    (["both"], 0, 0, "refused"),
+    (["me", "bea"], 1, 2, ""),
+    (["both"], 1, 1, ""),
+])
+@in_virtual_time
+async def test_a_join_by_gossipctl_must_reach_another_node(texts, responding, contacted, why):
+    async with a_joiner(me=["127.0.0.1"], bea=["192.0.2.1"], both=["127.0.0.1", "192.0.2.1"]) as joins:
+        joins.joiner.takes_own_address, joins.contacted, joins.error = False, responding, "refused"
+        joins.join(*texts, own_client=True)
+    (result, error), = joins.outcomes
+    assert result == contacted and (why in error if why else not error)
+    assert all(command.addresses == [("192.0.2.1", PORT)] for command in joins.commands)
+
+
+@pytest.mark.parametrize("as_serf_agent", [False, True])
+@in_virtual_time
+async def test_a_node_joins_itself_for_serfs_clients_or_as_serf_agent(as_serf_agent):
+    async with a_joiner() as joins:
+        joins.joiner.takes_own_address = as_serf_agent
+        joins.join("127.0.0.1", own_client=as_serf_agent)
+    assert joins.outcomes == [(1, "")]
+
+
+@in_virtual_time
+async def test_names_that_do_not_exist_do_not_hinder_the_others_and_are_one_line_in_the_log(caplog):
+    async with a_joiner(bea=["192.0.2.1"]) as joins:
+        joins.join("nosuch", "bea", "no\nsuch")
+    assert joins.commands[0].addresses == [("192.0.2.1", PORT)] and joins.outcomes == [(1, "")]
+    line, = caplog.messages
+    assert line.startswith("joined, but some addresses failed count=2 error='Failed to resolve nosuch: ")
+    assert "\n" not in line
+
+
+WRONG = {
+    "nosuch": "lookup nosuch: no such host", "": "address '' has no host", ":1": "address ':1' has no host",
+    "127.032.040.002": "lookup 127.032.040.002: no such host", "10.1": "lookup 10.1: no such host",
+    "a..b": "lookup a..b: no such host", "a:b:c": "lookup a:b:c: no such host", "a/b/x": "lookup b/x: no such host",
+    "/192.0.2.1": "empty node name provided", "[::1": "address '[::1': expected [host]:port",
+    "192.0.2.1:x": "address '192.0.2.1:x': port must be a number from 0 to 65535",
+    "busy": "lookup busy: Temporary failure in name resolution",
+}
+
+
+@in_virtual_time
+async def test_a_join_of_unknown_names_only_fails_with_a_line_for_each():
+    async with a_joiner() as joins:
+        joins.join(*WRONG)
+    (result, error), = joins.outcomes
+    assert result == 0 and joins.commands == []
+    assert lines_of_errors(error) == [f"Failed to resolve {text}: {why}" for text, why in WRONG.items()]
+
+
+@in_virtual_time
+async def test_a_join_that_nobody_answers_also_tells_the_unknown_names_each_in_its_place():
+    async with a_joiner(two=["192.0.2.2", "192.0.2.3"], bea=["192.0.2.1"]) as joins:
+        joins.contacted = 0
+        joins.error = list_of_errors(["1st", "2nd", "3rd"])
+        joins.join("two", "nosuch", "bea", "[::1")
+    (result, error), = joins.outcomes
+    assert result == 0 and lines_of_errors(error) == [
+        "1st", "2nd", "Failed to resolve nosuch: lookup nosuch: no such host", "3rd",
+        "Failed to resolve [::1: address '[::1': expected [host]:port"]
+
+
+@in_virtual_time
+async def test_a_slow_name_service_delays_for_a_limited_time():
+    async with a_joiner(bea=["192.0.2.1"]) as joins:
+        start = trio.current_time()
+        joins.join("slow", "bea")
+        await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
+        assert joins.outcomes == [(1, "")] and trio.current_time() - start < LOOKUP_TIMEOUT_S + 1
+        joins.join("slow")
+        await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
+        assert joins.outcomes[1] == (0, list_of_errors(["Failed to resolve slow: lookup slow: i/o timeout"]))
+
+
+@in_virtual_time
+async def test_a_name_stands_for_a_limited_number_of_addresses():
+    async with a_joiner(many=[f"192.0.2.{i}" for i in range(200)]) as joins:
+        joins.join("many")
+    assert len(joins.commands[0].addresses) == ADDRESSES_OF_NAME_MAX
+
+
+@in_virtual_time
+async def test_joins_at_once_are_limited():
+    async with a_joiner() as joins:
+        for _ in range(JOINS_MAX):
+            joins.join("slow")
+        with pytest.raises(CommandError, match="too many joins"):
+            joins.join("slow")
+        await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
+        joins.join("192.0.2.1")
+
+
+@in_virtual_time
+async def test_a_join_that_the_core_refuses_is_answered_with_its_words():
+    async with a_joiner() as joins:
+        joins.node.on_command = refusing("cannot join while leaving")
+        joins.join("192.0.2.1")
+    assert joins.outcomes == [(0, "cannot join while leaving")]

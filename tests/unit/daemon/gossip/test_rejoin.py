@@ -1,0 +1,98 @@
+"""However a node knows of the others, it finds them soon after its network works. Daemons in virtual time."""
+
+from __future__ import annotations
+
+from ipaddress import ip_network
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config, DiscoverySection
+from gossipd.core.addresses import Address
+from gossipd.core.mdns.links import Link
+from gossipd.core.serf.snapshot import Restored
+from gossipd.daemon.discovery.mdns import Shell
+from tests.support.memory import MemoryNetwork
+from tests.support.serf import broken
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.test_cluster import Daemon, seconds_until
+
+NODES = 8
+ADDRESSES = [f"127.0.0.{number}" for number in range(1, 1 + NODES)]
+CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}        # everybody from everybody
+LINK = Link("eth0", False, (ip_network("127.0.0.0/8"),))
+
+
+class Lan:
+    """The mDNS sockets of all daemons. Packets reach those that the network connects."""
+
+    def __init__(self, network: MemoryNetwork) -> None:
+        self.network = network
+        self.shells: dict[Address, Shell] = {}
+
+    async def run(self, daemon: Daemon) -> None:
+        async with trio.open_nursery() as nursery:
+            backend: Any = SimpleNamespace(engine=daemon.engine, join=daemon.joiner.join)
+            settings: Any = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
+            self.shells[daemon.address] = shell = Shell(backend, settings, nursery)
+            sockets: Any = SimpleNamespace(ask=lambda data: self.send(daemon.address, 40000, data, None),
+                                           tell=lambda data, to: self.send(daemon.address, 5353, data, to))
+            shell._open[LINK] = sockets, trio.CancelScope()
+            shell.machine.set_links([LINK], trio.current_time())
+            await shell.run_timers()
+
+    def send(self, source: Address, port: int, data: bytes, to: Address | None) -> None:
+        for address, shell in tuple(self.shells.items()):
+            if self.network.reaches(source, address) and (to is None or to[0] == address[0]):
+                shell._receive_packet(data, (source[0], port), LINK, to is None)
+
+
+async def keep_joining(daemon: Daemon) -> None:
+    """Somebody types it again until it succeeds."""
+    while not (await daemon.joiner.join_once(ADDRESSES[:1], False))[0]:
+        await trio.sleep(1.0)
+
+
+@pytest.mark.parametrize("cut_off_s", [0.0, 25.0])
+@pytest.mark.parametrize("origin, limit_s", [("command", 13.0), ("seeds", 2.0), ("snapshot", 2.0), ("discovery", 40.0)])
+@in_virtual_time
+async def test_all_find_each_other_soon_after_their_network_works(origin, limit_s, cut_off_s):
+    network = MemoryNetwork(refuses=False, groups=CUT_OFF if cut_off_s else {})
+    lan = Lan(network)
+    known = {f"n{number}": f"{host}:7946" for number, host in enumerate(ADDRESSES, 1)}
+    daemons = [Daemon(network, number, tuple(ADDRESSES) if origin == "seeds" else (),
+                      restored=Restored(known) if origin == "snapshot" else None) for number in range(1, 1 + NODES)]
+    async with trio.open_nursery() as nursery:
+        for daemon in daemons:
+            nursery.start_soon(daemon.run)
+        await trio.sleep(0.001)
+        for daemon in daemons:
+            if origin == "discovery":
+                nursery.start_soon(lan.run, daemon)
+            if origin == "command" and daemon is not daemons[0]:
+                nursery.start_soon(keep_joining, daemon)
+        await trio.sleep(cut_off_s)
+        assert not cut_off_s or all(len(daemon.sees()) == 1 for daemon in daemons)
+        network.groups = {}
+        together = dict.fromkeys(known, "alive")
+        assert await seconds_until(lambda: all(daemon.sees() == together for daemon in daemons)) < limit_s
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_whoever_is_discovered_the_members_are_not_gone_through(monkeypatch):
+    """With 5000 of them that takes 13 ms, and anybody on the link can send 100 packets a second."""
+    daemon = Daemon(MemoryNetwork(), 1, ())
+    lan = Lan(daemon.network)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(daemon.run)
+        await trio.sleep(0.001)
+        nursery.start_soon(lan.run, daemon)
+        await trio.sleep(1.0)
+        monkeypatch.setattr("gossipd.core.node.Node.living", broken)
+        shell = lan.shells[daemon.address]
+        shell.join([("127.0.0.9", 7946)])
+        assert [*shell._found.addresses] == [("127.0.0.9", 7946)]
+        nursery.cancel_scope.cancel()

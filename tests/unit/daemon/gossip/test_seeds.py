@@ -1,0 +1,314 @@
+"""Configured seeds: daemons in virtual time, then where addresses come from."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import dns.message
+import dns.resolver
+import dns.rrset
+import pytest
+import trio
+import trio.testing
+
+from gossipd.config.schema import JoinSection
+from gossipd.config.source import TEXT_BYTES_MAX
+from gossipd.core.serf.config import SerfConfig
+from gossipd.daemon.gossip import seeds
+from gossipd.daemon.gossip.join import is_ours
+from gossipd.daemon.gossip.seeds import entries, reason
+from gossipd.daemon.rpc.backend import Backend
+from gossipd.errors import GossipdError
+from tests.support.memory import MemoryNetwork
+from tests.support.virtual import in_real_time, in_virtual_time
+from tests.unit.daemon.gossip.test_join import Names
+from tests.unit.daemon.test_cluster import Daemon, seconds_until
+
+
+@asynccontextmanager
+async def daemons(
+    count: int, *texts: str, network: MemoryNetwork | None = None, **changes: Any
+) -> AsyncIterator[list[Daemon]]:
+    """They start at once, all with the same seeds: by default the addresses of all."""
+    network = network or MemoryNetwork()
+    chosen = texts or tuple(f"127.0.0.{number}" for number in range(1, 1 + count))
+    made = [Daemon(network, number, chosen, **changes) for number in range(1, 1 + count)]
+    async with trio.open_nursery() as nursery:
+        for daemon in made:
+            nursery.start_soon(daemon.run)
+        yield made
+        nursery.cancel_scope.cancel()
+
+
+def whole(made: list[Daemon]) -> bool:
+    everybody = {daemon.engine.node.name: "alive" for daemon in made}
+    return all(daemon.sees() == everybody for daemon in made)
+
+
+def troubles(daemon: Daemon) -> list[dict[str, Any]]:
+    return Backend(daemon.engine, daemon.joiner.join).health()["Troubles"]
+
+
+def causes(daemon: Daemon) -> list[str]:
+    return [one["Cause"] for one in troubles(daemon)]
+
+
+@in_virtual_time
+async def test_a_seed_that_stops_and_returns_without_memory_is_joined_again():
+    async with daemons(2, "127.0.0.2") as made:
+        await seconds_until(lambda: whole(made))
+        await trio.sleep(60.0)
+        made[1].kill()
+        await seconds_until(lambda: made[0].sees()["n2"] == "failed")
+        await trio.sleep(300.0)
+        again = Daemon(made[0].network, 2, ())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(again.run)
+            assert await seconds_until(lambda: whole([made[0], again])) < 3.0
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("count", "texts", "expected"), [
+    (1, ["127.0.0.1", "127.0.0.9"], [("seeds", "alone, cannot join 127.0.0.9 (connection refused)")]),
+    (2, ["127.0.0.1", "127.0.0.9"], []),
+    (1, ["127.0.0.1"], []),
+])
+@in_virtual_time
+async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(count, texts, expected):
+    async with daemons(count, *texts) as (first, *_):
+        await trio.sleep(15.0)
+        for _ in range(100):
+            await trio.sleep(0.1)
+            assert [(one["Cause"], one["Reason"]) for one in troubles(first)] == expected
+
+
+@in_virtual_time
+async def test_a_trouble_without_a_known_beginning_dates_from_when_it_was_first_seen():
+    async with daemons(1, "127.0.0.9") as (first,):
+        await trio.sleep(15.0)
+        backend, seen = Backend(first.engine, first.joiner.join), []
+        for unwritable in ("", "full", "full", "", "full"):
+            first.engine.unwritable = unwritable
+            seen.append({one.cause: one.since for one in backend.troubles()})
+            await trio.sleep(1.0)
+        assert [one["seeds"] for one in seen] == [15.0] * 5
+        assert [one.get("disk") for one in seen] == [None, 16.0, 16.0, None, 19.0]
+        assert backend.status().count("127.0.0.9") == 1
+
+
+@pytest.mark.parametrize("keys", [(bytes(range(16)),), ()], ids=["another key", "no key"])
+@in_virtual_time
+async def test_a_node_whose_key_keeps_it_from_its_seed_blames_only_the_key(keys):
+    async with daemons(1, keys=(bytes(16),)) as (seed,), trio.open_nursery() as nursery:
+        late = Daemon(seed.network, 2, ("127.0.0.1",), keys=keys)
+        nursery.start_soon(late.run)
+        for _ in range(200):
+            await trio.sleep(1.0)
+            assert causes(late) == ["own key"]
+        late.kill()
+
+
+@in_virtual_time
+async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_its_seeds_too():
+    async with daemons(2, "127.0.0.2", serf=SerfConfig(reconnect_timeout_s=30.0)) as made:
+        await seconds_until(lambda: whole(made))
+        made[1].kill()
+        await seconds_until(lambda: made[0].engine.node.listed() == 1)
+        assert made[0].engine.failing_seeds() and causes(made[0]) == ["isolated"]
+    async with daemons(1, "127.0.0.9") as (first,):
+        await seconds_until(lambda: first.engine.failing_seeds())
+        first.engine.waiting_for = "an address"
+        assert causes(first) == ["address"]
+
+
+@in_virtual_time
+async def test_halves_that_have_forgotten_each_other_find_together_by_their_seeds(monkeypatch):
+    monkeypatch.setattr("gossipd.core.serf.rejoin.REAPED_MAX", 0)       # they would find each other without seeds
+    serf = SerfConfig(reconnect_timeout_s=20.0, reap_interval_s=5.0)
+    async with daemons(4, "127.0.0.1", "127.0.0.4", serf=serf) as made:
+        await seconds_until(lambda: whole(made))
+        made[0].network.groups = {"127.0.0.3": 1, "127.0.0.4": 1}
+        await seconds_until(lambda: all(len(daemon.sees()) == 2 for daemon in made), 300.0)
+        made[0].network.groups = {}
+        assert await seconds_until(lambda: whole(made)) < 45.0
+
+
+@in_virtual_time
+async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
+    trio.socket.set_custom_hostname_resolver(Names(web=["127.0.0.2", "127.0.0.99"], all=["127.0.0.1", "127.0.0.99"]))
+    network = MemoryNetwork()
+    async with daemons(2, "127.0.0.1", "web", "127.0.0.9", "nosuch", "dns:all", network=network) as (one, _):
+        await trio.sleep(100.0)
+        shown = one.engine.seeds()
+        assert shown["127.0.0.1"] == "this node" and shown["web"] == "member"
+        assert shown["127.0.0.9"].startswith("connection refused, next attempt ")
+        assert shown["nosuch"].startswith("no such host, next attempt ")
+        assert shown["dns:all"].startswith("127.0.0.99:7946: connection refused, next attempt ")
+
+
+@in_virtual_time
+async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_reached():
+    network = MemoryNetwork()
+    async with daemons(1, "127.0.0.50", network=network) as (one,):
+        network.ports["127.0.0.50", 7946] = one.port        # as a router translates it
+        await trio.sleep(20.0)
+        assert one.engine.seeds()["127.0.0.50"].startswith("only this node responds there, next attempt ")
+        two = Daemon(network, 2, ())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(two.run)
+            await trio.sleep(1.0)
+            network.ports["127.0.0.50", 7946] = two.port
+            assert await seconds_until(lambda: whole([one, two])) < 7.0
+            await trio.sleep(60.0)
+            assert one.engine.seeds()["127.0.0.50"] == "member"
+            two.kill()
+            del network.ports["127.0.0.50", 7946]
+            await trio.sleep(100.0)
+            assert one.engine.seeds()["127.0.0.50"].startswith("connection refused")
+            nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_seeds_that_fail_alike_are_one_warning_within_seconds_also_in_a_cluster(caplog):
+    async with daemons(2, "127.0.0.2", *(f"127.0.0.{number}" for number in range(50, 60))) as made:
+        await trio.sleep(10.0)
+        assert whole(made)
+    lines = [line for line in caplog.messages if "seed not reached" in line]
+    assert len(lines) == len(made) and "error='connection refused'" in lines[0]
+
+
+@pytest.mark.parametrize("seed, stops", [("127.0.0.9", True), ("127.0.0.1", False), ("127.0.0.2", False)],
+                         ids=["unreachable", "this node", "another node"])
+@in_virtual_time
+async def test_a_node_gives_up_only_if_told_to_and_if_no_seed_was_ever_reached(seed, stops, monkeypatch):
+    monkeypatch.setattr("tests.unit.daemon.test_cluster.JoinSection", lambda seeds: JoinSection(seeds, retry_max=3))
+    async with daemons(2, seed) as (one, two):
+        await trio.sleep(89.0)
+        assert not one.engine.life.end_requested.is_set()
+        await trio.sleep(2.0)
+        assert one.engine.life.may_stop.is_set() == stops
+
+
+# --- which addresses are this node's ---------------------------------------------------------------------------------
+
+@in_virtual_time
+async def test_a_node_knows_its_own_addresses():
+    def ours(bound: str, *hosts: str) -> list[bool]:
+        port = MemoryNetwork().port((bound, 7946))
+        daemon.engine.port = port
+        return [is_ours(daemon.engine, (host, 7946)) for host in hosts]
+
+    daemon = Daemon(MemoryNetwork(), 1, ())
+    daemon.engine.start()
+    assert ours("127.0.0.7", "127.0.0.7", "127.0.0.1", "127.0.0.8", "192.0.2.1") == [True, True, False, False]
+    assert ours("0.0.0.0", "127.0.1.1", "0.0.0.0", "::1", "192.0.2.1") == [True, True, True, False]
+    assert ours("192.0.2.1", "127.0.1.1", "192.0.2.1", "192.0.2.2") == [True, True, False]
+    assert not is_ours(daemon.engine, ("127.0.1.1", 7947))
+
+
+# --- where addresses come from ---------------------------------------------------------------------------------------
+
+async def failure(seed: str) -> str:
+    with pytest.raises(GossipdError) as caught:
+        await entries(seed)
+    return str(caught.value)
+
+
+@in_real_time
+async def test_a_file_has_one_address_a_line_and_is_read_each_time(tmp_path):
+    path = tmp_path / "seeds"
+    assert await failure(f"file:{path}") == f"{path}: No such file or directory"
+    path.write_text("# ours\n10.0.0.1\n\n  db1.example:7947  # the old one\n")
+    assert await entries(f"file:{path}") == ["10.0.0.1", "db1.example:7947"]
+    path.write_bytes(b"\xef\xbb\xbf10.0.0.1, 10.0.0.2 # K\xf6ln\r\n10.0.0.3\tdb1 db1.example\r\n")
+    assert await entries(f"file:{path}") == ["10.0.0.1", "10.0.0.2", "10.0.0.3", "db1", "db1.example"]
+    path.write_text("# none\n")
+    assert await failure(f"file:{path}") == "no addresses"
+    path.write_text("10.0.0.1\n" * 5000)
+    assert len(await entries(f"file:{path}")) == seeds.ENTRIES_MAX
+
+
+@in_real_time
+async def test_a_command_writes_one_address_a_line(tmp_path, monkeypatch, capfd):
+    script = tmp_path / "list"
+    script.write_text("#!/bin/sh\necho 10.0.0.1\necho for the log >&2\necho $1\n")
+    script.chmod(0o755)
+    assert await entries(f"exec:{script} 10.0.0.2") == ["10.0.0.1", "10.0.0.2"]
+    assert capfd.readouterr().err == "for the log\n"
+    assert await failure(f"exec:{script} ; exit 3") == "the command failed, status=3"
+    names = [f"host-{number}.example.org" for number in range(1, 1001)]
+    assert await entries("exec:seq -f host-%g.example.org 1000") == names
+    first, second = [set(await entries("exec:seq -f host%g 5000")) for _ in range(2)]
+    assert len(first) == len(second) == seeds.ENTRIES_MAX and first != second
+    assert await failure(f"exec:head -c {TEXT_BYTES_MAX + 1} /dev/zero") == "the command printed more than 1 MiB"
+    monkeypatch.setenv("NOTIFY_SOCKET", "/run/notify")
+    monkeypatch.setenv("ZONE", "eu")
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", "/run/credentials")
+    assert await entries("exec:echo $ZONE$NOTIFY_SOCKET $CREDENTIALS_DIRECTORY") == ["eu", "/run/credentials"]
+    monkeypatch.setattr(seeds, "LOOK_TIMEOUT_S", 0.1)
+    assert await failure("exec:/bin/sleep 60") == "the command timed out"
+
+
+@pytest.fixture
+def name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Knows two service records, and a service that is not there (RFC 2782). Names are looked up in `lan.`, too."""
+    sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    sock.bind(("127.0.0.1", 0))
+
+    known = {"_gossip._tcp.example.": ["0 0 7946 a.example.", "0 0 7 b.example."],
+             "_gossip._tcp.lan.": ["0 0 7946 c.lan."], "_gone._tcp.lan.": ["0 0 0 ."]}
+
+    def serve() -> None:
+        while True:
+            data, source = sock.recvfrom(4096)
+            if not data:
+                return
+            query = dns.message.from_wire(data)
+            reply = dns.message.make_response(query)
+            name = query.question[0].name
+            if records := known.get(str(name)):
+                reply.answer.append(dns.rrset.from_text(name, 1, "IN", "SRV", *records))
+            else:
+                reply.set_rcode(3)
+            sock.sendto(reply.to_wire(), source)
+
+    made = dns.resolver.Resolver(configure=False)
+    made.nameservers, made.port = ["127.0.0.1"], sock.getsockname()[1]
+    made.search = [dns.name.from_text("lan.")]
+    monkeypatch.setattr(dns.resolver, "Resolver", lambda: made)
+    thread = threading.Thread(target=serve)
+    thread.start()
+    yield
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as end:
+        end.sendto(b"", sock.getsockname())
+    thread.join()
+    sock.close()
+
+
+@in_real_time
+async def test_service_records_name_hosts_and_ports(name_server):
+    assert sorted(await entries("srv:_gossip._tcp.example")) == ["a.example:7946", "b.example:7"]
+    assert "_nosuch._tcp.example" in await failure("srv:_nosuch._tcp.example")
+
+
+@in_real_time
+async def test_service_records_are_found_in_search_domains_and_may_deny_the_service(name_server):
+    assert await entries("srv:_gossip._tcp") == ["c.lan:7946"]
+    assert await failure("srv:_gone._tcp") == "the name service says that there is no such service"
+
+
+def test_errors_are_shown_without_serfs_words_around_them():
+    errors = {
+        "Failed to join 10.0.0.5: dial tcp 10.0.0.5:7946: i/o timeout": "no response",
+        "Failed to join ::1: dial tcp [::1]:7946: connect: no route to host": "no route to host",
+        "Failed to resolve web1: lookup web1: no such host": "no such host",
+        "Failed to resolve web1: lookup web1: i/o timeout": "the name service does not respond",
+        "Failed to join 10.0.0.5: decrypt failed": "it has another encryption key than this node, or none",
+        "this node is leaving": "this node is leaving",
+    }
+    assert {error: reason(error) for error in errors} == errors
+    assert {reason(f"1 error occurred:\n\t* {error}\n\n") for error in errors} == set(errors.values())

@@ -1,0 +1,298 @@
+from __future__ import annotations
+
+import socket
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config, NetworkSection, NodeSection
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.net import advertise as identity
+from gossipd.daemon.net import interfaces
+from gossipd.daemon.net.advertise import (
+    CHECK_S,
+    advertised_address,
+    advertised_bytes,
+    bind_address,
+    follow_address,
+    node_name,
+    resolve,
+    without_own_name,
+)
+from gossipd.daemon.net.interfaces import (
+    interface_addresses,
+    ipv4_addresses,
+    ipv6_addresses,
+)
+from gossipd.errors import GossipdError
+from tests.support.fakenode import FakeNode
+from tests.support.virtual import in_virtual_time
+
+
+def a_config(bind: str = "0.0.0.0", advertise: str = "", name: str = "", interface: str = "") -> Config:
+    network = NetworkSection(bind=bind, interface=interface, advertise=advertise)
+    return replace(Config(), node=NodeSection(name=name), network=network)
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    """Gives this machine addresses."""
+    def has(*addresses: tuple[str, str]) -> None:
+        monkeypatch.setattr(identity, "interface_addresses", lambda: list(addresses))
+    return has
+
+
+def test_a_node_is_called_as_configured_or_like_its_host():
+    assert node_name(a_config(name="ann")) == "ann"
+    assert node_name(a_config()) == socket.gethostname()
+
+
+@pytest.mark.parametrize("text, address", [
+    ("192.0.2.1", ("192.0.2.1", 7946)), ("192.0.2.1:80", ("192.0.2.1", 80)), ("[2001:db8::1]:80", ("2001:db8::1", 80)),
+    ("2001:db8::1", ("2001:db8::1", 7946)), ("localhost", ("127.0.0.1", 7946))])
+def test_the_bind_address_may_be_written_in_many_ways(text, address):
+    assert bind_address(a_config(bind=text)) == address
+
+
+def test_an_address_that_cannot_be_found_is_an_error_for_people():
+    with pytest.raises(GossipdError, match="address 'fe80::1%nosuch': Name or service not known"):
+        resolve("fe80::1%nosuch", 7946)
+
+
+def test_an_advertised_address_without_a_port_has_the_port_that_was_bound():
+    assert advertised_address(a_config("127.0.0.5:0"), ("127.0.0.5", 4711)).address == ("127.0.0.5", 4711)
+    assert advertised_address(a_config(advertise="192.0.2.9"), ("0.0.0.0", 4711)).address == ("192.0.2.9", 4711)
+    assert advertised_address(a_config(advertise="192.0.2.9:80"), ("0.0.0.0", 4711)).address == ("192.0.2.9", 80)
+
+
+@pytest.fixture
+def hosts(monkeypatch):
+    """As Debian's /etc/hosts has the name of the machine."""
+    known = {"web1": "127.0.1.1", "web2": "192.0.2.2"}
+
+    def look_up(host: str, port: int, type: int) -> list[tuple[object, ...]]:
+        return [(socket.AF_INET, type, 6, "", (known.get(host, host), port))]
+
+    monkeypatch.setattr(identity.socket, "getaddrinfo", look_up)
+
+
+@pytest.mark.parametrize(("bind", "advertise", "left"), [
+    ("0.0.0.0", "web1", ""), ("0.0.0.0", "web1:7946", ""), ("192.0.2.1:80", "web1:80", ""),
+    ("0.0.0.0", "web2", "web2"), ("0.0.0.0", "127.0.0.1", "127.0.0.1"), ("0.0.0.0", "localhost", "localhost"),
+    ("127.0.0.1", "web1", "web1"), ("0.0.0.0", "", "")])
+def test_a_name_that_others_have_too_is_not_advertised(hosts, caplog, bind, advertise, left):
+    assert without_own_name(a_config(bind, advertise)).network.advertise == left
+    assert ("is 127.0.1.1 here" in caplog.text) == (left != advertise)
+
+
+def test_a_translated_port_needs_an_address_that_others_reach(hosts):
+    with pytest.raises(GossipdError, match="set its address instead of the name"):
+        without_own_name(a_config(advertise="web1:80"))
+
+
+def test_a_node_bound_to_the_name_of_its_machine_says_that_it_is_alone(hosts, caplog):
+    without_own_name(a_config("web1"))
+    assert "network.bind: web1 is 127.0.1.1 here: other machines cannot reach this node" in caplog.text
+
+
+@pytest.mark.parametrize(("kind", "host"), [
+    *(("private", host) for host in (
+        "10.1.2.3", "172.16.0.1", "172.31.255.1", "192.168.1.1", "100.64.0.1", "100.127.0.1")),
+    *(("public", host) for host in (
+        "172.15.0.1", "172.32.0.1", "192.169.0.1", "100.63.0.1", "100.128.0.1", "11.0.0.1"))])
+def test_a_wildcard_takes_a_private_address_of_the_machine_or_else_the_first_public_one(machine, kind, host):
+    machine(("lo", "127.0.0.1"), ("eth0", host), ("eth1", "203.0.113.5"))
+    told = advertised_address(a_config(), ("0.0.0.0", 7946))
+    assert (told.address, told.why) == ((host, 7946), f"{kind} address of eth0")
+    machine(("eth1", "203.0.113.5"), ("eth0", host))
+    assert advertised_address(a_config(), ("0.0.0.0", 1)).address[0] == (host if kind == "private" else "203.0.113.5")
+
+
+def test_a_node_at_all_addresses_prefers_private_ones_and_then_ipv4(machine):
+    found = [("a", "2001:db8::1"), ("a", "203.0.113.5"), ("b", "fd12:3456::1"), ("c", "10.0.0.1")]
+    for count, (_, host) in enumerate(found, 1):
+        machine(*found[:count])
+        assert advertised_address(a_config("::"), ("::", 7946)).address[0] == host
+    machine(*found[:3])
+    assert advertised_address(a_config(), ("0.0.0.0", 7946)).address[0] == "203.0.113.5"
+
+
+@pytest.mark.parametrize("hosts", [(), ("127.0.0.1", "::1"), ("169.254.1.1", "fe80::1")], ids=str)
+def test_a_machine_without_an_address_for_others_has_none_yet(machine, hosts):
+    machine(*(("eth0", host) for host in hosts))
+    assert advertised_address(a_config("::"), ("::", 7946)) is None
+
+
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "::"])
+def test_nobody_advertises_a_wildcard(wildcard):
+    with pytest.raises(GossipdError, match="is a wildcard address"):
+        advertised_address(a_config(advertise=wildcard), ("0.0.0.0", 7946))
+
+
+def test_an_address_found_for_a_wildcard_goes_out_as_serf_sends_it_and_one_that_somebody_chose_short():
+    mapped = bytes(10) + b"\xff\xff" + bytes([10, 1, 2, 3])
+    assert [advertised_bytes(("10.1.2.3", 7946), found) for found in (True, False)] == [mapped, mapped[12:]]
+
+
+def test_the_kernel_tells_our_addresses():
+    found = interface_addresses()
+    assert ("lo", "127.0.0.1") in ipv4_addresses() and sorted(found) == sorted([*ipv4_addresses(), *ipv6_addresses()])
+
+
+def test_a_machine_without_ipv6_has_no_ipv6_addresses(monkeypatch):
+    monkeypatch.setattr(interfaces, "_PROC_IF_INET6", "/nonexistent")
+    assert ipv6_addresses() == []
+
+
+def test_addresses_that_lead_into_the_world_come_first(monkeypatch):
+    monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("docker0", "172.17.0.1"), ("eth0", "10.0.0.5")])
+    monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [("eth0", "fd00::5")])
+    monkeypatch.setattr(interfaces, "routed_hosts", lambda: ["10.0.0.5"])
+    assert interface_addresses() == [("eth0", "10.0.0.5"), ("docker0", "172.17.0.1"), ("eth0", "fd00::5")]
+
+
+@pytest.mark.parametrize(("flags", "chosen"), [
+    (["20", "80"], "2001:db8::2"), (["20", "20"], "fd00::1"), (["80", "80"], "fd00::1"), (["80", "20"], "fd00::1")])
+def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, tmp_path, flags, chosen):
+    rows = ("fd000000000000000000000000000001", "20010db8000000000000000000000002")
+    table = tmp_path / "if_inet6"
+    table.write_text("".join(f"{row} 02 40 00 {flag}     eth0\n" for row, flag in zip(rows, flags, strict=True)))
+    monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(table))
+    monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("lo", "127.0.0.1")])
+    monkeypatch.setattr(interfaces, "routed_hosts", lambda: [])
+    found = advertised_address(a_config("[::]"), ("::", 7946))
+    assert found and found.address == (chosen, 7946)
+    assert len(ipv6_addresses()) == 2, "this machine has both"
+
+
+# --- an interface instead of an address
+
+
+@pytest.fixture
+def addresses(monkeypatch):
+    """Gives this machine interfaces with addresses, IPv4 and IPv6."""
+    def has(*found: tuple[str, str]) -> None:
+        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [one for one in found if "." in one[1]])
+        monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [one for one in found if ":" in one[1]])
+        monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
+    return has
+
+
+ETH0 = [("eth0", "fe80::1"), ("eth0", "fd00::5"), ("lo", "127.0.0.1"), ("eth0", "169.254.1.1"), ("eth0", "192.0.2.5"),
+        ("eth0:1", "192.0.2.6"), ("eth1", "192.0.2.7")]
+
+
+def test_the_first_address_of_the_interface_is_bound_but_no_link_local_one(addresses):
+    addresses(*ETH0)
+    assert bind_address(a_config(interface="eth0")) == ("192.0.2.5", 7946)
+    assert bind_address(a_config("0.0.0.0:80", interface="eth1")) == ("192.0.2.7", 80)
+    addresses(("eth0", "fe80::1"), ("eth0", "fd00::5"))
+    assert bind_address(a_config(interface="eth0")) == ("fd00::5", 7946)
+
+
+@pytest.mark.parametrize("bind", ["192.0.2.5", "192.0.2.6", "fd00::5", "fe80::1"])
+def test_an_address_of_the_interface_may_be_chosen(addresses, bind):
+    addresses(*ETH0)
+    assert bind_address(a_config(bind, interface="eth0"))[0] == bind
+
+
+def test_what_serf_says_of_an_interface_is_said(addresses):
+    addresses(*ETH0)
+    with pytest.raises(GossipdError, match="^Interface 'eth0' has no '127.0.0.1' address$"):
+        bind_address(a_config("127.0.0.1", interface="eth0"))
+
+
+@pytest.mark.parametrize("found", [[("lo", "127.0.0.1")], [("eth0", "fe80::1"), ("eth0", "169.254.1.1")]], ids=str)
+def test_an_interface_without_a_usable_address_is_waited_for(addresses, found):
+    addresses(*found)
+    config = a_config(interface="eth0")
+    assert bind_address(config) == ("127.0.0.1", 7946)
+    assert advertised_address(config, ("127.0.0.1", 7946)) is None
+
+
+def test_an_interface_may_be_named_by_its_network(addresses):
+    addresses(*ETH0)
+    assert bind_address(a_config(interface="192.0.2.6/31")) == ("192.0.2.6", 7946)
+    assert bind_address(a_config("[::]:80", interface="fd00::/8")) == ("fd00::5", 80)
+    with pytest.raises(GossipdError, match="'10.0.0.0/8' has no '192.0.2.5' address"):
+        bind_address(a_config("192.0.2.5", interface="10.0.0.0/8"))
+
+
+@pytest.mark.parametrize("name", ["nope0", "x" * 300, "a\0b", "\udcff", "\ud800"])
+def test_an_interface_that_is_not_there_is_refused_by_name(name):
+    with pytest.raises(GossipdError, match=f"interface '{name}': no such network interface"):
+        bind_address(a_config(interface=name))
+
+
+def test_the_address_of_an_interface_is_advertised(addresses):
+    addresses(*ETH0)
+    found = advertised_address(a_config(interface="eth0"), ("192.0.2.5", 7946))
+    assert found and found.address == ("192.0.2.5", 7946) and found.why == "address of eth0"
+
+
+# --- addresses that come and go
+
+
+class Machine:
+    """A daemon on a machine whose addresses are `found`."""
+
+    def __init__(self, monkeypatch, bound: str = "0.0.0.0") -> None:
+        self.found: list[tuple[str, str]] = []
+        self.binds: list[tuple[str, int]] = []
+        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: self.found)
+        monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [])
+        monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
+        port = SimpleNamespace(address=(bound, 7946))
+        self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)     # type: ignore[arg-type]
+        self.engine.has_address = trio.Event()
+
+    async def has(self, *hosts: str) -> str:
+        """The machine has these addresses now. What the daemon waits for a moment later."""
+        self.found = [("eth0", host) for host in hosts]
+        await trio.sleep(CHECK_S + 0.1)
+        return self.engine.waiting_for
+
+    async def run(self, config: Config) -> None:
+        await follow_address(self.engine, config, self.binds.append)
+
+
+@in_virtual_time
+async def test_a_node_waits_for_an_address_and_follows_it(monkeypatch):
+    machine = Machine(monkeypatch)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(machine.run, a_config())
+        assert await machine.has("127.0.0.1") == "a network address" and not machine.engine.has_address.is_set()
+        assert await machine.has("10.0.0.1") == "" and machine.engine.has_address.is_set()
+        assert await machine.has("10.0.0.0", "10.0.0.1") == "" and machine.engine.node.address[0] == "10.0.0.1"
+        assert await machine.has("10.0.0.2") == "" and machine.engine.node.address[0] == "10.0.0.2"
+        assert await machine.has() == "a network address" and machine.engine.node.address[0] == "10.0.0.2"
+        assert await machine.has("10.0.0.2") == ""
+        assert machine.binds == []
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
+    machine = Machine(monkeypatch, "127.0.0.1")
+
+    def refuse(address: tuple[str, int]) -> None:
+        machine.binds.append(address)
+        if len(machine.binds) == 1:
+            raise GossipdError("port in use")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(follow_address, machine.engine, a_config(interface="eth0"), refuse)
+        machine.found = [("eth0", "10.0.0.1")]
+        await trio.sleep(CHECK_S / 2)
+        assert machine.engine.waiting_for == "a network address: port in use"
+        assert await machine.has("10.0.0.1") == "" and machine.binds == [("10.0.0.1", 7946)] * 2
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_configured_address_is_not_looked_after(monkeypatch):
+    for config in (a_config("10.0.0.1"), a_config(advertise="10.0.0.1")):
+        await Machine(monkeypatch).run(config)

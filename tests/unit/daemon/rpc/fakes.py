@@ -1,0 +1,206 @@
+"""A cluster as a session sees it: three members, commands that answer when the test says so or at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgpack import Unpacker, packb
+
+from gossipd.core.commands import Command, QueryOutcome, StartQuery
+from gossipd.core.serf.coordinates import Coordinate
+from gossipd.core.swim.table import Member
+from gossipd.daemon.engine import Done, OnPart
+from gossipd.daemon.rpc.session import Session
+from gossipd.daemon.settings import Changes
+from gossipd.errors import CommandError
+from tests.support.members import build_member
+
+VERSIONS = bytes((1, 5, 2, 2, 5, 5))
+
+
+def a_member(name: str, host: int, status: str = "alive", **more: Any) -> Member:
+    return build_member(name, bytes((192, 0, 2, host)), status=status, versions=VERSIONS, **more)
+
+
+def three_members() -> list[Member]:
+    return [
+        a_member("alpha", 11, tags={"role": "web", "dc": "east"}),
+        a_member("beta", 12, tags={"role": "db"}),
+        a_member("gamma", 13),
+    ]
+
+
+class FakeInvitations:
+    """One that was used once, and a cluster that takes this machine."""
+
+    def __init__(self) -> None:
+        self.asked: list[tuple[object, ...]] = []
+        self.error = ""
+        self.made: dict[str, Any] = {
+            "Id": 3, "Uses": 20, "Used": 1, "Expires": 1_700_003_130.0, "Name": "web2", "Host": "10.0.0.6",
+            "Line": "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "NewKey": False, "Encrypted": True, "Loopback": False,
+            "Label": False}
+        self.accepted: dict[str, Any] = {
+            "Already": False, "Cluster": "shop", "Members": 3, "Encrypted": True, "Peer": "10.0.0.5:7946", "Udp": True,
+            "Kept": True, "UnusedKey": ""}
+        self.open = [self.made]
+
+    def invite(self, uses: int, ttl_s: int, address: str, done: Done) -> None:
+        self.asked.append((uses, ttl_s, address))
+        done(None if self.error else self.made | {"Uses": uses}, self.error)
+
+    def accept(self, line: str, done: Done) -> None:
+        self.asked.append((line,))
+        done(None if self.error else self.accepted, self.error)
+
+    def all_open(self) -> dict[str, Any]:
+        return {"Invitations": self.open}
+
+    def revoke(self, id: int) -> dict[str, Any]:
+        found = [one for one in self.open if id in (0, one["Id"])]
+        return {"Revoked": len(found)}
+
+
+class NoLog:
+    """A log without lines, for sessions."""
+
+    def recent(self, level: int) -> list[str]:
+        return []
+
+    def listen(self, hear: Callable[[int, str], None], level: int) -> None:
+        pass
+
+    def mute(self, hear: Callable[[int, str], None]) -> None:
+        pass
+
+
+class FakeBackend:
+    """Engine and node, too. Commands are recorded; they succeed at once, or with `slow` when `finish` is called."""
+
+    def __init__(self, members: list[Member] | None = None, name: str = "alpha", slow: bool = False) -> None:
+        self.engine = self.node = self
+        self.name, self.slow = name, slow
+        self.members_version = 1
+        self.member_list = three_members() if members is None else members
+        self.not_found: list[Member] = []       # as `unlisted` tells them
+        self.commands: list[Command] = []
+        self.joins: list[tuple[list[str], bool]] = []
+        self.waiting: list[Done] = []
+        self.refuse = ""            # the CommandError that the next submit raises
+        self.refuse_detail = ""
+        self.join_outcome: tuple[int, str] = (1, "")
+        self.members_asked = 0
+        self.tags: dict[str, str] = {}      # as stats tells them
+        self.numbers: dict[str, str] = {}   # of the section gossipd
+        self.results: dict[type, tuple[object, str]] = {StartQuery: (QueryOutcome([], [], []), "")}
+        self.parts: list[object] = []       # told before the next command is done
+        self.hearing: list[OnPart] = []       # of commands that run
+        self.coordinates: dict[str, Coordinate] = {}
+        self.invitations = FakeInvitations()
+        self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
+        self.reload_outcome: tuple[object, str] = (Changes([], []), "")
+        self.set: list[dict[str, Any]] = []     # as `settings` tells it
+        self.troubles: list[dict[str, Any]] = []        # as `health` tells them
+
+    def members(self) -> list[Member]:
+        self.members_asked += 1
+        return list(self.member_list)
+
+    def unlisted(self) -> list[Member]:
+        return self.not_found
+
+    def stats(self) -> dict[str, dict[str, str]]:
+        return {"agent": {"name": self.name}, "serf": {"members": str(len(self.member_list))}, "tags": self.tags,
+                "gossipd": self.numbers}
+
+    def discovered(self, ask: bool) -> dict[str, Any]:
+        self.asked_to_discover = ask
+        return self.sightings
+
+    def wall(self, moment: float) -> float:
+        return 1_700_000_000.0 + moment
+
+    def coordinate(self, name: str) -> Coordinate | None:
+        return self.coordinates.get(name)
+
+    def submit(self, command: Command, done: Done, part: OnPart | None = None) -> None:
+        if self.refuse:
+            raise CommandError(self.refuse, self.refuse_detail)
+        self.commands.append(command)
+        if part is not None:
+            self.hearing.append(part)
+            for value in self.parts:
+                part(value)
+        self._end(done, *self.results.get(type(command), (None, "")))
+
+    def join(self, addresses: list[str], replay: bool, done: Done, own_client: bool) -> None:
+        self.joins.append((addresses, replay))
+        self._end(done, *self.join_outcome)
+
+    def leave(self, done: Done) -> None:
+        self._end(done, None, "")
+
+    def reload(self, done: Done) -> None:
+        self._end(done, *self.reload_outcome)
+
+    def settings(self) -> list[dict[str, Any]]:
+        return self.set
+
+    def health(self) -> dict[str, Any]:
+        failed = [member.name for member in self.member_list if member.status == "failed"]
+        return {"Cluster": "", "Node": self.name, "Members": len(self.member_list), "Failed": failed,
+                "Troubles": self.troubles}
+
+    def finish(self, result: object = None, error: str = "") -> None:
+        self.waiting.pop(0)(result, error)
+
+    def _end(self, done: Done, result: object, error: str) -> None:
+        if self.slow:
+            self.waiting.append(done)
+        else:
+            done(result, error)
+
+
+class Client:
+    """The other end of a session: sends Python values, reads them back."""
+
+    def __init__(
+        self, backend: FakeBackend | None = None, handshake: bool = True, view: str = "", **options: Any,
+    ) -> None:
+        self.backend = backend or FakeBackend()
+        self.woken = 0
+        self.notices: list[str] = []
+        self.session = Session(self.backend, "test", wake=self._wake,       # type: ignore[arg-type]
+                               notice=lambda level, line: self.notices.append(line), **{"log": NoLog()} | options)
+        if handshake:
+            greeting = {"Version": 1, "View": view}
+            assert self.ask({"Command": "handshake", "Seq": 0}, greeting) == [{"Error": "", "Seq": 0}]
+
+    def _wake(self) -> None:
+        self.woken += 1
+
+    def ask(self, *values: object) -> list[Any]:
+        self.send(*values)
+        return self.read()
+
+    def send(self, *values: object) -> None:
+        self.send_bytes(b"".join(packb(value, use_bin_type=True, unicode_errors="surrogateescape") for value in values))
+
+    def send_bytes(self, data: bytes) -> None:
+        self.session.receive(data, now=1.0)
+
+    def writes(self) -> list[bytes]:
+        found = []
+        while data := self.session.take_output():
+            found.append(data)
+        return found
+
+    def read(self) -> list[Any]:
+        return unpack(b"".join(self.writes()))
+
+
+def unpack(data: bytes) -> list[Any]:
+    unpacker = Unpacker(raw=False, unicode_errors="surrogateescape", strict_map_key=False)
+    unpacker.feed(data)
+    return list(unpacker)

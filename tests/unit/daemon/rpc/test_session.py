@@ -1,0 +1,397 @@
+"""What a client may rely on, and what it cannot do to the daemon."""
+
+from __future__ import annotations
+
+import pytest
+from msgpack import packb
+
+from gossipd.core.commands import ForceLeave, SetTags
+from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.daemon.access import Right
+from gossipd.daemon.rpc import connection as limits
+from gossipd.daemon.rpc.budget import Budget
+from gossipd.daemon.rpc.connection import RECORDS_MAX
+from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
+from gossipd.daemon.rpc.records import Encodings
+from gossipd.daemon.rpc.session import STREAMS_MAX
+from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
+
+MEMBERS = {"Command": "members", "Seq": 1}
+FAILED = MemberEvent("member-failed", [a_member("gamma", 13, "failed")])
+DEPLOY = UserEvent("deploy", b"v1", 7, True)
+
+
+def ok(seq):
+    return {"Error": "", "Seq": seq}
+
+
+# --- order ---
+
+def test_later_requests_wait_while_a_command_runs():
+    client = Client(FakeBackend(slow=True))
+    client.send({"Command": "join", "Seq": 1}, {"Existing": ["seed"]}, {"Command": "stats", "Seq": 2})
+    assert client.read() == []
+    client.backend.finish(1)
+    assert [value.get("Seq") for value in client.read()] == [1, None, 2, None]
+
+
+def test_the_shell_is_woken_when_a_command_ends_later():
+    client = Client(FakeBackend(slow=True))
+    client.send({"Command": "force-leave", "Seq": 1}, {"Node": "x"})
+    assert client.woken == 0
+    client.backend.finish()
+    assert client.woken == 1 and client.read() == [ok(1)]
+
+
+def test_streams_flow_while_a_command_runs():
+    client = Client(FakeBackend(slow=True))
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    client.send({"Command": "join", "Seq": 2}, {"Existing": ["seed"]})
+    client.session.on_event(DEPLOY, now=2.0)
+    assert client.read()[0] == ok(1)
+    assert client.woken == 1
+
+
+def test_many_requests_that_end_at_once_do_not_nest():
+    client = Client()
+    client.send(*[{"Command": "force-leave", "Seq": 1}, {"Node": "x"}] * 3000)
+    assert len(client.read()) == 3000
+
+
+def test_a_command_that_ends_after_the_client_is_gone_is_heard_by_nobody():
+    client = Client(FakeBackend(slow=True))
+    client.send({"Command": "join", "Seq": 1}, {"Existing": ["seed"]})
+    client.session.close()
+    client.backend.finish(1)
+    assert client.read() == [] and client.woken == 0
+
+
+# --- commands ---
+
+def test_a_failed_join_has_a_body_too():
+    client = Client()
+    client.backend.join_outcome = (0, "1 error occurred:\n\t* no\n\n")
+    header, body = client.ask({"Command": "join", "Seq": 1}, {"Existing": ["a"], "Replay": True})
+    assert header["Error"] and body == {"Num": 0}
+    assert client.backend.joins == [(["a"], True)]
+
+
+def test_tags_are_asked_for_as_changes():
+    client = Client()
+    changes = {"Tags": {"dc": "west", "n": "1"}, "DeleteTags": ["dc", "role", "nosuch"]}
+    client.ask({"Command": "tags", "Seq": 1}, changes)
+    assert client.backend.commands == [SetTags({"dc": "west", "n": "1"}, ["dc", "role", "nosuch"])]
+    client.ask({"Command": "tags", "Seq": 2}, {"DeleteTags": {"dc": "role"}})
+    assert client.backend.commands[1] == SetTags({}, ["dc", "role"])
+
+
+def test_force_leave_without_prune_does_not_prune():
+    client = Client()
+    client.ask({"Command": "force-leave", "Seq": 1}, {"Node": "beta"})
+    client.ask({"Command": "force-leave", "Seq": 2}, ["beta", 1])
+    assert client.backend.commands == [ForceLeave("beta", False), ForceLeave("beta", True)]
+
+
+def test_leave_is_answered_and_the_session_ends():
+    client = Client(FakeBackend(slow=True))
+    client.send({"Command": "leave", "Seq": 1})
+    assert not client.session.closed
+    client.backend.finish()
+    assert client.read() == [ok(1)] and client.session.closed
+
+
+def test_members_are_encoded_once_until_they_change():
+    client, encodings = Client(), Encodings()
+    others = [Client(client.backend, encodings=encodings) for _ in range(5)]
+    replies = [other.ask(MEMBERS) for other in others]
+    assert replies.count(replies[0]) == 5 and client.backend.members_asked == 1
+    client.backend.members_version += 1
+    client.backend.member_list.pop()
+    assert len(others[0].ask(MEMBERS)[1]["Members"]) == 2
+
+
+def test_an_ipv4_address_is_sent_in_four_bytes_even_if_it_came_in_sixteen():
+    member = a_member("six", 1)
+    member.addr = bytes(10) + b"\xff\xff\x7f\x00\x00\x01"
+    assert Client(FakeBackend([member])).ask(MEMBERS)[1]["Members"][0]["Addr"] == b"\x7f\x00\x00\x01"
+
+
+def test_names_that_are_not_utf8_pass_through():
+    client = Client(FakeBackend([a_member("\udcff\x00x", 1)]))
+    client.send(MEMBERS)
+    assert b"\xa3\xff\x00x" in b"".join(client.writes())
+
+
+# --- clients that poll ---
+
+@pytest.mark.parametrize("seq", [0, 10, 127, 128, 255, 256, 2570, 65535, 65536, 2**32 - 1])
+def test_a_poll_gets_the_reply_of_any_other_request(seq):
+    client = Client()
+    client.send({"Command": "members", "Seq": seq})
+    reply, = client.writes()
+    for request in ({"Command": "members", "Seq": seq}, {"Seq": seq, "Command": "members"}):
+        client.ask(MEMBERS)
+        assert client.session.answer_poll(packb(request)) == reply
+        assert client.ask({})[0] == ok(seq)     # an empty header repeats the last one
+        for other in (packb(request)[:-1], 2 * packb(request), packb(request | {"Command": "stats"}), b""):
+            assert client.session.answer_poll(other) == b""
+
+
+@pytest.mark.parametrize("meanwhile", [
+    pytest.param(lambda client: setattr(client.backend, "members_version", 2), id="the list has changed"),
+    pytest.param(lambda client: client.send(MEMBERS), id="a reply waits"),
+    pytest.param(lambda client: client.send_bytes(b"\x92"), id="a header is incomplete"),
+    pytest.param(lambda client: client.send({"Command": "event"}), id="a body is missing"),
+    pytest.param(lambda client: client.send({"Command": "leave"}), id="a command runs"),
+    pytest.param(lambda client: client.session.close(), id="the session is closed"),
+])
+def test_a_poll_takes_no_shortcut_when(meanwhile):
+    client = Client(FakeBackend(slow=True))
+    client.ask(MEMBERS)
+    meanwhile(client)
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+
+
+def test_a_poll_takes_no_shortcut_while_memory_or_time_is_short():
+    now, held = 0.0, limits.Held()
+    budget = Budget(lambda: now)
+    client = Client(held=held, budget=budget)
+    client.ask(MEMBERS)
+    held.total = limits.HELD_BYTES_MAX
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+    held.total, now = 0, 2.0
+    assert client.session.answer_poll(packb(MEMBERS))
+    budget.charge()
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+
+
+@pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Right.NONE}], ids=str)
+def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
+    client = Client(**options)
+    assert client.ask(MEMBERS)[0]["Error"]
+    assert client.session.answer_poll(packb(MEMBERS)) == b""
+
+
+# --- filtered members ---
+
+def names(reply):
+    return sorted(member["Name"] for member in reply[1]["Members"])
+
+
+@pytest.mark.parametrize(("filters", "expected"), [
+    ({}, ["alpha", "beta", "gamma"]),
+    ({"Name": "al"}, []),
+    ({"Name": "al.*"}, ["alpha"]),
+    ({"Name": "alp|ta"}, ["alpha", "beta"]),            # ^alp or ta$: there is no group around it
+    ({"Status": "alive", "Tags": {"role": "web|db"}}, ["alpha", "beta"]),
+    ({"Tags": {"role": ""}}, ["gamma"]),
+    ({"Tags": {"nosuch": ".*"}}, ["alpha", "beta", "gamma"]),
+    ({"Tags": {"role": "web", "dc": "west"}}, []),
+    ({"Status": "suspect"}, []),
+])
+def test_filters_are_expressions_for_the_whole_value(filters, expected):
+    assert names(Client().ask({"Command": "members-filtered", "Seq": 1}, filters)) == expected
+
+
+@pytest.mark.parametrize("expression", ["(", "(?=a)", r"(a)\1", "a{1001}", r"a\Z"])
+def test_an_expression_that_re2_refuses_closes_without_a_reply(expression):
+    client = Client()
+    assert client.ask({"Command": "members-filtered", "Seq": 1}, {"Name": expression}) == []
+    assert client.session.closed and client.notices
+
+
+def test_as_many_expressions_as_anybody_needs_are_taken():
+    tags = {f"t{n}": "|x[a-z]*" for n in range(16)}
+    reply = Client().ask({"Command": "members-filtered", "Seq": 1}, {"Tags": tags, "Status": "alive", "Name": ".*"})
+    assert names(reply) == ["alpha", "beta", "gamma"]
+
+
+def test_the_own_view_shows_what_only_gossipd_knows():
+    suspect = a_member("gamma", 13, state="suspect", incarnation=4, changed=10.0, reason="beta: no ack", rtt_s=0.5)
+    backend = FakeBackend([a_member("alpha", 11, state="alive"), suspect])
+    request = {"Command": "members-filtered", "Seq": 1}
+    _, plain = Client(backend).ask(request, {"Name": "gamma"})
+    assert "State" not in plain["Members"][0]
+    client = Client(backend, view="gossipd")
+    _, own = client.ask(request, {"Name": "gamma"})
+    assert own["Members"][0] == plain["Members"][0] | {
+        "State": "suspect", "Incarnation": 4, "Since": 1_700_000_010.0, "Reason": "beta: no ack", "RTT": 0.5}
+    assert names(client.ask(request, {"Status": "suspect"})) == ["gamma"]
+    assert names(client.ask(request, {"Status": "alive"})) == ["alpha", "gamma"]
+
+
+# --- streams ---
+
+def test_the_reply_to_stream_is_written_alone():
+    client = Client()
+    client.send({"Command": "stream", "Seq": 5}, {"Type": "*"})
+    client.session.on_event(DEPLOY, now=2.0)
+    first, second = client.writes()
+    assert first == packb(ok(5))
+    assert second.startswith(packb(ok(5))) and len(second) > len(first)
+
+
+def test_each_stream_hears_what_it_asked_for_under_its_own_number():
+    client = Client()
+    client.ask({"Command": "stream", "Seq": 5}, {"Type": "member-failed"})
+    client.ask({"Command": "stream", "Seq": 6}, {"Type": "user:deploy,member-failed"})
+    client.session.on_event(FAILED, now=2.0)
+    client.session.on_event(DEPLOY, now=2.0)
+    client.session.on_event(UserEvent("other", None, 8, False), now=2.0)
+    values = client.read()
+    assert [value["Seq"] for value in values[::2]] == [5, 6, 6]
+    assert values[5] == {"Coalesce": True, "Event": "user", "LTime": 7, "Name": "deploy", "Payload": b"v1"}
+
+
+def test_only_gossipds_own_clients_hear_why_a_member_failed_and_what_changed():
+    encodings, backend = Encodings(), FakeBackend()
+    failed = MemberEvent("member-failed", [a_member("gamma", 13, "failed", reason="no answer",
+                                                    previous={"status": "alive"})])
+    heard = []
+    for view in ("", "gossipd", ""):
+        client = Client(backend, encodings=encodings, view=view)
+        client.ask({"Command": "stream", "Seq": 5}, {"Type": "*"})
+        client.session.on_event(failed, now=2.0)
+        heard.append(client.read()[1]["Members"][0])
+    assert heard[0] == heard[2] and "Reason" not in heard[0] and "Previous" not in heard[0]
+    assert heard[1]["Reason"] == "no answer"
+    assert heard[1]["Previous"] == {"Address": None, "Status": "alive", "Tags": None}
+
+
+def test_queries_are_numbered_for_each_connection():
+    client = Client()
+    for seq in (5, 6):
+        client.ask({"Command": "stream", "Seq": seq}, {"Type": "query"})
+    for id in (900, 901):
+        client.session.on_event(QueryEvent(id, "load", None, 3, "beta", 9.0), now=2.0)
+    assert [value["ID"] for value in client.read()[1::2]] == [1, 2, 3, 4]
+
+
+def test_a_stopped_stream_is_silent_and_its_number_is_free_again():
+    client = Client()
+    stream = {"Command": "stream", "Seq": 5}, {"Type": "*"}
+    client.ask(*stream)
+    assert client.ask(*stream) == [{"Error": "Stream with given sequence exists", "Seq": 5}]
+    assert client.ask({"Command": "stop", "Seq": 6}, {"Stop": 5}) == [ok(6)]
+    client.session.on_event(DEPLOY, now=2.0)
+    assert client.read() == []
+    assert client.ask(*stream) == [ok(5)]
+
+
+def test_streams_per_connection_are_bounded():
+    client = Client()
+    for seq in range(STREAMS_MAX):
+        client.ask({"Command": "stream", "Seq": seq}, {})
+    assert client.ask({"Command": "stream", "Seq": 999}, {})[0]["Error"]
+    assert not client.session.closed
+
+
+@pytest.mark.parametrize(("tags", "error"), [
+    ({f"t{n}": "x" for n in range(17)}, "more than 16 tags"),
+    ({"role": "a" * PATTERN_CHARS_MAX, "dc": "a"}, "longer than 4096 characters together"),
+    ({"role": "(a|b){900}", "dc": "(a|b){900}", "x": "(a|b){900}"}, "too much work"),
+    ({"role": "(.?){500}z", "dc": ".*"}, "takes too much work"),
+])
+def test_expressions_that_would_take_long_together_are_refused(tags, error, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.rpc.member_filters.WORK_MAX", 4000)
+    client = Client()
+    client.ask({"Command": "members-filtered", "Seq": 1}, {"Tags": tags})
+    assert client.session.closed and error in client.notices[0]
+
+
+class FakeBudget(Budget):
+    has_room = True
+
+
+def test_requests_wait_unread_while_others_come_first():
+    budget = FakeBudget(lambda: 0.0)
+    client = Client(budget=budget)
+    budget.has_room = False
+    assert client.ask(MEMBERS) == []
+    assert not client.session.wants_input and client.ask(MEMBERS) == []
+    budget.has_room = True
+    client.send_bytes(b"")
+    assert client.session.wants_input and not client.session.paused
+    assert [value for value in client.read() if "Seq" in value] == [ok(1), ok(1)]
+
+
+def test_a_request_for_which_there_is_no_memory_closes_that_client():
+    client = Client()
+
+    def too_many():
+        raise MemoryError
+
+    client.backend.members = too_many
+    client.send(MEMBERS)
+    assert client.session.closed and client.notices == ["Failed to evaluate request: out of memory"]
+
+
+# --- clients that do not read ---
+
+def test_a_stream_that_nobody_reads_keeps_its_oldest_records_and_drops_the_newest():
+    client = Client()
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    for number in range(600):
+        client.session.on_event(UserEvent("e", None, number, False), now=2.0)
+    assert len(client.notices) == 600 - RECORDS_MAX and "Dropping event" in client.notices[0]
+    assert [value["LTime"] for value in client.read()[1::2]] == list(range(RECORDS_MAX))
+    client.session.on_event(UserEvent("e", None, 700, False), now=3.0)
+    assert client.read()[1]["LTime"] == 700 and not client.session.closed
+
+
+def test_requests_are_not_begun_while_much_is_unwritten():
+    backend = FakeBackend([a_member(f"node-{i}", 1) for i in range(1000)])
+    client = Client(backend)
+    client.send(*[MEMBERS] * 100)
+    assert not client.session.closed
+    assert client.session._unsent < 2 * limits.UNSENT_BYTES_HIGH
+    assert len(client.read()) == 200
+
+
+def test_a_client_that_subscribes_and_never_reads_is_closed_in_the_end():
+    client = Client()
+    many = MemberEvent("member-join", [a_member(f"node-{i}", 1) for i in range(1000)])
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    for _ in range(200):
+        client.session.on_event(many, now=2.0)
+    assert client.session.closed and client.woken
+    assert client.session.take_output() == b""
+
+
+def test_a_large_request_is_read_to_its_end():
+    client = Client()
+    request = packb({"Command": "force-leave", "Seq": 1}) + packb({"Node": "x" * (3 * limits.INPUT_BYTES_HIGH)})
+    client.send_bytes(request[:-1])
+    assert client.session.wants_input
+    client.send_bytes(request[-1:])
+    assert client.read() == [ok(1)]
+
+
+def test_the_shell_is_told_to_stop_reading_and_input_is_bounded_if_it_does_not():
+    client = Client(FakeBackend(slow=True))
+    client.send({"Command": "join", "Seq": 1}, {"Existing": ["seed"]})
+    assert client.session.wants_input
+    client.send(*[MEMBERS] * 5000)
+    assert not client.session.wants_input and not client.session.closed
+    client.send(*[MEMBERS] * 100_000)
+    assert client.session.closed
+
+
+# --- keys ---
+
+def test_a_refused_request_has_its_body_skipped():
+    client = Client(auth_key="s3cret")
+    refused = {"Error": "Authentication required", "Seq": 1}
+    assert client.ask({"Command": "join", "Seq": 1}, {"Existing": ["a"]}) == [refused]
+    assert client.notices == ["Client sending commands before auth"]
+    assert client.ask({"Command": "auth", "Seq": 2}, {"AuthKey": "s3cret"}) == [ok(2)]
+    assert client.ask({"Command": "join", "Seq": 3}, {"Existing": ["a"]}) == [ok(3), {"Num": 1}]
+
+
+def test_a_wrong_key_does_not_revoke_access():
+    client = Client(auth_key="s3cret")
+    client.ask({"Command": "auth", "Seq": 1}, {"AuthKey": "s3cret"})
+    for wrong in ("S3cret", "\udcff", ""):
+        reply = client.ask({"Command": "auth", "Seq": 2}, {"AuthKey": wrong})
+        assert reply == [{"Error": "Invalid authentication token", "Seq": 2}]
+    assert client.ask(MEMBERS)[0] == ok(1)

@@ -1,0 +1,181 @@
+"""The snapshot's file under a running daemon. In real time: threads do the writing."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.core.events import MEMBER_JOIN
+from gossipd.core.guard import Guard
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.lamport import LamportClock
+from gossipd.core.serf.snapshot import Restored, Snapshot
+from gossipd.daemon.rpc.listeners import bind_rpc_unix
+from gossipd.daemon.state import snapshot as module
+from gossipd.daemon.state.files import OwnFile, state_file
+from gossipd.daemon.state.snapshot import Recorder, read_snapshot
+from gossipd.errors import GossipdError
+from tests.support.serf import replay
+from tests.support.virtual import in_real_time, until
+
+QUICK = SerfConfig(snapshot_flush_s=0.01, snapshot_recovery_s=0.02)
+NEVER = SerfConfig(snapshot_flush_s=3600.0)
+NO_SPACE = OSError(28, "No space left on device")
+
+
+class AFile(OwnFile):
+    """Fails as told; may hang until told otherwise."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(str(path))
+        self.error: OSError | None = None
+        self.writes = 0
+        self.gate = threading.Event()
+        self.gate.set()
+
+    def replace(self, text: bytes) -> None:
+        self.gate.wait(10.0)
+        if self.error is not None:
+            raise self.error
+        super().replace(text)
+        self.writes += 1
+
+
+class Daemon:
+    """What the recorder sees of a daemon: a snapshot machine, a clock, counters, an end."""
+
+    def __init__(self, tmp_path: Path, config: SerfConfig = QUICK) -> None:
+        self.file = AFile(tmp_path / "snapshot")
+        self.snapshot = Snapshot(replay(b"".join(self.file.read())))
+        self.clock, self.counters, self.ending = LamportClock(), [], trio.Event()
+        serf = SimpleNamespace(snapshot=self.snapshot, clocks=SimpleNamespace(member=self.clock))
+        node = SimpleNamespace(serf=serf, config=SimpleNamespace(serf=config))
+        self.recorder = Recorder(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
+
+    def joins(self, name: str) -> None:
+        self.snapshot.member(MEMBER_JOIN, name, ("10.0.0.1", 7946))
+
+    def kept(self) -> Restored:
+        """What a restart would find."""
+        return replay(Path(self.file.path).read_bytes())
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Ended as the daemon ends: by being cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.recorder.run, self.ending)
+            yield
+            nursery.cancel_scope.cancel()
+
+
+def test_a_file_is_read_and_its_oddities_are_told(tmp_path, caplog):
+    (tmp_path / "s").write_bytes(b"alive: a 10.0.0.1:7946\n\x00\x00\nclock: 7\nclock: 8")
+    with caplog.at_level(logging.INFO):
+        restored = read_snapshot(OwnFile(str(tmp_path / "s")), False)
+    assert (restored.alive, restored.clock) == ({"a": "10.0.0.1:7946"}, 7)
+    assert "unrecognized" in caplog.text and "incomplete" in caplog.text and "restored path=" in caplog.text
+
+
+def test_of_many_oddities_the_first_are_told(tmp_path, caplog):
+    (tmp_path / "s").write_bytes(b"?\n" * 1000)
+    read_snapshot(OwnFile(str(tmp_path / "s")), False)
+    assert len(caplog.records) == 11 and "990 more" in caplog.text
+
+
+def test_a_missing_file_is_an_empty_one_and_an_unreadable_one_ends_the_start(tmp_path):
+    assert read_snapshot(OwnFile(str(tmp_path / "s")), False) == Restored()
+    with pytest.raises(GossipdError, match=str(tmp_path)):
+        read_snapshot(OwnFile(str(tmp_path)), False)
+
+
+def test_in_a_directory_that_was_deleted_relative_paths_are_no_traceback(tmp_path, monkeypatch):
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    (tmp_path / "gone").rmdir()
+    assert read_snapshot(OwnFile("s"), False) == Restored()    # that it cannot be written, the log will say
+    with pytest.raises(GossipdError, match="No such file"):
+        bind_rpc_unix("s")
+
+
+def test_a_service_has_its_files_in_the_state_directory_and_others_have_none(monkeypatch):
+    monkeypatch.delenv("STATE_DIRECTORY", raising=False)
+    assert state_file("snapshot") == ""
+    monkeypatch.setenv("STATE_DIRECTORY", "/var/lib/gossipd:/var/lib/other")
+    assert state_file("snapshot") == "/var/lib/gossipd/snapshot"
+
+
+@in_real_time
+async def test_the_file_is_free_for_others_at_the_end_and_not_before(tmp_path):
+    daemon = Daemon(tmp_path)
+    async with daemon.running():
+        with pytest.raises(GossipdError, match=f"{daemon.file.path}: in use by another process"):
+            read_snapshot(OwnFile(daemon.file.path), False)
+    assert read_snapshot(OwnFile(daemon.file.path), False).warnings == []
+
+
+# writing
+
+@in_real_time
+async def test_what_changes_is_on_the_disk_soon_and_nothing_is_written_without_a_change(tmp_path):
+    daemon = Daemon(tmp_path)
+    async with daemon.running():
+        daemon.joins("a")
+        daemon.clock.witness(7)
+        await until(lambda: daemon.file.writes and daemon.kept().alive == {"a": "10.0.0.1:7946"})
+        writes = daemon.file.writes
+        await trio.sleep(0.05)
+        assert daemon.file.writes == writes and daemon.kept().clock == 7
+
+
+@in_real_time
+async def test_a_leave_a_save_and_the_end_do_not_wait_for_the_next_write(tmp_path):
+    daemon = Daemon(tmp_path, NEVER)
+    async with daemon.running():
+        daemon.joins("a")
+        await daemon.recorder.save()
+        assert list(daemon.kept().alive) == ["a"]
+        daemon.joins("b")
+        daemon.ending.set()
+        await until(lambda: list(daemon.kept().alive) == ["a", "b"])
+        daemon.joins("c")
+    assert list(daemon.kept().alive) == ["a", "b", "c"]
+
+
+@in_real_time
+async def test_a_disk_that_hangs_holds_nobody_up_and_no_old_version_replaces_a_new_one(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(module, "DISK_WAIT_S", 0.02)
+    daemon = Daemon(tmp_path, NEVER)
+    async with daemon.running():
+        daemon.file.gate.clear()
+        for name in "abc":
+            daemon.joins(name)
+            await daemon.recorder.save(0.01)
+        daemon.file.gate.set()
+        await daemon.recorder.save(5.0)
+        await trio.sleep(0.05)
+        assert list(daemon.kept().alive) == ["a", "b", "c"] and not caplog.text
+        daemon.joins("d")
+        daemon.file.gate.clear()
+    daemon.file.gate.set()
+    assert "the disk is too slow" in caplog.text
+
+
+@in_real_time
+async def test_on_a_full_disk_it_runs_on_says_so_once_and_recovers_with_everything(tmp_path, caplog):
+    daemon = Daemon(tmp_path)
+    with caplog.at_level(logging.INFO):
+        async with daemon.running():
+            daemon.file.error = NO_SPACE
+            daemon.joins("a")
+            await trio.sleep(0.1)
+            assert daemon.counters == ["snapshot failures"] and caplog.text.count("cannot write") == 1
+            daemon.file.error = None
+            await until(lambda: list(daemon.kept().alive) == ["a"])
+            await until(lambda: "can be written again" in caplog.text)

@@ -1,0 +1,31 @@
+"""The paths that the daemon uses, compared with the sandbox of its service."""
+
+from __future__ import annotations
+
+import re
+
+from gossipd.config.schema import Config, JoinSection, SnapshotSection
+from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, sandbox_warnings
+from tests.support.require import ROOT
+
+UNIT = dict(line.partition("=")[::2] for line in (ROOT / "systemd/gossipd.service").read_text().splitlines())
+
+
+def test_of_proc_the_daemon_needs_only_its_own_process():
+    named = {path for file in (ROOT / "gossipd/daemon").rglob("*.py")
+             for path in re.findall(r'"(/proc/[^"]*)"', file.read_text())}
+    assert UNIT["ProcSubset"] == "pid"
+    assert {path for path in named if not path.startswith("/proc/self/")} == {"/proc/locks"}    # adds a pid to an error
+
+
+def test_the_tables_of_hidden_paths_are_those_of_the_unit():
+    assert UNIT["ProtectHome"] == UNIT["PrivateTmp"] == "yes"
+    assert UNIT["InaccessiblePaths"].replace("-", "").split() == [*HIDDEN["InaccessiblePaths"]]
+    assert UNIT["NoExecPaths"].split() == [*NOT_EXECUTABLE["NoExecPaths"], *HIDDEN["PrivateTmp"]]
+
+
+def test_a_setting_with_a_path_that_the_service_cannot_use_is_a_warning():
+    seeds = ("file:/home/ann/seeds", "file:/var/lib/gossipd/seeds", "exec:/var/lib/gossipd/find a", "exec:/homes/find")
+    config = Config(join=JoinSection(seeds=seeds), snapshot=SnapshotSection(path="/tmp/snapshot"))
+    assert [warning.partition(":")[0] for warning in sandbox_warnings(config, ["/etc/gossipd/a.toml"])] == [
+        "/home/ann/seeds", "/tmp/snapshot", "/var/lib/gossipd/find"]

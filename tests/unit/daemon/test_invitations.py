@@ -1,0 +1,596 @@
+"""`gossipctl invite` and `accept` as daemons carry them out, in virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from errno import EHOSTUNREACH
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from gossipd.config.schema import Config, EncryptionSection, Given, JoinSection
+from gossipd.config.source import Beside
+from gossipd.core.addresses import Address
+from gossipd.core.commands import Join
+from gossipd.core.effects import Effect
+from gossipd.core.invitations import SAME_NAME_S
+from gossipd.core.serf.change_queue import Kept
+from gossipd.core.wire.invitation import Newcomer, read_secret, secret_text
+from gossipd.daemon.invitations import ANSWER_S, RESPONSE_BYTES_MAX, TRIES_MAX, UDP_S, InvitationCommands, reachable
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.tasks import Tasks
+from gossipd.errors import CommandError
+from tests.support.memory import MemoryNetwork
+from tests.support.virtual import at_once, in_virtual_time
+from tests.unit.daemon.test_cluster import Daemon
+
+OLD, NEW = b"o" * 32, b"n" * 32
+AGAIN = "does not know this line: was gossipd restarted there? Type gossipctl invite there again"
+
+
+@pytest.fixture(autouse=True)
+def no_threads(monkeypatch: Any) -> None:
+    monkeypatch.setattr("gossipd.daemon.invitations.in_thread", at_once)
+
+
+class Machine(Daemon):
+    """Node `n1` at 127.0.0.1, and so on. `settings` are those of the file, other changes are of the node."""
+
+    def __init__(self, network: MemoryNetwork, number: int, settings: Config | None = None, **changes: Any) -> None:
+        super().__init__(network, number, (), **changes)
+        self.engine.node.keeps_keys = True
+        self.settings = settings or Config(core={"swim.cluster": changes.get("cluster", "")})
+        self.connect: Callable[[Address], Any] = network.connect
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            self.commands = InvitationCommands(
+                self.engine, lambda to: self.connect(to), Tasks(nursery, self.engine.guard), Settings(self.settings))
+            await super().run()
+            nursery.cancel_scope.cancel()
+
+    async def ask(self, start: Callable[..., None], *arguments: Any) -> Any:
+        """The result of a command, or its error."""
+        results: list[Any] = []
+        start(*arguments, lambda result, error: results.append(error or result))
+        with trio.fail_after(60):
+            while not results:
+                await trio.sleep(0.01)
+        return results[0]
+
+    async def invite(self, uses: int = 1, ttl_s: int = 600, address: str = "") -> Any:
+        return await self.ask(self.commands.invite, uses, ttl_s, address)
+
+    async def accept(self, line: str) -> Any:
+        return await self.ask(self.commands.accept, line)
+
+    @property
+    def keys(self) -> list[bytes]:
+        return self.engine.node.keyring.keys
+
+
+Start = Callable[..., Machine]
+
+
+@asynccontextmanager
+async def machines() -> AsyncIterator[Start]:
+    network = MemoryNetwork()
+    async with trio.open_nursery() as nursery:
+        def start(number: int, settings: Config | None = None, **changes: Any) -> Machine:
+            machine = Machine(network, number, settings, **changes)
+            nursery.start_soon(machine.run)
+            return machine
+
+        yield start
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def started(count: int) -> AsyncIterator[list[Machine]]:
+    """So many machines, a second after their start."""
+    async with machines() as start:
+        made = [start(number) for number in range(1, count + 1)]
+        await trio.sleep(1)
+        yield made
+
+
+def alive(*numbers: int) -> dict[str, str]:
+    return {f"n{number}": "alive" for number in numbers}
+
+
+@in_virtual_time
+async def test_two_pasted_lines_make_three_machines_an_encrypted_cluster():
+    async with started(3) as (one, two, three):
+        made = await one.invite(2)
+        assert made["Line"].startswith("127.0.0.1/") and made["Loopback"] and made["NewKey"] and made["Encrypted"]
+        accepted = await two.accept(made["Line"])
+        assert accepted == {"Already": False, "Cluster": "", "Members": 2, "Encrypted": True, "Peer": "127.0.0.1:7946",
+                            "Udp": True, "Kept": False, "UnusedKey": ""}
+        assert (await three.accept(f" {made['Line'].upper()}\n"))["Members"] == 3
+        await trio.sleep(5)
+        assert [machine.sees() for machine in (one, two, three)] == [alive(1, 2, 3)] * 3
+        assert len(one.keys) == 1 and len(one.keys[0]) == 32 and one.keys == two.keys == three.keys
+        assert not (await one.invite())["NewKey"] and one.keys == two.keys
+        again = await three.accept(made["Line"])
+        assert (again["Already"], again["Members"]) == (True, 3)
+        await trio.sleep(60)
+        assert [machine.sees() for machine in (one, two, three)] == [alive(1, 2, 3)] * 3
+
+
+@in_virtual_time
+async def test_three_machines_at_once_and_one_use():
+    async with machines() as start:
+        one, others = start(1), [start(number) for number in (2, 3, 4)]
+        await trio.sleep(1)
+        line = (await one.invite())["Line"]
+        answers: list[Any] = []
+
+        async def accept(machine: Machine) -> None:
+            answers.append(await machine.accept(line))
+
+        async with trio.open_nursery() as nursery:
+            for machine in others:
+                nursery.start_soon(accept, machine)
+        refused = [answer for answer in answers if isinstance(answer, str)]
+        winner = next(name for name in one.sees() if name != "n1")
+        assert refused == [f"127.0.0.1:7946 says: this invitation was used already, by {winner} from 127.0.0.1, "
+                           f"0 s ago"] * 2
+
+
+@pytest.mark.parametrize("line, error", [
+    ("10.0.0.5", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+    ("", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+    (f"/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+    (f"[x/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+    (f"10.0.0.5/{secret_text(bytes(15))[3:]}",
+     "the line has 23 characters behind the /, not 26: is it complete?"),
+    (f"10.0.0.5/1{secret_text(bytes(15))[1:]}", "the line is mistyped"),
+    (f"127.0.0.9/{secret_text(bytes(15))}", "127.0.0.9:7946: connection refused"),
+    (f"127.0.0.9:1/{secret_text(bytes(15))}", "127.0.0.9:1: connection refused"),
+])
+@in_virtual_time
+async def test_a_line_that_leads_nowhere_says_what_is_wrong(line, error):
+    async with machines() as start:
+        machine = start(2)
+        await trio.sleep(1)
+        assert await machine.accept(line) == error
+
+
+@in_virtual_time
+async def test_a_host_that_cannot_be_reached_or_does_not_answer():
+    async with machines() as start:
+        machine = start(2)
+        await trio.sleep(1)
+        line = f"10.0.0.5/{secret_text(bytes(15))}"
+
+        async def no_route(to: Address) -> Any:
+            raise OSError(EHOSTUNREACH, "No route to host")
+
+        async def silent(to: Address) -> Any:
+            await trio.sleep_forever()
+
+        machine.connect = no_route
+        assert await machine.accept(line) == "10.0.0.5:7946: no route to host"
+        machine.connect, began = silent, trio.current_time()
+        assert await machine.accept(line) == (
+            "10.0.0.5:7946 does not answer within 5 s: is TCP port 7946 open there?")
+        assert trio.current_time() - began == pytest.approx(TRIES_MAX * ANSWER_S, abs=0.1)
+
+
+@in_virtual_time
+async def test_who_does_not_know_the_line():
+    """A daemon that was restarted, one without any key, and a peer that sends without end."""
+    async with machines() as start:
+        plain, encrypted, machine = start(1), start(2, keys=(OLD,)), start(3)
+        await trio.sleep(1)
+        secret = secret_text(bytes(15))
+        for peer in plain, encrypted:
+            assert await machine.accept(f"127.0.0.{peer.engine.node.name[1]}/{secret}") == (
+                f"127.0.0.{peer.engine.node.name[1]}:7946 {AGAIN}")
+        sent = 0
+
+        async def endless(to: Address) -> Any:
+            ours, theirs = trio.testing.memory_stream_pair()
+
+            async def pour() -> None:
+                nonlocal sent
+                with suppress(trio.BrokenResourceError):
+                    while True:
+                        await theirs.send_all(bytes(1000))
+                        sent += 1000
+
+            nursery.start_soon(pour)
+            return ours
+
+        async with trio.open_nursery() as nursery:
+            machine.connect = endless
+            assert await machine.accept(f"10.0.0.5/{secret}") == f"10.0.0.5:7946 {AGAIN}"
+        assert sent < 2 * RESPONSE_BYTES_MAX and machine.sees() == alive(3) and machine.keys == []
+
+
+@in_virtual_time
+async def test_a_member_of_another_cluster_stays_there():
+    async with machines() as start:
+        one, two, three = start(1), start(2, keys=(OLD,)), start(3, keys=(OLD,))
+        await trio.sleep(1)
+        three.joiner.join(["127.0.0.2"], False, lambda result, error: None)
+        await trio.sleep(2)
+        line = (await one.invite())["Line"]
+        assert await three.accept(line) == "n3 is a member of another cluster, with n2: gossipctl leave first"
+        assert three.keys == [OLD] == two.keys
+        assert one.engine.node.invitations.counters == {}
+
+
+@in_virtual_time
+async def test_a_line_typed_where_it_was_made():
+    """Alone, and with other members."""
+    async with started(2) as (one, two):
+        made = await one.invite()
+        made_here = "127.0.0.1:7946 says: this line was made here: type it on the new machine"
+        assert await one.accept(made["Line"]) == made_here
+        assert (await two.accept(made["Line"]))["Members"] == 2
+        assert await one.accept((await one.invite())["Line"]) == made_here
+
+
+@pytest.mark.parametrize("same", [False, True])
+@in_virtual_time
+async def test_a_node_whose_cluster_is_gone_is_repaired_and_forgets_it_unless_it_is_the_same(same):
+    async with machines() as start:
+        lost, gone, one = start(2, keys=(OLD,)), start(3, keys=(OLD,)), start(1, keys=(OLD if same else NEW,))
+        await trio.sleep(1)
+        lost.joiner.join(["127.0.0.3"], False, lambda result, error: None)
+        await trio.sleep(2)
+        gone.kill()
+        await trio.sleep(30)
+        assert lost.sees() == {**alive(2), "n3": "failed"}
+        accepted = await lost.accept((await one.invite())["Line"])
+        assert accepted["Members"] == 2 and lost.keys == one.keys
+        await trio.sleep(5)
+        assert lost.sees() == {**alive(1, 2), **({"n3": "failed"} if same else {})}
+        assert one.sees() == alive(1, 2)
+
+
+@in_virtual_time
+async def test_a_lost_response_costs_one_use_and_the_second_attempt_succeeds():
+    async with started(2) as (one, two):
+        line = (await one.invite())["Line"]
+        attempts = []
+
+        async def lossy(to: Address) -> Any:
+            stream = await two.network.connect(to)
+            attempts.append(to)
+            if len(attempts) == 1:
+                await stream.send_all(two.commands._asked[1].request)       # type: ignore[index]
+                await trio.sleep(0.1)
+                raise OSError(104, "Connection reset by peer")
+            return stream
+
+        two.connect = lossy
+        assert (await two.accept(line))["Members"] == 2 and len(attempts) == 3
+        assert one.engine.node.invitations.counters == {"invitations used": 1}
+
+
+@in_virtual_time
+async def test_a_keyring_that_cannot_be_written_stops_it_and_the_same_line_works_afterwards():
+    async with machines() as start:
+        one, two = start(1), start(2)
+        await trio.sleep(1)
+        line, error = (await one.invite())["Line"], "cannot write /var/lib/gossipd/keyring: No space left on device"
+        changes = two.engine.node.serf.keys._changes
+        save = changes._save
+
+        def full(keys: Any, kept: Kept, now: float, out: list[Effect]) -> None:
+            kept(error, now, out)
+
+        changes._save = full
+        assert await two.accept(line) == error and two.keys == [] and two.sees() == alive(2)
+        changes._save = save
+        assert (await two.accept(line))["Members"] == 2
+        assert one.engine.node.invitations.counters == {"invitations used": 1}
+
+        one.engine.node.keyring.replace([])
+        three = start(3)
+        await trio.sleep(1)
+        three.engine.node.serf.keys._changes._save = full
+        assert await three.invite() == error and three.commands.all_open() == {"Invitations": []}
+
+
+@in_virtual_time
+async def test_a_join_that_fails_is_tried_again():
+    async with started(2) as (one, two):
+        line = (await one.invite())["Line"]
+        submit = two.engine.submit
+
+        def broken(command: Any, done: Any, part: Any = None) -> None:
+            if isinstance(command, Join):
+                done(0, "1 error(s) occurred:\n\t* Failed to join 127.0.0.1: dial tcp 127.0.0.1:7946: i/o timeout")
+            else:
+                submit(command, done, part)
+
+        two.engine.submit = broken      # type: ignore[method-assign]
+        assert await two.accept(line) == "let in by 127.0.0.1:7946, but cannot join: no response; trying on"
+        two.engine.submit = submit      # type: ignore[method-assign]
+        await trio.sleep(5)
+        assert one.sees() == two.sees() == alive(1, 2)
+        assert (await two.accept(line))["Already"]
+
+
+@in_virtual_time
+async def test_a_closed_udp_port_is_noticed_within_two_seconds():
+    async with started(2) as (one, two):
+        line = (await one.invite())["Line"]
+        two.port.send = lambda data, to: ""     # type: ignore[method-assign]
+        began = trio.current_time()
+        accepted = await two.accept(line)
+        assert (accepted["Udp"], accepted["Peer"], accepted["Members"]) == (False, "127.0.0.1:7946", 2)
+        assert UDP_S <= trio.current_time() - began < UDP_S + 0.5
+        again = await two.accept(line)
+        assert (again["Already"], again["Udp"], again["Peer"]) == (True, False, "127.0.0.1:7946")
+
+
+@in_virtual_time
+async def test_any_other_address_of_the_inviter_works_as_well_also_again():
+    async with started(2) as (one, two):
+        one.network.ports["203.0.113.5", 7946] = one.port
+        line = (await one.invite(address="203.0.113.5"))["Line"]
+        assert line.startswith("203.0.113.5/") and (await two.accept(line))["Members"] == 2
+        for entrance in two.commands._entrance, None:       # None: as after a restart
+            two.commands._entrance = entrance
+            assert (await two.accept(line))["Already"]
+            await trio.sleep(5)
+        assert one.engine.node.invitations.counters == {"invitations used": 1}
+
+
+# names and keys
+
+@in_virtual_time
+async def test_the_cluster_name_comes_with_the_invitation(caplog):
+    """So a cluster that admits only nodes with its name takes a machine without settings."""
+    caplog.set_level("INFO", "gossipd")
+    async with machines() as start:
+        one, two = start(1, cluster="shop", admit_unnamed=False), start(2)
+        lab = start(3, cluster="lab")
+        await trio.sleep(1)
+        line = (await one.invite(20, 3600))["Line"]
+        accepted = await two.accept(line)
+        assert (accepted["Cluster"], accepted["Members"]) == ("shop", 2)
+        assert {"invitation made id=1 uses=20 ttl_s=3600",
+                "accepted by=n1 cluster=shop keys=1 members=2"} <= {*caplog.messages}
+        assert line.rpartition("/")[2] not in caplog.text
+        await trio.sleep(60)
+        assert one.sees() == two.sees() == alive(1, 2)
+        assert (await two.accept((await one.invite())["Line"]))["Cluster"] == "shop"
+        assert await lab.accept((await one.invite())["Line"]) == (
+            "127.0.0.1:7946 says: this is cluster 'shop', and the settings of this machine say 'lab'")
+
+
+@in_virtual_time
+async def test_only_the_first_machine_of_a_cluster_makes_a_key():
+    async with machines() as start:
+        one, two, seeded, forgetful = start(1), start(2), start(3), start(4)
+        await trio.sleep(1)
+        two.joiner.join(["127.0.0.1"], False, lambda result, error: None)
+        seeded.engine.seeds = lambda: {"10.0.0.9": "no response"}
+        forgetful.engine.node.keeps_keys = False
+        await trio.sleep(2)
+        for machine in one, seeded, forgetful:
+            made = await machine.invite()
+            assert (made["NewKey"], made["Encrypted"], machine.keys) == (False, False, [])
+        seeded.engine.seeds = lambda: {"127.0.0.3": "this node"}
+        assert (await seeded.invite())["NewKey"]
+        five = start(5)
+        await trio.sleep(1)
+        accepted = await five.accept((await one.invite())["Line"])
+        assert (accepted["Encrypted"], accepted["Members"]) == (False, 3)
+
+
+@in_virtual_time
+async def test_seeds_may_lead_to_a_cluster_before_anything_is_known_about_them():
+    """A script for `members` that runs at the start would write a file without members."""
+    async with machines() as start:
+        seeded = start(1, settings=Config(join=JoinSection(seeds=("10.0.0.9",))))
+        await trio.sleep(0.01)
+        assert seeded.engine.seeds() == {} and seeded.commands.may_have_cluster()
+        seeded.engine.seeds = lambda: {"10.0.0.9": "this node"}
+        assert not seeded.commands.may_have_cluster()
+
+
+@in_virtual_time
+async def test_a_key_in_the_settings_that_the_cluster_does_not_use_is_named():
+    async with machines() as start:
+        settings = Config(encryption=EncryptionSection(key=OLD))
+        one, two = start(1, keys=(NEW,)), start(2, settings, keys=(OLD,))
+        await trio.sleep(1)
+        assert (await two.accept((await one.invite())["Line"]))["UnusedKey"] == "encryption.key"
+        assert two.commands._unused_key() and two.keys == [NEW]
+        two.engine.node.keyring.add(OLD)
+        assert two.commands._unused_key() == ""
+
+
+@pytest.mark.parametrize("address, where", [
+    ("", "127.0.0.1/"), ("web1.example.org", "web1.example.org/"), ("10.0.0.5:7947", "10.0.0.5:7947/"),
+    ("fd00::5", "fd00::5/"), ("[fd00::5]:7947", "[fd00::5]:7947/"), ("[fd00::5]", "fd00::5/")])
+@in_virtual_time
+async def test_the_address_in_the_line(address, where):
+    async with started(1) as [one]:
+        made = await one.invite(address=address)
+        assert made["Line"].startswith(where) and made["Loopback"] == (address == "")
+
+
+@pytest.mark.parametrize("uses, ttl_s, address", [(0, 600, ""), (1, 0, ""), (1, 600, "[x"), (1, 600, "a:99999")])
+@in_virtual_time
+async def test_an_invitation_that_is_refused_changes_nothing(uses, ttl_s, address):
+    async with started(1) as [one]:
+        assert isinstance(await one.invite(uses, ttl_s, address), str)
+        assert one.keys == [] and one.commands.all_open() == {"Invitations": []}
+
+
+@in_virtual_time
+async def test_open_invitations_are_listed_and_revoked():
+    async with machines() as start:
+        one, two = start(1), start(2)
+        await trio.sleep(1)
+        line = (await one.invite(20, 3600))["Line"]
+        await two.accept(line)
+        listed, = one.commands.all_open()["Invitations"]
+        assert listed == {"Id": 1, "Uses": 20, "Used": 1, "Expires": pytest.approx(3600, abs=5), "Name": "n2",
+                          "Host": "127.0.0.1"}
+        assert [one.commands.revoke(id) for id in (7, 1, 0)] == [{"Revoked": count} for count in (0, 1, 0)]
+        three = start(3)
+        await trio.sleep(1)
+        assert await three.accept(line) == "127.0.0.1:7946 says: this invitation was revoked"
+
+
+@in_virtual_time
+async def test_keys_that_are_being_changed_reach_a_machine_that_is_accepted_meanwhile():
+    async with machines() as start:
+        one, two = start(1, keys=(OLD, NEW)), start(2)      # a rotation has installed the new key
+        await trio.sleep(1)
+        ring, invitations = one.engine.node.keyring, one.engine.node.invitations
+        line, answer = (await one.invite())["Line"], invitations.answer
+
+        def then_use(*arguments: Any) -> bytes:
+            response = answer(*arguments)
+            ring.replace([NEW, OLD])    # its next step comes before the join
+            return response
+
+        invitations.answer = then_use       # type: ignore[method-assign]
+        assert (await two.accept(line))["Members"] == 2
+        ring.replace([NEW])         # its last step
+        await trio.sleep(300)
+        assert one.sees() == two.sees() == alive(1, 2) and two.keys[0] == NEW
+
+
+@in_virtual_time
+async def test_a_member_that_missed_a_change_of_keys_is_let_in_again_though_it_still_lists_the_others():
+    async with machines() as start:
+        one, *_, last = others = [start(number) for number in range(1, 9)]
+        await trio.sleep(1)
+        line = (await one.invite(7))["Line"]
+        for machine in others[1:]:
+            await machine.accept(line)
+        for machine in others[:-1]:
+            machine.engine.node.keyring.replace([NEW])
+        while one.sees()["n8"] == "alive":
+            await trio.sleep(0.1)
+        assert "alive" in [status for name, status in last.sees().items() if name != "n8"]
+        accepted = await last.accept((await one.invite())["Line"])
+        assert (accepted["Already"], last.keys) == (False, [NEW])
+        await trio.sleep(60)
+        assert one.sees() == last.sees() == alive(*range(1, 9))
+
+
+@in_virtual_time
+async def test_a_line_that_was_made_before_its_machine_moved_lets_nobody_into_the_new_cluster():
+    async with machines() as start:
+        shop, two, stranger = start(1, keys=(NEW,)), start(2, keys=(OLD,)), start(3)
+        await trio.sleep(1)
+        line = (await two.invite(5, 86400))["Line"]
+        await two.accept((await shop.invite())["Line"])
+        assert two.commands.all_open() == {"Invitations": []}
+        assert await stranger.accept(line) == (
+            "127.0.0.2:7946 says: the keys of the cluster have changed since: this needs a new invitation")
+
+
+@in_virtual_time
+async def test_a_cluster_that_the_settings_exclude_changes_nothing():
+    """Also if they say that there is no name."""
+    async with machines() as start:
+        one, two = start(1), start(2, cluster="lab", admit_unnamed=False)
+        shop = start(3, cluster="shop", admit_unnamed=False)
+        unnamed = start(4, Config(given={("network", "cluster"): Given("", Beside("x.toml"))}))
+        await trio.sleep(1)
+        assert await two.accept((await one.invite())["Line"]) == (
+            "cannot join 127.0.0.1:7946: node n2 is in cluster lab, which admits no nodes without a cluster name")
+        assert two.keys == []
+        assert "cannot join" in await unnamed.accept((await shop.invite())["Line"])
+
+
+@in_virtual_time
+async def test_machines_that_accept_each_other_at_once_say_so_and_can_repeat_it():
+    async with started(2) as (one, two):
+        lines = [(await machine.invite())["Line"] for machine in (one, two)]
+        answers: list[Any] = []
+
+        async def accept(machine: Machine, line: str) -> None:
+            answers.append(await machine.accept(line))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(accept, one, lines[1])
+            nursery.start_soon(accept, two, lines[0])
+        busy = "says: this machine is joining a cluster itself: try again in a few seconds"
+        assert busy in "".join(answer for answer in answers if isinstance(answer, str))
+        await two.accept(lines[0])
+        await trio.sleep(5)
+        assert one.sees() == two.sees() == alive(1, 2) and one.keys == two.keys
+
+
+@in_virtual_time
+async def test_a_host_name_may_have_several_addresses(monkeypatch):
+    async with started(3) as (one, other, new):
+        line = (await one.invite(address="cluster.example"))["Line"]
+        assert line.startswith("cluster.example/") and (await other.invite())["NewKey"]
+
+        async def look_up_all(texts: list[str], *others: Any) -> list[list[Address]]:
+            return [[("127.0.0.9", 7946), other.address, one.address]]
+
+        monkeypatch.setattr("gossipd.daemon.invitations.look_up_all", look_up_all)
+        assert (await new.accept(line))["Peer"] == "127.0.0.1:7946"
+
+
+@pytest.mark.parametrize("address", [
+    "10.0.0.5/24", "0.0.0.0", "::", "10.0.0.5:0", "10.0.0.5,", "my host", "x;id", "$(id)", "x\x1b[2J", ""])
+def test_only_an_address_can_be_in_a_line_that_is_pasted_into_a_shell(address):
+    with pytest.raises(CommandError):
+        reachable(address, 7946)
+
+
+@in_virtual_time
+async def test_who_leaves_first_is_told_of_seeds_that_would_bring_it_back():
+    async with machines() as start:
+        one, old = start(1), start(2)
+        settings = Config(given={("join", "seeds"): Given(("127.0.0.2",), Beside("/etc/gossipd/x.toml"))})
+        new = start(3, settings)
+        await trio.sleep(1)
+        assert (await new.accept((await old.invite())["Line"]))["Members"] == 2
+        assert (await new.accept((await one.invite())["Line"])).endswith(
+            "with n2: gossipctl leave first, and take join.seeds out of /etc/gossipd/x.toml")
+
+
+@in_virtual_time
+async def test_a_clock_that_is_a_year_off_does_not_matter():
+    async with machines() as start:
+        one, two = start(1), start(2)
+        two.engine._wall = lambda: 365 * 86400.0
+        await trio.sleep(1)
+        assert (await two.accept((await one.invite(ttl_s=1))["Line"]))["Members"] == 2
+
+
+@in_virtual_time
+async def test_a_healthy_member_does_not_follow_one_that_lost_its_state():
+    async with machines() as start:
+        one, *_, last = others = [start(number) for number in range(1, 5)]
+        await trio.sleep(1)
+        line = (await one.invite(3))["Line"]
+        for machine in others[1:]:
+            await machine.accept(line)
+        await trio.sleep(5)
+        one.engine.node.keyring.replace([NEW])
+        assert last.sees()["n1"] == "alive"
+        assert await last.accept((await one.invite())["Line"]) == (
+            "n4 is a member of another cluster, with n2: gossipctl leave first")
+
+
+@in_virtual_time
+async def test_a_machine_waits_with_its_own_move_until_its_newcomer_has_joined():
+    async with started(2) as (one, two):
+        line = (await two.invite())["Line"]
+        request = Newcomer(read_secret(line.rpartition("/")[2]), "n3", "", bytes).request
+        two.engine.node.invitations.answer(request, ("127.0.0.3", 1), trio.current_time(), [])
+        to_one = (await one.invite())["Line"]
+        assert await two.accept(to_one) == "n3 is joining this machine: try again in a few seconds"
+        await trio.sleep(SAME_NAME_S)
+        assert (await two.accept(to_one))["Members"] == 2

@@ -1,0 +1,54 @@
+"""What the daemon does when it has lost its name."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import pytest
+
+from gossipd.core.effects import Effect, NameLost
+from gossipd.daemon.lifecycle import EXIT_ENDED, EXIT_NAME_LOST, Lifecycle
+from gossipd.daemon.rpc.backend import Backend
+from tests.unit.daemon.test_engine import an_engine
+
+BEA = ("127.0.0.2", 7946)
+WHY = "lost the name 'ann' to 127.0.0.2:7946: 0 of 2 votes"
+
+
+def loses_its_name(engine: Any) -> None:
+    lost: list[Effect] = [NameLost(WHY)]
+    engine.node.name_conflict = WHY
+    engine.node.on_datagram = lambda data: lost
+    engine.receive(b"x", BEA)
+
+
+def test_it_says_why_and_ends_at_once_with_a_code_of_its_own(caplog):
+    engine = an_engine()
+    loses_its_name(engine)
+    assert engine.life.may_stop.is_set() and engine.life.exit_code == EXIT_NAME_LOST
+    assert EXIT_NAME_LOST not in (0, 1, 2, 78)
+    record, = caplog.records
+    assert record.levelno == logging.ERROR
+    assert record.getMessage().startswith(f"name conflict: {WHY}: stopping. Give this machine another name: ")
+
+
+def test_told_to_stay_it_stays_and_shows_it(caplog):
+    engine = an_engine()
+    engine.stays_without_name = True
+    loses_its_name(engine)
+    assert not engine.life.end_requested.is_set()
+    assert caplog.messages == [f"name conflict: {WHY}: keeping the name, as configured"]
+    assert Backend(engine, None).stats()["gossipd"]["name_conflict"] == WHY
+    engine.node.name_conflict = ""
+    assert "name_conflict" not in Backend(engine, None).stats()["gossipd"]
+
+
+@pytest.mark.parametrize("leave_is_over", [True, False])
+def test_who_is_leaving_anyway_need_not_mind(leave_is_over):
+    life = Lifecycle()
+    life.end_requested.set()
+    if leave_is_over:
+        life.may_stop.set()
+    life.stop(EXIT_NAME_LOST)
+    assert life.may_stop.is_set() and life.exit_code == EXIT_ENDED

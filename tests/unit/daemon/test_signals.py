@@ -1,0 +1,100 @@
+from __future__ import annotations
+
+import os
+import signal
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from gossipd.config.schema import Config, LeaveSection
+from gossipd.core.commands import Leave
+from gossipd.core.effects import Reply
+from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.signals import SIGNALS, on_signal, run_signals
+from tests.support.fakenode import refusing
+from tests.support.virtual import in_real_time
+from tests.unit.daemon.test_engine import an_engine
+
+INT, TERM, HUP = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
+LEAVES, STOPS, LEFT = "leaves", "stops", "left"
+
+
+def send(engine: Any, *numbers: signal.Signals, on_interrupt: bool = True, on_terminate: bool = False) -> str:
+    for number in numbers:
+        on_signal(engine, number, LeaveSection(on_interrupt, on_terminate))
+    return state(engine.life)
+
+
+def state(life: Lifecycle) -> str:
+    if not life.end_requested.is_set():
+        return ""
+    if not life.may_stop.is_set():
+        return LEAVES
+    assert life.exit_code == EXIT_ENDED == 0
+    return LEFT if life.has_left else STOPS
+
+
+@pytest.mark.parametrize("number, setting, outcome", [
+    (INT, True, LEAVES), (INT, False, STOPS), (TERM, True, LEAVES), (TERM, False, STOPS)])
+def test_int_and_term_leave_or_stop_as_configured(number, setting, outcome):
+    assert send(an_engine(), number, on_interrupt=setting, on_terminate=setting) == outcome
+
+
+def test_int_leaves_and_term_stops_unless_configured_otherwise():
+    assert LeaveSection().on_interrupt and not LeaveSection().on_terminate
+
+
+@pytest.mark.parametrize("number, sent", [(INT, []), (TERM, [(b"stopping", ("127.0.0.2", 7946))])])
+def test_a_stop_is_announced_to_the_members_and_a_leave_has_messages_of_its_own(number, sent):
+    engine = an_engine()
+    send(engine, number)
+    assert engine.port.sent == sent
+
+
+@pytest.mark.parametrize("second", [INT, TERM, HUP])
+def test_any_second_signal_stops_at_once(second):
+    assert send(an_engine(), INT, second) == STOPS
+
+
+def test_a_leave_that_is_completed_stops():
+    engine = an_engine()
+    send(engine, INT)
+    engine.node.on_datagram = lambda data: [Reply(1)]
+    engine.receive(b"x", ("127.0.0.2", 7946))
+    assert state(engine.life) == LEFT
+
+
+@pytest.mark.parametrize("returns", [True, False], ids=["gossipd", "serf agent"])
+def test_a_signal_is_no_leave_for_good_but_for_serfs_agent(returns):
+    engine, commands = an_engine(), []
+    engine.node.on_command = lambda command, id: commands.append(command) or []
+    on_signal(engine, INT, LeaveSection(), returns=returns)
+    assert commands == [Leave(returns)]
+
+
+def test_a_leave_that_the_core_refuses_stops():
+    engine = an_engine()
+    engine.node.on_command = refusing("already left")
+    assert send(engine, INT) == STOPS
+
+
+def test_a_signal_during_a_leave_by_rpc_stops_at_once():
+    engine = an_engine()
+    engine.leave(lambda result, error: None)
+    assert send(engine, INT) == STOPS
+
+
+@in_real_time
+async def test_real_signals_arrive():
+    engine = an_engine()
+    with trio.open_signal_receiver(*SIGNALS) as signals:
+        os.kill(os.getpid(), HUP)       # before anybody listens: they wait
+        os.kill(os.getpid(), TERM)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_signals, engine, signals, Settings(Config()))
+            await engine.life.may_stop.wait()
+            nursery.cancel_scope.cancel()
+    assert state(engine.life) == STOPS
