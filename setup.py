@@ -13,7 +13,7 @@ class BuildWithVersion(build_py):
     def run(self) -> None:
         super().run()
         module = Path(self.build_lib, "gossipd/__init__.py")
-        if module.exists():         # not of an editable installation
+        if module.exists():  # not of an editable installation
             SOURCES["write"](module)
 
 

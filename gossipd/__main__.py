@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 
-gc.disable()    # until the daemon runs: start-up makes no garbage worth looking for
+gc.disable()  # until the daemon runs: start-up makes no garbage worth looking for
 
 
 def main() -> int:
@@ -15,8 +15,8 @@ def main() -> int:
         run()
     import signal
 
-    signal.signal(signal.SIGHUP, lambda number, frame: None)    # there is nothing to reload yet
-    signal.signal(signal.SIGINT, signal.SIG_DFL)    # ends the program without a traceback, until the daemon handles it
+    signal.signal(signal.SIGHUP, lambda number, frame: None)  # there is nothing to reload yet
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # ends the program without a traceback, until the daemon handles it
     from gossipd.daemon.main import main as run_gossipd
 
     return run_gossipd()

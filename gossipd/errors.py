@@ -37,9 +37,10 @@ class ConfigError(GossipdError):
 
 
 def how_to_get_access(right: str, group: str) -> str:
-    """For the error of a user without this right on the RPC socket. `group`: one that has it and no more, "" for none.
-    """
+    """For the error of a user without this right on the RPC socket. `group`: one that has it and no more, "" for none."""
     if group:
         return f"run it as root, or add the user to the group {group} (usermod -aG {group} USER), then log in again"
-    return (f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, '
-            "then type: gossipctl reload")
+    return (
+        f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, '
+        "then type: gossipctl reload"
+    )

@@ -9,7 +9,7 @@ from __future__ import annotations
 from struct import Struct
 
 TYPE_CHECKING = False
-if TYPE_CHECKING:       # importing these would take longer than decoding a reply
+if TYPE_CHECKING:  # importing these would take longer than decoding a reply
     from collections.abc import Callable
 
 ELEMENTS_MAX = 8192
@@ -32,7 +32,7 @@ class _Group:
     __slots__ = ("items", "size", "is_map")
 
     def __init__(self, size: int, is_map: bool) -> None:
-        self.items: list[object] = []       # of a map: key, value, key, value
+        self.items: list[object] = []  # of a map: key, value, key, value
         self.size, self.is_map = size, is_map
 
     def value(self) -> object:
@@ -49,9 +49,9 @@ class Unpacker:
 
     def __init__(self, text: Callable[[bytes], object], elements_max: int = ELEMENTS_MAX) -> None:
         self._text, self._elements_max = text, elements_max
-        self.waiting = bytearray()          # received, from the start of the next object
-        self._at = self._elements = 0       # how much of it is decoded
-        self._groups: list[_Group] = []     # the next value belongs to the last one, and that to the one before
+        self.waiting = bytearray()  # received, from the start of the next object
+        self._at = self._elements = 0  # how much of it is decoded
+        self._groups: list[_Group] = []  # the next value belongs to the last one, and that to the one before
 
     def feed(self, data: bytes) -> None:
         self.waiting += data
@@ -80,7 +80,7 @@ class Unpacker:
 
     def _end(self, value: object) -> object:
         """The object is complete."""
-        del self.waiting[:self._at]
+        del self.waiting[: self._at]
         self._at = self._elements = 0
         return value
 
@@ -89,7 +89,7 @@ class Unpacker:
         if self._at == len(self.waiting):
             raise StopIteration
         code, at = self.waiting[self._at], self._at + 1
-        if 0xA0 <= code < 0xC0:         # most values are short strings
+        if 0xA0 <= code < 0xC0:  # most values are short strings
             return self._text(self._take(at, code - 0xA0))
         if code < 0x80 or code >= 0xE0 or code in _CONSTANTS:
             self._at = at
@@ -101,7 +101,7 @@ class Unpacker:
             form = _NUMBERS[code]
             if at + form.size > len(self.waiting):
                 raise StopIteration
-            number, = form.unpack_from(self.waiting, at)
+            (number,) = form.unpack_from(self.waiting, at)
             at += form.size
         if 0xC4 <= code <= 0xC6:
             return self._take(at, number)

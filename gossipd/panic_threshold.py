@@ -12,11 +12,11 @@ from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
 TOGETHER_S = 15.0
-SAME_TIME_S = 1.0       # the daemon converts its times to the wall clock anew for each request
+SAME_TIME_S = 1.0  # the daemon converts its times to the wall clock anew for each request
 GONE = ("failed", "left")
 
 
-class Listed(Protocol):
+class ListedMember(Protocol):
     """A member, as the daemon or a client has it."""
 
     @property
@@ -31,35 +31,47 @@ class Listed(Protocol):
     def incarnation(self) -> int | None: ...
 
 
-M = TypeVar("M", bound=Listed)
+M = TypeVar("M", bound=ListedMember)
 
 
 class Failure(NamedTuple):
     """What has to be remembered of a failed member from one version of a file to the next."""
 
-    failed_at: float | None     # None: before the daemon started
-    out_since: float | None     # None: it is in the file
+    failed_at: float | None  # None: before the daemon started
+    out_since: float | None  # None: it is in the file
 
 
-def without_displaced(members: Iterable[M], everyone: Iterable[Listed]) -> list[M]:
+def without_displaced(members: Iterable[M], everyone: Iterable[ListedMember]) -> list[M]:
     """The members without those that left, and without failed ones whose address now belongs to a live one."""
     taken = {member.address for member in everyone if member.status not in GONE}
-    return [member for member in members
-            if member.status != "left" and not (member.status == "failed" and member.address in taken)]
+    return [
+        member
+        for member in members
+        if member.status != "left" and not (member.status == "failed" and member.address in taken)
+    ]
 
 
-def present(selected: Sequence[M], everyone: Iterable[Listed], before: Mapping[str, Failure], now: float,
-            in_file: Container[str] = ()) -> tuple[list[M], dict[str, Failure]]:
+def serving_members(
+    selected: Sequence[M],
+    everyone: Iterable[ListedMember],
+    before: Mapping[str, Failure],
+    now: float,
+    in_file: Container[str] = (),
+) -> tuple[list[M], dict[str, Failure]]:
     """The `selected` members that belong in the file, and what to pass as `before` the next time.
 
     `in_file`: members that the file is known to hold now. It matters for those that are not in `before`.
     """
     candidates = without_displaced(selected, everyone)
-    failures = {member.name: _failure(member, before.get(member.name), now, member.name in in_file)
-                for member in selected if member.status == "failed"}
+    failures = {
+        member.name: _failure(member, before.get(member.name), now, member.name in in_file)
+        for member in selected
+        if member.status == "failed"
+    }
     alive = sum(member.status not in GONE for member in selected)
-    ends = sorted(member.since for member in selected
-                  if member.status in GONE and member.since is not None and member.incarnation)
+    ends = sorted(
+        member.since for member in selected if member.status in GONE and member.since is not None and member.incarnation
+    )
     # whether these failed together is unknown, so they only keep the file from becoming empty
     staying = {member.name for member in candidates if not alive and failures.get(member.name) == Failure(None, None)}
     for group in _groups({member.name: failures[member.name] for member in candidates if member.name in failures}):
@@ -75,17 +87,19 @@ def present(selected: Sequence[M], everyone: Iterable[Listed], before: Mapping[s
                 stays = bisect_right(times, limit) > alive_then and now - out_since <= TOGETHER_S
             if stays:
                 staying.add(name)
-    after = {name: Failure(failed_at, None if name in staying else now if out_since is None else out_since)
-             for name, (failed_at, out_since) in failures.items()}
+    after = {
+        name: Failure(failed_at, None if name in staying else now if out_since is None else out_since)
+        for name, (failed_at, out_since) in failures.items()
+    }
     return [member for member in candidates if member.status != "failed" or member.name in staying], after
 
 
-def _failure(member: Listed, recorded: Failure | None, now: float, in_file: bool) -> Failure:
+def _failure(member: ListedMember, recorded: Failure | None, now: float, in_file: bool) -> Failure:
     """The recorded failure if it is still the same one, or else a new one."""
     out_since = None if in_file else now
-    if member.since is None:            # Serf's agent does not say when
+    if member.since is None:  # Serf's agent does not say when
         return recorded or Failure(now, out_since)
-    if not member.incarnation:          # it is known only from the snapshot
+    if not member.incarnation:  # it is known only from the snapshot
         return recorded or Failure(None, out_since)
     if recorded and recorded.failed_at is not None and abs(recorded.failed_at - member.since) <= SAME_TIME_S:
         return recorded

@@ -24,11 +24,11 @@ def pytest_configure(config: Any) -> None:
     Ctrl-C in any case: tests press it."""
     config.option.loadscopereorder = False
     config.addinivalue_line("markers", "xdist_group(name): tests of one group run in one process")
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:       # as in background jobs of a script
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # as in background jobs of a script
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-@pytest.hookimpl(tryfirst=True)     # before pytest-xdist reads the groups
+@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
 def pytest_collection_modifyitems(items: list[Any]) -> None:
     """Start with the slow tests. Tests of one group run in one process, one after the other."""
     for item in items:
@@ -57,7 +57,7 @@ def signals_as_before() -> Iterator[None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_logreport(report: Any) -> None:
     """Without the group in a test's name, which Debian's pytest-xdist adds: --last-failed would not find the test."""
-    if hasattr(report, "node"):         # in the process that collects the results
+    if hasattr(report, "node"):  # in the process that collects the results
         report.nodeid = report.nodeid.removesuffix("@" + report.nodeid.partition("::")[0])
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from gossipd.client.blocking import ClientError
 from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_see
 
-STEP_S = 10.0       # a step that takes longer has failed
+STEP_S = 10.0  # a step that takes longer has failed
 INTERRUPTED = 130
 FIRST_CLUSTER = """\
 . .venv/bin/activate
@@ -30,7 +30,8 @@ gossipctl members
 BOLD, DIM, RED, GREEN, YELLOW = "1", "2", "31", "32", "33"
 WORDS = {"failed": RED, "left": YELLOW, "alive": GREEN}
 COLORS = bool(os.environ.get("FORCE_COLOR")) or (
-    sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb")
+    sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+)
 
 
 def colored(text: str, color: str) -> str:
@@ -49,8 +50,9 @@ def gossipctl(agent: Gossipd, *words: str) -> None:
     """Run the command and show it with its output."""
     say("$ gossipctl " + " ".join(words), DIM)
     environment = {**os.environ, "GOSSIPCTL_RPC": str(agent.socket)}
-    done = subprocess.run([*GOSSIPCTL, *words], env=environment, cwd=ROOT, text=True,
-                          stdout=subprocess.PIPE, timeout=STEP_S)
+    done = subprocess.run(
+        [*GOSSIPCTL, *words], env=environment, cwd=ROOT, text=True, stdout=subprocess.PIPE, timeout=STEP_S
+    )
     for line in done.stdout.splitlines():
         say(line, next((color for word, color in WORDS.items() if word in line.split()), ""))
     assert done.returncode == 0, f"gossipctl {' '.join(words)}: exit code {done.returncode}"
@@ -59,10 +61,16 @@ def gossipctl(agent: Gossipd, *words: str) -> None:
 def show(lab: Lab) -> None:
     started = time.monotonic()
     work = lab.directory / "work"
-    handlers = ["--event-handler", f"user:deploy=echo \"$SERF_SELF_NAME deploys $(cat)\" >> {work}",
-                "--event-handler", "query:role=echo \"$SERF_TAG_ROLE server $SERF_SELF_NAME\""]
-    ana, bea, cal = (lab.gossipd(name, tags={"role": role}, options=handlers) for name, role in
-                     (("ana", "web"), ("bea", "web"), ("cal", "db")))
+    handlers = [
+        "--event-handler",
+        f'user:deploy=echo "$SERF_SELF_NAME deploys $(cat)" >> {work}',
+        "--event-handler",
+        'query:role=echo "$SERF_TAG_ROLE server $SERF_SELF_NAME"',
+    ]
+    ana, bea, cal = (
+        lab.gossipd(name, tags={"role": role}, options=handlers)
+        for name, role in (("ana", "web"), ("bea", "web"), ("cal", "db"))
+    )
 
     headline("Three daemons start; bea and cal join ana")
     ana.start()

@@ -1,7 +1,8 @@
 """A complete cluster member around `Node`: sockets, a timer, printed events. It joins gossipd and Serf agents.
 
-    python docs/examples/minimal_agent.py NAME ADDRESS [ADDRESS OF A MEMBER]...     # port 7946; Ctrl-C leaves
+python docs/examples/minimal_agent.py NAME ADDRESS [ADDRESS OF A MEMBER]...     # port 7946; Ctrl-C leaves
 """
+
 import os
 import signal
 import socket
@@ -29,7 +30,7 @@ class Agent:
         for effect in effects:
             match effect:
                 case SendDatagram(data, to):
-                    with suppress(OSError):     # a lost packet
+                    with suppress(OSError):  # a lost packet
                         self.udp.sendto(data, to)
                 case OpenExchange():
                     self.nursery.start_soon(self.connect, effect)
@@ -53,7 +54,7 @@ class Agent:
     async def read_message(self, stream, dialled):
         decoder = self.node.stream_decoder(dialled)
         while decoder.message is None:
-            decoder.feed(await stream.receive_some(65536) or decoder.eof())     # eof raises WireError
+            decoder.feed(await stream.receive_some(65536) or decoder.eof())  # eof raises WireError
             while decoder.advance():
                 await trio.sleep(0)
         return decoder.message

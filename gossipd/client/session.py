@@ -6,7 +6,7 @@ from gossipd.client.calls import ClientError
 from gossipd.client.msgpack import NOTHING, Reader, pack
 
 TYPE_CHECKING = False
-if TYPE_CHECKING:       # importing these would take longer than the call
+if TYPE_CHECKING:  # importing these would take longer than the call
     from collections import deque
     from collections.abc import Callable
 
@@ -17,7 +17,7 @@ else:
 WAITING_MAX = 1 << 16
 """Records that wait in a stream while others use the connection; further ones are dropped. They may be 1 KB each."""
 HEADER_ONLY = ("Authentication required", "Unsupported command")
-DENIED = "Permission denied: "      # gossipd's error on the unix socket for what this user may not do
+DENIED = "Permission denied: "  # gossipd's error on the unix socket for what this user may not do
 
 
 class Reply:
@@ -59,7 +59,7 @@ class Session:
         self._seq = 0
         self._replies: dict[int, Reply] = {}
         self._followed: dict[int, Records] = {}
-        self._next: Reply | Records | None = None       # takes the next body
+        self._next: Reply | Records | None = None  # takes the next body
 
     def request(self, command: str, body: Body | None, has_body: bool, records: Records | None) -> tuple[bytes, Reply]:
         """What to send, and the reply to wait for. `records` takes what follows the reply."""
@@ -91,7 +91,7 @@ class Session:
                 continue
             taker.take(value)
             if isinstance(taker, Records) and value.get("Type") == "done":
-                del self._followed[taker.seq]       # the query has ended
+                del self._followed[taker.seq]  # the query has ended
 
     def _take_header(self, header: Body) -> Reply | Records | None:
         """What takes the body behind this header; None if there is none."""
@@ -100,7 +100,7 @@ class Session:
         if reply is None:
             if seq not in self._followed and not error:
                 raise ValueError("a reply without a request")
-            return self._followed.get(seq)      # None: Serf read the body of a refused request as another request
+            return self._followed.get(seq)  # None: Serf read the body of a refused request as another request
         if error:
             self._followed.pop(seq, None)
         reply.error = error

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gossipd import __version__
-from gossipd.config.source import Source
+from gossipd.config.source import ConfigSource
 
 FLAGS: dict[str, tuple[str, str, str, str]] = {
     # flag: section, key, placeholder of the value, help
@@ -33,12 +33,12 @@ FLAGS: dict[str, tuple[str, str, str, str]] = {
 class Arguments:
     """The parsed command line."""
 
-    paths: list[str]        # of --config, in order
+    paths: list[str]  # of --config, in order
     check_only: bool
-    flags: Source
+    flags: ConfigSource
 
 
-class FlagSource(Source):
+class FlagSource(ConfigSource):
     specs_where = "--event-handler"
 
     def where(self, section: str, key: str = "", table: int = 0) -> str:
@@ -47,19 +47,31 @@ class FlagSource(Source):
 
 def parser() -> argparse.ArgumentParser:
     made = argparse.ArgumentParser(
-        prog="gossipd", allow_abbrev=False,
+        prog="gossipd",
+        allow_abbrev=False,
         description="Cluster membership, failure detection and events by gossip, compatible with Serf.",
         epilog="Signals: INT leaves the cluster and stops, TERM stops at once, HUP reads the "
-               "settings again. See gossipd(8) and gossipd.toml(5).")
-    made.add_argument("--config", action="append", default=[], metavar="FILE|DIR",
-                      help="TOML file with settings, or a directory of *.toml files; repeatable, later values win")
+        "settings again. See gossipd(8) and gossipd.toml(5).",
+    )
+    made.add_argument(
+        "--config",
+        action="append",
+        default=[],
+        metavar="FILE|DIR",
+        help="TOML file with settings, or a directory of *.toml files; repeatable, later values win",
+    )
     made.add_argument("--check", action="store_true", help="check the settings and exit")
     made.add_argument("--version", action="version", version=f"gossipd {__version__}")
     for flag, (section, key, value, text) in FLAGS.items():
         action = "append" if "repeatable" in text else "store"
         made.add_argument(flag, action=action, dest=f"{section}.{key}", metavar=value, help=text)
-    made.add_argument("--event-handler", action="append", default=[], metavar="SPEC",
-                      help="script to run on events, as in Serf: [EVENT[,EVENT]=]SCRIPT; repeatable")
+    made.add_argument(
+        "--event-handler",
+        action="append",
+        default=[],
+        metavar="SPEC",
+        help="script to run on events, as in Serf: [EVENT[,EVENT]=]SCRIPT; repeatable",
+    )
     return made
 
 

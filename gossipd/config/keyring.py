@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from gossipd.config.schema import Config, Given
-from gossipd.config.source import Beside, MissingFile, read_json, read_text
+from gossipd.config.source import MissingFile, SideFileSource, read_json, read_text
 from gossipd.config.value_types import Key
 from gossipd.errors import ConfigError
 
@@ -16,8 +16,7 @@ CREDENTIALS = ("gossipd.key", "gossipd.sealed-key")
 
 
 def read_keyring(path: str) -> tuple[bytes, ...]:
-    """The keys of a file, primary first; none: the cluster is not encrypted. Raises ConfigError that never shows a key.
-    """
+    """The keys of a file, primary first; none: the cluster is not encrypted. Raises ConfigError that never shows a key."""
     listed = read_json(path)
     if not isinstance(listed, list):
         raise ConfigError(f"{path}: expected a list of keys")
@@ -46,7 +45,7 @@ def add_credential(config: Config, directory: str) -> Config:
     name, key = credential_key(directory)
     if not key:
         return config
-    given = {**config.given, ("encryption", "key"): Given(key, Beside(f"credential {name}"))}
+    given = {**config.given, ("encryption", "key"): Given(key, SideFileSource(f"credential {name}"))}
     return replace(config, encryption=replace(config.encryption, key=key), given=given)
 
 
@@ -55,7 +54,7 @@ def credential_key(directory: str) -> tuple[str, bytes]:
     for name in CREDENTIALS:
         try:
             text = read_text(f"{directory}/{name}").strip()
-            copied = text.startswith("[")       # another member's keyring: its first key encrypts
+            copied = text.startswith("[")  # another member's keyring: its first key encrypts
             key = (*read_keyring(f"{directory}/{name}"), b"")[0] if copied else Key().read(text)
         except MissingFile:
             continue

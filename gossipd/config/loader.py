@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from gossipd.config.handlers import Hook, parse_spec
+from gossipd.config.handlers import Handler, parse_spec
 from gossipd.config.schema import (
     HANDLER,
     HANDLER_SETTINGS,
@@ -23,18 +23,18 @@ from gossipd.config.schema import (
     is_secret,
 )
 from gossipd.config.serf_json import MEANINGS, SERFS_RPC, SerfFile, SerfSettings, apply_role
-from gossipd.config.source import Source, did_you_mean, read_text
+from gossipd.config.source import ConfigSource, did_you_mean, read_text
 from gossipd.config.syntax_errors import wrong_toml
 from gossipd.config.tags_file import restore_tags
-from gossipd.config.value_types import but
+from gossipd.config.value_types import got_suffix
 from gossipd.core.events import MEMBERS
 from gossipd.errors import ConfigError
 
 OURS, SERFS = ".toml", ".json"
-MISTAKES_MAX = 50           # reported at once: to find the line and the setting that was meant takes time for each
+MISTAKES_MAX = 50  # reported at once: to find the line and the setting that was meant takes time for each
 
 
-class File(Source):
+class File(ConfigSource):
     """One TOML file. Raises ConfigError if it is not TOML."""
 
     def __init__(self, path: str, text: str) -> None:
@@ -50,17 +50,20 @@ class File(Source):
 
     def where(self, section: str, key: str = "", table: int = 0) -> str:
         line = find_line(self._text, section, key, table)
-        return f"{self.path}:{line}: {super().where(section, key)}" if line else \
-            f"{self.path}: {super().where(section, key)}"
+        return (
+            f"{self.path}:{line}: {super().where(section, key)}"
+            if line
+            else f"{self.path}: {super().where(section, key)}"
+        )
 
 
-def load(paths: Iterable[str], flags: Source | None = None) -> Config:
+def load(paths: Iterable[str], flags: ConfigSource | None = None) -> Config:
     """The settings of the files in order, then of the flags. Later values win; tags and handlers add up.
 
     With one of Serf's files, the RPC address defaults to Serf's. A tags file that exists replaces the tags. Raises
     ConfigError with a line for each mistake: file, line, key and what was expected.
     """
-    sources: list[Source] = []
+    sources: list[ConfigSource] = []
     errors: list[str] = []
     unread: list[str] = []
     for path in paths:
@@ -70,7 +73,7 @@ def load(paths: Iterable[str], flags: Source | None = None) -> Config:
             errors.append(str(error))
             continue
         if not names:
-            sources.append(Source({}, notices=[f"{path}: no settings files, *{OURS} or Serf's *{SERFS}"]))
+            sources.append(ConfigSource({}, notices=[f"{path}: no settings files, *{OURS} or Serf's *{SERFS}"]))
         elif names != [path] and names[0].endswith(OURS):
             unread += files_in(path, SERFS)
         for name in names:
@@ -79,12 +82,12 @@ def load(paths: Iterable[str], flags: Source | None = None) -> Config:
             except ConfigError as error:
                 errors.append(str(error))
     if any(isinstance(source, SerfFile) for source in sources):
-        sources.insert(0, Source({"rpc": {"tcp": SERFS_RPC}}))
+        sources.insert(0, ConfigSource({"rpc": {"tcp": SERFS_RPC}}))
     config = merge([*sources, flags] if flags else sources, errors)
     return restore_tags(replace(config, notices=(*_about_unread(unread, config.node.tags_file), *config.notices)))
 
 
-def opened_settings(path: str) -> Source:
+def opened_settings(path: str) -> ConfigSource:
     """A file of ours or of Serf's, whatever its name: no TOML begins with a brace. Raises ConfigError."""
     text = read_text(path)
     if text.lstrip().startswith("{") or path.lower().endswith(SERFS):
@@ -118,20 +121,20 @@ def files_in(path: str, ending: str) -> list[str]:
     return [name for name in found if not os.path.isdir(name)]
 
 
-def merge(sources: Iterable[Source], errors: Iterable[str] = (), rpc_needs_key: bool = True) -> Config:
+def merge(sources: Iterable[ConfigSource], errors: Iterable[str] = (), rpc_needs_key: bool = True) -> Config:
     """One Config of all sources. `errors` are those found before; raises ConfigError with them and its own.
 
     `rpc_needs_key`: an RPC address that other hosts can reach is an error without a key.
     """
     found = list(errors)
     given: dict[tuple[str, str], Given] = {}
-    hooks: list[Hook] = []
+    handlers: list[Handler] = []
     notices: list[str] = []
     sources = list(sources)
     apply_role([source for source in sources if isinstance(source, SerfSettings)])
     for source in sources:
         notices += source.notices
-        hooks += _hooks(source, found)
+        handlers += _handlers(source, found)
         for section, table in source.values.items():
             if section == HANDLER:
                 continue
@@ -148,7 +151,7 @@ def merge(sources: Iterable[Source], errors: Iterable[str] = (), rpc_needs_key: 
                     combined = _combined(before.value, value, source.lists_add_up) if before else value
                     given[section, key] = Given(combined, source)
     if not found:
-        config = build(given, tuple(hooks), tuple(notices))
+        config = build(given, tuple(handlers), tuple(notices))
         for section, key, wrong in contradictions(config, rpc_needs_key):
             found.append(f"{config.where(section, key)}: {wrong}")
     if found:
@@ -178,20 +181,20 @@ def _read(
         try:
             chosen[key] = settings[key].kind.read(raw)
         except ValueError as error:
-            errors.append(f"{where(key)}: expected {error}{'' if is_secret(key) else but(raw)}")
+            errors.append(f"{where(key)}: expected {error}{'' if is_secret(key) else got_suffix(raw)}")
     return chosen
 
 
-def handlers_in(name: str) -> list[Hook]:
+def handlers_in(name: str) -> list[Handler]:
     """The handlers of one file; its other settings need not be valid. Raises ConfigError."""
     errors: list[str] = []
-    hooks = list(_hooks(opened_settings(name), errors))
+    handlers = list(_handlers(opened_settings(name), errors))
     if errors:
         raise ConfigError("\n".join(errors))
-    return hooks
+    return handlers
 
 
-def _hooks(source: Source, errors: list[str]) -> Iterator[Hook]:
+def _handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]:
     """The handlers of a source; errors are appended to `errors`."""
     tables = source.values.get(HANDLER, [])
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
@@ -201,11 +204,18 @@ def _hooks(source: Source, errors: list[str]) -> Iterator[Hook]:
         chosen = _read(HANDLER_SETTINGS, table, partial(source.where, HANDLER, table=number), errors)
         if "run" not in table:
             errors.append(f"{source.where(HANDLER, table=number)}: run is missing, a command for /bin/sh")
-        hook = {key: chosen.get(key, about.default) for key, about in HANDLER_SETTINGS.items()}
-        if "interval" in table and (MEMBERS, "") not in hook["on"]:
+        handler = {key: chosen.get(key, about.default) for key, about in HANDLER_SETTINGS.items()}
+        if "interval" in table and (MEMBERS, "") not in handler["on"]:
             errors.append(f'{source.where(HANDLER, "interval", number)}: is only for handlers with on = ["{MEMBERS}"]')
-        yield Hook(hook["on"], hook["run"], hook["timeout"], hook["unsafe_names"], hook["user"], hook["queue"],
-                   hook["interval"])
+        yield Handler(
+            handler["on"],
+            handler["run"],
+            handler["timeout"],
+            handler["unsafe_names"],
+            handler["user"],
+            handler["queue"],
+            handler["interval"],
+        )
     for spec in source.specs:
         try:
             yield from parse_spec(spec)
@@ -229,7 +239,7 @@ def find_line(text: str, section: str, key: str = "", nth: int = 0) -> int:
     for number, line in enumerate(text.splitlines(), 1):
         line, inside = line.strip(), quotes
         for mark in (quotes,) if quotes else ("'''", '"""'):
-            if line.count(mark) % 2:        # a text of several lines begins or ends
+            if line.count(mark) % 2:  # a text of several lines begins or ends
                 quotes = "" if quotes else mark
         if inside:
             continue

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gossipd.config.schema import COUNT_MAX
-from gossipd.config.source import NotUtf8, Source, did_you_mean, in_line, read_text
+from gossipd.config.source import ConfigSource, NotUtf8, did_you_mean, in_line, read_text
 from gossipd.config.syntax_errors import wrong_json
-from gossipd.config.value_types import but, is_address, read_duration
+from gossipd.config.value_types import got_suffix, is_address, read_duration
 from gossipd.core.addresses import ANY_IP4, WILDCARDS, format_address, parse_address
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.errors import ConfigError
@@ -24,7 +24,7 @@ MEANINGS: dict[str, str] = {
     "node_name": "node.name",
     "protocol": "node.protocol",
     "tags": "node.tags",
-    "role": "node.tags",                # after tags: it wins over them
+    "role": "node.tags",  # after tags: it wins over them
     "tags_file": "node.tags_file",
     "bind": "network.bind",
     "interface": "network.interface",
@@ -83,7 +83,7 @@ def _advertise(value: Any) -> Any:
     try:
         address = parse_address(value, DEFAULT_PORT)
     except (AttributeError, ValueError):
-        return value        # reported where all settings are checked
+        return value  # reported where all settings are checked
     return None if address[0] in WILDCARDS else format_address(address)
 
 
@@ -109,18 +109,30 @@ def _long_duration(value: Any) -> Any:
 
 
 CONVERSIONS: dict[str, Callable[[Any], Any]] = {
-    "role": lambda value: {"role": value}, "bind": _bind, "advertise": _advertise, "protocol": _positive,
-    "mdns.interface": lambda value: [value], "mdns.disable_ipv4": _inverted, "mdns.disable_ipv6": _inverted,
+    "role": lambda value: {"role": value},
+    "bind": _bind,
+    "advertise": _advertise,
+    "protocol": _positive,
+    "mdns.interface": lambda value: [value],
+    "mdns.disable_ipv4": _inverted,
+    "mdns.disable_ipv6": _inverted,
     **dict.fromkeys(SEEDS, lambda value: list(filter(is_address, value))),
-    "retry_interval": _long_duration, "broadcast_timeout": _long_duration, "retry_max_attempts": _count,
-    "skip_leave_on_interrupt": _inverted, "disable_name_resolution": _inverted,
-    "reconnect_interval": _duration, "reconnect_timeout": _duration, "tombstone_timeout": _duration,
-    "query_response_size_limit": _count, "query_size_limit": _count, "user_event_size_limit": _positive,
+    "retry_interval": _long_duration,
+    "broadcast_timeout": _long_duration,
+    "retry_max_attempts": _count,
+    "skip_leave_on_interrupt": _inverted,
+    "disable_name_resolution": _inverted,
+    "reconnect_interval": _duration,
+    "reconnect_timeout": _duration,
+    "tombstone_timeout": _duration,
+    "query_response_size_limit": _count,
+    "query_size_limit": _count,
+    "user_event_size_limit": _positive,
 }
 """Serf starts with values that gossipd refuses: they become the nearest valid ones, or None for the default."""
 
 
-class SerfSettings(Source):
+class SerfSettings(ConfigSource):
     """Settings by Serf's names. Empty, zero and false values change nothing: they do not undo an earlier file."""
 
     lists_add_up = True
@@ -128,7 +140,7 @@ class SerfSettings(Source):
     def __init__(self, given: Mapping[str, Any]) -> None:
         super().__init__({}, given.get(HANDLERS) or ())
         self.given = given
-        self._names: dict[str, str] = {}        # Serf's name of a setting
+        self._names: dict[str, str] = {}  # Serf's name of a setting
         for name, setting in MEANINGS.items():
             value = given.get(name)
             if value and (value := CONVERSIONS.get(name, lambda value: value)(value)) is not None:
@@ -179,7 +191,7 @@ class SerfFile(SerfSettings):
         if unknown:
             raise ConfigError("\n".join(unknown))
         if not isinstance(given.get("role") or "", str):
-            raise ConfigError(f"{self._where('role')}: expected a string{but(given['role'])}")
+            raise ConfigError(f"{self._where('role')}: expected a string{got_suffix(given['role'])}")
         for name in (HANDLERS, *SEEDS):
             items = given.get(name) or []
             if not isinstance(items, list) or not all(isinstance(item, str | None) for item in items):
@@ -188,8 +200,12 @@ class SerfFile(SerfSettings):
         super().__init__(given)
         self.specs_where = self._where(HANDLERS)
         notices += [f"{self._where(name)}: ignored, {why}" for name, why in IGNORED.items() if given.get(name)]
-        notices += [f"{self._where(name)}: {seed!r} is not an address"
-                    for name in SEEDS for seed in given[name] if not is_address(seed)]
+        notices += [
+            f"{self._where(name)}: {seed!r} is not an address"
+            for name in SEEDS
+            for seed in given[name]
+            if not is_address(seed)
+        ]
         self.notices = notices
 
     def where(self, section: str, key: str = "", table: int = 0) -> str:
@@ -214,7 +230,7 @@ def _first_value(document: str, path: str) -> dict[str, Any]:
     try:
         start = len(document) - len(document.lstrip(" \t\r\n"))
         value, _ = json.JSONDecoder(object_hook=_without_null).raw_decode(document, start)
-        text = json.dumps(value, ensure_ascii=False)    # perhaps with half a surrogate pair, which Serf replaces, too
+        text = json.dumps(value, ensure_ascii=False)  # perhaps with half a surrogate pair, which Serf replaces, too
         value = json.loads(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace"))
     except (ValueError, RecursionError) as error:
         raise wrong_json(path, document, error) from None

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from gossipd.config.schema import Config, Given
-from gossipd.config.source import Beside, MissingFile, read_json
+from gossipd.config.source import MissingFile, SideFileSource, read_json
 from gossipd.config.value_types import no_string
 from gossipd.errors import ConfigError
 
@@ -17,7 +17,7 @@ def restore_tags(config: Config) -> Config:
     tags = read_tags(path) if path else None
     if tags is None:
         return config
-    given = {**config.given, ("node", "tags"): Given(tags, Beside(path))}
+    given = {**config.given, ("node", "tags"): Given(tags, SideFileSource(path))}
     return replace(config, core={**config.core, "serf.tags": tags}, given=given)
 
 
@@ -29,7 +29,7 @@ def read_tags(path: str) -> dict[str, str] | None:
         return None
     if not isinstance(tags, dict | None):
         raise ConfigError(f"{path}: expected an object of strings")
-    tags = {key: "" if value is None else value for key, value in (tags or {}).items()}     # as Serf reads null
+    tags = {key: "" if value is None else value for key, value in (tags or {}).items()}  # as Serf reads null
     for key, value in tags.items():
         if not isinstance(value, str):
             raise ConfigError(f"{path}: expected an object of strings{no_string(key, value)}")

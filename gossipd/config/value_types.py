@@ -13,14 +13,14 @@ from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
 
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-INTERFACE_BYTES_MAX = 15        # linux/if.h, IFNAMSIZ
-DURATION_MAX_S = float(1 << 63) / 1e9       # in Go nanoseconds in a signed 64-bit number
+INTERFACE_BYTES_MAX = 15  # linux/if.h, IFNAMSIZ
+DURATION_MAX_S = float(1 << 63) / 1e9  # in Go nanoseconds in a signed 64-bit number
 _HOST_NAME = re.compile(r"(?=.*[^.-])[^\s\0-,/:-@\[-^`{-\x7f]+")
 """Of ASCII only letters, digits, dots, dashes and underscores. Others may be part of an international name."""
 _STEP = r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)"
 
 
-class Kind(ABC):
+class ValueType(ABC):
     """One kind of value. `expected` completes "expected ..."; `limits` is a sentence about the allowed range."""
 
     expected = ""
@@ -35,20 +35,27 @@ class Kind(ABC):
         if isinstance(value, tuple):
             return "[" + ", ".join(map(self.show, value)) + "]"
         if isinstance(value, dict):
-            return "{ " + ", ".join(f"{quote(key)} = {quote(text)}" for key, text in value.items()) + " }" \
-                if value else "{}"
+            return (
+                "{ " + ", ".join(f"{quote(key)} = {quote(text)}" for key, text in value.items()) + " }"
+                if value
+                else "{}"
+            )
         return str(value).lower() if isinstance(value, int) else quote(str(value))
 
 
-class Text(Kind):
+class Text(ValueType):
     """A string without NULs, which neither paths nor environments can hold; it must match `pattern` as a whole."""
 
     def __init__(self, expected: str = "a string", bytes_max: int = 0, pattern: str = ".*") -> None:
         self.expected, self._bytes_max, self._pattern = expected, bytes_max, pattern
 
     def read(self, value: object) -> str:
-        if not isinstance(value, str) or "\0" in value or (self._bytes_max and not self._fits(value)) \
-                or not re.fullmatch(self._pattern, value, re.DOTALL):
+        if (
+            not isinstance(value, str)
+            or "\0" in value
+            or (self._bytes_max and not self._fits(value))
+            or not re.fullmatch(self._pattern, value, re.DOTALL)
+        ):
             raise ValueError(self.expected)
         return value
 
@@ -63,8 +70,11 @@ class InterfaceText(Text):
     """The name of a network interface, or a network that its address is in."""
 
     def __init__(self) -> None:
-        super().__init__('the name of a network interface such as "eth0", or a network such as "10.0.0.0/8"',
-                         INTERFACE_BYTES_MAX, r"\S*")
+        super().__init__(
+            'the name of a network interface such as "eth0", or a network such as "10.0.0.0/8"',
+            INTERFACE_BYTES_MAX,
+            r"\S*",
+        )
 
     def read(self, value: object) -> str:
         if not isinstance(value, str) or "/" not in value:
@@ -78,7 +88,7 @@ class InterfaceText(Text):
         return value
 
 
-class Choice(Kind):
+class Choice(ValueType):
     """One of a few words, in any case. `others` are synonyms."""
 
     def __init__(self, *words: str, others: Mapping[str, str] | None = None) -> None:
@@ -94,7 +104,7 @@ class Choice(Kind):
         return meaning
 
 
-class Switch(Kind):
+class Boolean(ValueType):
     expected = "true or false"
 
     def read(self, value: object) -> bool:
@@ -103,7 +113,7 @@ class Switch(Kind):
         return value
 
 
-class Whole(Kind):
+class Integer(ValueType):
     """A whole number from `low` to `high`."""
 
     def __init__(self, low: int, high: int, unit: str = "") -> None:
@@ -117,7 +127,7 @@ class Whole(Kind):
         return value
 
 
-class Seconds(Kind):
+class Seconds(ValueType):
     """A duration of at least `low` seconds; with `off`, zero is allowed too and disables something."""
 
     def __init__(self, low: float, off: bool = False) -> None:
@@ -138,7 +148,7 @@ class Seconds(Kind):
         return quote(show_duration(value))
 
 
-class Durations(Kind):
+class Durations(ValueType):
     """A list of durations, rising; exactly `count` of them if given."""
 
     def __init__(self, count: int = 0) -> None:
@@ -152,7 +162,7 @@ class Durations(Kind):
         right = len(seconds) == len(items) == (self._count or max(1, len(items)))
         if not right or seconds != sorted(seconds):
             wrong = [item for item in value if read_duration(item) is None] if isinstance(value, list) else []
-            raise ValueError(self.expected + (but(wrong[0]) if wrong else ""))
+            raise ValueError(self.expected + (got_suffix(wrong[0]) if wrong else ""))
         return tuple(seconds)
 
     def show(self, value: object) -> str:
@@ -160,7 +170,7 @@ class Durations(Kind):
         return "[" + ", ".join(quote(show_duration(item)) for item in value) + "]"
 
 
-class AddressText(Kind):
+class AddressText(ValueType):
     """`host`, `host:port`, `[v6]:port` or bare IPv6, kept as text; empty unless `needed`.
 
     With `port_needed`, a port alone means all addresses.
@@ -168,8 +178,11 @@ class AddressText(Kind):
 
     def __init__(self, needed: bool = False, port_needed: bool = False) -> None:
         self._needed, self._port_needed = needed, port_needed
-        self.expected = 'an address such as "192.0.2.10:7946"' if port_needed else \
-            'an address such as "192.0.2.10", "192.0.2.10:7946" or "[2001:db8::1]:7946"'
+        self.expected = (
+            'an address such as "192.0.2.10:7946"'
+            if port_needed
+            else 'an address such as "192.0.2.10", "192.0.2.10:7946" or "[2001:db8::1]:7946"'
+        )
 
     def read(self, value: object) -> str:
         if not isinstance(value, str) or (self._needed and not value):
@@ -187,7 +200,7 @@ class AddressText(Kind):
         return value
 
 
-class SeedText(Kind):
+class SeedText(ValueType):
     """An address, or where to find addresses."""
 
     expected = 'an address, "dns:NAME", "srv:NAME", "file:/PATH" or "exec:/PATH ARGUMENT"'
@@ -223,13 +236,16 @@ def is_address(text: str) -> bool:
 
 def seeds_in(text: str) -> list[tuple[int, str]]:
     """Line, from 1, and text of each address: blanks, commas or new lines are between them, comments begin with #."""
-    return [(number, word) for number, line in enumerate(text.splitlines(), 1)
-            for word in line.partition("#")[0].replace(",", " ").split()]
+    return [
+        (number, word)
+        for number, line in enumerate(text.splitlines(), 1)
+        for word in line.partition("#")[0].replace(",", " ").split()
+    ]
 
 
 def check_host(host: str) -> None:
     """Raises OSError or ValueError for what is neither a numeric address nor a possible name."""
-    host = host.rpartition("/")[2]      # members may be written NAME/HOST, as in Serf
+    host = host.rpartition("/")[2]  # members may be written NAME/HOST, as in Serf
     if ":" in host:
         socket.inet_pton(socket.AF_INET6, host.partition("%")[0])
     elif host.replace(".", "").isdigit():
@@ -238,10 +254,10 @@ def check_host(host: str) -> None:
         raise ValueError(host)
 
 
-class ListOf(Kind):
+class ListOf(ValueType):
     """A list of values of one kind, none of them empty."""
 
-    def __init__(self, each: Kind, expected: str) -> None:
+    def __init__(self, each: ValueType, expected: str) -> None:
         self._each, self.expected = each, expected
 
     def read(self, value: object) -> tuple[object, ...]:
@@ -251,7 +267,7 @@ class ListOf(Kind):
             try:
                 self._each.read(item or None)
             except ValueError:
-                raise ValueError(self.expected + but(item)) from None
+                raise ValueError(self.expected + got_suffix(item)) from None
         return tuple(value)
 
 
@@ -259,8 +275,11 @@ class SeedList(ListOf):
     """A list of seeds. A text may hold several addresses, as a line of a file of seeds does."""
 
     def __init__(self) -> None:
-        super().__init__(SeedText(), 'a list of addresses such as ["192.0.2.10", "db1.example:7946"], also "dns:NAME", '
-                                     '"srv:NAME", "file:/PATH" or "exec:/PATH ARGUMENT"')
+        super().__init__(
+            SeedText(),
+            'a list of addresses such as ["192.0.2.10", "db1.example:7946"], also "dns:NAME", '
+            '"srv:NAME", "file:/PATH" or "exec:/PATH ARGUMENT"',
+        )
 
     def read(self, value: object) -> tuple[object, ...]:
         if not isinstance(value, list):
@@ -273,7 +292,7 @@ class SeedList(ListOf):
         return [item] if whole else [seed for _, seed in seeds_in(str(item))] or [item]
 
 
-class Tags(Kind):
+class Tags(ValueType):
     expected = 'a table of strings such as { role = "web" }'
 
     def read(self, value: object) -> dict[str, str]:
@@ -291,7 +310,7 @@ def tags_in_list(key: str, value: str) -> dict[str, str]:
     return dict(pair.partition("=")[::2] for pair in pairs) if len(pairs) > 1 else {}
 
 
-class Key(Kind):
+class Key(ValueType):
     """An encryption key in base64, perhaps with line breaks; empty for none. It never appears in a message."""
 
     expected = "16, 24 or 32 bytes in base64"
@@ -315,7 +334,7 @@ class Key(Kind):
         return quote(b2a_base64(value, newline=False).decode())
 
 
-class Filters(Kind):
+class Filters(ValueType):
     """The events that a handler runs for."""
 
     expected = 'a list of events such as ["member-join", "user:deploy", "query:load"], or ["*"]'
@@ -325,7 +344,7 @@ class Filters(Kind):
             raise ValueError(self.expected)
         for word in value:
             if not isinstance(word, str) or self._meant(word) != [word]:
-                raise ValueError(self.expected + but(word) + (self._hint(word) if isinstance(word, str) else ""))
+                raise ValueError(self.expected + got_suffix(word) + (self._hint(word) if isinstance(word, str) else ""))
         return tuple(map(parse_filter, value))
 
     @staticmethod
@@ -333,7 +352,7 @@ class Filters(Kind):
         """The events in a text without the blanks around them; none if one is unknown."""
         try:
             parse_filter(word)
-            words = [word]      # a name may have commas
+            words = [word]  # a name may have commas
         except CommandError:
             words = word.split(",")
         words = [":".join(map(str.strip, part.split(":", 1))) for part in words]
@@ -351,17 +370,17 @@ class Filters(Kind):
         return "[" + ", ".join(quote(f"{kind}:{name}" if name else kind) for kind, name in value) + "]"
 
 
-def but(value: object) -> str:
+def got_suffix(value: object) -> str:
     """`, not VALUE` as the end of a message, unless it is long or a list."""
     if not isinstance(value, str | int | float) or (isinstance(value, int) and value.bit_length() > 64):
-        return ""       # Python does not show thousands of digits
+        return ""  # Python does not show thousands of digits
     text = repr(value).lower() if isinstance(value, bool) else repr(value)
     return f", not {text}" if len(text) <= 60 else ""
 
 
 def no_string(key: str, value: object) -> str:
     """The end of a message about a table of strings that has another value."""
-    shown = but(value).removeprefix(", not ")
+    shown = got_suffix(value).removeprefix(", not ")
     return f"; {in_line(key)} needs quotes around {shown}" if shown else f"; {in_line(key)} is none"
 
 
@@ -370,7 +389,7 @@ def read_duration(value: object) -> float | None:
     if isinstance(value, bool):
         return None
     if isinstance(value, int | float):
-        return float(value) if abs(value) < DURATION_MAX_S else None        # no infinity, no nan
+        return float(value) if abs(value) < DURATION_MAX_S else None  # no infinity, no nan
     if not isinstance(value, str):
         return None
     sign, digits = (-1.0, value[1:]) if value.startswith("-") else (1.0, value.removeprefix("+"))

@@ -64,7 +64,7 @@ def _split(text: str) -> tuple[str, str | None]:
             raise ValueError(f"address {text!r}: expected [host]:port")
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
-        return text, None       # bare IPv6
+        return text, None  # bare IPv6
     host, colon, port = text.partition(":")
     return host, port if colon else None
 

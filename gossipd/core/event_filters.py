@@ -26,7 +26,7 @@ ONLY_BY_NAME = (ISOLATED, RECONNECTED, MEMBERS)
 """Unknown to Serf, and so to the scripts and clients that ask for everything."""
 KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *ONLY_BY_NAME)
 
-FILTERS_MAX = 256       # different ones in one list; Serf takes any number
+FILTERS_MAX = 256  # different ones in one list; Serf takes any number
 
 EventFilter = tuple[str, str]
 """Kind and name. The name, of a user event or query, is "" for any."""

@@ -11,7 +11,7 @@ from gossipd.core.addresses import Address, is_loopback, unpack_ip
 from gossipd.core.effects import INFO, WARNING, Effect, Notice
 from gossipd.core.serf.roster import Roster
 from gossipd.core.swim.config import SwimConfig
-from gossipd.core.wire.invitation import SECRET_BYTES, Entropy, Inviter, Request, Welcome, secret_text
+from gossipd.core.wire.invitation import SECRET_BYTES, Entropy, InvitationGrant, Inviter, Request, secret_text
 from gossipd.core.wire.secure import Keyring
 from gossipd.errors import CommandError, WireError
 
@@ -19,30 +19,30 @@ INVITATIONS_MAX = 16
 """Each costs 0.03 ms for every stream that no key opens."""
 USES_MAX = 1000
 TTL_MAX_S = 86400.0
-REMEMBERED_S = 3600.0           # after its end, so that a newcomer who is late learns why it does not work
-FINISH_S = 30.0                 # in which a newcomer gets the present keys again, while they are being changed
-SAME_NAME_S = 10.0              # until a newcomer that was let in is a member, so that its name is taken
-SLEEP_MIN_S = 1.0               # of a machine; less is the time between looks at two clocks
+REMEMBERED_S = 3600.0  # after its end, so that a newcomer who is late learns why it does not work
+FINISH_S = 30.0  # in which a newcomer gets the present keys again, while they are being changed
+SAME_NAME_S = 10.0  # until a newcomer that was let in is a member, so that its name is taken
+SLEEP_MIN_S = 1.0  # of a machine; less is the time between looks at two clocks
 
 
 @dataclass(slots=True)
 class Use:
-    name: str                   # of the newcomer, not verified
+    name: str  # of the newcomer, not verified
     host: str
-    at: float                   # seconds, monotonic
+    at: float  # seconds, monotonic
 
 
 @dataclass(slots=True)
 class Invitation:
     id: int
-    text: str = field(repr=False)       # the secret, as in the line
+    text: str = field(repr=False)  # the secret, as in the line
     inviter: Inviter = field(repr=False)
-    key: bytes | None = field(repr=False)       # the cluster's when it was made: it ends when that is removed
+    key: bytes | None = field(repr=False)  # the cluster's when it was made: it ends when that is removed
     uses_max: int
-    expires: float              # seconds, monotonic
-    ended: float = inf          # when it was revoked or used for the last time
+    expires: float  # seconds, monotonic
+    ended: float = inf  # when it was revoked or used for the last time
     revoked: bool = False
-    uses: dict[bytes, Use] = field(default_factory=dict)        # by the key of the request
+    uses: dict[bytes, Use] = field(default_factory=dict)  # by the key of the request
 
     def is_open(self, now: float) -> bool:
         return now < min(self.expires, self.ended)
@@ -56,13 +56,13 @@ class Invitations:
 
     def __init__(self, config: SwimConfig, roster: Roster, keyring: Keyring, entropy: Entropy) -> None:
         self._config, self._roster, self._keyring, self._entropy = config, roster, keyring, entropy
-        self._known: list[Invitation] = []      # open ones, and ended ones that are remembered
+        self._known: list[Invitation] = []  # open ones, and ended ones that are remembered
         self._made = 0
-        self.moving = False         # this node accepts an invitation itself: its keys are about to change
+        self.moving = False  # this node accepts an invitation itself: its keys are about to change
         self.counters: Counter[str] = Counter()
         self.slept: Callable[[], float] = lambda: 0.0
         """For how many seconds in all this machine has been suspended: `now` stands still meanwhile."""
-        self._slept = 0.0           # of these, what the times of all invitations account for
+        self._slept = 0.0  # of these, what the times of all invitations account for
 
     def __len__(self) -> int:
         return len(self._known)
@@ -81,8 +81,16 @@ class Invitations:
             self._known.remove(ended[0])
         self._made += 1
         secret = self._entropy(SECRET_BYTES)
-        self._known.append(Invitation(
-            self._made, secret_text(secret), Inviter(secret, self._entropy), self._keyring.primary, uses, now + ttl_s))
+        self._known.append(
+            Invitation(
+                self._made,
+                secret_text(secret),
+                Inviter(secret, self._entropy),
+                self._keyring.primary,
+                uses,
+                now + ttl_s,
+            )
+        )
         return self._known[-1]
 
     def all_open(self, now: float) -> list[Invitation]:
@@ -108,13 +116,13 @@ class Invitations:
     def answer(self, frame: bytes, source: Address, now: float, out: list[Effect]) -> bytes:
         """The response to a stream that no key of the cluster opens; b"" if no invitation opens it either."""
         self._forget_old(now)
-        welcome = Welcome(self._config.cluster, self._config.name, self._keyring.keys)
+        welcome = InvitationGrant(self._config.cluster, self._config.name, self._keyring.keys)
         for one in self._known:
             try:
                 request = one.inviter.read(frame)
                 error = self._refusal(one, request, source[0], now)
                 response = one.inviter.refuse(error) if error else one.inviter.welcome(request, welcome)
-            except WireError:       # of another one; or made by someone who has the line, but no newcomer
+            except WireError:  # of another one; or made by someone who has the line, but no newcomer
                 continue
             self._record(one, request, source[0], error, now, out)
             return response
@@ -132,8 +140,14 @@ class Invitations:
         if now >= one.expires:
             return f"this invitation expired {now - one.expires:.0f} s ago"
         member = self._roster.table.get(request.name)
-        twin = next((use for use in one.uses.values()
-                     if use.name == request.name and use.host != host and now < use.at + SAME_NAME_S), None)
+        twin = next(
+            (
+                use
+                for use in one.uses.values()
+                if use.name == request.name and use.host != host and now < use.at + SAME_NAME_S
+            ),
+            None,
+        )
         if again is None and twin is not None:
             return _name_taken(request.name, twin.host)
         if again is None and member is not None and self._roster.is_here(request.name):
@@ -149,13 +163,12 @@ class Invitations:
             return f"this is cluster {ours!r}, and the settings of this machine say {request.cluster!r}"
         return ""
 
-    def _record(self, one: Invitation, request: Request, host: str, error: str, now: float,
-                out: list[Effect]) -> None:
+    def _record(self, one: Invitation, request: Request, host: str, error: str, now: float, out: list[Effect]) -> None:
         about = f"id={one.id} name={request.name!r} source={host}"
         if error:
             self.counters["invitations refused"] += 1
             out.append(Notice(WARNING, f"invitation refused {about}: {error}", kind=f"invitation refused {one.id}"))
-        elif request.key not in one.uses:       # else the newcomer did not get its response
+        elif request.key not in one.uses:  # else the newcomer did not get its response
             self.counters["invitations used"] += 1
             one.uses[request.key] = Use(request.name, host, now)
             if len(one.uses) == one.uses_max:

@@ -62,7 +62,7 @@ class TimerQueue(Generic[K]):
         return key
 
 
-class Rarely:
+class LogBackoff:
     """When to repeat a log line: at once, after `first_s`, then after twice as long each time."""
 
     __slots__ = ("_next", "_pause_s", "_max_s")
@@ -86,7 +86,7 @@ class TokenBucket:
 
     def __init__(self, per_s: float, most: float) -> None:
         self._per_s, self._most, self._left = per_s, most, most
-        self._at = 0.0          # when `_left` was right: seconds, monotonic
+        self._at = 0.0  # when `_left` was right: seconds, monotonic
 
     def take(self, now: float, count: int = 1) -> bool:
         """Take `count` tokens if there are as many, else none."""

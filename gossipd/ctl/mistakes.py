@@ -11,11 +11,14 @@ from shlex import quote
 from unicodedata import category, normalize
 
 QUOTES = "\"'`\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb\u300c\u300d"
-DASHES = "\u2212\u30fc\u2043\u2500"     # besides Unicode's category Pd: the minus sign, and what input methods offer
+DASHES = "\u2212\u30fc\u2043\u2500"  # besides Unicode's category Pd: the minus sign, and what input methods offer
 COMMAS = ",\uff0c\u3001"
-BLANKS = "\u115f\u1160\u2800"           # letters and symbols that look like a space
-_TARGET = re.compile(r"(?:(?:^|\s)-|--)(node(?=s?[=\s])|batch(?=[=\s]+(?:\d|$))|tag(?=s?[=\s]+(?:[^\s=]+=|$))"
-                     r"|require-handler\b)", re.IGNORECASE)
+BLANKS = "\u115f\u1160\u2800"  # letters and symbols that look like a space
+_TARGET = re.compile(
+    r"(?:(?:^|\s)-|--)(node(?=s?[=\s])|batch(?=[=\s]+(?:\d|$))|tag(?=s?[=\s]+(?:[^\s=]+=|$))"
+    r"|require-handler\b)",
+    re.IGNORECASE,
+)
 """An option that chooses the members of a query, with a value of its kind or an empty one."""
 _LOOSE_TARGET = re.compile(r"(?:\s-|--)\s*(node|batch|tag)", re.IGNORECASE)
 """The same, in an argument that has a space which no shell takes for one."""
@@ -42,6 +45,7 @@ def mangled_option(word: str, names: Iterable[str], targets: bool) -> str:
 
 def _plain(word: str) -> str:
     """With ASCII spaces in place of all spaces, quotes and invisible characters, and ASCII hyphens for all dashes."""
+
     def plain(character: str) -> str:
         if category(character) == "Pd" or character in DASHES:
             return "-" if character == "-" else "--"
@@ -84,5 +88,7 @@ def filter_advice(option: str, key: str, expression: str) -> str:
         else:
             filters.append(item if filters else prefix + item)
     meant = " ".join(f"{option} {quote(one)}" for one in filters or [prefix])
-    return (f"{option} {prefix + expression!r} is one regular expression, not a list. For a list, write {meant}; "
-            "for a comma, write \\,")
+    return (
+        f"{option} {prefix + expression!r} is one regular expression, not a list. For a list, write {meant}; "
+        "for a comma, write \\,"
+    )

@@ -6,7 +6,7 @@ import re
 from unicodedata import category, normalize
 
 SECRET_CHARS = 26
-ADDRESS_CHARS_MAX = 300     # a host name has 253
+ADDRESS_CHARS_MAX = 300  # a host name has 253
 _SECRET = re.compile(rf"/((?:[\s-]{{0,200}}[a-z0-9]){{{SECRET_CHARS}}})(?![a-z0-9])", re.IGNORECASE)
 _COMMAND = re.compile(r"gossipctl\s+accept\b")
 _ADDRESS = re.compile(r"(\[[0-9a-f]*:[\w:.%-]+\]|[^\W_][\w.-]*)(:\d+)?$", re.IGNORECASE)
@@ -16,11 +16,14 @@ _NUMERIC = re.compile(r"\W*(\d+(\.\d+){3}|\[[0-9a-f:.]+\]|[0-9a-f]*(:[0-9a-f]*){
 
 def invitation_in(pasted: str) -> str:
     """ADDRESS/SECRET. If the text holds none, its likeliest word, so that the daemon can say what is wrong with it."""
-    text = "".join("-" if category(one) == "Pd" else one for one in normalize("NFKC", pasted)
-                   if category(one) != "Cf" and one != "\\")
-    text = re.sub(r"(?m)^[ \t]*[>|][>| \t]*", "", text)       # marks of a quotation
+    text = "".join(
+        "-" if category(one) == "Pd" else one
+        for one in normalize("NFKC", pasted)
+        if category(one) != "Cf" and one != "\\"
+    )
+    text = re.sub(r"(?m)^[ \t]*[>|][>| \t]*", "", text)  # marks of a quotation
     for secret in reversed([*_SECRET.finditer(text)]):
-        if address := _address_before(text[:secret.start()]):
+        if address := _address_before(text[: secret.start()]):
             return f"{address}/{''.join(secret[1].split())}"
     words = [word for word in text.split() if "/" in word]
     return words[-1].strip("'\"`") if words else ""

@@ -69,9 +69,9 @@ def end_with_reader() -> None:
     end_when_lost()
     gone = select.poll()
     try:
-        gone.register(sys.stdout.fileno(), 0)       # errors only: of a pipe, that its other end is closed
+        gone.register(sys.stdout.fileno(), 0)  # errors only: of a pipe, that its other end is closed
     except (OSError, ValueError):
-        return          # no file at all
+        return  # no file at all
 
     def look(number: int, frame: object) -> None:
         if any(state & select.POLLERR for _, state in gone.poll(0)):

@@ -6,9 +6,9 @@ from subprocess import run
 
 from gossipd.ctl.journal import NO_ACCESS, entries, may_read_system_journal, text_of
 
-LINES_MAX = 10          # of the journal
-LAST_S = 5.0            # errors from earlier than this before the end of the process did not cause it
-ERROR = 3               # the priority of syslog
+LINES_MAX = 10  # of the journal
+LAST_S = 5.0  # errors from earlier than this before the end of the process did not cause it
+ERROR = 3  # the priority of syslog
 _PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
 
 
@@ -31,7 +31,10 @@ def _last_errors(pid: str, ended: float) -> list[str]:
     """`ended`: seconds since the boot."""
     options = ["--quiet", "--boot", "--reverse", f"--lines={LINES_MAX}", f"--priority={ERROR}", f"_PID={pid}"]
     try:
-        return [text_of(entry["MESSAGE"]).removeprefix("gossipd: ") for entry in entries(options, silent=True)
-                if int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6 > ended - LAST_S][::-1]
+        return [
+            text_of(entry["MESSAGE"]).removeprefix("gossipd: ")
+            for entry in entries(options, silent=True)
+            if int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6 > ended - LAST_S
+        ][::-1]
     except (FileNotFoundError, ValueError):
         return []

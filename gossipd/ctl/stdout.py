@@ -21,7 +21,7 @@ class Stdout:
     def __init__(self, stream: TextIO) -> None:
         self.stream, self.encoding = stream, stream.encoding
         self.isatty, self.fileno = stream.isatty, stream.fileno
-        self.reconfigure = stream.reconfigure       # type: ignore[attr-defined]
+        self.reconfigure = stream.reconfigure  # type: ignore[attr-defined]
         self.error: OSError | None = None
         self.ends_command = False
 

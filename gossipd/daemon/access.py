@@ -16,7 +16,7 @@ from enum import IntEnum
 from gossipd.errors import GossipdError
 
 
-class Right(IntEnum):
+class Permission(IntEnum):
     """Each includes those before it."""
 
     NONE = 0
@@ -30,16 +30,16 @@ class Right(IntEnum):
         return self.name.lower()
 
 
-_PEER = struct.Struct("iII")        # struct ucred: pid, uid, gid
-_SO_PEERGROUPS = 59                 # asm-generic/socket.h, Linux 4.13; Python has no name for it
-_GROUPS_BYTES = 1024                # 256 groups; the most that Python asks the kernel for
+_PEER = struct.Struct("iII")  # struct ucred: pid, uid, gid
+_SO_PEERGROUPS = 59  # asm-generic/socket.h, Linux 4.13; Python has no name for it
+_GROUPS_BYTES = 1024  # 256 groups; the most that Python asks the kernel for
 ROOT = 0
 NUMBER = re.compile(r"[0-9]{1,10}")
-MAY_BE_MISSING = "@gossipctl"       # the default: packages make this group, a checkout does not need it
+MAY_BE_MISSING = "@gossipctl"  # the default: packages make this group, a checkout does not need it
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class PeerCredentials:
     """A process, as it was when it connected."""
 
     pid: int
@@ -47,7 +47,7 @@ class Peer:
     gids: frozenset[int]
 
 
-def peer_of(sock: socket.socket) -> Peer:
+def peer_credentials(sock: socket.socket) -> PeerCredentials:
     """The process at the other end of a unix socket. Raises OSError.
 
     The kernel keeps its further groups too: in /proc the process might be gone. If it has more than 256, only the first
@@ -60,25 +60,25 @@ def peer_of(sock: socket.socket) -> Peer:
         if error.errno not in (errno.ERANGE, errno.ENOPROTOOPT):
             raise
         raw = b""
-    return Peer(pid, uid, frozenset((gid, *struct.unpack(f"{len(raw) // 4}I", raw))))
+    return PeerCredentials(pid, uid, frozenset((gid, *struct.unpack(f"{len(raw) // 4}I", raw))))
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class Permissions:
     """Rights by user and by group number. Root and the daemon's own user may do anything in any case."""
 
     own_uid: int
-    users: Mapping[int, Right] = field(default_factory=dict)
-    groups: Mapping[int, Right] = field(default_factory=dict)
-    group_names: Mapping[Right, str] = field(default_factory=dict, compare=False)       # one for each right
+    users: Mapping[int, Permission] = field(default_factory=dict)
+    groups: Mapping[int, Permission] = field(default_factory=dict)
+    group_names: Mapping[Permission, str] = field(default_factory=dict, compare=False)  # one for each right
 
-    def of(self, peer: Peer) -> Right:
+    def of(self, peer: PeerCredentials) -> Permission:
         if peer.uid in (ROOT, self.own_uid):
-            return Right.ADMIN
+            return Permission.ADMIN
         granted = [right for gid, right in self.groups.items() if gid in peer.gids]
-        return max(self.users.get(peer.uid, Right.NONE), *granted, Right.NONE)
+        return max(self.users.get(peer.uid, Permission.NONE), *granted, Permission.NONE)
 
-    def group_with(self, needed: Right) -> str:
+    def group_with(self, needed: Permission) -> str:
         """The name of a group with this right and no higher one, "" if there is none."""
         return self.group_names.get(needed, "")
 
@@ -88,22 +88,22 @@ class Rights:
         return bool(self.users or self.groups)
 
 
-def read_rights(own_uid: int, read: Sequence[str], event: Sequence[str], admin: Sequence[str]) -> Rights:
+def read_permissions(own_uid: int, read: Sequence[str], event: Sequence[str], admin: Sequence[str]) -> Permissions:
     """From the lists of users and @groups in the settings. Raises GossipdError for an unknown name."""
-    users: dict[int, Right] = {}
-    groups: dict[int, Right] = {}
-    group_names: dict[Right, str] = {}
-    for right, names in ((Right.READ, read), (Right.EVENT, event), (Right.ADMIN, admin)):
+    users: dict[int, Permission] = {}
+    groups: dict[int, Permission] = {}
+    group_names: dict[Permission, str] = {}
+    for right, names in ((Permission.READ, read), (Permission.EVENT, event), (Permission.ADMIN, admin)):
         for name in names:
             number = number_of(name)
             if number is not None:
-                (groups if name.startswith("@") else users)[number] = right     # the highest comes last
+                (groups if name.startswith("@") else users)[number] = right  # the highest comes last
                 if name.startswith("@"):
                     group_names.setdefault(right, name[1:])
             elif name != MAY_BE_MISSING:
                 kind = "group" if name.startswith("@") else "user"
                 raise GossipdError(f"rpc.{right.word}: there is no {kind} {name.removeprefix('@')}")
-    return Rights(own_uid, users, groups, group_names)
+    return Permissions(own_uid, users, groups, group_names)
 
 
 def number_of(name: str) -> int | None:

@@ -12,11 +12,11 @@ from gossipd.core.events import Event
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.gossip.seeds import Seeds
-from gossipd.daemon.handlers.local_launcher import Launcher
-from gossipd.daemon.handlers.service_launcher import Remote
+from gossipd.daemon.handlers.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.service_launcher import ServiceLauncher
 from gossipd.daemon.lifecycle import Lifecycle
-from gossipd.daemon.log.member_events import announce
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.log.member_events import log_member_event
+from gossipd.daemon.settings import ConfigReloader
 from gossipd.daemon.signals import run_signals
 from gossipd.daemon.tasks import Tasks
 
@@ -25,10 +25,10 @@ from gossipd.daemon.tasks import Tasks
 class Running:
     """A daemon whose subsystems have started. `tasks` is for tasks that live as long as it does."""
 
-    settings: Settings
+    settings: ConfigReloader
     engine: Engine
     joiner: Joiner
-    bound: Address              # of the gossip sockets
+    bound: Address  # of the gossip sockets
     tasks: Tasks
 
     @property
@@ -53,9 +53,9 @@ class Frontend:
         """`read` reads files and flags again. Raises ConfigError."""
         self.read = read
 
-    def announce(self, event: Event) -> None:
+    def log_member_event(self, event: Event) -> None:
         """Log an event."""
-        announce(event)
+        log_member_event(event)
 
     def begin(self, daemon: Running) -> None:
         """The subsystems run: join the cluster."""
@@ -64,12 +64,12 @@ class Frontend:
         daemon.settings.on_change["join"] = lambda config: seeds.replace(config.join)
         daemon.tasks.start_loop(seeds.run)
 
-    def launcher(self, rpc: str) -> Launcher:
+    def launcher(self, rpc: str) -> LocalLauncher:
         """Who runs handlers: the packaged service has another one for them. `rpc`: the address for gossipctl."""
         path = os.environ.get("GOSSIPD_HANDLERS", "")
-        return Remote(path, rpc) if path else Launcher(rpc)
+        return ServiceLauncher(path, rpc) if path else LocalLauncher(rpc)
 
-    async def run_signals(self, engine: Engine, signals: AsyncIterator[int], settings: Settings) -> None:
+    async def run_signals(self, engine: Engine, signals: AsyncIterator[int], settings: ConfigReloader) -> None:
         await run_signals(engine, signals, settings)
 
     def exit_code(self, life: Lifecycle) -> int:

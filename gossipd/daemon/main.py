@@ -13,17 +13,17 @@ from io import StringIO
 from gossipd.config.flags import Arguments, parse
 from gossipd.config.schema import Config
 from gossipd.daemon.check import read_settings, report
-from gossipd.daemon.system.pid1 import go_on_as_child
+from gossipd.daemon.system.pid1 import fork_if_pid1
 from gossipd.errors import ConfigError, GossipdError
 
 EXIT_OK, EXIT_FAILED = 0, 1
-EXIT_CONFIG = 78       # sysexits.h; service managers are told not to try again
+EXIT_CONFIG = 78  # sysexits.h; service managers are told not to try again
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """The exit code: 0 after a graceful leave, 78 for bad settings, 2 for bad flags (SystemExit), else 1."""
     open_standard_files()
-    gc.disable()        # start-up makes no garbage worth looking for, and looking costs 3 ms
+    gc.disable()  # start-up makes no garbage worth looking for, and looking costs 3 ms
     try:
         arguments = parse_flags(sys.argv[1:] if argv is None else argv)
         if arguments.check_only:
@@ -36,7 +36,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except GossipdError as error:
         print_fatal(f"gossipd: {error}")
         return EXIT_FAILED
-    except Exception:       # a defect, or a package that is missing
+    except Exception:  # a defect, or a package that is missing
         from traceback import format_exc
 
         print_fatal(format_exc())
@@ -75,7 +75,7 @@ def open_standard_files() -> None:
 def run(read: Callable[[], Config]) -> int:
     """`read` reads the settings, now and for each reload."""
     config = read()
-    go_on_as_child()
+    fork_if_pid1()
 
     import logging
 

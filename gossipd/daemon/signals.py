@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 
 from gossipd.config.schema import LeaveSection
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings import ConfigReloader
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import CommandError
 
@@ -17,7 +17,7 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 log = logging.getLogger("gossipd.signals")
 
 
-async def run_signals(engine: Engine, signals: AsyncIterator[int], settings: Settings) -> None:
+async def run_signals(engine: Engine, signals: AsyncIterator[int], settings: ConfigReloader) -> None:
     """INT leaves, TERM stops, unless configured otherwise, HUP reloads; a second signal stops at once."""
     async with open_tasks(engine.guard) as tasks:
         async for number in signals:
@@ -34,7 +34,7 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
     if life.end_requested.is_set():
         log.warning("%s during shutdown: stopping at once", number.name)
         life.stop()
-    elif makes_leave(number, leave):
+    elif signal_means_leave(number, leave):
         log.info("%s: leaving the cluster%s", number.name, " until the next start" if returns else "")
         leave_and_log(engine, returns)
     else:
@@ -42,7 +42,7 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
         engine.stop()
 
 
-def makes_leave(number: int, leave: LeaveSection) -> bool:
+def signal_means_leave(number: int, leave: LeaveSection) -> bool:
     """Whether SIGINT or SIGTERM makes the node leave before it stops."""
     return leave.on_interrupt if number == signal.SIGINT else leave.on_terminate
 

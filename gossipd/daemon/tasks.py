@@ -15,7 +15,7 @@ import trio
 
 from gossipd.core.guard import Guard
 
-RESTART_PAUSE_S = 1.0       # before a loop that has raised an exception runs again
+RESTART_PAUSE_S = 1.0  # before a loop that has raised an exception runs again
 
 P = ParamSpec("P")
 
@@ -52,7 +52,7 @@ class Tasks:
         try:
             await work()
             succeeded = True
-        except* Exception as group:     # a nursery inside the task may raise it together with a cancellation
+        except* Exception as group:  # a nursery inside the task may raise it together with a cancellation
             for error in _leaves(group):
                 self._guard.report(error)
         return succeeded

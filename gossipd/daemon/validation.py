@@ -7,11 +7,11 @@ import os
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import encode_tags
-from gossipd.daemon.access import Rights, read_rights
+from gossipd.daemon.access import Permissions, read_permissions
 from gossipd.errors import CommandError, ConfigError, GossipdError
 
 
-def check(config: Config) -> None:
+def validate(config: Config) -> None:
     """Raises ConfigError."""
     serf = config.serf_config()
     try:
@@ -22,10 +22,10 @@ def check(config: Config) -> None:
         read_keyring(config.encryption.keyring_file)
 
 
-def rights_in(config: Config) -> Rights:
+def permissions_in(config: Config) -> Permissions:
     """Raises ConfigError for users and groups that do not exist."""
     try:
-        return read_rights(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
+        return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
     except GossipdError as error:
         name, _, why = str(error).partition(": ")
         section, _, key = name.partition(".")

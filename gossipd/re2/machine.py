@@ -30,11 +30,11 @@ from gossipd.re2.parser import (
     RegexError,
 )
 
-PROGRAM_MAX = 10_000            # instructions
+PROGRAM_MAX = 10_000  # instructions
 WORK_MAX = 200_000
 """Steps of one expression, about 50 ms: instructions visited to compute new states, and the costs below."""
-PARSE_WORK = 8                  # steps that parsing a character costs
-STATE_WORK = 8                  # ... and computing a state: limits their number, and so the memory
+PARSE_WORK = 8  # steps that parsing a character costs
+STATE_WORK = 8  # ... and computing a state: limits their number, and so the memory
 
 
 class Work:
@@ -82,7 +82,7 @@ class _State:
     def __init__(self, places: tuple[int, ...], before: int) -> None:
         self.places, self.before = places, before
         self.next: dict[str, _State] = {}
-        self.matches_at_end: bool | None = None     # not known yet
+        self.matches_at_end: bool | None = None  # not known yet
 
 
 _MATCHED = _State((), _OTHER)
@@ -123,7 +123,7 @@ class Regex:
         else:
             program = self._program
             self._work.spend(sum(program[at][2] for at in characters))
-            places = {0, *(at + 1 for at in characters if program[at][1](c))}       # 0: a match may begin anywhere
+            places = {0, *(at + 1 for at in characters if program[at][1](c))}  # 0: a match may begin anywhere
             key = tuple(sorted(places)), kind
             following = self._states.get(key) or self._states.setdefault(key, _State(*key))
         state.next[c] = following
@@ -142,12 +142,12 @@ class Regex:
             elif op == SPLIT:
                 targets = at + x, at + y
             elif op == JUMP:
-                targets = at + x,
+                targets = (at + x,)
             elif op == MATCH:
                 matched = True
                 break
             elif _holds(x, state.before, after):
-                targets = at + 1,
+                targets = (at + 1,)
             for target in targets:
                 if target not in seen:
                     seen.add(target)

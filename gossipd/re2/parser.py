@@ -10,10 +10,10 @@ from gossipd.errors import GossipdError
 from gossipd.re2.characters import case_forms, unicode_class
 
 PATTERN_CHARS_MAX = 4096
-REPEAT_MAX = 1000               # Go's limit, for nested repeats their product
-DEPTH_MAX = 1000                # Go's limit for the levels of an expression, see `Part`
-FOLD_WORK = 4                   # how much more a character costs where case is ignored
-EMIT_WORK = 1                   # steps that compiling an instruction costs
+REPEAT_MAX = 1000  # Go's limit, for nested repeats their product
+DEPTH_MAX = 1000  # Go's limit for the levels of an expression, see `Part`
+FOLD_WORK = 4  # how much more a character costs where case is ignored
+EMIT_WORK = 1  # steps that compiling an instruction costs
 
 
 class RegexError(GossipdError):
@@ -30,9 +30,9 @@ instructions ahead, so a part of a program can be copied."""
 class Part(NamedTuple):
     """What the parser remembers of a subexpression that it has compiled."""
 
-    start: int          # the index of its first instruction
-    repeats: int = 1    # the largest product of nested counts in it
-    depth: int = 1      # each capturing group, repetition, sequence and alternation adds a level
+    start: int  # the index of its first instruction
+    repeats: int = 1  # the largest product of nested counts in it
+    depth: int = 1  # each capturing group, repetition, sequence and alternation adds a level
 
 
 class _Group:
@@ -42,21 +42,32 @@ class _Group:
 
     def __init__(self, start: int, captures: bool, outer_flags: tuple[bool, bool, bool]) -> None:
         self.captures, self.outer_flags = captures, outer_flags
-        self.branch_start = start           # of the alternative that is being read
-        self.parts: list[Part] = []         # of that alternative
-        self.branches: list[Part] = []      # the alternatives before it
+        self.branch_start = start  # of the alternative that is being read
+        self.parts: list[Part] = []  # of that alternative
+        self.branches: list[Part] = []  # the alternatives before it
 
 
 BEGIN_TEXT, END_TEXT, BEGIN_LINE, END_LINE, WORD_EDGE, NO_WORD_EDGE = "A", "z", "^", "$", "b", "B"
 
 _PERL = {"d": "0-9", "s": "\t\n\f\r ", "w": "0-9A-Za-z_"}
 _POSIX = {
-    "alnum": "0-9A-Za-z", "alpha": "A-Za-z", "ascii": "\x00-\x7f", "blank": "\t ", "cntrl": "\x00-\x1f\x7f",
-    "digit": "0-9", "graph": "!-~", "lower": "a-z", "print": " -~", "punct": "!-/:-@[-`{-~", "space": "\t-\r ",
-    "upper": "A-Z", "word": "0-9A-Za-z_", "xdigit": "0-9A-Fa-f",
+    "alnum": "0-9A-Za-z",
+    "alpha": "A-Za-z",
+    "ascii": "\x00-\x7f",
+    "blank": "\t ",
+    "cntrl": "\x00-\x1f\x7f",
+    "digit": "0-9",
+    "graph": "!-~",
+    "lower": "a-z",
+    "print": " -~",
+    "punct": "!-/:-@[-`{-~",
+    "space": "\t-\r ",
+    "upper": "A-Z",
+    "word": "0-9A-Za-z_",
+    "xdigit": "0-9A-Fa-f",
 }
 _COUNTS = re.compile(r"\{(0|[1-9][0-9]*)(?:(,)(0|[1-9][0-9]*)?)?\}")
-_FLAGS = re.compile(r"([imsU]*)(?:-([imsU]+))?([:)])")      # U swaps greedy and lazy
+_FLAGS = re.compile(r"([imsU]*)(?:-([imsU]+))?([:)])")  # U swaps greedy and lazy
 _ESCAPES = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 
 
@@ -124,7 +135,7 @@ class Parser:
         stop = self._pattern.find(end, self._at)
         if stop < 0:
             raise RegexError(f"missing {end} after {what}")
-        text, self._at = self._pattern[self._at:stop], stop + len(end)
+        text, self._at = self._pattern[self._at : stop], stop + len(end)
         return text
 
     def _check_size(self, more: int) -> None:
@@ -144,7 +155,7 @@ class Parser:
             whole = self._end_group()
             self._groups[-1].parts.append(whole)
         elif c == "\\" and self._take("Q"):
-            quoted, end, _ = self._pattern[self._at:].partition("\\E")      # the end is optional
+            quoted, end, _ = self._pattern[self._at :].partition("\\E")  # the end is optional
             self._at += len(quoted) + len(end)
             for one in quoted:
                 self._add(self._literal(one))
@@ -160,7 +171,7 @@ class Parser:
     def _open(self) -> None:
         """After `(`. Flags without a colon begin no group, and hold until the enclosing group ends."""
         if self._take("?P<"):
-            name = self._until(">", "group name")       # Go allows the same name twice
+            name = self._until(">", "group name")  # Go allows the same name twice
             if not (name.isascii() and name.replace("_", "a").isalnum()):
                 raise RegexError("invalid named capture")
         elif self._take("?"):
@@ -186,7 +197,7 @@ class Parser:
     def _next_branch(self) -> None:
         group, program = self._groups[-1], self._program
         program.insert(group.branch_start, (SPLIT, 1, len(program) - group.branch_start + 2))
-        program.append((JUMP, None, None))      # `_end_group` knows where it leads
+        program.append((JUMP, None, None))  # `_end_group` knows where it leads
         group.branches.append(_joined(group.branch_start, group.parts))
         group.branch_start, group.parts = len(program), []
 
@@ -207,7 +218,7 @@ class Parser:
         parts = self._groups[-1].parts
         if not parts:
             raise RegexError("missing argument to repetition operator")
-        self._take("?")         # lazy: whether something matches does not depend on it
+        self._take("?")  # lazy: whether something matches does not depend on it
         if self._repeat() is not None:
             raise RegexError("invalid nested repetition operator")
         start, repeats, depth = parts[-1]
@@ -283,7 +294,7 @@ class Parser:
 
     def _escaped_class(self) -> Predicate | None:
         """After a backslash: \\d, \\pL and their like, or None without taking anything."""
-        c = self._pattern[self._at:self._at + 1]
+        c = self._pattern[self._at : self._at + 1]
         if c and c in "dswDSW":
             self._at += 1
             spans = _spans(_PERL[c.lower()])
@@ -314,9 +325,9 @@ class Parser:
         if c == "x":
             digits = self._until("}", "\\x{") if self._take("{") else self._next() + self._next()
             return _code_point(digits, 16)
-        if c == "0" or (c in "1234567" and self._pattern[self._at:self._at + 1] in tuple("01234567")):
+        if c == "0" or (c in "1234567" and self._pattern[self._at : self._at + 1] in tuple("01234567")):
             digits = c
-            while len(digits) < 3 and self._pattern[self._at:self._at + 1] in tuple("01234567"):
+            while len(digits) < 3 and self._pattern[self._at : self._at + 1] in tuple("01234567"):
                 digits += self._next()
             return _code_point(digits, 8)
         if c.isascii() and not c.isalnum():

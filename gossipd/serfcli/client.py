@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 DEFAULT_ADDRESS = "127.0.0.1:7373"
 CONNECT_TIMEOUT_S = 10.0
-NO_TIMEOUT_S = 20 * 86400.0     # Serf's client waits without limit; sockets take 24 days at most
+NO_TIMEOUT_S = 20 * 86400.0  # Serf's client waits without limit; sockets take 24 days at most
 
 
 class SerfClient(Client):
@@ -54,6 +54,7 @@ def connect(flags: Flags) -> SerfClient:
 
 
 # the agent and its cluster
+
 
 def run_join(flags: Flags) -> int:
     if not flags.words:
@@ -96,8 +97,12 @@ def run_info(flags: Flags) -> int:
     if wants_json(flags):
         say_json(sections)
         return EXIT_OK
-    say("\n".join(f"{name}:" + "".join(f"\n\t{key} = {value}" for key, value in section.items())
-                  for name, section in sections.items()))
+    say(
+        "\n".join(
+            f"{name}:" + "".join(f"\n\t{key} = {value}" for key, value in section.items())
+            for name, section in sections.items()
+        )
+    )
     return EXIT_OK
 
 
@@ -138,8 +143,9 @@ def run_members(flags: Flags) -> int:
         say(DEPRECATED_ROLE)
     tags = flags.pairs("tag") | role
     with connect(flags) as client:
-        members = client.members(status=flags.get("status", ""), name=flags.get("name", ""), tags=tags,
-                                 whole_values=False)
+        members = client.members(
+            status=flags.get("status", ""), name=flags.get("name", ""), tags=tags, whole_values=False
+        )
     if wants_json(flags):
         say_json({"members": [_record(member) for member in members] or None})
     else:
@@ -159,8 +165,12 @@ def _line(member: Member, detailed: bool) -> str:
 def _record(member: Member) -> dict[str, object]:
     lowest, highest, spoken = member.protocol
     return {
-        "name": member.name, "addr": member.address, "port": member.port, "tags": dict(sorted(member.tags.items())),
-        "status": member.status, "protocol": {"max": highest, "min": lowest, "version": spoken},
+        "name": member.name,
+        "addr": member.address,
+        "port": member.port,
+        "tags": dict(sorted(member.tags.items())),
+        "status": member.status,
+        "protocol": {"max": highest, "min": lowest, "version": spoken},
     }
 
 
@@ -196,8 +206,16 @@ def run_query(flags: Flags) -> int:
         raise Failed(f"Relay factor must be between 0 and {RELAY_FACTOR_MAX}")
     ack, show = not flags.get("no-ack", False), _show_json if wants_json(flags) else _show_text
     with connect(flags) as client:
-        query = client.query(name, payload, nodes=flags.texts("node"), tags=tags, ack=ack,
-                             relay_factor=relay_factor, timeout_s=flags.get("timeout", 0.0), whole_values=False)
+        query = client.query(
+            name,
+            payload,
+            nodes=flags.texts("node"),
+            tags=tags,
+            ack=ack,
+            relay_factor=relay_factor,
+            timeout_s=flags.get("timeout", 0.0),
+            whole_values=False,
+        )
         try:
             show(name, query, ack)
         except KeyboardInterrupt:
@@ -237,7 +255,7 @@ def _payload_text(answer: Answer) -> str:
 
 # reachability
 
-PING = "_serf_ping"         # acknowledged by every member, answered by none
+PING = "_serf_ping"  # acknowledged by every member, answered by none
 WHY_LESS = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue."
 WHY_MORE = "Members considered failed have responded: the network may disturb failure detection."
 TIPS = """
@@ -294,8 +312,11 @@ _ACTIONS = {
     "install": ("Installing key on all members", "Successfully installed key!", "Error installing key"),
     "use": ("Changing primary key on all members", "Successfully changed primary key!", "Error changing primary key"),
     "remove": ("Removing key on all members", "Successfully removed key!", "Error removing key"),
-    "list": ("Asking all members for installed keys", "Keys gathered, listing cluster keys...",
-             "Failed to gather member keys"),
+    "list": (
+        "Asking all members for installed keys",
+        "Keys gathered, listing cluster keys...",
+        "Failed to gather member keys",
+    ),
 }
 
 

@@ -58,7 +58,7 @@ def parse_flags(kinds: dict[str, str], argv: list[str]) -> Flags:
         del rest[0]
         if word == "--":
             break
-        name, equals, value = word[2 if word[1] == "-" else 1:].partition("=")
+        name, equals, value = word[2 if word[1] == "-" else 1 :].partition("=")
         if not name or name[0] == "-":
             raise FlagError(f"bad flag syntax: {word}")
         if name not in kinds:

@@ -43,4 +43,5 @@ def columns(lines: list[str]) -> str:
     widths = [max(len(cells[column]) for cells in table if column < len(cells)) for column in range(most)]
     return "\n".join(
         "  ".join([*(cell.ljust(widths[column]) for column, cell in enumerate(cells[:-1])), cells[-1]])
-        for cells in table).strip()
+        for cells in table
+    ).strip()

@@ -22,7 +22,7 @@ from tests.support.require import find_program
 KINDS = ("serf", "gossipd")
 PAGE = ROOT / "docs/performance.md"
 MARK = "## Latest results\n"
-ROUND_S = 120       # of both kinds, with the usual arguments
+ROUND_S = 120  # of both kinds, with the usual arguments
 
 
 def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
@@ -38,8 +38,11 @@ def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
 
 
 def start(lab: Lab, kind: str, name: str) -> Agent:
-    agent = (lab.serf(name, options=["-log-level=err"]) if kind == "serf" else
-             lab.gossipd(name, options=["--log-level", "error"]))
+    agent = (
+        lab.serf(name, options=["-log-level=err"])
+        if kind == "serf"
+        else lab.gossipd(name, options=["--log-level", "error"])
+    )
     agent.launch()
     return agent
 
@@ -50,8 +53,10 @@ def table(rounds: Mapping[str, Sequence[Numbers]]) -> str:
     for row, (what, unit) in ROWS.items():
         serf, gossipd = ([numbers[row] for numbers in rounds[kind]] for kind in KINDS)
         ratios = sorted(ours / theirs for theirs, ours in zip(serf, gossipd, strict=True))
-        lines.append(f"| {what} | {median(serf):.3g}{unit} | {median(gossipd):.3g}{unit} | **{median(ratios):.2g}** |"
-                     f" {ratios[0]:.2g} – {ratios[-1]:.2g} |")
+        lines.append(
+            f"| {what} | {median(serf):.3g}{unit} | {median(gossipd):.3g}{unit} | **{median(ratios):.2g}** |"
+            f" {ratios[0]:.2g} – {ratios[-1]:.2g} |"
+        )
     return "\n".join(lines) + "\n"
 
 
@@ -84,9 +89,11 @@ def main() -> None:
         for kind in KINDS if number % 2 == 0 else reversed(KINDS):
             print(f"round {number + 1}: {kind}", file=sys.stderr)
             rounds[kind].append(measure(kind, options.sizes, options.seconds))
-    result = (f"{time.strftime('%Y-%m-%d')}, gossipd {__version__}, Python {platform.python_version()}, {machine()}.\n"
-              f"Clusters of {options.sizes[0]} and {options.sizes[1]} nodes; medians of {options.rounds} rounds;"
-              f" load of the machine before: {load:.1f}.\n\n{table(rounds)}")
+    result = (
+        f"{time.strftime('%Y-%m-%d')}, gossipd {__version__}, Python {platform.python_version()}, {machine()}.\n"
+        f"Clusters of {options.sizes[0]} and {options.sizes[1]} nodes; medians of {options.rounds} rounds;"
+        f" load of the machine before: {load:.1f}.\n\n{table(rounds)}"
+    )
     print(result)
     if options.write:
         PAGE.write_text(replaced(PAGE.read_text(), result))

@@ -52,18 +52,25 @@ def small_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
     """Clients and steady events; about 3 * `seconds`."""
     join(agents)
     time.sleep(seconds)
-    return {"members": command_line(agents[0]), "rpc": members_by_rpc(agents[0], seconds),
-            **steady_events(agents, seconds)}
+    return {
+        "members": command_line(agents[0]),
+        "rpc": members_by_rpc(agents[0], seconds),
+        **steady_events(agents, seconds),
+    }
 
 
 def large_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
     """Joins, single and steady events, rest, a client and a crash; about 7 * `seconds`."""
     joined = join(agents)
-    time.sleep(3 * seconds)         # threads that the start needed end after 10 s, and take their CPU time along
-    return {"join": joined, **rest(agents, seconds), "rpc, large": members_by_rpc(agents[0], seconds),
-            "event": single_events(agents, seconds),
-            **{f"{row}, large": number for row, number in steady_events(agents, seconds).items()},
-            "crash": crash(agents)}
+    time.sleep(3 * seconds)  # threads that the start needed end after 10 s, and take their CPU time along
+    return {
+        "join": joined,
+        **rest(agents, seconds),
+        "rpc, large": members_by_rpc(agents[0], seconds),
+        "event": single_events(agents, seconds),
+        **{f"{row}, large": number for row, number in steady_events(agents, seconds).items()},
+        "crash": crash(agents),
+    }
 
 
 def command_line(agent: Agent) -> float:
@@ -95,8 +102,10 @@ def steady_events(agents: Sequence[Agent], seconds: float, tries: int = 5) -> Nu
             time.sleep(max(0.0, start + number / STEADY_HZ - time.perf_counter()))
             send_event(sender, number)
         if receive(streams, count) or tries == 1:
-            return {"steady cpu": 1000 * (cpu_s(agents) - cpu) / count,
-                    "steady packets": (udp_packets() - packets) / count}
+            return {
+                "steady cpu": 1000 * (cpu_s(agents) - cpu) / count,
+                "steady packets": (udp_packets() - packets) / count,
+            }
     print(f"  an event did not reach all {len(agents)} nodes: once more", file=sys.stderr)
     return steady_events(agents, seconds, tries - 1)
 
@@ -121,7 +130,7 @@ def single_events(agents: Sequence[Agent], seconds: float) -> float:
         streams, sender = subscribe(agents, stack), stack.enter_context(Rpc(agents[0]))
         times = []
         for number in range(int(4 * seconds)):
-            time.sleep(0.25 + 0.037 * (number % 5))         # not in step with a gossip interval
+            time.sleep(0.25 + 0.037 * (number % 5))  # not in step with a gossip interval
 
             def run(number: int = number) -> None:
                 send_event(sender, number)
@@ -134,8 +143,10 @@ def single_events(agents: Sequence[Agent], seconds: float) -> float:
 def rest(agents: Sequence[Agent], seconds: float) -> Numbers:
     before = cpu_s(agents)
     time.sleep(2 * seconds)
-    return {"idle cpu": 100 * (cpu_s(agents) - before) / len(agents) / (2 * seconds),
-            "memory": median(agent.rss_bytes() for agent in agents) / 1e6}
+    return {
+        "idle cpu": 100 * (cpu_s(agents) - before) / len(agents) / (2 * seconds),
+        "memory": median(agent.rss_bytes() for agent in agents) / 1e6,
+    }
 
 
 def crash(agents: Sequence[Agent]) -> float:
@@ -166,7 +177,7 @@ def subscribe(agents: Sequence[Agent], stack: ExitStack) -> list[Rpc]:
     streams = [stack.enter_context(Rpc(agent)) for agent in agents]
     for stream in streams:
         stream.call("stream", {"Type": "user"})
-    time.sleep(0.1)         # Serf subscribes after it has responded
+    time.sleep(0.1)  # Serf subscribes after it has responded
     return streams
 
 
@@ -175,7 +186,7 @@ def receive(streams: Sequence[Rpc], count: int) -> bool:
     complete = 0
     for stream in streams:
         with suppress(TimeoutError):
-            for _ in range(2 * count):      # a header and a body
+            for _ in range(2 * count):  # a header and a body
                 stream.read()
             complete += 1
     return complete == len(streams)
@@ -193,6 +204,7 @@ def cpu_s(agents: Sequence[Agent]) -> float:
 
 def udp_packets() -> int:
     """Sent in this network namespace so far."""
-    names, values = (line.split() for line in Path("/proc/self/net/snmp").read_text().splitlines()
-                     if line.startswith("Udp:"))
+    names, values = (
+        line.split() for line in Path("/proc/self/net/snmp").read_text().splitlines() if line.startswith("Udp:")
+    )
     return int(values[names.index("OutDatagrams")])

@@ -20,9 +20,9 @@ from tempfile import gettempdir
 from tests.fuzz.rounds import SLOW, Finding, cpu_s, play, shortened, take_all
 from tests.fuzz.targets import TARGETS
 
-WARM_UP_ROUNDS = 5              # until caches are full
-RSS_GROWTH_MB_MAX = 50.0        # of one process afterwards
-ARGUMENT_CHARS_MAX = 100_000    # Linux takes 128 KB; longer findings go to a file
+WARM_UP_ROUNDS = 5  # until caches are full
+RSS_GROWTH_MB_MAX = 50.0  # of one process afterwards
+ARGUMENT_CHARS_MAX = 100_000  # Linux takes 128 KB; longer findings go to a file
 PAGES_PER_MB = (1 << 20) / os.sysconf("SC_PAGE_SIZE")
 
 
@@ -35,7 +35,7 @@ class Result:
     took_s: float = 0.0
     slowest_s: float = 0.0
     growth_mb: float = 0.0
-    findings: dict[str, Finding] = field(default_factory=dict)      # the first of each kind
+    findings: dict[str, Finding] = field(default_factory=dict)  # the first of each kind
     times: Counter[str] = field(default_factory=Counter)
 
 
@@ -77,9 +77,12 @@ def run(seed: int, seconds: float, jobs: int) -> int:
                     show(finding)
             if result.growth_mb > RSS_GROWTH_MB_MAX:
                 shown.add((result.mode, "memory"))
-            print(f"{result.mode:13}{result.inputs:9} inputs {result.inputs / result.took_s:7.0f}/s"
-                  f"   slowest {result.slowest_s * 1000:5.1f} ms   memory {result.growth_mb:+6.1f} MB"
-                  f"   {result.times.total()} findings", flush=True)
+            print(
+                f"{result.mode:13}{result.inputs:9} inputs {result.inputs / result.took_s:7.0f}/s"
+                f"   slowest {result.slowest_s * 1000:5.1f} ms   memory {result.growth_mb:+6.1f} MB"
+                f"   {result.times.total()} findings",
+                flush=True,
+            )
     print(f"{total} inputs, {len(shown)} kinds of findings")
     return len(shown)
 

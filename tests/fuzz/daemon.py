@@ -15,19 +15,19 @@ from gossipd.core.effects import OpenExchange
 from gossipd.core.events import Event
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.handlers.environment import standard_input, variables
 from gossipd.daemon.invitations import InvitationCommands
 from gossipd.daemon.lifecycle import Lifecycle
-from gossipd.daemon.log.member_events import announce
+from gossipd.daemon.log.member_events import log_member_event
 from gossipd.daemon.log.output import LogRing
 from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import Session
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings import ConfigReloader
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
 
@@ -77,8 +77,9 @@ class Daemon:
         logger.handlers[:] = [self.ring, self.defects]
         logger.propagate = False
         swim = SwimConfig(NAME, bytes((10, 0, 0, 1)), OWN[1], keys=(key,) if key else ())
-        self.node = Node(NodeConfig(swim, SerfConfig(tags={"role": "web"})), Random(1), Random(2).randbytes,
-                         restored=Restored())
+        self.node = Node(
+            NodeConfig(swim, SerfConfig(tags={"role": "web"})), Random(1), Random(2).randbytes, restored=RestoredState()
+        )
         self.port = MemoryNetwork(refuses=False).port(OWN)
         self.engine = Engine(self.node, self.port, Lifecycle(), lambda: self.now, lambda: self.now + 1e9)
         self._open: list[OpenExchange] = []
@@ -90,23 +91,29 @@ class Daemon:
         engine = self.engine
         for purpose in ("ping", "sync"):
             engine.dialers[purpose] = self._dial
-        engine.listeners.append(announce)
+        engine.listeners.append(log_member_event)
         engine.listeners.append(self._handle)
         self.client = self.session()
-        self.client.receive(HANDSHAKE + request("stream", 1, {"Type": "*"})
-                            + request("monitor", 2, {"LogLevel": "DEBUG"}), self.now)
+        self.client.receive(
+            HANDSHAKE + request("stream", 1, {"Type": "*"}) + request("monitor", 2, {"LogLevel": "DEBUG"}), self.now
+        )
         engine.listeners.append(lambda event: self.client.on_event(event, self.now))
 
     def backend(self) -> Backend:
         backend = Backend(self.engine, self._join)
-        settings = Settings(Config())
-        backend.invitations = InvitationCommands(self.engine, connect_tcp, NoTasks(), settings)     # type: ignore[arg-type]
+        settings = ConfigReloader(Config())
+        backend.invitations = InvitationCommands(self.engine, connect_tcp, NoTasks(), settings)  # type: ignore[arg-type]
         backend.reload, backend.settings = lambda done: done(None, "not here"), settings.report
         return backend
 
     def session(self, auth_key: str = "") -> Session:
-        return Session(self.backend(), "fuzz", auth_key=auth_key, log=self.ring,
-                       notice=lambda level, text: logging.getLogger("gossipd.rpc").log(level, "%s", text))
+        return Session(
+            self.backend(),
+            "fuzz",
+            auth_key=auth_key,
+            log=self.ring,
+            notice=lambda level, text: logging.getLogger("gossipd.rpc").log(level, "%s", text),
+        )
 
     def _dial(self, exchange: OpenExchange) -> bool:
         self._open.append(exchange)

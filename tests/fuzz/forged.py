@@ -32,25 +32,67 @@ from tests.fuzz.mutations import Mutator, pack, seed_of
 from tests.support.members import build_member
 
 HOST, OTHER = bytes((10, 0, 0, 1)), bytes((10, 0, 0, 9))
-ANSWERS = (None, encode_conflict_response(build_member("t", OTHER)),
-           encode_key_response(KeyResponse(True, "", ["x"], "x")))
-REQUESTS = {"load": b"x", "_serf_ping": b"", "_serf_conflict": b"t", "_serf_list-keys": b"",
-            **{f"_serf_{action}-key": encode_key_request(b"E" * 16) for action in ("install", "use", "remove")}}
+ANSWERS = (
+    None,
+    encode_conflict_response(build_member("t", OTHER)),
+    encode_key_response(KeyResponse(True, "", ["x"], "x")),
+)
+REQUESTS = {
+    "load": b"x",
+    "_serf_ping": b"",
+    "_serf_conflict": b"t",
+    "_serf_list-keys": b"",
+    **{f"_serf_{action}-key": encode_key_request(b"E" * 16) for action in ("install", "use", "remove")},
+}
 RESPONSES = [encode_response(QueryResponse(5, 1, "n1", 0, answer)) for answer in ANSWERS]
 ENTRY = seed_of(encode_entry(PushPullEntry("n1", OTHER, 7946, b"\xff\x80", 1, 0, VERSIONS))).tree
 STATE = seed_of(encode_push_pull(PushPullState(5, {"n1": 5}, ["n2"], 5, 5, [EventSlot(5, [("deploy", b"x")])]))).tree
-MESSAGES = tuple(map(seed_of, (
-    *(encode(Alive(1, name, OTHER, 7946, b"\xff\x80", VERSIONS)) for name in ("t", "n1", "n2")),
-    *(encode(claim) for name in ("t", "n1") for claim in (Suspect(1, name, "n2", ("n1", "n2")), Dead(1, name, name))),
-    encode(Ping(1, "t", OTHER, 7946, "n1")), encode(IndirectPing(1, OTHER, 7946, "n1", True, HOST, 7946, "n2")),
-    encode(Ack(1)), encode(Nack(1, True)),
-    *(bytes([USER]) + message for message in (
-        encode_join(JoinIntent(5, "n1")), encode_leave(LeaveIntent(5, "n1")), encode_leave(LeaveIntent(6, "n1", True)),
-        encode_user_event(UserEventMessage(5, "deploy", b"x", True)),
-        *(encode_query(QueryMessage(5, 1, OTHER, 7946, "n1", name, payload, 10**9,
-                                    [TAG + pack({"Tag": "role", "Expr": ".*"}), NODES + pack(["t"])], 1, 1))
-          for name, payload in REQUESTS.items()),
-        *RESPONSES, *(encode_relay(Relay(OTHER, 7946, "n1", response)) for response in RESPONSES))))))
+MESSAGES = tuple(
+    map(
+        seed_of,
+        (
+            *(encode(Alive(1, name, OTHER, 7946, b"\xff\x80", VERSIONS)) for name in ("t", "n1", "n2")),
+            *(
+                encode(claim)
+                for name in ("t", "n1")
+                for claim in (Suspect(1, name, "n2", ("n1", "n2")), Dead(1, name, name))
+            ),
+            encode(Ping(1, "t", OTHER, 7946, "n1")),
+            encode(IndirectPing(1, OTHER, 7946, "n1", True, HOST, 7946, "n2")),
+            encode(Ack(1)),
+            encode(Nack(1, True)),
+            *(
+                bytes([USER]) + message
+                for message in (
+                    encode_join(JoinIntent(5, "n1")),
+                    encode_leave(LeaveIntent(5, "n1")),
+                    encode_leave(LeaveIntent(6, "n1", True)),
+                    encode_user_event(UserEventMessage(5, "deploy", b"x", True)),
+                    *(
+                        encode_query(
+                            QueryMessage(
+                                5,
+                                1,
+                                OTHER,
+                                7946,
+                                "n1",
+                                name,
+                                payload,
+                                10**9,
+                                [TAG + pack({"Tag": "role", "Expr": ".*"}), NODES + pack(["t"])],
+                                1,
+                                1,
+                            )
+                        )
+                        for name, payload in REQUESTS.items()
+                    ),
+                    *RESPONSES,
+                    *(encode_relay(Relay(OTHER, 7946, "n1", response)) for response in RESPONSES),
+                )
+            ),
+        ),
+    )
+)
 
 
 def exchange(mutator: Mutator) -> bytes:

@@ -14,16 +14,55 @@ from tests.support.paths import ROOT
 
 VECTORS = ROOT / "tests/vectors"
 SEED_BYTES_MAX = 10_000
-INPUT_BYTES_MAX = 70_000        # a little more than a datagram holds
+INPUT_BYTES_MAX = 70_000  # a little more than a datagram holds
 DEPTH_MAX = 6
-POOL_MAX = 4000                 # seeds at a time
+POOL_MAX = 4000  # seeds at a time
 
-INTS = (0, 1, 2, 127, 128, 255, 256, (1 << 16) - 1, 1 << 16, (1 << 31) - 1, 1 << 31, (1 << 32) - 3, (1 << 32) - 2,
-        (1 << 32) - 1, 1 << 32, 1 << 33, 1 << 62, (1 << 63) - 1, 1 << 63, (1 << 64) - 1, -1, -(1 << 31), -(1 << 63))
-TEXTS = (b"", b"t", b"x", b"n1", b"\n", b"\0", b"\xff\xfe", b"_serf_ping", b"_serf_conflict", b"_serf_list-keys",
-         b"_serf_install-key", b"a" * 300, b"a" * 600, "é".encode(), b"$(id)", b"10.0.0.1")
+INTS = (
+    0,
+    1,
+    2,
+    127,
+    128,
+    255,
+    256,
+    (1 << 16) - 1,
+    1 << 16,
+    (1 << 31) - 1,
+    1 << 31,
+    (1 << 32) - 3,
+    (1 << 32) - 2,
+    (1 << 32) - 1,
+    1 << 32,
+    1 << 33,
+    1 << 62,
+    (1 << 63) - 1,
+    1 << 63,
+    (1 << 64) - 1,
+    -1,
+    -(1 << 31),
+    -(1 << 63),
+)
+TEXTS = (
+    b"",
+    b"t",
+    b"x",
+    b"n1",
+    b"\n",
+    b"\0",
+    b"\xff\xfe",
+    b"_serf_ping",
+    b"_serf_conflict",
+    b"_serf_list-keys",
+    b"_serf_install-key",
+    b"a" * 300,
+    b"a" * 600,
+    "é".encode(),
+    b"$(id)",
+    b"10.0.0.1",
+)
 OTHERS: tuple[Any, ...] = (None, True, False, [], {}, 1.5, float("nan"), float("inf"), bytes((10, 0, 0, 1)), bytes(16))
-TELLING_BYTES = bytes.fromhex("00017f8090a0c0c1c4c7cacfd3d9dadcdddeff")     # MessagePack's type bytes, mostly
+TELLING_BYTES = bytes.fromhex("00017f8090a0c0c1c4c7cacfd3d9dadcdddeff")  # MessagePack's type bytes, mostly
 
 _packer = msgpack.Packer(use_bin_type=False)
 
@@ -62,7 +101,7 @@ def _unpacked(data: bytes) -> tuple[Any, int]:
     end = unpacker.tell()
     try:
         return msgpack.unpackb(data[:end], raw=True, strict_map_key=False), end
-    except (ValueError, TypeError):     # a key that is a list, or an unknown extension
+    except (ValueError, TypeError):  # a key that is a list, or an unknown extension
         return None, 0
 
 
@@ -102,21 +141,30 @@ class Mutator:
         seed = rng.choice(self._seeds)
         if seed.tree is None or rng.random() < 0.3:
             return self.changed(seed.data)
-        rest = seed.data[seed.end:] if rng.random() < 0.8 else b""
-        return (seed.data[:seed.start] + pack(self.changed_tree(seed.tree)) + rest)[:INPUT_BYTES_MAX]
+        rest = seed.data[seed.end :] if rng.random() < 0.8 else b""
+        return (seed.data[: seed.start] + pack(self.changed_tree(seed.tree)) + rest)[:INPUT_BYTES_MAX]
 
     def changed_tree(self, value: Any, depth: int = 0) -> Any:
         rng = self.rng
         if rng.random() < 0.15 or depth > DEPTH_MAX:
             return self._leaf(value)
         if isinstance(value, dict):
-            return {key: self.changed_tree(part, depth + 1) if rng.random() < 0.35 else part
-                    for key, part in value.items() if rng.random() > 0.02}
+            return {
+                key: self.changed_tree(part, depth + 1) if rng.random() < 0.35 else part
+                for key, part in value.items()
+                if rng.random() > 0.02
+            }
         if isinstance(value, list):
             return [self.changed_tree(part, depth + 1) if rng.random() < 0.4 else part for part in value]
         if isinstance(value, bytes):
-            return rng.choice((value[:rng.randrange(len(value) + 1)], value + rng.choice(TEXTS), rng.choice(TEXTS),
-                               self.changed(value)))
+            return rng.choice(
+                (
+                    value[: rng.randrange(len(value) + 1)],
+                    value + rng.choice(TEXTS),
+                    rng.choice(TEXTS),
+                    self.changed(value),
+                )
+            )
         if type(value) is int:
             near = value + rng.choice((-1, 1, rng.randrange(1000)))
             return near if INTS[-1] <= near < 1 << 64 and rng.random() < 0.5 else rng.choice(INTS)
@@ -150,16 +198,16 @@ class Mutator:
             case 1:
                 data[at] = rng.choice(TELLING_BYTES)
             case 2:
-                del data[at:at + size]
+                del data[at : at + size]
             case 3:
                 data[at:at] = rng.randbytes(size)
             case 4:
                 start = rng.randrange(len(data))
-                data[at:at] = data[start:start + rng.choice((1, 4, 16, 64, 500))]
+                data[at:at] = data[start : start + rng.choice((1, 4, 16, 64, 500))]
             case 5:
-                data[at:at + 4] = (rng.choice(INTS) & 0xFFFFFFFF).to_bytes(4, "big")
+                data[at : at + 4] = (rng.choice(INTS) & 0xFFFFFFFF).to_bytes(4, "big")
             case 6:
                 del data[at:]
             case _:
                 other = self.known()
-                data[at:] = other[rng.randrange(len(other) + 1):]
+                data[at:] = other[rng.randrange(len(other) + 1) :]

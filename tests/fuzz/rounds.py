@@ -15,10 +15,10 @@ from tests.fuzz.targets import TARGETS, WEIGHTS
 
 SLOW = "slow"
 ROUND_INPUTS = 2000
-INPUT_CPU_S_MAX = 0.010         # longer is a finding
-ENDLESS_CPU_S = 60.0            # of a round, which takes about half a second
-SLOW_JUDGED = 5                 # inputs of a round
-MEASURED = 3                    # times that a slow input must be slow again
+INPUT_CPU_S_MAX = 0.010  # longer is a finding
+ENDLESS_CPU_S = 60.0  # of a round, which takes about half a second
+SLOW_JUDGED = 5  # inputs of a round
+MEASURED = 3  # times that a slow input must be slow again
 TAILS = (0, 1, 4, 16, 64, 256)  # as many inputs before the last one are tried first
 
 
@@ -27,7 +27,7 @@ class Finding:
     """An input that must not do what it did, after others where they matter."""
 
     mode: str
-    what: str                   # "ValueError at codec.py:394", or SLOW
+    what: str  # "ValueError at codec.py:394", or SLOW
     details: str
     inputs: tuple[bytes, ...]
 
@@ -35,7 +35,7 @@ class Finding:
 @dataclass(slots=True)
 class Round:
     inputs: int
-    slowest_s: float = 0.0      # CPU time, measured again if it was too much
+    slowest_s: float = 0.0  # CPU time, measured again if it was too much
     findings: list[Finding] = field(default_factory=list)
 
     def judge_time(self, mode: str, slow: list[tuple[float, tuple[bytes, ...]]]) -> None:
@@ -70,7 +70,7 @@ def play(mode: str, seed: int, number: int, size: int = ROUND_INPUTS) -> Round:
             started = time.thread_time()
             try:
                 target.take(taken[-1])
-            except Exception as error:      # whatever it is: that is what we look for
+            except Exception as error:  # whatever it is: that is what we look for
                 details = "".join(traceback.format_exception(error))
                 result.findings.append(Finding(mode, place_of(error), details, tuple(taken)))
                 target, taken = TARGETS[mode](rng), []
@@ -116,7 +116,7 @@ def shortened(finding: Finding) -> Finding:
     """The same exception from the last input, after as few others as it takes."""
     *others, last = finding.inputs
     for kept in TAILS if not finding.what.startswith(Endless.__name__) else ():
-        inputs = (*others[len(others) - kept:], last)
+        inputs = (*others[len(others) - kept :], last)
         error = take_all(finding.mode, inputs)[0] if kept < len(others) else None
         if error is not None and place_of(error) == finding.what:
             return replace(finding, inputs=inputs)

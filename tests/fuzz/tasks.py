@@ -13,38 +13,38 @@ from random import Random
 import trio
 import trio.testing
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import parse_filters
 from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
-from gossipd.daemon.access import Rights
-from gossipd.daemon.handlers.dispatcher import Handlers, run_handlers
-from gossipd.daemon.handlers.local_launcher import Launcher
-from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, Outcome
+from gossipd.daemon.access import Permissions
+from gossipd.daemon.handlers.dispatcher import Dispatcher, run_handlers
+from gossipd.daemon.handlers.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request
 
 STEPS = 6
-TIMEOUTS_NS = (0, 1, 1000, 100_000, 10**9, 3600 * 10**9, 2**63 - 1, -1, -2**63)
+TIMEOUTS_NS = (0, 1, 1000, 100_000, 10**9, 3600 * 10**9, 2**63 - 1, -1, -(2**63))
 SIZES = (0, 1, 400, 900, 1024, 1025, OUTPUT_BYTES_MAX)
 DURATIONS_S = (0.0, 1e-9, 0.001, 0.4, 2.0, 1e9)
 PAUSES_S = (0.0, 0.0, 1e-6, 0.3, 1.5)
-BUSY_S = (0.0, 0.001, 0.001, 2.0)       # between an input and the start of its tasks
+BUSY_S = (0.0, 0.001, 0.001, 2.0)  # between an input and the start of its tasks
 NAMES = ("load", "load", "other", "", "\0", "_serf_ping", "n" * 300)
 FILTERS = (*map(parse_filters, ("*", "query", "query:load", "user", "member-update")), ((MEMBERS, ""),))
 PEER = bytes((10, 0, 0, 9))
 
 
-class NoScripts(Launcher):
+class NoScripts(LocalLauncher):
     """Pretends that scripts run and end in any way."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
 
-    async def start(self, hook, variables, stdin, token=b""):
+    async def start(self, handler, variables, stdin, token=b""):
         rng = self._rng
         if rng.random() < 0.1:
             raise HandlerError("no memory")
@@ -52,8 +52,12 @@ class NoScripts(Launcher):
         async def finish(timeout_s, slow):
             duration_s = rng.choice(DURATIONS_S)
             await trio.sleep(min(duration_s, timeout_s))
-            return Outcome(rng.choice((0, 0, 0, 1, 255, -9)), b"x" * rng.choice(SIZES), min(duration_s, timeout_s),
-                           duration_s > timeout_s)
+            return ProcessResult(
+                rng.choice((0, 0, 0, 1, 255, -9)),
+                b"x" * rng.choice(SIZES),
+                min(duration_s, timeout_s),
+                duration_s > timeout_s,
+            )
 
         return finish
 
@@ -66,8 +70,9 @@ class Lives:
         return self._rng.randbytes(8)
 
     def take(self, data: bytes) -> None:
-        trio.run(Life(Random(data)).run, clock=trio.testing.MockClock(autojump_threshold=0),
-                 strict_exception_groups=True)
+        trio.run(
+            Life(Random(data)).run, clock=trio.testing.MockClock(autojump_threshold=0), strict_exception_groups=True
+        )
 
 
 class Life:
@@ -78,49 +83,71 @@ class Life:
         await trio.sleep(STARTED_S)
         daemon, engine = self._daemon, self._daemon.engine
         engine.clock = trio.current_time
-        engine.node.answered_by(engine.may_respond)
+        engine.node.set_responder_check(engine.may_respond)
         with socket.socket(socket.AF_UNIX) as listening, socket.socket(socket.AF_UNIX) as client:
-            listening.bind("")      # the kernel chooses an abstract name
-            listener = RpcListener(listening, "", Rights(os.getuid()))
+            listening.bind("")  # the kernel chooses an abstract name
+            listener = RpcListener(listening, "", Permissions(os.getuid()))
             client.connect(listening.getsockname())
             client.setblocking(False)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(engine.run_timers, engine.node.serf)
-                handlers = await nursery.start(run_handlers, engine, NoScripts(self._rng))
-                handlers.begin(self._hooks())
+                dispatcher = await nursery.start(run_handlers, engine, NoScripts(self._rng))
+                dispatcher.begin(self._handlers())
                 rpc = await nursery.start(run_rpc, daemon.backend(), [listener], daemon.ring)
                 client.send(HANDSHAKE)
                 for number in range(1, STEPS + 1):
                     self._step(number, handlers, client)
                     trio.lowlevel.current_clock().jump(self._rng.choice(BUSY_S))
                     await trio.sleep(self._rng.choice(PAUSES_S))
-                await handlers.close()
+                await dispatcher.close()
                 client.close()
                 await rpc.close()
                 nursery.cancel_scope.cancel()
         daemon.check()
 
-    def _hooks(self) -> list[Hook]:
+    def _handlers(self) -> list[Handler]:
         rng = self._rng
-        return [Hook(rng.choice(FILTERS), rng.choice("abc"), rng.choice((0.001, 1.0, 1e6)), queue=rng.choice(("", "q")))
-                for _ in range(rng.choice((1, 2, 2, 4)))]
+        return [
+            Handler(rng.choice(FILTERS), rng.choice("abc"), rng.choice((0.001, 1.0, 1e6)), queue=rng.choice(("", "q")))
+            for _ in range(rng.choice((1, 2, 2, 4)))
+        ]
 
-    def _step(self, number: int, handlers: Handlers, client: socket.socket) -> None:
+    def _step(self, number: int, handlers: Dispatcher, client: socket.socket) -> None:
         rng, engine = self._rng, self._daemon.engine
         name, payload, timeout_ns = rng.choice(NAMES), b"p" * rng.choice(SIZES), rng.choice(TIMEOUTS_NS)
         match rng.randrange(5):
             case 0 | 1:
-                query = QueryMessage(10 * number, number, PEER, 7946, "n1", name, payload, timeout_ns, None,
-                                     rng.randrange(4), rng.choice((0, 255)), rng.random() < 0.5)
+                query = QueryMessage(
+                    10 * number,
+                    number,
+                    PEER,
+                    7946,
+                    "n1",
+                    name,
+                    payload,
+                    timeout_ns,
+                    None,
+                    rng.randrange(4),
+                    rng.choice((0, 255)),
+                    rng.random() < 0.5,
+                )
                 engine.receive(bytes([USER]) + encode_query(query), PEERS[0])
             case 2:
                 event = UserEventMessage(number, name, payload, rng.random() < 0.5)
                 engine.receive(bytes([USER]) + encode_user_event(event), PEERS[0])
             case 3:
                 command = rng.choice(("query", "query", "query", "event", "tags", "stream", "respond"))
-                body = {"Name": name, "Payload": payload, "Timeout": timeout_ns, "RequestAck": rng.random() < 0.5,
-                        "Results": rng.random() < 0.5, "Tags": {name: "v"}, "Type": "*", "Query": number}
-                with suppress(OSError):     # the daemon has closed the connection, or does not read
+                body = {
+                    "Name": name,
+                    "Payload": payload,
+                    "Timeout": timeout_ns,
+                    "RequestAck": rng.random() < 0.5,
+                    "Results": rng.random() < 0.5,
+                    "Tags": {name: "v"},
+                    "Type": "*",
+                    "Query": number,
+                }
+                with suppress(OSError):  # the daemon has closed the connection, or does not read
                     client.send(request(command, number, body))
             case 4:
-                handlers.replace(self._hooks())
+                dispatcher.replace(self._handlers())

@@ -40,7 +40,7 @@ def test_an_exception_is_found_and_the_inputs_before_it_left_out(monkeypatch: py
     def fragile(self: ClaimChecks, alive: Alive, *others: object, **more: object) -> None:
         if alive.port > 7946:
             raise KeyError(alive.port)
-        on_alive(self, alive, *others, **more)      # type: ignore[arg-type]
+        on_alive(self, alive, *others, **more)  # type: ignore[arg-type]
 
     monkeypatch.setattr(ClaimChecks, "on_alive", fragile)
     finding = next(one for one in play("datagram", SEED, 0).findings if one.what.startswith("KeyError"))

@@ -71,7 +71,11 @@ class Pair:
     """A gossipd and a Serf agent with the same settings, each a cluster of its own."""
 
     def __init__(
-        self, lab: Lab, name: str, key: str = "", ours: dict[str, Any] | None = None,
+        self,
+        lab: Lab,
+        name: str,
+        key: str = "",
+        ours: dict[str, Any] | None = None,
         theirs: dict[str, Any] | None = None,
     ) -> None:
         """`ours`: sections of gossipd's configuration file; `theirs`: Serf's."""
@@ -103,25 +107,39 @@ def expect_alike(pair: Pair, messages: list[object], error: str | None, greet: b
 
 # --- who may ask ---
 
-@pytest.mark.parametrize(("messages", "error"), [
-    (ask("members"), "Handshake required"),
-    (ask("event", {"Name": "x"}), "Handshake required"),
-    (ask("nosuch"), "Handshake required"),
-    *[(ask("handshake", body) + ask("handshake", {"Version": 1}, 6) + ask("stop", {"Stop": 1}, 7),
-       "Unsupported IPC version") for body in ({"Version": 0}, {"Version": 2}, {"Version": -1}, {})],
-], ids=str)
+
+@pytest.mark.parametrize(
+    ("messages", "error"),
+    [
+        (ask("members"), "Handshake required"),
+        (ask("event", {"Name": "x"}), "Handshake required"),
+        (ask("nosuch"), "Handshake required"),
+        *[
+            (
+                ask("handshake", body) + ask("handshake", {"Version": 1}, 6) + ask("stop", {"Stop": 1}, 7),
+                "Unsupported IPC version",
+            )
+            for body in ({"Version": 0}, {"Version": 2}, {"Version": -1}, {})
+        ],
+    ],
+    ids=str,
+)
 def test_before_the_handshake(pair, messages, error):
     expect_alike(pair, messages, error, greet=False)
 
 
-@pytest.mark.parametrize(("messages", "error"), [
-    (ask("handshake", {"Version": 1}), "Handshake already performed"),
-    (ask("handshake", {"Version": 2}), "Unsupported IPC version"),
-    (ask("auth", {"AuthKey": "x"}), "Invalid authentication token"),
-    (ask("auth", {"AuthKey": ""}), ""),
-    (ask("nosuch", {}), "Unsupported command"),
-    (ask("Members", {}), "Unsupported command"),
-], ids=str)
+@pytest.mark.parametrize(
+    ("messages", "error"),
+    [
+        (ask("handshake", {"Version": 1}), "Handshake already performed"),
+        (ask("handshake", {"Version": 2}), "Unsupported IPC version"),
+        (ask("auth", {"AuthKey": "x"}), "Invalid authentication token"),
+        (ask("auth", {"AuthKey": ""}), ""),
+        (ask("nosuch", {}), "Unsupported command"),
+        (ask("Members", {}), "Unsupported command"),
+    ],
+    ids=str,
+)
 def test_greetings_and_unknown_commands(pair, messages, error):
     expect_alike(pair, messages, error)
 
@@ -141,19 +159,42 @@ def test_a_key_that_is_asked_for(lab):
 
 # --- streams, the log, members ---
 
-@pytest.mark.parametrize(("kinds", "error"), [
-    *[(kinds, "Invalid event filter") for kinds in (
-        "bogus", "member-joined", "user,bogus", " user", "member-join, user", ",", "member-join:x", " ", "USER")],
-    *[(kinds, "") for kinds in ("", "*", "user:", "query:a,user:b", "member-reap")],
-], ids=repr)
+
+@pytest.mark.parametrize(
+    ("kinds", "error"),
+    [
+        *[
+            (kinds, "Invalid event filter")
+            for kinds in (
+                "bogus",
+                "member-joined",
+                "user,bogus",
+                " user",
+                "member-join, user",
+                ",",
+                "member-join:x",
+                " ",
+                "USER",
+            )
+        ],
+        *[(kinds, "") for kinds in ("", "*", "user:", "query:a,user:b", "member-reap")],
+    ],
+    ids=repr,
+)
 def test_event_filters(pair, kinds, error):
     expect_alike(pair, ask("stream", {"Type": kinds}), error)
 
 
-@pytest.mark.parametrize(("level", "error"), [
-    ("loud", "Unknown log level: LOUD"), ("", "Unknown log level: "), ("Warning", "Unknown log level: WARNING"),
-    ("INFO ", "Unknown log level: INFO "), ("é", "Unknown log level: É"),
-])
+@pytest.mark.parametrize(
+    ("level", "error"),
+    [
+        ("loud", "Unknown log level: LOUD"),
+        ("", "Unknown log level: "),
+        ("Warning", "Unknown log level: WARNING"),
+        ("INFO ", "Unknown log level: INFO "),
+        ("é", "Unknown log level: É"),
+    ],
+)
 def test_log_levels(pair, level, error):
     expect_alike(pair, ask("monitor", {"LogLevel": level}), error)
 
@@ -172,11 +213,23 @@ def test_a_bad_expression_closes_the_connection_without_a_word(pair, body):
     expect_alike(pair, ask("members-filtered", body), None)
 
 
-@pytest.mark.parametrize(("command", "body"), [
-    ("event", {"Name": 5}), ("event", "x"), ("query", {"Timeout": 1.0}), ("query", {"RelayFactor": 300}),
-    ("join", {"Existing": "x"}), ("tags", {"Tags": [1]}), ("stream", {"Type": 5}), ("respond", {"ID": -1}),
-    ("handshake", {"Version": 1.0}), ("members-filtered", {"Tags": "x"}), ("install-key", {"Key": 1}),
-], ids=str)
+@pytest.mark.parametrize(
+    ("command", "body"),
+    [
+        ("event", {"Name": 5}),
+        ("event", "x"),
+        ("query", {"Timeout": 1.0}),
+        ("query", {"RelayFactor": 300}),
+        ("join", {"Existing": "x"}),
+        ("tags", {"Tags": [1]}),
+        ("stream", {"Type": 5}),
+        ("respond", {"ID": -1}),
+        ("handshake", {"Version": 1.0}),
+        ("members-filtered", {"Tags": "x"}),
+        ("install-key", {"Key": 1}),
+    ],
+    ids=str,
+)
 def test_a_body_that_cannot_be_read_closes_the_connection_without_a_word(pair, command, body):
     expect_alike(pair, ask(command, body), None)
 
@@ -190,10 +243,22 @@ TAGS = "Encoded length of tags exceeds limit of 512 bytes"
 RESPONSE = "failed to respond to key query: response exceeds limit of 1024 bytes"
 
 
-@pytest.mark.parametrize(("name", "payload", "error"), [
-    (1, 480, ""), (1, 481, ""), (1, 482, ENCODED_EVENT), (6, 506, ENCODED_EVENT), (6, 507, EVENT), (6, 601, EVENT),
-    (0, 0, ""), (0, 513, EVENT), (513, 0, EVENT), (1, 9216, EVENT), (9000, 9000, EVENT),
-])
+@pytest.mark.parametrize(
+    ("name", "payload", "error"),
+    [
+        (1, 480, ""),
+        (1, 481, ""),
+        (1, 482, ENCODED_EVENT),
+        (6, 506, ENCODED_EVENT),
+        (6, 507, EVENT),
+        (6, 601, EVENT),
+        (0, 0, ""),
+        (0, 513, EVENT),
+        (513, 0, EVENT),
+        (1, 9216, EVENT),
+        (9000, 9000, EVENT),
+    ],
+)
 def test_events_too_large(pair, name, payload, error):
     event = {"Name": "n" * name, "Payload": b"p" * payload, "Coalesce": True}
     expect_alike(pair, ask("event", event), error.format(512))
@@ -213,13 +278,19 @@ def test_tags_too_large(pair, value, error):
     expect_alike(pair, ask("tags", {"Tags": {"t": "x" * value}}) + ask("tags", {"DeleteTags": ["t"]}, 6), error)
 
 
-@pytest.mark.parametrize(("body", "error"), [
-    ({"Payload": b"x" * 1024}, QUERY), ({"Payload": b"x" * 5000}, QUERY), ({"FilterNodes": ["n" * 100] * 20}, QUERY),
-    ({"FilterTags": {"a": "x" * 2000}}, QUERY),
-    ({"Name": "_serf_x"}, "Queries cannot contain the '_serf_' prefix"),
-    ({"Name": "_serf_"}, "Queries cannot contain the '_serf_' prefix"),
-    ({"Name": "_serf_ping", "Payload": b"x"}, "Queries cannot contain the '_serf_' prefix"),
-], ids=lambda one: str(one)[:40])
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        ({"Payload": b"x" * 1024}, QUERY),
+        ({"Payload": b"x" * 5000}, QUERY),
+        ({"FilterNodes": ["n" * 100] * 20}, QUERY),
+        ({"FilterTags": {"a": "x" * 2000}}, QUERY),
+        ({"Name": "_serf_x"}, "Queries cannot contain the '_serf_' prefix"),
+        ({"Name": "_serf_"}, "Queries cannot contain the '_serf_' prefix"),
+        ({"Name": "_serf_ping", "Payload": b"x"}, "Queries cannot contain the '_serf_' prefix"),
+    ],
+    ids=lambda one: str(one)[:40],
+)
 def test_queries_that_cannot_be_asked(pair, body, error):
     expect_alike(pair, ask("query", {"Name": "q", "Timeout": 1} | body), error)
 
@@ -234,17 +305,18 @@ def test_answers_that_cannot_be_given(pair):
             asking.send(ask("query", {"Name": "load", "Timeout": QUERY_NS}))
             _, event = answering.read(), answering.read()
             for payload, error in zip(sizes, errors, strict=True):
-                answer, = talk(answering, ask("respond", {"ID": event["ID"], "Payload": payload}))
+                (answer,) = talk(answering, ask("respond", {"ID": event["ID"], "Payload": payload}))
                 assert answer == {"Error": error, "Seq": 5}
             for number in (0, 77):
                 assert talk(answering, ask("respond", {"ID": number, "Payload": b""})) == [unknown]
             while (answer := asking.read()).get("Type") != "done":
                 pass
-            time.sleep(0.1)     # Serf forgets a query with a timer of its own
+            time.sleep(0.1)  # Serf forgets a query with a timer of its own
             assert talk(answering, ask("respond", {"ID": event["ID"], "Payload": b""})) == [unknown]
 
 
 # --- joins and leaves ---
+
 
 def test_joins_that_fail_for_a_key(lab, pair):
     keyed, other = Pair(lab, "one-key", key=KEY), Pair(lab, "another-key", key=OTHER)
@@ -269,7 +341,7 @@ def test_joins_that_end_with_the_connection(lab, pair):
         def end(resets: bool) -> None:
             for _ in pair.both:
                 stream, _ = peer.accept()
-                stream.recv(1 if resets else 65536)         # what was not read makes it a reset
+                stream.recv(1 if resets else 65536)  # what was not read makes it a reset
                 stream.close()
 
         for resets, why in ((False, "EOF"), (True, "read: connection reset by peer")):
@@ -280,19 +352,46 @@ def test_joins_that_end_with_the_connection(lab, pair):
             assert errors[0] == errors[1] and why in errors[0]
 
 
-@pytest.mark.parametrize("addresses", [
-    [], ["127.0.0.1:1"], ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.1:1"], ["a:b:c:1"], ["a b"],
-    ["a..b"], ["name/127.0.0.1:1"], ["/127.0.0.1:1"], ["a/b/127.0.0.1:1"], ["255.255.255.255:1"], ["x" * 300 + ":1"],
-], ids=lambda one: str(one)[:60])
+@pytest.mark.parametrize(
+    "addresses",
+    [
+        [],
+        ["127.0.0.1:1"],
+        ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.1:1"],
+        ["a:b:c:1"],
+        ["a b"],
+        ["a..b"],
+        ["name/127.0.0.1:1"],
+        ["/127.0.0.1:1"],
+        ["a/b/127.0.0.1:1"],
+        ["255.255.255.255:1"],
+        ["x" * 300 + ":1"],
+    ],
+    ids=lambda one: str(one)[:60],
+)
 def test_joins_that_reach_nobody(pair, addresses):
     ours, theirs = (said(agent, ask("join", {"Existing": addresses})) for agent in pair.both)
     assert ours == theirs
     assert ours[1] == {"Num": 0}
 
 
-@pytest.mark.parametrize("address", [
-    "", ":1", ":", "127.0.0.1:99999", "127.0.0.1:x", "127.0.0.1:", "127.0.0.1:-1", "[::1", "[::1]x:1", "[::1]:",
-    "name/", "[]"])
+@pytest.mark.parametrize(
+    "address",
+    [
+        "",
+        ":1",
+        ":",
+        "127.0.0.1:99999",
+        "127.0.0.1:x",
+        "127.0.0.1:",
+        "127.0.0.1:-1",
+        "[::1",
+        "[::1]x:1",
+        "[::1]:",
+        "name/",
+        "[]",
+    ],
+)
 def test_what_is_no_address_is_named_and_explained_without_the_words_of_a_go_parser(pair, address):
     ours, theirs = (said(agent, ask("join", {"Existing": [address]})) for agent in pair.both)
     beginning = f"1 error occurred:\n\t* Failed to resolve {address}: "
@@ -302,6 +401,7 @@ def test_what_is_no_address_is_named_and_explained_without_the_words_of_a_go_par
 
 def test_joining_a_memberlist_of_another_program_fails(pair):
     """Alertmanager's, for one: like all programs that leave out memberlist's delegate versions, it sends 0 for them."""
+
     def answer() -> None:
         for _ in pair.both:
             connection, _ = listener.accept()
@@ -314,9 +414,12 @@ def test_joining_a_memberlist_of_another_program_fails(pair):
         port = listener.getsockname()[1]
         entry = PushPullEntry("other", bytes([127, 0, 0, 1]), port, b"", 1, ALIVE, bytes([1, 5, 2, 0, 0, 0]))
         Thread(target=answer, daemon=True).start()
-        expect_alike(pair, ask("join", {"Existing": [f"127.0.0.1:{port}"]}),
-                     "1 error occurred:\n\t* Failed to join 127.0.0.1: Node 'other' delegate protocol version (0) is "
-                     "incompatible: [2, 0]\n\n")
+        expect_alike(
+            pair,
+            ask("join", {"Existing": [f"127.0.0.1:{port}"]}),
+            "1 error occurred:\n\t* Failed to join 127.0.0.1: Node 'other' delegate protocol version (0) is "
+            "incompatible: [2, 0]\n\n",
+        )
 
 
 def test_while_it_leaves_an_agent_joins_nobody_and_leaves_once(lab):
@@ -329,15 +432,35 @@ def test_while_it_leaves_an_agent_joins_nobody_and_leaves_once(lab):
             first.send(ask("leave"))
             time.sleep(0.3)
             assert talk(second, ask("join", {"Existing": [other.gossip]})) == [
-                {"Error": "Serf can't Join after Leave or Shutdown", "Seq": 5}, {"Num": 0}]
+                {"Error": "Serf can't Join after Leave or Shutdown", "Seq": 5},
+                {"Num": 0},
+            ]
             third.send(ask("leave"))
             assert third.read() == {"Error": "Leave already in progress", "Seq": 5}
 
 
 # --- keys ---
 
-NOT_BASE64 = ("zzz!", "!", "a", "ab", "abc", "ab=", "ab==x", "abc=d", "=", "====", "A===", "é", KEY[:-1], KEY + " ",
-              "AA E=", "AA\nA", "ab=\n", "ab=\nx")
+NOT_BASE64 = (
+    "zzz!",
+    "!",
+    "a",
+    "ab",
+    "abc",
+    "ab=",
+    "ab==x",
+    "abc=d",
+    "=",
+    "====",
+    "A===",
+    "é",
+    KEY[:-1],
+    KEY + " ",
+    "AA E=",
+    "AA\nA",
+    "ab=\n",
+    "ab=\nx",
+)
 NO_KEYS = ("", "YWJj", "ab==", "\n", "A\r\nA=\n=", "YWJj" * 10)
 CHANGES = ("install-key", "use-key", "remove-key")
 
@@ -351,7 +474,7 @@ def keyed(request, lab) -> Pair:
 def test_keys(keyed, command):
     for key in (*NOT_BASE64, *NO_KEYS, KEY, f"\n{KEY}\r\n", OTHER, "AAAA" * 600):
         ours, theirs = (said(agent, ask(command, {"Key": key})) for agent in keyed.both)
-        if key in NOT_BASE64:       # with odd padding we may name another byte
+        if key in NOT_BASE64:  # with odd padding we may name another byte
             for replies in (ours, theirs):
                 replies[0]["Error"] = re.sub(r"^(illegal base64 data at input byte )\d+$", r"\1N", replies[0]["Error"])
             assert ours[0]["Error"] == "illegal base64 data at input byte N", key
@@ -364,6 +487,7 @@ def test_listing_keys(keyed):
 
 
 # --- and for our own clients ---
+
 
 def test_our_own_clients_are_told_the_size_too(pair):
     own = ask("handshake", {"Version": 1, "View": "gossipd"}, 0)

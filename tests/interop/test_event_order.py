@@ -34,8 +34,11 @@ def heard(watches: list[Watch], sender: Agent, payloads: list[bytes]) -> dict[Ag
             client.send_event("burst", payload, coalesce=False)
     found: dict[Agent, list[bytes]] = {}
     for watch, start in zip(watches, starts, strict=True):
-        wait_until(lambda watch=watch, start=start: len(watch.events) >= start + len(payloads),
-                   f"{watch} has all events of {sender}", EVENT_S)
+        wait_until(
+            lambda watch=watch, start=start: len(watch.events) >= start + len(payloads),
+            f"{watch} has all events of {sender}",
+            EVENT_S,
+        )
         found[watch.agent] = [event.payload or b"" for _, event in watch.events[start:]]
         assert sorted(found[watch.agent]) == sorted(payloads)
     return found

@@ -9,7 +9,7 @@ import pytest
 from tests.support.processes import wait_until
 
 EVENT_S = 10.0
-SOON_S = 2.5            # a query of four members that runs to its deadline takes 3.2 s
+SOON_S = 2.5  # a query of four members that runs to its deadline takes 3.2 s
 ALL = ["g1", "g2", "s1", "s2"]
 
 
@@ -21,8 +21,11 @@ def test_events_of_every_agent_are_heard_once_by_all_with_payload_and_time(clust
         with agent.client() as client:
             client.send_event(agent.name, payloads[agent.name], coalesce=False)
     for watch in watches:
-        wait_until(lambda watch=watch: {event.name: event.payload for _, event in watch.events} == payloads,
-                   f"{watch} has all", EVENT_S)
+        wait_until(
+            lambda watch=watch: {event.name: event.payload for _, event in watch.events} == payloads,
+            f"{watch} has all",
+            EVENT_S,
+        )
         assert len(watch.events) == len(payloads) and not any(event.coalesce for _, event in watch.events)
     times = [{event.name: event.ltime for _, event in watch.events} for watch in watches]
     assert times.count(times[0]) == len(times)
@@ -36,8 +39,11 @@ def test_of_events_that_may_coalesce_the_last_one_is_told(cluster, sender):
         for number in range(3):
             client.send_event("config", b"%d" % number)
     for watch in watches:
-        wait_until(lambda watch=watch: watch.events and watch.events[-1][1].payload == b"2",
-                   f"{watch} has the last one", EVENT_S)
+        wait_until(
+            lambda watch=watch: watch.events and watch.events[-1][1].payload == b"2",
+            f"{watch} has the last one",
+            EVENT_S,
+        )
         assert len(watch.events) <= (1 if watch.agent.kind == "serf" else 2)
         assert all(event.coalesce for _, event in watch.events)
 
@@ -50,17 +56,22 @@ def test_every_agent_gets_every_ack_and_answer_once(cluster, asker, relay_factor
         answers = list(query)
     assert sorted(query.acked) == ALL
     assert sorted((answer.node, answer.payload) for answer in answers if not answer.ack) == [
-        (name, b"\x00\xffping\n") for name in ("g1", "g2", "s2")]
+        (name, b"\x00\xffping\n") for name in ("g1", "g2", "s2")
+    ]
 
 
 @pytest.mark.parametrize("asker", ["g1", "s1"])
-@pytest.mark.parametrize(("filters", "expected"), [
-    ({"nodes": ["g2", "s2", "nobody"]}, ["g2", "s2"]),
-    ({"tags": {"role": "^d", "dc": "."}}, ["g2"]),
-    ({"tags": {"dc": "^$"}}, ["g1", "s2"]),
-    ({"nodes": ["s1", "g1", "g2"], "tags": {"dc": "st"}}, ["g2", "s1"]),
-    ({"tags": {"role": "("}}, []),
-], ids=str)
+@pytest.mark.parametrize(
+    ("filters", "expected"),
+    [
+        ({"nodes": ["g2", "s2", "nobody"]}, ["g2", "s2"]),
+        ({"tags": {"role": "^d", "dc": "."}}, ["g2"]),
+        ({"tags": {"dc": "^$"}}, ["g1", "s2"]),
+        ({"nodes": ["s1", "g1", "g2"], "tags": {"dc": "st"}}, ["g2", "s1"]),
+        ({"tags": {"role": "("}}, []),
+    ],
+    ids=str,
+)
 def test_filters_choose_the_same_members_whoever_asks(cluster, asker, filters, expected):
     with getattr(cluster, asker).client() as client:
         query = client.query("nothing", timeout_s=1.0, whole_values=False, **filters)

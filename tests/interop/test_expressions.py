@@ -17,29 +17,48 @@ from gossipd.re2.parser import RegexError
 from tests.support.processes import Lab
 from tests.support.rpc import Connection, ask
 
-EXPRESSIONS = 600       # for each seed
-VALUES = 8              # for each expression
-VALUE_CHARS_MAX = 10    # all values together must fit into the 512 bytes that tags may have
-STREAM, OTHER = 1, 2    # sequence numbers
+EXPRESSIONS = 600  # for each seed
+VALUES = 8  # for each expression
+VALUE_CHARS_MAX = 10  # all values together must fit into the 512 bytes that tags may have
+STREAM, OTHER = 1, 2  # sequence numbers
 
 # Letters with unusual case folding, and characters that are new or different after Unicode 13.
-CHARACTERS = [*"aabbABkKsSiIzE019__--  .,:{}[]^$\\\n\n\t\v\r\0\x7f", *"éÉßẞÿŸµΜμσςΣθϑϴıİſǅǄǆяЯ中あ٣€😀",
-              *"\u212a\u2126\u0345\u1fbe\u0301\u00a0\u0378\ue000\ufffd\u1734\u2c2f\u2c5f\U00016fe2\U0010ffff"]
+CHARACTERS = [
+    *"aabbABkKsSiIzE019__--  .,:{}[]^$\\\n\n\t\v\r\0\x7f",
+    *"éÉßẞÿŸµΜμσςΣθϑϴıİſǅǄǆяЯ中あ٣€😀",
+    *"\u212a\u2126\u0345\u1fbe\u0301\u00a0\u0378\ue000\ufffd\u1734\u2c2f\u2c5f\U00016fe2\U0010ffff",
+]
 NOT_UTF8 = [raw.decode("utf-8", "surrogateescape") for raw in (b"\xff", b"\xc0\x80", b"\xe2\x82", b"\xed\xa0\x80")]
 PROPERTIES = """Any L Lu Ll Lt Lm Lo M Mn Mc N Nd P Pc Pd S Sc So Z Zs C Cc Co Cs Latin Greek Cyrillic Han Hiragana
     Arabic Common Inherited Glagolitic""".split()
 POSIX = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit".split()
 ASSERTIONS = ["^", "$", r"\A", r"\z", r"\b", r"\B"]
 FLAGS = ["i", "i", "i", "m", "s", "U", "", "-i", "is", "i-s", "ms-i", "ii", "i-i"]
-REPEATS = [("*", 0, 2), ("+", 1, 2), ("?", 0, 1), ("{0}", 0, 0), ("{1}", 1, 1), ("{2}", 2, 2), ("{0,}", 0, 2),
-           ("{2,}", 2, 3), ("{0,2}", 0, 3), ("{1,3}", 0, 4)]
+REPEATS = [
+    ("*", 0, 2),
+    ("+", 1, 2),
+    ("?", 0, 1),
+    ("{0}", 0, 0),
+    ("{1}", 1, 1),
+    ("{2}", 2, 2),
+    ("{0,}", 0, 2),
+    ("{2,}", 2, 3),
+    ("{0,2}", 0, 3),
+    ("{1,3}", 0, 4),
+]
 """An operator, and the range of how often a value repeats its operand."""
-PIECES = [*"()[]{}|*+?^$.\\-,:<>=!#Pipx0178ab_é\n", *FLAGS, *ASSERTIONS, *NOT_UTF8, *r"""
+PIECES = [
+    *"()[]{}|*+?^$.\\-,:<>=!#Pipx0178ab_é\n",
+    *FLAGS,
+    *ASSERTIONS,
+    *NOT_UTF8,
+    *r"""
     (? (?: (?i) (?) (?-) (?i-) (?P<n> (?P<1> (?P<é> (?P<> (?<n> (?P=n) (?= (?# \Q \E \Q\E \C \Z \G \e \h \N \_ \- \< \0
     \1 \8 \12 \400 \x \x4 \x41 \x{ \x{} \x{0000000000000041} \x{1000000000000041} \x{110000} \d \W \p \pL \PN \p{ \p^
     \p{^ \p{Greek} \p{greek} \p{Grek} \p{Cn} \p{LC} \p{Unknown} \p{Toto} \p{Yezidi} [: :] [:] [::] [:alpha:] [:^word:]
     [[:alpha:]] [^ [] [a- -] {0} {1} {2} {00} {01} {1,02} {,2} {2,} {2,1} {31} {33} {500} {501} {1000} {1001} {0,1000}
-    {100000} {99999999999999999999} {٣} *? ??""".split()]
+    {100000} {99999999999999999999} {٣} *? ??""".split(),
+]
 
 
 class Generator:
@@ -57,7 +76,7 @@ class Generator:
             expression, text = self._alternatives(rng.randint(0, 3))
             if rng.random() < 0.3:
                 at = rng.randint(0, len(expression))
-                expression = expression[:at] + rng.choice(PIECES) + expression[at + rng.randint(0, 1):]
+                expression = expression[:at] + rng.choice(PIECES) + expression[at + rng.randint(0, 1) :]
         expression = rng.choice(("", "", "(?i)")) + rng.choice(("%s", "^%s$", "^(?:%s)$")) % expression
         values = [text, text.swapcase(), *(self._changed(text) for _ in range(VALUES - 2))]
         return as_received(expression), [as_received(value[:VALUE_CHARS_MAX]) for value in values]
@@ -65,8 +84,11 @@ class Generator:
     def _changed(self, text: str) -> str:
         rng = self._rng
         at = rng.randint(0, len(text))
-        return text[:at] + rng.choice(rng.choice((CHARACTERS, CHARACTERS, [""], NOT_UTF8))) + \
-            text[at + rng.choice((0, 1, 1, VALUE_CHARS_MAX)):]
+        return (
+            text[:at]
+            + rng.choice(rng.choice((CHARACTERS, CHARACTERS, [""], NOT_UTF8)))
+            + text[at + rng.choice((0, 1, 1, VALUE_CHARS_MAX)) :]
+        )
 
     def _alternatives(self, depth: int) -> tuple[str, str]:
         branches = [self._sequence(depth) for _ in range(self._rng.choice((1, 1, 1, 2, 3)))]
@@ -116,14 +138,24 @@ class Generator:
     def _named_class(self) -> str:
         rng = self._rng
         name = rng.choice(PROPERTIES)
-        return "\\" + rng.choice((rng.choice("dswDSW"), rng.choice("pP") + rng.choice(
-            (f"{{{name}}}", f"{{{name}}}", f"{{^{name}}}", rng.choice("LMNPSZC")))))
+        return "\\" + rng.choice(
+            (
+                rng.choice("dswDSW"),
+                rng.choice("pP") + rng.choice((f"{{{name}}}", f"{{{name}}}", f"{{^{name}}}", rng.choice("LMNPSZC"))),
+            )
+        )
 
     def _class_item(self, c: str) -> str:
         rng = self._rng
         low, high = sorted((c, rng.choice(CHARACTERS)))
-        return rng.choice((self._character(c), f"{self._character(low)}-{self._character(high)}", self._named_class(),
-                           f"[:{rng.choice(('', '^'))}{rng.choice(POSIX)}:]"))
+        return rng.choice(
+            (
+                self._character(c),
+                f"{self._character(low)}-{self._character(high)}",
+                self._named_class(),
+                f"[:{rng.choice(('', '^'))}{rng.choice(POSIX)}:]",
+            )
+        )
 
 
 def as_received(text: str) -> str:
@@ -180,6 +212,9 @@ def test_generated_expressions_are_valid_and_match_as_they_do_for_serf(serf, see
 
 
 def test_each_ascii_character_means_the_same_after_a_backslash(serf):
-    cases = [(form % c, [c, "\\" + c, "", "\a", "\f", "\v", "\0", "7"])
-             for c in map(chr, range(128)) for form in ("^\\%s$", "^[\\%s]$")]
+    cases = [
+        (form % c, [c, "\\" + c, "", "\a", "\f", "\v", "\0", "7"])
+        for c in map(chr, range(128))
+        for form in ("^\\%s$", "^[\\%s]$")
+    ]
     assert [case for case in cases if by_gossipd(*case) != by_serf(serf, *case)] == []

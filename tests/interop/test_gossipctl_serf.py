@@ -29,13 +29,15 @@ def document(agent: Agent, schema: str, *words: str, variant: str = "all") -> An
 def test_members_are_shown_as_gossipd_shows_them(cluster):
     members = document(cluster.s1, "MEMBERS", "members")["members"]
     assert [(one["name"], one["address"], one["status"], one["since"], one["rtt_ms"]) for one in members] == [
-        (name, getattr(cluster, name).gossip, "alive", None, None) for name in ALL]
+        (name, getattr(cluster, name).gossip, "alive", None, None) for name in ALL
+    ]
     assert cluster.s1.ctl("members") == cluster.g1.ctl("members")
     assert cluster.s1.ctl("members", "--name", "nosuch")[0] == 3
 
 
-@pytest.mark.parametrize(("expression", "names"), [
-    ("web", ["g1", "s1"]), ("we", []), ("w|b", []), ("w|db", ["g2", "s2"]), ("", [])])
+@pytest.mark.parametrize(
+    ("expression", "names"), [("web", ["g1", "s1"]), ("we", []), ("w|b", []), ("w|db", ["g2", "s2"]), ("", [])]
+)
 def test_members_and_queries_take_a_tags_whole_value(cluster, expression, names):
     for agent in (cluster.g1, cluster.s1):
         listed = agent.ctl("members", "--tag", f"role={expression}", "-o", "json")[1]
@@ -56,11 +58,12 @@ def test_keys_are_listed_and_changed(cluster):
     assert document(cluster.s1, "KEYS", "keys", "install", OTHER_KEY)["done"] is None
     found = document(cluster.s1, "KEYS", "keys", "list", variant="list")
     assert [(key["fingerprint"], key["nodes"], key["in_use"]) for key in found["keys"]] == [
-        (fingerprint_of_text(key), 4, None) for key in (KEY, OTHER_KEY)]
+        (fingerprint_of_text(key), 4, None) for key in (KEY, OTHER_KEY)
+    ]
     code, output, errors = cluster.s1.ctl("keys", "remove", KEY)
     assert (code, output) == (1, "done on 0 of 4 members\n")
     assert "g1: Removing the primary key is not allowed" in errors and "4/4 nodes reported failure" in errors
-    code, output, errors = cluster.g1.ctl("keys", "remove", OTHER_KEY)      # which knows what each of them did
+    code, output, errors = cluster.g1.ctl("keys", "remove", OTHER_KEY)  # which knows what each of them did
     assert (code, errors) == (0, "")
     assert [line.split() for line in output.splitlines()[1:]] == [[name, "done"] for name in ALL]
 
@@ -83,10 +86,14 @@ def test_what_serf_cannot_is_said(cluster):
 
 
 def test_its_log_is_followed(cluster):
-    following = subprocess.Popen([*GOSSIPCTL, "--rpc-addr", cluster.s1.rpc, "monitor", "--level", "debug"], cwd=ROOT,
-                                 stdout=subprocess.PIPE, text=True)
+    following = subprocess.Popen(
+        [*GOSSIPCTL, "--rpc-addr", cluster.s1.rpc, "monitor", "--level", "debug"],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert "[INFO] agent: Serf agent starting" in following.stdout.readline()
-    following.stdout.close()        # and nobody reads it any more
+    following.stdout.close()  # and nobody reads it any more
     assert following.wait(SEEN_S) == 0
 
 

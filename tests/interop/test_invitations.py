@@ -20,8 +20,9 @@ def test_a_serf_agent_does_not_know_the_line_and_stays_as_it_was(lab, key):
     before = agent.log_text().count("\n")
     with machine.client() as client, pytest.raises(ClientError) as caught:
         client.accept(f"{agent.host}/{secret_text(bytes(15))}")
-    assert str(caught.value) == (f"{agent.gossip} does not know this line: was gossipd restarted there? Type gossipctl "
-                                 f"invite there again")
+    assert str(caught.value) == (
+        f"{agent.gossip} does not know this line: was gossipd restarted there? Type gossipctl invite there again"
+    )
     lines = [line for line in agent.log_text().splitlines()[before:] if "[ERR]" in line or "[WARN]" in line]
     assert len(lines) == 1 and "memberlist" in lines[0]
     assert agent.statuses() == {"s1": "alive"} and machine.statuses() == {"web2": "alive"}

@@ -13,10 +13,11 @@ from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until_together
 from tests.support.require import ROUNDS, need_program
 
 ROTATE_S = 90.0
-KILLED_WITHIN_S = 0.5       # a rotation takes that long
-SPREAD_S = 2.0              # its queries are sent again for that long, and a restarted Serf agent obeys them again
-FIRST, SECOND, THIRD = (b64encode(bytes(range(start, start + size))).decode() for start, size in ((0, 32), (50, 16),
-                                                                                              (99, 24)))
+KILLED_WITHIN_S = 0.5  # a rotation takes that long
+SPREAD_S = 2.0  # its queries are sent again for that long, and a restarted Serf agent obeys them again
+FIRST, SECOND, THIRD = (
+    b64encode(bytes(range(start, start + size))).decode() for start, size in ((0, 32), (50, 16), (99, 24))
+)
 
 
 class Cluster:
@@ -28,8 +29,11 @@ class Cluster:
             path.write_text(json.dumps([FIRST]))
             path.chmod(0o600)
         self.agents: list[Agent] = [
-            lab.gossipd(name, settings={"encryption": {"keyring_file": str(path)}}) if name.startswith("g")
-            else lab.serf(name, options=[f"-keyring-file={path}"]) for name, path in self.files.items()]
+            lab.gossipd(name, settings={"encryption": {"keyring_file": str(path)}})
+            if name.startswith("g")
+            else lab.serf(name, options=[f"-keyring-file={path}"])
+            for name, path in self.files.items()
+        ]
         lab.gather(*self.agents)
 
     def agent(self, name: str) -> Agent:
@@ -38,8 +42,9 @@ class Cluster:
     def keys(self, through: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Serf's own command, with the agent of either kind."""
         program = need_program("serf", "keys of a mixed cluster")
-        return subprocess.run([program, "keys", f"-rpc-addr={self.agent(through).rpc}", *arguments],
-                              capture_output=True, text=True)
+        return subprocess.run(
+            [program, "keys", f"-rpc-addr={self.agent(through).rpc}", *arguments], capture_output=True, text=True
+        )
 
     def change(self, through: str, *arguments: str) -> None:
         done = self.keys(through, *arguments)
@@ -47,8 +52,12 @@ class Cluster:
 
     def rotate(self, through: str, meanwhile: Callable[[], None] = lambda: None) -> tuple[int, str]:
         """Exit code and errors of gossipctl."""
-        with subprocess.Popen([*GOSSIPCTL, "keys", "rotate", "--rpc-addr", self.agent(through).rpc],
-                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            [*GOSSIPCTL, "keys", "rotate", "--rpc-addr", self.agent(through).rpc],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
             meanwhile()
             errors = process.communicate(timeout=ROTATE_S)[1]
         return process.returncode, errors

@@ -14,10 +14,10 @@ from tests.support.rpc import Connection, ask
 
 KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 TAGS = {"role": "web", "état": "prêt", "empty": ""}
-FAIL_S = 45.0           # Serf takes 5 to 8 s, and a suspicion that nobody confirms 24 s
+FAIL_S = 45.0  # Serf takes 5 to 8 s, and a suspicion that nobody confirms 24 s
 LEAVE_S = 20.0
-EVENT_S = 10.0          # until the events that gather are told
-SPREAD_S = 3.0          # a Serf agent that still receives the prune of a member that has returned erases it 6 s later
+EVENT_S = 10.0  # until the events that gather are told
+SPREAD_S = 3.0  # a Serf agent that still receives the prune of a member that has returned erases it 6 s later
 
 
 class Mixed:
@@ -97,8 +97,11 @@ def test_a_change_of_tags_is_an_event_for_both_kinds(clusters):
         for agent in (cluster.g2, cluster.s2):
             agent.set_tags({"version": "2"}, delete=["role"])
         for watch in watches:
-            wait_until(lambda watch=watch: set(watch.told()) >= {"member-update g2", "member-update s2"},
-                       f"{watch} tells of both updates", EVENT_S)
+            wait_until(
+                lambda watch=watch: set(watch.told()) >= {"member-update g2", "member-update s2"},
+                f"{watch} tells of both updates",
+                EVENT_S,
+            )
             for name in ("g2", "s2"):
                 assert watch.agent.members()[name].tags == {"état": "prêt", "empty": "", "version": "2"}
 
@@ -136,8 +139,11 @@ def watch_all(clusters: list[Mixed], *kinds: str) -> list[Watch]:
 def wait_until_told(watches: list[Watch], events: list[str]) -> None:
     """Serf gathers events for a second or more."""
     for watch in watches:
-        wait_until(lambda watch=watch: watch.told() == events,
-                   lambda watch=watch: f"{watch} has {events}, not {watch.told()}", EVENT_S)
+        wait_until(
+            lambda watch=watch: watch.told() == events,
+            lambda watch=watch: f"{watch} has {events}, not {watch.told()}",
+            EVENT_S,
+        )
 
 
 def test_agents_that_leave_are_seen_as_left_by_both_kinds(clusters):

@@ -10,8 +10,8 @@ import pytest
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.processes import Lab, wait_until_together
 
-VOTE_S = 20.0           # a vote takes 3.2 s
-SERF_LOST = 0           # how a Serf agent that lost its name exits
+VOTE_S = 20.0  # a vote takes 3.2 s
+SERF_LOST = 0  # how a Serf agent that lost its name exits
 
 
 @pytest.fixture
@@ -21,8 +21,9 @@ def other_lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.parametrize(("old", "new"), [("gossipd", "gossipd"), ("serf", "gossipd"), ("gossipd", "serf")],
-                         ids=lambda kind: kind)
+@pytest.mark.parametrize(
+    ("old", "new"), [("gossipd", "gossipd"), ("serf", "gossipd"), ("gossipd", "serf")], ids=lambda kind: kind
+)
 def test_of_two_in_a_cluster_the_newcomer_goes_and_says_why(lab, other_lab, old, new):
     resident, newcomer = lab.agent(old, "x"), other_lab.agent(new, "x")
     cluster = [resident, lab.gossipd("g"), lab.serf("s1"), lab.serf("s2")]

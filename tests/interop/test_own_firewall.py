@@ -9,7 +9,7 @@ from tests.support.processes import wait_until, wait_until_together
 from tests.support.require import ROUNDS, need_iptables
 
 FAIL_S = 45.0
-STOPPED = 40            # UDP packets of gossipd in a round: several probes, and each would make a suspect
+STOPPED = 40  # UDP packets of gossipd in a round: several probes, and each would make a suspect
 CONCLUSION = "cannot send probes by UDP, no member is suspected error=EPERM"
 
 

@@ -12,7 +12,7 @@ from tests.support.processes import ROOT, Agent, Lab, wait_until
 from tests.support.require import need
 
 CALLS = ROOT / "tests/support/pypi"
-CLIENTS = ROOT / ".venv/clients"        # made by tests/support/prepare
+CLIENTS = ROOT / ".venv/clients"  # made by tests/support/prepare
 KINDS = ("gossipd", "serf")
 ALL_SEE_S, CALLS_S, HANDLED_S = 20.0, 60.0, 20.0
 
@@ -48,23 +48,39 @@ def test_serfclient(lab: Lab, kind: str):
     ann, bea = agent(lab, kind, "ann", "web"), agent(lab, kind, "bea", "db")
     lab.start(ann, bea)
     assert printed("new", "calls_serfclient.py", ann.host, bea.gossip) == {
-        "join": {"Num": 1}, "members": ["ann", "bea"], "filtered": ["ann"], "nobody": {"Members": []},
-        "stream": {"Error": "", "Seq": 1}, "event": ["", "", ""],
-        "heard": [["user", "deploy", "v\xff1"], ["user", "deploy", "text"]], "force_leave": "", "stats": "2"}
+        "join": {"Num": 1},
+        "members": ["ann", "bea"],
+        "filtered": ["ann"],
+        "nobody": {"Members": []},
+        "stream": {"Error": "", "Seq": 1},
+        "event": ["", "", ""],
+        "heard": [["user", "deploy", "v\xff1"], ["user", "deploy", "text"]],
+        "force_leave": "",
+        "stats": "2",
+    }
 
 
 def test_serfio(ann: Agent):
     assert printed("new", "calls_serfio.py", ann.host) == {
-        "members": ["ann", "bea"], "filtered": ["ann"], "heard": ["user", "deploy", "v\xff1"],
-        "answers": [["response", "ann", "0.7 now"]], "tags": {"role": "web", "dc": "east"},
-        "tags after": {"role": "web", "dc": "east"}, "monitor": ["Log"]}
+        "members": ["ann", "bea"],
+        "filtered": ["ann"],
+        "heard": ["user", "deploy", "v\xff1"],
+        "answers": [["response", "ann", "0.7 now"]],
+        "tags": {"role": "web", "dc": "east"},
+        "tags after": {"role": "web", "dc": "east"},
+        "monitor": ["Log"],
+    }
 
 
 @pytest.mark.parametrize("package", ["asyncserf", "trio_serf"])
 def test_asyncserf_and_trio_serf_with_the_packages_of_their_time(ann: Agent, package: str):
     assert printed("old", "calls_asyncserf.py", package, ann.host) == {
-        "members": ["ann", "bea"], "filtered": ["ann"], "heard": ["user", "deploy", "v\xff1"],
-        "answers": [["ack", "ann", None], ["response", "ann", "0.7 now"]], "stats": "ann"}
+        "members": ["ann", "bea"],
+        "filtered": ["ann"],
+        "heard": ["user", "deploy", "v\xff1"],
+        "answers": [["ack", "ann", None], ["response", "ann", "0.7 now"]],
+        "stats": "ann",
+    }
     wait_until(lambda: ann.members()["ann"].tags == {"role": "web", "dc": "east"}, "the tags are changed", ALL_SEE_S)
 
 

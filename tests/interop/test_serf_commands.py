@@ -14,34 +14,55 @@ from tests.support.transcripts import lines_of
 
 KEY, OTHER_KEY = "BwgJCgsMDQ4PEBESExQVFg==", "AAAAAAAAAAAAAAAAAAAAAA=="
 ANSWER_S, EVENT_S = 60.0, 10.0
-DEADLINE_S = 3.0        # of a query that four members get
+DEADLINE_S = 3.0  # of a query that four members get
 
 
 def serf(agent: Agent, *words: str) -> tuple[int, str]:
     """Exit code and output; results and errors all go to stdout."""
     program, (command, *others) = need_program("serf", "Serf's command with gossipd"), words
-    done = subprocess.run([program, command, f"-rpc-addr={agent.rpc}", *others], capture_output=True, text=True,
-                          timeout=ANSWER_S)
+    done = subprocess.run(
+        [program, command, f"-rpc-addr={agent.rpc}", *others], capture_output=True, text=True, timeout=ANSWER_S
+    )
     assert done.stderr == ""
     return done.returncode, done.stdout
 
 
 def in_order(said: tuple[int, str]) -> tuple[int, list[list[str]]]:
     """Members, their answers and tags come in any order."""
-    return said[0], sorted([",".join(sorted(word.rstrip(",").split(","))) for word in line.split()]
-                           for line in lines_of(said[1]))
+    return said[0], sorted(
+        [",".join(sorted(word.rstrip(",").split(","))) for word in line.split()] for line in lines_of(said[1])
+    )
 
 
-@pytest.mark.parametrize("words", [
-    ("members",), ("members", "-detailed"), ("members", "-format=json"), ("members", "-status=failed"),
-    ("members", "-name=s1|g1", "-tag", "role=w.*"), ("members", "-role=db"), ("members", "-name=("),
-    ("query", "-timeout=1s", "who"), ("query", "-timeout=1s", "-no-ack", "-tag", "role=db", "who"),
-    ("query", "-timeout=1s", "-node=g2", "-node=s1", "-relay-factor=1", "who"), ("query", "_serf_x"),
-    ("query", "-timeout=1s", "-tag", "role=(", "who"), ("reachability", "-verbose"),
-    ("keys", f"-install={KEY}"), ("keys", "-list"), ("keys", f"-use={OTHER_KEY}"), ("keys", f"-remove={KEY}"),
-    ("force-leave", "nosuch"), ("force-leave", "-prune", "nosuch"), ("tags", "-set", f"big={'x' * 600}"),
-    ("event", "big", "x" * 600), ("rtt", "nosuch"), ("monitor", "-log-level=loud"),
-], ids=lambda words: " ".join(words)[:40])
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("members",),
+        ("members", "-detailed"),
+        ("members", "-format=json"),
+        ("members", "-status=failed"),
+        ("members", "-name=s1|g1", "-tag", "role=w.*"),
+        ("members", "-role=db"),
+        ("members", "-name=("),
+        ("query", "-timeout=1s", "who"),
+        ("query", "-timeout=1s", "-no-ack", "-tag", "role=db", "who"),
+        ("query", "-timeout=1s", "-node=g2", "-node=s1", "-relay-factor=1", "who"),
+        ("query", "_serf_x"),
+        ("query", "-timeout=1s", "-tag", "role=(", "who"),
+        ("reachability", "-verbose"),
+        ("keys", f"-install={KEY}"),
+        ("keys", "-list"),
+        ("keys", f"-use={OTHER_KEY}"),
+        ("keys", f"-remove={KEY}"),
+        ("force-leave", "nosuch"),
+        ("force-leave", "-prune", "nosuch"),
+        ("tags", "-set", f"big={'x' * 600}"),
+        ("event", "big", "x" * 600),
+        ("rtt", "nosuch"),
+        ("monitor", "-log-level=loud"),
+    ],
+    ids=lambda words: " ".join(words)[:40],
+)
 def test_it_says_the_same_with_both_kinds(cluster, words):
     assert in_order(serf(cluster.g1, *words)) == in_order(serf(cluster.s1, *words))
 
@@ -61,7 +82,9 @@ def test_tags_and_events_of_gossipd_are_changed_and_sent(cluster):
     wait_until(lambda: cluster.s1.members()["g1"].tags == {"role": "web", "rack": "r 1"}, "the tag is known", EVENT_S)
     assert serf(cluster.g1, "tags", "-delete", "rack")[0] == 0
     assert serf(cluster.g1, "event", "-coalesce=false", "deploy", "v1") == (
-        0, "Event 'deploy' dispatched! Coalescing enabled: false\n")
+        0,
+        "Event 'deploy' dispatched! Coalescing enabled: false\n",
+    )
     wait_until(lambda: [event.payload for _, event in watch.events] == [b"v1"], "s1 hears it", EVENT_S)
 
 

@@ -17,14 +17,14 @@ from gossipd.daemon.main import EXIT_CONFIG, main
 from tests.support.processes import START_S, Agent, Lab, free_host
 from tests.support.require import ROOT, need_program
 
-PORT, RPC_PORT = random.Random().sample(range(20_000, 30_000), 2)     # below those that the system gives away
+PORT, RPC_PORT = random.Random().sample(range(20_000, 30_000), 2)  # below those that the system gives away
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 RUNS = "Serf agent running!"
 
 
 # --- the tags file
 
-SPECIAL = {"role": "web", "html": "<a & b>", "lines": "a\nb\tc\b\f\x7f\u2028", "ümlaut": "\"\\"}
+SPECIAL = {"role": "web", "html": "<a & b>", "lines": "a\nb\tc\b\f\x7f\u2028", "ümlaut": '"\\'}
 
 
 def as_serf(lab: Lab, file: Path, host: str) -> Agent:
@@ -86,15 +86,27 @@ class Outcomes:
 
     def of_gossipd(self) -> str:
         return self._output(
-            [sys.executable, "-m", "gossipd", "--config", str(self.file),
-             "--rpc-socket", str(self._directory / "rpc.sock")], "rpc at ")
+            [
+                sys.executable,
+                "-m",
+                "gossipd",
+                "--config",
+                str(self.file),
+                "--rpc-socket",
+                str(self._directory / "rpc.sock"),
+            ],
+            "rpc at ",
+        )
 
     def of_the_alias(self) -> str:
         return self._output([sys.executable, "-m", "gossipd.serfcli", "agent", f"-config-file={self.file}"], RUNS)
 
     def _output(self, argv: list[str], until: str) -> str:
-        process = self._stack.enter_context(subprocess.Popen(
-            argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True))
+        process = self._stack.enter_context(
+            subprocess.Popen(
+                argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+            )
+        )
         patience = threading.Timer(START_S, process.kill)
         patience.start()
         said = ""
@@ -119,10 +131,11 @@ def outcomes(tmp_path: Path) -> Iterator[Outcomes]:
 
 @pytest.fixture
 def checked(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Callable[[Path], tuple[bool, str]]:
     """Does `gossipd --check` take a file, and what does it say?"""
-    monkeypatch.setattr("gossipd.daemon.check.SERVICE_USER", "no-such-user")    # these tests would become it
+    monkeypatch.setattr("gossipd.daemon.check.SERVICE_USER", "no-such-user")  # these tests would become it
 
     def check(file: Path) -> tuple[bool, str]:
         code = main(["--check", "--config", str(file)])
@@ -133,25 +146,54 @@ def checked(
 
 
 EVERY_KEY = {
-    "node_name": "everything", "advertise": "127.0.0.1:7000", "interface": "lo", "discover": "", "encrypt_key": KEY,
-    "event_handlers": ["user:deploy=true", "member-join,member-leave=true", "*=A=1 true", "true"], "start_join": [],
-    "replay_on_join": True, "retry_join": ["192.0.2.1", "a.example:7946", "n/192.0.2.2:1", "[2001:db8::1]:7"],
-    "retry_interval": "1m30s", "retry_max_attempts": 3, "rejoin_after_leave": True, "log_level": "Info",
-    "profile": "local", "protocol": 4, "role": "", "rpc_auth": "secret", "enable_syslog": False,
-    "syslog_facility": "LOCAL3", "broadcast_timeout": "2.5s", "enable_compression": False, "leave_on_terminate": True,
-    "skip_leave_on_interrupt": True, "reconnect_interval": "20s", "reconnect_timeout": "48h",
-    "tombstone_timeout": "12h", "disable_name_resolution": True, "query_response_size_limit": 2048,
-    "query_size_limit": 2049, "user_event_size_limit": 600, "statsd_addr": "127.0.0.1:8125", "statsite_addr": "",
+    "node_name": "everything",
+    "advertise": "127.0.0.1:7000",
+    "interface": "lo",
+    "discover": "",
+    "encrypt_key": KEY,
+    "event_handlers": ["user:deploy=true", "member-join,member-leave=true", "*=A=1 true", "true"],
+    "start_join": [],
+    "replay_on_join": True,
+    "retry_join": ["192.0.2.1", "a.example:7946", "n/192.0.2.2:1", "[2001:db8::1]:7"],
+    "retry_interval": "1m30s",
+    "retry_max_attempts": 3,
+    "rejoin_after_leave": True,
+    "log_level": "Info",
+    "profile": "local",
+    "protocol": 4,
+    "role": "",
+    "rpc_auth": "secret",
+    "enable_syslog": False,
+    "syslog_facility": "LOCAL3",
+    "broadcast_timeout": "2.5s",
+    "enable_compression": False,
+    "leave_on_terminate": True,
+    "skip_leave_on_interrupt": True,
+    "reconnect_interval": "20s",
+    "reconnect_timeout": "48h",
+    "tombstone_timeout": "12h",
+    "disable_name_resolution": True,
+    "query_response_size_limit": 2048,
+    "query_size_limit": 2049,
+    "user_event_size_limit": 600,
+    "statsd_addr": "127.0.0.1:8125",
+    "statsite_addr": "",
     "disable_coordinates": True,
 }
 
 
 def test_a_file_with_every_key_starts_all_three(outcomes, tmp_path):
     (tmp_path / "keys").write_text(json.dumps([KEY]))
-    for number, (spelled, files) in enumerate((
-            (str.lower, {"tags": {"a": "b"}}), (str.title, {"tags_file": str(tmp_path / "tags")}))):
-        values = {**EVERY_KEY, **files, "snapshot_path": str(tmp_path / f"snapshot{number}"),
-                  "bind": f"127.0.0.1:{PORT}", "rpc_addr": f"127.0.0.1:{RPC_PORT}"}
+    for number, (spelled, files) in enumerate(
+        ((str.lower, {"tags": {"a": "b"}}), (str.title, {"tags_file": str(tmp_path / "tags")}))
+    ):
+        values = {
+            **EVERY_KEY,
+            **files,
+            "snapshot_path": str(tmp_path / f"snapshot{number}"),
+            "bind": f"127.0.0.1:{PORT}",
+            "rpc_addr": f"127.0.0.1:{RPC_PORT}",
+        }
         if number:
             del values["encrypt_key"]
             values["keyring_file"] = str(tmp_path / "keys")
@@ -161,36 +203,68 @@ def test_a_file_with_every_key_starts_all_three(outcomes, tmp_path):
         assert f"node everything at 127.0.0.1:{PORT}, rpc at " in outcomes.of_gossipd()
 
 
-@pytest.mark.parametrize(("values", "words"), [
-    ({"interface": "lo", "bind": "127.9.9.9"}, "Interface 'lo' has no '127.9.9.9' address"),
-    ({"interface": "nope0"}, "no such network interface"),
-])
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        ({"interface": "lo", "bind": "127.9.9.9"}, "Interface 'lo' has no '127.9.9.9' address"),
+        ({"interface": "nope0"}, "no such network interface"),
+    ],
+)
 def test_an_interface_that_does_not_fit_is_refused_by_all_three_in_the_same_words(outcomes, values, words):
-    outcomes.file.write_text(json.dumps(
-        {"node_name": "x", "bind": f"0.0.0.0:{PORT}", "rpc_addr": f"127.0.0.1:{RPC_PORT}", **values}))
+    outcomes.file.write_text(
+        json.dumps({"node_name": "x", "bind": f"0.0.0.0:{PORT}", "rpc_addr": f"127.0.0.1:{RPC_PORT}", **values})
+    )
     for said in (outcomes.of_serf(), outcomes.of_the_alias(), outcomes.of_gossipd()):
         assert words in said
 
 
 @pytest.mark.parametrize("bind", [f"0.0.0.0:{PORT}", f"127.0.0.1:{PORT}"], ids=["all addresses", "one"])
 def test_an_interface_gives_all_three_the_same_address(outcomes, bind):
-    outcomes.file.write_text(json.dumps(
-        {"node_name": "x", "bind": bind, "interface": "lo", "rpc_addr": f"127.0.0.1:{RPC_PORT}"}))
+    outcomes.file.write_text(
+        json.dumps({"node_name": "x", "bind": bind, "interface": "lo", "rpc_addr": f"127.0.0.1:{RPC_PORT}"})
+    )
     assert RUNS in outcomes.of_serf() and RUNS in outcomes.of_the_alias()
     assert f"node x at 127.0.0.1:{PORT}, rpc at " in outcomes.of_gossipd()
 
 
 BASE = {"node_name": "x", "bind": f"127.0.0.1:{PORT}", "rpc_addr": f"127.0.0.1:{RPC_PORT}"}
 SMALL = [
-    {"tags": {"": "x"}}, {"tags": {"a": 1}}, {"tags": {"big": 600 * "x"}},
-    {"advertise": ""}, {"advertise": "a b"}, {"bind": "127.0.0.1:99999"}, {"bind": "a b"}, {"bind": f":{PORT}"},
-    {"bind": f"localhost:{PORT}"}, {"retry_join": [""]}, {"retry_join": "a"},
-    {"retry_join": None}, {"retry_join": [1]}, {"user_event_size_limit": 9217}, {"reconnect_interval": "5"},
-    {"retry_interval": ""}, {"protocol": 6}, {"protocol": 1}, {"protocol": True},
-    {"leave_on_terminate": 1}, {"leave_on_terminate": None}, {"node_name": None}, {"node_name": 5},
-    {"log_level": "LOUD"}, {"log_level": "Trace"}, {"profile": "fast"}, {"encrypt_key": "AAEC"}, {"encrypt_key": "?"},
-    {"event_handlers": [""]}, {"event_handlers": ["bogus=x"]}, {"keyring_file": "/nonexistent"}, {"role": "web"},
-    {"unknown": 1}, {"tags": {"a": "b"}, "tags_file": "/x"}, {"tags_file": "/dev"}, {"snapshot_path": ""},
+    {"tags": {"": "x"}},
+    {"tags": {"a": 1}},
+    {"tags": {"big": 600 * "x"}},
+    {"advertise": ""},
+    {"advertise": "a b"},
+    {"bind": "127.0.0.1:99999"},
+    {"bind": "a b"},
+    {"bind": f":{PORT}"},
+    {"bind": f"localhost:{PORT}"},
+    {"retry_join": [""]},
+    {"retry_join": "a"},
+    {"retry_join": None},
+    {"retry_join": [1]},
+    {"user_event_size_limit": 9217},
+    {"reconnect_interval": "5"},
+    {"retry_interval": ""},
+    {"protocol": 6},
+    {"protocol": 1},
+    {"protocol": True},
+    {"leave_on_terminate": 1},
+    {"leave_on_terminate": None},
+    {"node_name": None},
+    {"node_name": 5},
+    {"log_level": "LOUD"},
+    {"log_level": "Trace"},
+    {"profile": "fast"},
+    {"encrypt_key": "AAEC"},
+    {"encrypt_key": "?"},
+    {"event_handlers": [""]},
+    {"event_handlers": ["bogus=x"]},
+    {"keyring_file": "/nonexistent"},
+    {"role": "web"},
+    {"unknown": 1},
+    {"tags": {"a": "b"}, "tags_file": "/x"},
+    {"tags_file": "/dev"},
+    {"snapshot_path": ""},
     {"advertise": "0.0.0.0", "retry_join": ["foo bar", "a:1,b:2", "http://x:1", None], "event_handlers": [None]},
     {"reconnect_timeout": "0s", "retry_interval": "0", "broadcast_timeout": "-1s", "tombstone_timeout": "1ms"},
     {"protocol": 5.0, "retry_max_attempts": -1, "query_size_limit": -1, "user_event_size_limit": -1},
@@ -198,7 +272,13 @@ SMALL = [
 ]
 """Values of real files, usual mistakes, and values of no use with which Serf starts."""
 TEXTS = [
-    "null", "{}", "[]", "", '{"node_name": "x"} trailing {', "// why\n{}", '{"node_name": "x",}',
+    "null",
+    "{}",
+    "[]",
+    "",
+    '{"node_name": "x"} trailing {',
+    "// why\n{}",
+    '{"node_name": "x",}',
     '{\r\n"node_name":\r\n"x"}\r\n',
 ]
 

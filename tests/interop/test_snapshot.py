@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_together
 from tests.support.serf import replay
 
@@ -29,14 +29,15 @@ def as_gossipd(lab: Lab, host: str = "") -> Gossipd:
     return lab.gossipd("x", host, settings={"snapshot": {"path": str(the_file(lab))}})
 
 
-def remembered(lab: Lab) -> Restored:
+def remembered(lab: Lab) -> RestoredState:
     return replay(the_file(lab).read_bytes() if the_file(lab).exists() else b"")
 
 
 def send_events(lab: Lab, through: Serf, count: int) -> None:
     for number in range(count):
-        subprocess.run([through.program, "event", f"-rpc-addr={through.rpc}", f"deploy-{number}"], check=True,
-                       capture_output=True)
+        subprocess.run(
+            [through.program, "event", f"-rpc-addr={through.rpc}", f"deploy-{number}"], check=True, capture_output=True
+        )
 
 
 def until_written(lab: Lab, names: set[str], events: int) -> None:
@@ -62,7 +63,7 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
     for kind in (as_gossipd if first is as_serf else as_serf, first):
         wait_until(lambda x=x: clocks(x)["event_time"] >= 4, "x has heard the events", WRITTEN_S)
         before = clocks(x)
-        x.signal(signal.SIGTERM)        # Serf writes what it holds back
+        x.signal(signal.SIGTERM)  # Serf writes what it holds back
         x.wait_for_end(10.0)
         until_written(lab, {"g", "s", "x"}, 3)
         assert remembered(lab).warnings == []

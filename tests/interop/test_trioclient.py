@@ -17,7 +17,9 @@ Where = tuple[Agent, str]
 def cluster() -> Iterator[dict[str, Agent]]:
     with Lab() as lab:
         agents: dict[str, Agent] = {
-            "g1": lab.gossipd("g1", tags={"role": "web"}), "s1": lab.serf("s1", tags={"role": "db"})}
+            "g1": lab.gossipd("g1", tags={"role": "web"}),
+            "s1": lab.serf("s1", tags={"role": "db"}),
+        }
         lab.gather(*agents.values())
         yield agents
 
@@ -28,7 +30,7 @@ def where(request, cluster) -> Where:
     return agent, agent.rpc if request.param.endswith("TCP") else agent.rpc_own
 
 
-def run(test, *args):   # type: ignore[no-untyped-def]
+def run(test, *args):  # type: ignore[no-untyped-def]
     async def in_time() -> None:
         with trio.fail_after(30):
             await test(*args)
@@ -50,7 +52,8 @@ def test_members_tags_statistics_and_what_is_refused(where):
             with pytest.raises(JoinFailed) as failed:
                 await client.join(["127.0.0.1:1"])
             assert failed.value.reasons == [
-                "Failed to join 127.0.0.1: dial tcp 127.0.0.1:1: connect: connection refused"]
+                "Failed to join 127.0.0.1: dial tcp 127.0.0.1:1: connect: connection refused"
+            ]
             size = ": 600 bytes" if agent.kind == "gossipd" else ""
             with pytest.raises(ClientError, match=f"^user event exceeds .* of 512 bytes before encoding{size}$"):
                 await client.send_event("big", bytes(597))
@@ -82,7 +85,7 @@ def test_events_queries_answers_and_the_log_at_once(where):
                 asked = trio.Event()
                 nursery.start_soon(answer, client, asked)
                 await asked.wait()
-                await client.stats()    # Serf's agent answers first and subscribes then, but before the next request
+                await client.stats()  # Serf's agent answers first and subscribes then, but before the next request
                 query = await client.query("load", b"x", timeout_s=2.0)
                 heard = [(one.node, one.payload) async for one in query if not one.ack]
                 assert heard == [(agent.name, b"0.5")] and sorted(query.acked) == ["g1", "s1"]

@@ -63,8 +63,10 @@ def cluster(packages: list[Path]) -> Iterator[Booted]:
     with Booted(["web1", "web2", "web3"], packages) as network:
         for machine in network.machines.values():
             machine.run(INSTALL)
-            machine.write("/etc/gossipd/cluster.toml", '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n'
-                                                             '[serf]\ncoalesce_period = "0s"\n')
+            machine.write(
+                "/etc/gossipd/cluster.toml",
+                '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n[serf]\ncoalesce_period = "0s"\n',
+            )
             machine.run("systemctl enable --now gossipd")
         wait_until_whole(network)
         yield network
@@ -73,7 +75,7 @@ def cluster(packages: list[Path]) -> Iterator[Booted]:
 def follow_events(machine: Machine, options: str) -> subprocess.Popen[str]:
     """`gossipctl events`, connected to the daemon."""
     following = machine.start(f"gossipctl events {options}")
-    machine.wait("test $(grep -c /run/gossipd/rpc.sock /proc/net/unix) -gt 1", 10)     # the first one listens
+    machine.wait("test $(grep -c /run/gossipd/rpc.sock /proc/net/unix) -gt 1", 10)  # the first one listens
     return following
 
 

@@ -42,7 +42,7 @@ class Container:
                 *sources, target = rest.split()
                 files = [file for source in sources for file in ROOT.glob(source)]
                 subprocess.run(["install", "-Dt", f"{self.root}{target}", *files], check=True)
-            case "RUN":     # the lists of packages are in the base system, and there is no network for newer ones
+            case "RUN":  # the lists of packages are in the base system, and there is no network for newer ones
                 local = rest.replace("apt-get update && ", "").replace(" /var/lib/apt/lists/*", "")
                 with self.start(local) as process:
                     assert process.wait() == 0
@@ -61,9 +61,23 @@ class Container:
         """As process 1 of its own."""
         script = 'mount -t proc proc "$1/proc" && exec chroot --userspec="$2" "$1" sh -c "$3"'
         with self._host.inside():
-            return subprocess.Popen(["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-c", script, "sh",
-                                     self.root, self._user, f"exec {command}" if self._user != "root" else command],
-                                    env=self._variables)
+            return subprocess.Popen(
+                [
+                    "unshare",
+                    "--mount",
+                    "--pid",
+                    "--fork",
+                    "--kill-child",
+                    "sh",
+                    "-c",
+                    script,
+                    "sh",
+                    self.root,
+                    self._user,
+                    f"exec {command}" if self._user != "root" else command,
+                ],
+                env=self._variables,
+            )
 
     def run(self, first: int, command: str) -> str:
         """As root beside process 1, which is `first` outside, like `docker exec`. What it writes."""
@@ -85,7 +99,7 @@ def container(packages: list[Path], tmp_path: Path) -> Iterator[Container]:
 
 
 def test_the_container_of_the_install_page_runs_leaves_no_zombies_and_stops(container):
-    dockerfile, = DOCKERFILE.findall((ROOT / "docs/install.md").read_text())
+    (dockerfile,) = DOCKERFILE.findall((ROOT / "docs/install.md").read_text())
     for line in dockerfile.splitlines():
         container.follow(*line.split(" ", 1))
     (container.root / "etc/gossipd/handler.toml").write_text(HANDLER)

@@ -104,7 +104,7 @@ def test_a_handler_restarts_the_daemon_and_lives_on(machine: Machine):
 def test_an_event_whose_handler_ends_the_daemon_runs_it_once(machine: Machine):
     machine.run("gossipctl event crash")
     machine.wait("test -e /root/crashes", 10)
-    time.sleep(4)       # two seconds until the daemon runs again
+    time.sleep(4)  # two seconds until the daemon runs again
     machine.wait("gossipctl members", 10)
     assert machine.run("cat /root/crashes") == "x\n"
 
@@ -115,20 +115,25 @@ def test_events_that_wait_for_a_handler_survive_a_restart(machine: Machine):
 
 
 def test_a_handler_runs_when_its_own_machine_is_switched_off(machine: Machine):
-    machine.run("systemctl stop gossipd-handlers.service")      # as it does when it has nothing to do
+    machine.run("systemctl stop gossipd-handlers.service")  # as it does when it has nothing to do
     machine.power_off()
     machine.boot()
     assert machine.run("cat /root/left") == "x\n"
 
 
-@pytest.mark.parametrize("mistake", [
-    "echo oops >>handlers.toml", "sed -i s/uptime/date/ handlers.toml; echo '[join' >typo.toml",
-    "sed -i s/uptime/date/ handlers.toml; chmod 600 handlers.toml"])
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        "echo oops >>handlers.toml",
+        "sed -i s/uptime/date/ handlers.toml; echo '[join' >typo.toml",
+        "sed -i s/uptime/date/ handlers.toml; chmod 600 handlers.toml",
+    ],
+)
 def test_after_a_refused_reload_the_handlers_are_as_before(machine: Machine, mistake):
     machine.run("systemctl restart gossipd")
     try:
         assert "refused" in machine.run(f"cd /etc/gossipd; {mistake}; systemctl reload gossipd || echo refused")
-        machine.run("systemctl stop gossipd-handlers.service")      # as it does when it has nothing to do
+        machine.run("systemctl stop gossipd-handlers.service")  # as it does when it has nothing to do
         assert "load average" in machine.run("gossipctl query load")
     finally:
         machine.write("/etc/gossipd/handlers.toml", HANDLERS)
@@ -136,8 +141,9 @@ def test_after_a_refused_reload_the_handlers_are_as_before(machine: Machine, mis
 
 
 @pytest.mark.parametrize("busy", [False, True])
-@pytest.mark.parametrize("command", [
-    f"apt-get remove -y gossipd; {INSTALL}", "systemctl restart gossipd-handlers.socket"])
+@pytest.mark.parametrize(
+    "command", [f"apt-get remove -y gossipd; {INSTALL}", "systemctl restart gossipd-handlers.socket"]
+)
 def test_handlers_run_after_their_socket_was_stopped_and_started_right_after_a_run(machine: Machine, command, busy):
     machine.run("rm -f /root/begun /root/go /root/ended; gossipctl event --no-coalesce long")
     machine.wait("test -e /root/begun", 10)

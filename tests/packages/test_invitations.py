@@ -18,7 +18,7 @@ def test_three_lines_make_a_cluster_that_outlives_a_power_cut_and_a_reboot_of_al
         line = web1.run("gossipctl invite --uses 2 2>/dev/null").strip()
         assert "joined: 2 members, encrypted" in web2.run(line)
         assert "joined: 3 members, encrypted" in web3.run(line)
-        for machine in machines:        # at once: the writes of none of them may still wait
+        for machine in machines:  # at once: the writes of none of them may still wait
             machine.power_fails()
         for machine in machines:
             machine.boot()

@@ -26,12 +26,19 @@ def machine(booted):
     booted.run(f"rm -f /etc/gossipd/test.toml {DROP_IN}; systemctl daemon-reload; systemctl stop gossipd")
 
 
-@pytest.mark.parametrize(("path", "text", "reason"), [
-    ("/etc/gossipd/test.toml", "[join]\nseedz = []\n[log]\nlevl = 1\n",
-     "test.toml:2: join.seedz.*test.toml:4: log.levl"),
-    ("/etc/gossipd/test.toml", '[network]\nbind = "10.47.9.9"\n[log]\nformat = "json"\n', "10.47.9.9"),
-    ("/etc/gossipd/test.toml", '[snapshot]\npath = "/var/lib"\n', "/var/lib: Is a directory"),
-    (DROP_IN, "[Service]\nExecStart=\nExecStart=/usr/bin/gossipd --bogus\n", "unrecognized arguments: --bogus")])
+@pytest.mark.parametrize(
+    ("path", "text", "reason"),
+    [
+        (
+            "/etc/gossipd/test.toml",
+            "[join]\nseedz = []\n[log]\nlevl = 1\n",
+            "test.toml:2: join.seedz.*test.toml:4: log.levl",
+        ),
+        ("/etc/gossipd/test.toml", '[network]\nbind = "10.47.9.9"\n[log]\nformat = "json"\n', "10.47.9.9"),
+        ("/etc/gossipd/test.toml", '[snapshot]\npath = "/var/lib"\n', "/var/lib: Is a directory"),
+        (DROP_IN, "[Service]\nExecStart=\nExecStart=/usr/bin/gossipd --bogus\n", "unrecognized arguments: --bogus"),
+    ],
+)
 def test_status_names_the_reason_of_a_failed_start_and_no_older_error(machine, path, text, reason):
     machine.run("systemctl start gossipd; echo old-mistake >/etc/gossipd/test.toml; ! systemctl reload gossipd")
     machine.run("rm /etc/gossipd/test.toml")
@@ -61,8 +68,10 @@ def test_a_user_who_may_not_read_the_journal_is_told_so(machine):
 
 
 def test_the_history_is_that_of_the_daemon_that_is_asked(machine):
-    machine.run("systemctl start gossipd; systemd-run --uid=ann --unit=anns gossipd --node anns --bind 127.0.0.2:7000 "
-                "--rpc-socket /home/ann/rpc.sock")
+    machine.run(
+        "systemctl start gossipd; systemd-run --uid=ann --unit=anns gossipd --node anns --bind 127.0.0.2:7000 "
+        "--rpc-socket /home/ann/rpc.sock"
+    )
     try:
         anns = "gossipctl events --since 1h --rpc-socket /home/ann/rpc.sock"
         assert "web1" not in machine.wait(f"{anns} | grep -q anns && {anns}", SOON_S)

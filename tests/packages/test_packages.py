@@ -102,8 +102,10 @@ def test_the_packages_own_test_passes(boot):
 def test_debians_serf_is_in_the_cluster_and_its_machine_goes_on_with_gossipd_serf(boot, packages):
     web1, old = boot("web1", "old")
     web1.run(INSTALL + " && systemctl start gossipd")
-    old.write("/etc/serf/serf.json", '{"retry_join": ["10.47.0.1"], "tags": {"role": "db"},'
-                                     ' "snapshot_path": "/var/lib/serf.snapshot"}')
+    old.write(
+        "/etc/serf/serf.json",
+        '{"retry_join": ["10.47.0.1"], "tags": {"role": "db"}, "snapshot_path": "/var/lib/serf.snapshot"}',
+    )
     (serf,) = (BASE / "root").glob("serf_*.deb")
     old.run(f"dpkg -i /root/{serf.name}")
     web1.wait("gossipctl members | grep 'old.*alive.*role=db'", 40)
@@ -122,7 +124,7 @@ def test_debians_serf_is_in_the_cluster_and_its_machine_goes_on_with_gossipd_ser
     assert "Stopped serf.service - Serf agent (gossipd)." in log
     assert "Cannot store" not in log and "Failed with result" not in log
 
-    old.run("apt-get purge -y serf")        # what its removal left
+    old.run("apt-get purge -y serf")  # what its removal left
     assert old.run("systemctl is-enabled serf") == "enabled\n"
     old.power_off()
     web1.wait("gossipctl members | grep 'old.*left'", 20)
@@ -158,8 +160,17 @@ def test_two_builds_are_the_same(packages: list[Path], tmp_path):
     """The second one in another directory, at another time, in another language and time zone."""
     tree = tmp_path / "other"
     subprocess.run(["cp", "-r", ROOT / "build/deb/gossipd", tree], check=True)
-    subprocess.run(["dpkg-buildpackage", "--no-sign", "--build=binary"], cwd=tree, check=True, capture_output=True,
-                   env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "DEB_BUILD_OPTIONS": "nocheck", "LANG": "C.UTF-8",
-                        "TZ": "Asia/Tokyo"})
+    subprocess.run(
+        ["dpkg-buildpackage", "--no-sign", "--build=binary"],
+        cwd=tree,
+        check=True,
+        capture_output=True,
+        env={
+            "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+            "DEB_BUILD_OPTIONS": "nocheck",
+            "LANG": "C.UTF-8",
+            "TZ": "Asia/Tokyo",
+        },
+    )
     for package in packages:
         assert (tmp_path / package.name).read_bytes() == package.read_bytes()

@@ -13,19 +13,25 @@ from tests.support.booted import Machine
 from tests.support.pages import BLOCK, COMMAND, text_of
 from tests.support.processes import wait_until
 
-FOR_ALL = "handlers.toml"       # the block with this file is for each machine
-SECRET = re.compile(r"/\w{26}\b")           # of an invitation
+FOR_ALL = "handlers.toml"  # the block with this file is for each machine
+SECRET = re.compile(r"/\w{26}\b")  # of an invitation
 READS = ("cat /", "grep ", "gossipctl members", "gossipctl query")
 """Commands that may be typed again, until they show what they should."""
 OMITTED = "[...]"
-VARIES = {r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT", r"\bfor (\d+[dhms])+": "for a while",
-          r"\[\d+\]": "[PID]", r"\d\d:\d\d:\d\d": "TIME", r"up .*load average.*": "LOAD", "declared dead by .*": "WHY",
-          "gossipctl: type this .*": ""}
+VARIES = {
+    r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
+    r"\bfor (\d+[dhms])+": "for a while",
+    r"\[\d+\]": "[PID]",
+    r"\d\d:\d\d:\d\d": "TIME",
+    r"up .*load average.*": "LOAD",
+    "declared dead by .*": "WHY",
+    "gossipctl: type this .*": "",
+}
 WITHIN_S = 15.0
 KILL_INTERVAL_S = 40.0
-RETURN_S = 75.0                 # after a restart, files wait a minute for half of the members
+RETURN_S = 75.0  # after a restart, files wait a minute for half of the members
 FAMILIES = pytest.mark.parametrize("ipv6", [False, True], ids=["IPv4", "IPv6 only"])
-TYPING_S = 1.5                  # events that follow each other more closely may be reported together
+TYPING_S = 1.5  # events that follow each other more closely may be reported together
 
 
 def commands(page: str, names: Iterable[str], ipv6: bool) -> Iterator[tuple[str, str, str]]:
@@ -71,8 +77,10 @@ def test_haproxy_balances_the_load_as_on_the_page_about_files_while_one_backend_
     line = lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]
     for web in webs:
         web.run(line)
-        web.run("mkdir /srv/www; hostname >/srv/www/index.html; systemd-run -p WorkingDirectory=/srv/www "
-                "python3 -m http.server --bind :: 8080")
+        web.run(
+            "mkdir /srv/www; hostname >/srv/www/index.html; systemd-run -p WorkingDirectory=/srv/www "
+            "python3 -m http.server --bind :: 8080"
+        )
     follow("files.md", {machine.name: machine for machine in machines}, ipv6)
     url = "http://[fd47::1]/" if ipv6 else "http://10.47.0.1/"
     fetch = f"python3 -c 'import urllib.request as u; print(u.urlopen(\"{url}\").read().decode())'"
@@ -96,7 +104,7 @@ def test_haproxy_balances_the_load_as_on_the_page_about_files_while_one_backend_
     time.sleep(max(next_kill - time.monotonic(), 0.0))
     webs[1].power_fails()
     served_by("web3")
-    lb.run("systemctl stop haproxy; systemctl restart gossipd")     # the file follows all the same
+    lb.run("systemctl stop haproxy; systemctl restart gossipd")  # the file follows all the same
     webs[2].run("gossipctl tags unset role")
     wait_until(lambda: not backends(), lambda: f"no dead server returns: {backends()}", RETURN_S)
     assert lb.output("systemctl is-active haproxy").strip() == "inactive"
@@ -107,7 +115,7 @@ def test_haproxy_balances_the_load_as_on_the_page_about_files_while_one_backend_
 
 def follow(page: str, machines: dict[str, Machine], ipv6: bool) -> None:
     """Type the commands of the page, and compare what they write."""
-    secrets: dict[str, str] = {}    # of the page: the one that was made here
+    secrets: dict[str, str] = {}  # of the page: the one that was made here
     following = []
     for name, command, output in commands(page, machines, ipv6):
         machine = machines[name]

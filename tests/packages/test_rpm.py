@@ -55,8 +55,12 @@ systemctl daemon-reload
 
 def rpmbuild(directory: Path, *arguments: str | Path) -> list[Path]:
     """The packages that it builds."""
-    done = subprocess.run(["rpmbuild", "--nodeps", "--nocheck", f"--define=_topdir {directory}", *arguments],
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = subprocess.run(
+        ["rpmbuild", "--nodeps", "--nocheck", f"--define=_topdir {directory}", *arguments],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     assert done.returncode == 0, done.stdout
     return sorted((directory / "RPMS").rglob("*.rpm"))
 

@@ -24,7 +24,7 @@ def unnoticed(cluster: Booted, name: str) -> Iterator[None]:
     watches = [Watch(machine, MEMBER_EVENTS) for machine in others]
     with Pings(cluster[name].host, others[0].host.inside) as pings:
         yield
-        time.sleep(1.0)     # what is refused now would have been refused later
+        time.sleep(1.0)  # what is refused now would have been refused later
     wait_until_whole(cluster)
     assert [watch.told() for watch in watches] == [[], []]
     assert (pings.lost, pings.refused) == (0, []), pings.summary()
@@ -50,7 +50,7 @@ def test_changed_settings_take_effect_by_a_reload_and_a_mistake_changes_nothing(
     assert "/etc/gossipd/tags.toml:3: node.nam" in web3.run("journalctl -u gossipd")
     assert "role=db" in web3.run("gossipctl members --name web3")
     web3.write("/etc/gossipd/tags.toml", '[rpc]\nsocket = "/run/gossipd/other.sock"\n')
-    web3.run("systemctl restart gossipd && systemctl reload gossipd")       # it finds the socket
+    web3.run("systemctl restart gossipd && systemctl reload gossipd")  # it finds the socket
     web3.run("rm /etc/gossipd/tags.toml && systemctl restart gossipd")
     wait_until_whole(cluster)
 

@@ -11,12 +11,12 @@ from tests.packages.conftest import wait_until_whole
 from tests.packages.test_pages import show
 from tests.support.pages import commands_in, files_of, text_of
 
-SENDMAIL = "#!/bin/sh\n{ echo \"to $*\"; cat; } >>/tmp/mail\n"
+SENDMAIL = '#!/bin/sh\n{ echo "to $*"; cat; } >>/tmp/mail\n'
 TEXTFILES = "/var/lib/prometheus/node-exporter"
 FETCH = "python3 -c 'import urllib.request as u; print(u.urlopen(\"http://127.0.0.1:9946/metrics\").read().decode())'"
 FAILED = "gossipd_members_failed 1"
 SOON_S = 15.0
-RETURN_S = 60.0         # after a start, a member may take a while to return before it counts as missing
+RETURN_S = 60.0  # after a start, a member may take a while to return before it counts as missing
 
 
 @pytest.fixture(scope="module")

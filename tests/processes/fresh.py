@@ -78,13 +78,18 @@ class Fresh:
         self.host = host
         self._environment = {"PATH": PATH, "HOME": "/run/home", "LC_ALL": "C.UTF-8", "GOSSIPCTL_RPC": str(rpc)}
         with tempfile.NamedTemporaryFile("r") as log:
-            self._process = spawn([unshare, "--mount", "--pid", "--mount-proc", "--kill-child", "sh", "-c", BOOT],
-                                  Path(log.name), host.inside)
+            self._process = spawn(
+                [unshare, "--mount", "--pid", "--mount-proc", "--kill-child", "sh", "-c", BOOT],
+                Path(log.name),
+                host.inside,
+            )
             wait_until(lambda: self._process.poll() is not None or self.file("/run/booted").exists(), log.read, SOON_S)
             assert self._process.poll() is None, log.read()
         self._first = int(Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text())
-        for name, script in {"systemctl": SYSTEMCTL,
-                             "gossipctl": f'cd {ROOT} && exec {shlex.join(GOSSIPCTL)} "$@"'}.items():
+        for name, script in {
+            "systemctl": SYSTEMCTL,
+            "gossipctl": f'cd {ROOT} && exec {shlex.join(GOSSIPCTL)} "$@"',
+        }.items():
             self.file(f"/run/bin/{name}").write_text(f"#!/bin/sh\n{script}\n")
             self.file(f"/run/bin/{name}").chmod(0o755)
 
@@ -93,9 +98,14 @@ class Fresh:
         return Path(f"/proc/{self._process.pid}/root{path}")
 
     def attempt(self, command: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self._nsenter, "-t", str(self._first), "-m", "-p", "-n", "sh", "-c", command],
-                              env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                              timeout=RUN_S)
+        return subprocess.run(
+            [self._nsenter, "-t", str(self._first), "-m", "-p", "-n", "sh", "-c", command],
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=RUN_S,
+        )
 
     def run(self, command: str) -> str:
         """What it prints. AssertionError if it fails."""

@@ -9,7 +9,7 @@ import pytest
 from tests.support.netns import Namespace, Network
 from tests.support.processes import Agent, Gossipd, Lab, wait_until, wait_until_together
 
-MOVED_S = 10.0          # 2 s on a quiet machine
+MOVED_S = 10.0  # 2 s on a quiet machine
 EVERYWHERE = "[::]"
 
 
@@ -20,8 +20,11 @@ def gossipd(lab: Lab, name: str, host: Namespace) -> Gossipd:
 
 def wait_until_known_at(agents: Sequence[Agent], name: str, host: str) -> None:
     for agent in agents:
-        wait_until(lambda agent=agent: host in [member.host for member in agent.members().values()],
-                   f"{agent} knows {name} at {host}", MOVED_S)
+        wait_until(
+            lambda agent=agent: host in [member.host for member in agent.members().values()],
+            f"{agent} knows {name} at {host}",
+            MOVED_S,
+        )
     wait_until_together(*agents, within_s=MOVED_S)
 
 
@@ -37,22 +40,26 @@ def test_a_node_keeps_its_name_when_its_address_changes(lab: Lab) -> None:
         wait_until(lambda: snapshot.exists() and b"cal" in snapshot.read_bytes(), "ann has a snapshot", MOVED_S)
         watch = bea.watch("*")
 
-        net["a"].move("10.47.0.101")                    # while it runs
+        net["a"].move("10.47.0.101")  # while it runs
         wait_until_known_at(agents, "ann", "10.47.0.101")
         wait_until(lambda: b"101" in snapshot.read_bytes(), "ann's snapshot has its new address", MOVED_S)
 
-        ann.kill()                                      # while it does not
+        ann.kill()  # while it does not
         net["a"].move("10.47.0.102")
         ann.start()
         wait_until_known_at(agents, "ann", "10.47.0.102")
-        wait_until(lambda: "10.47.0.102" in [member.host for _, event in watch.events for member in event.members],
-                   "bea's users see the new address", MOVED_S)
+        wait_until(
+            lambda: "10.47.0.102" in [member.host for _, event in watch.events for member in event.members],
+            "bea's users see the new address",
+            MOVED_S,
+        )
         assert "member-failed ann" not in watch.told()
         assert "EventMemberJoin: ann 10.47.0.102" in cal.log_text() and "EventMemberFailed" not in cal.log_text()
 
 
 def test_machines_with_link_local_addresses_alone_are_a_cluster(lab: Lab) -> None:
     """Also by TCP, where the addresses in the member list need the scope of our own."""
+
     def link_local(host: Namespace) -> str:
         shown = host.run("ip", "-6", "-o", "addr", "show", "dev", "eth0", "scope", "link", "-tentative")
         return f"[{shown.split()[3].partition('/')[0]}%eth0]" if shown else ""
@@ -60,8 +67,10 @@ def test_machines_with_link_local_addresses_alone_are_a_cluster(lab: Lab) -> Non
     with Network("ab") as net:
         hosts = [wait_until(lambda name=name: link_local(net[name]), "the address is usable", MOVED_S) for name in "ab"]
         often = {"swim": {"push_pull_interval": "1s"}, "log": {"level": "debug"}}
-        ann, bea = [lab.gossipd(name, host, net[at].inside, settings=often)
-                    for name, host, at in zip(("ann", "bea"), hosts, "ab", strict=True)]
+        ann, bea = [
+            lab.gossipd(name, host, net[at].inside, settings=often)
+            for name, host, at in zip(("ann", "bea"), hosts, "ab", strict=True)
+        ]
         lab.start(ann, bea)
         ann.join(hosts[1])
         wait_until_together(ann, bea)

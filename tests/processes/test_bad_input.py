@@ -18,10 +18,10 @@ from tests.support.processes import GOSSIP_PORT, Lab, wait_until
 
 MB = 1 << 20
 SETTLE_S = 15.0
-ANSWER_S = 2.0          # for `members`, under attack, with two cores for everybody
-STREAM_S = 2.0          # tcp_timeout of the daemons here
+ANSWER_S = 2.0  # for `members`, under attack, with two cores for everybody
+STREAM_S = 2.0  # tcp_timeout of the daemons here
 GROWTH_BYTES = 64 * MB  # streams may hold 48 MB
-PEAK_BYTES = 128 * MB   # while streams are being read: 48 MB of them, and copies for a moment
+PEAK_BYTES = 128 * MB  # while streams are being read: 48 MB of them, and copies for a moment
 RSS_BYTES_MAX = 200 * MB
 
 
@@ -62,7 +62,7 @@ def test_a_flood_of_datagrams_does_not_silence_it(target):
 
 def test_large_streams_that_never_end_share_a_bounded_memory(target):
     """Sixteen times 15 MB of what claims to be a user state of 20 MB."""
-    header = bytes([PUSH_PULL]) + b"\x83\xa4Join\xc2\xa5Nodes\x00\xacUserStateLen" + struct.pack(">BI", 0xce, 20 * MB)
+    header = bytes([PUSH_PULL]) + b"\x83\xa4Join\xc2\xa5Nodes\x00\xacUserStateLen" + struct.pack(">BI", 0xCE, 20 * MB)
     chunk = bytes(MB)
     with ExitStack() as stack:
         socks = [stack.enter_context(socket.create_connection(target.gossip, timeout=STREAM_S)) for _ in range(16)]
@@ -79,7 +79,7 @@ def test_large_streams_that_never_end_share_a_bounded_memory(target):
 
 def test_small_streams_that_expand_share_a_bounded_memory(target):
     """A hundred times 8 KB, each of which becomes 8 MB."""
-    bomb = wrap_compressed(bytes([USER]) + b"\x81\xaaUserMsgLen" + struct.pack(">BI", 0xce, 8 * MB) + bytes(8 * MB))
+    bomb = wrap_compressed(bytes([USER]) + b"\x81\xaaUserMsgLen" + struct.pack(">BI", 0xCE, 8 * MB) + bytes(8 * MB))
     peaks = [0]
 
     def all_are_refused() -> bool:

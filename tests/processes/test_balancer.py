@@ -35,14 +35,18 @@ class SerfByName(Serf):
 def balancer(lab: Lab, kind: str) -> Agent:
     """With the two scripts, in the notation of this kind."""
     snapshot = str(lab.directory / "snapshot")
-    scripts = {events: script.replace("{file}", str(lab.directory / "backends"))
-               for events, script in (("member-join", JOINED), ("member-leave,member-failed", GONE))}
+    scripts = {
+        events: script.replace("{file}", str(lab.directory / "backends"))
+        for events, script in (("member-join", JOINED), ("member-leave,member-failed", GONE))
+    }
     if kind == "gossipd":
         agent = lab.gossipd("lb", settings={"network": {"profile": "local"}, "snapshot": {"path": snapshot}})
         with agent.config.open("a") as config:
             for events, script in scripts.items():
-                config.write(f'[[handler]]\non = {json.dumps(events.split(","))}\nqueue = "balancer"\n'
-                             f"run = {json.dumps(script)}\n")
+                config.write(
+                    f'[[handler]]\non = {json.dumps(events.split(","))}\nqueue = "balancer"\n'
+                    f"run = {json.dumps(script)}\n"
+                )
         return agent
     options = ["-profile=local", f"-snapshot={snapshot}"]
     options += [f"-event-handler={events}={script}" for events, script in scripts.items()]
@@ -67,8 +71,14 @@ def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kin
     file.touch()
     lb = balancer(lab, kind)
     lb.start()
-    webs = [lab.gossipd(f"web{number}", tags={"role": "web"}, settings={
-        "network": {"profile": "local"}, "leave": {"on_terminate": True}}) for number in range(MEMBERS)]
+    webs = [
+        lab.gossipd(
+            f"web{number}",
+            tags={"role": "web"},
+            settings={"network": {"profile": "local"}, "leave": {"on_terminate": True}},
+        )
+        for number in range(MEMBERS)
+    ]
     for web in webs:
         web.launch([lb.gossip])
     for number in (signal.SIGKILL, signal.SIGTERM, 0):
@@ -79,7 +89,7 @@ def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kin
         if number:
             lb.signal(number)
             lb.wait_for_end(10.0)
-            change(rng, webs, lb)       # it must hear of this, too
+            change(rng, webs, lb)  # it must hear of this, too
             lb.start()
 
     def wrong() -> set[str]:

@@ -21,8 +21,12 @@ def test_haproxy_finds_the_one_server_that_lives_among_many_that_have_just_died(
         server = Server(lab, "gossipd", "web1", network["web1"])
         server.serve()
         balancer = Balancer(lab, "gossipd", "haproxy", network["haproxy"])
-        balancer.configure([{"name": f"web{number}", "host": network["web1"].host, "tags": {"port": str(79 + number)}}
-                            for number in range(1, 11)])
+        balancer.configure(
+            [
+                {"name": f"web{number}", "host": network["web1"].host, "tags": {"port": str(79 + number)}}
+                for number in range(1, 11)
+            ]
+        )
         with balancer.running():
             balancer.wait_for([server], network["client"])
             with network["client"].inside():

@@ -18,8 +18,9 @@ def test_it_measures_every_row_for_serf_and_gossipd():
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=90.0)
     assert done.returncode == 0, done.stderr
     for what, _ in ROWS.values():
-        (serf, gossipd, ratio), = re.findall(rf"^\| {re.escape(what)} \| (\S+) .*\| (\S+) .*\| \*\*(\S+)\*\* \|",
-                                             done.stdout, re.M)
+        ((serf, gossipd, ratio),) = re.findall(
+            rf"^\| {re.escape(what)} \| (\S+) .*\| (\S+) .*\| \*\*(\S+)\*\* \|", done.stdout, re.M
+        )
         assert float(serf) > 0 and float(gossipd) > 0 and float(ratio) > 0, what
 
 

@@ -24,9 +24,28 @@ from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 SCRIPTS = {"bash": ["gossipctl"], "zsh": ["_gossipctl"], "fish": ["gossipctl.fish", "gossipd.fish"]}
 """Under the names by which each shell finds them."""
 TAB = "\t"
-TAB_WAIT_MAX_S = 4.0        # 1.5 s, and a slow machine
-ODD = ["a b", "a;touch x", "a$(touch x)", "a`touch x`", "a&touch x", "a|touch x", "it's", 'q"q', "x:y", "x:z", "e=f",
-       "back\\slash", "*", "!ls", "#c", "{a,b}", "<x", "(touch x)", "ümlaut"]
+TAB_WAIT_MAX_S = 4.0  # 1.5 s, and a slow machine
+ODD = [
+    "a b",
+    "a;touch x",
+    "a$(touch x)",
+    "a`touch x`",
+    "a&touch x",
+    "a|touch x",
+    "it's",
+    'q"q',
+    "x:y",
+    "x:z",
+    "e=f",
+    "back\\slash",
+    "*",
+    "!ls",
+    "#c",
+    "{a,b}",
+    "<x",
+    "(touch x)",
+    "ümlaut",
+]
 NOT_TO_BE_TYPED = ["~root", "bad\udcff", "new\nline", "tab\tx", "\x1b[31m", "-rf"]
 
 
@@ -39,8 +58,13 @@ def shell(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shell]:
     for name in ("gossipctl", "gossipd"):
         (programs / name).write_text(f'#!/bin/sh\nexec {sys.executable} -I {ROOT}/packaging/bin/{name} "$@"\n')
         (programs / name).chmod(0o755)
-    environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HOME": str(tmp_path), "TERM": "dumb",
-                   "LANG": "C.UTF-8", "GOSSIPCTL_RPC": str(tmp_path / "rpc.sock")}
+    environment = {
+        "PATH": f"{programs}:{os.environ['PATH']}",
+        "HOME": str(tmp_path),
+        "TERM": "dumb",
+        "LANG": "C.UTF-8",
+        "GOSSIPCTL_RPC": str(tmp_path / "rpc.sock"),
+    }
     (tmp_path / "scripts").mkdir()
     scripts = [tmp_path / "scripts" / name for name in SCRIPTS[request.param]]
     for script in scripts:
@@ -51,7 +75,7 @@ def shell(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shell]:
 
 def offered(shell: Shell, line: str) -> set[str]:
     """At the end of the line, where a new word begins."""
-    return set(shell.words(line + ALL)[len(line.split()):])
+    return set(shell.words(line + ALL)[len(line.split()) :])
 
 
 def test_commands_options_and_values_are_offered_where_they_stand(shell):
@@ -98,8 +122,17 @@ def test_names_are_quoted_and_never_obeyed(shell, tmp_path):
     members = [a_member(name, number) for number, name in enumerate([*ODD, *NOT_TO_BE_TYPED])]
     with a_daemon(tmp_path / "rpc.sock", FakeBackend(members)):
         assert offered(shell, "gossipctl rtt ") == set(ODD)
-        for typed, name in (("a\\ ", "a b"), ("'it", "it's"), ('"q', 'q"q'), ('"a\\$', "a$(touch x)"),
-                            ("'a;", "a;touch x"), ("x:y", "x:y"), ("e", "e=f"), ("b", "back\\slash"), ("ü", "ümlaut")):
+        for typed, name in (
+            ("a\\ ", "a b"),
+            ("'it", "it's"),
+            ('"q', 'q"q'),
+            ('"a\\$', "a$(touch x)"),
+            ("'a;", "a;touch x"),
+            ("x:y", "x:y"),
+            ("e", "e=f"),
+            ("b", "back\\slash"),
+            ("ü", "ümlaut"),
+        ):
             assert shell.words(f"gossipctl rtt {typed}{TAB}")[2:] == [name]
         assert shell.words(f"gossipctl query --node=x:z{TAB}")[2:] == ["--node=x:z"]
     assert not (tmp_path / "x").exists()

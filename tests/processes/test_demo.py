@@ -31,9 +31,15 @@ class Demo:
         self._directory = directory
         self._mark = uuid.uuid4().hex
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "tests.demo"], cwd=ROOT, text=True,
+            [sys.executable, "-m", "tests.demo"],
+            cwd=ROOT,
+            text=True,
             env={**os.environ, "DEMO_MARK": self._mark, "TMPDIR": str(directory), "FORCE_COLOR": ""},
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True, preexec_fn=die_with_parent)
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+            preexec_fn=die_with_parent,
+        )
 
     def read_until(self, text: str) -> str:
         """The line that holds `text`."""
@@ -78,16 +84,26 @@ def demo(directory: Path) -> Iterator[Demo]:
 
 def test_it_shows_join_crash_return_and_leave_and_succeeds(directory):
     with ExitStack() as stack:
-        for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):        # the usual address is taken
+        for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):  # the usual address is taken
             sock = stack.enter_context(socket.socket(socket.AF_INET, kind))
             with suppress(OSError):
                 sock.bind(("127.0.0.1", GOSSIP_PORT))
         demo = Demo(directory)
         output, errors = demo.process.communicate(timeout=HALF_A_MINUTE_S)
     assert (demo.process.returncode, errors) == (0, "")
-    shown = ["each of them lists all three", "ana deploys v1.2", "cal deploys v1.2", "web server bea",
-             "ana sees cal as failed", "bea sees cal as failed", "as alive again", "left the cluster",
-             "nothing is left running", *FIRST_CLUSTER.splitlines(), *commands_and_headlines(PICTURE.read_text())]
+    shown = [
+        "each of them lists all three",
+        "ana deploys v1.2",
+        "cal deploys v1.2",
+        "web server bea",
+        "ana sees cal as failed",
+        "bea sees cal as failed",
+        "as alive again",
+        "left the cluster",
+        "nothing is left running",
+        *FIRST_CLUSTER.splitlines(),
+        *commands_and_headlines(PICTURE.read_text()),
+    ]
     assert [text for text in shown if text not in output] == []
     assert output.count("$ gossipctl members") == 3 and output.count("role=web") == 6
     assert "\x1b" not in output, "colours are for terminals"
@@ -103,20 +119,32 @@ def test_the_lines_for_a_first_cluster_work_and_are_in_the_readme(directory):
     assert FIRST_CLUSTER in (ROOT / "README.md").read_text()
     lines = FIRST_CLUSTER.replace("127.0.0.2", free_host()).replace("127.0.0.3", free_host())
     lines = lines.replace("/tmp/bea.sock", f"{directory}/bea.sock")
-    lines = lines.replace(". .venv/bin/activate", f"""
+    lines = lines.replace(
+        ". .venv/bin/activate",
+        f"""
         gossipd() {{ exec {sys.executable} -m gossipd "$@"; }}
-        gossipctl() {{ {shlex.join(GOSSIPCTL)} "$@"; }}""")
-    lines = lines.replace("sleep 2", """
-        until [ "$(gossipctl members -o name 2>/dev/null | wc -l)" = 2 ]; do sleep 0.1; done""")
-    done = subprocess.run(["bash", "-c", lines + "kill $(jobs -p); wait"], cwd=ROOT, text=True, capture_output=True,
-                          env={**os.environ, "XDG_RUNTIME_DIR": str(directory)}, timeout=HALF_A_MINUTE_S)
+        gossipctl() {{ {shlex.join(GOSSIPCTL)} "$@"; }}""",
+    )
+    lines = lines.replace(
+        "sleep 2",
+        """
+        until [ "$(gossipctl members -o name 2>/dev/null | wc -l)" = 2 ]; do sleep 0.1; done""",
+    )
+    done = subprocess.run(
+        ["bash", "-c", lines + "kill $(jobs -p); wait"],
+        cwd=ROOT,
+        text=True,
+        capture_output=True,
+        env={**os.environ, "XDG_RUNTIME_DIR": str(directory)},
+        timeout=HALF_A_MINUTE_S,
+    )
     assert re.findall(r"^(\w+) .* alive", done.stdout, re.M) == ["ana", "bea"], done.stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_it_says_so_by_its_exit_code_and_leaves_nothing_running(demo, number):
     demo.read_until("cal listens")
-    wait_until(lambda: len(demo.processes()) >= 4, "all three run", 5.0)     # the last one may still be in exec
+    wait_until(lambda: len(demo.processes()) >= 4, "all three run", 5.0)  # the last one may still be in exec
     demo.process.send_signal(number)
     demo.process.communicate(timeout=10.0)
     assert demo.process.returncode == 130

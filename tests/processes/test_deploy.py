@@ -18,8 +18,10 @@ def cluster(lab: Lab, scripts: dict[str, str]) -> list[Gossipd]:
     """A member for each name, whose script for the query `deploy` this is; none for ""."""
     agents = []
     for name, script in scripts.items():
-        agent = lab.gossipd(name, settings={"network": {"profile": "local"}, "snapshot": {
-            "path": str(lab.directory / f"{name}.snapshot")}})
+        agent = lab.gossipd(
+            name,
+            settings={"network": {"profile": "local"}, "snapshot": {"path": str(lab.directory / f"{name}.snapshot")}},
+        )
         if script:
             with agent.config.open("a") as config:
                 config.write(f'[[handler]]\non = ["query:deploy"]\nrun = {json.dumps(script)}\n')
@@ -34,31 +36,57 @@ def fates(output: str) -> dict[str, str]:
     for line in output.rpartition("\n\n")[2].splitlines():
         words = line.split()
         count = next(index for index, word in enumerate(words) if word.isdigit())
-        found[" ".join(words[:count])] = " ".join(words[count + 1:])
+        found[" ".join(words[:count])] = " ".join(words[count + 1 :])
     return found
 
 
 def test_it_shows_what_happened_on_each_machine(lab):
-    web1, *_, web4, _ = cluster(lab, {
-        "web1": "echo deployed $(cat)", "web2": "echo cp: No space left on device >&2; exit 1", "web3": "true",
-        "web4": "sleep 60", "db1": ""})
+    web1, *_, web4, _ = cluster(
+        lab,
+        {
+            "web1": "echo deployed $(cat)",
+            "web2": "echo cp: No space left on device >&2; exit 1",
+            "web3": "true",
+            "web4": "sleep 60",
+            "db1": "",
+        },
+    )
     code, out, err = web1.ctl("query", "--timeout=4", "deploy", "v2")
     assert (code, err) == (4, "")
     assert "answer  web1  deployed v2\n" in out
     assert re.search(r"^failed  web2  status 1 after 0\.\d s: cp: No space left on device$", out, re.M)
-    assert fates(out) == {"acked": "db1, web1, web2, web3, web4", "answered": "web1", "done": "web3", "failed": "web2",
-                          "no result": "web4", "no handler": "db1", "no ack": ""}
+    assert fates(out) == {
+        "acked": "db1, web1, web2, web3, web4",
+        "answered": "web1",
+        "done": "web3",
+        "failed": "web2",
+        "no result": "web4",
+        "no handler": "db1",
+        "no ack": "",
+    }
     found = json.loads(web1.ctl("query", "-ojson", "--timeout=1", "deploy", "v2")[1])
     assert [found[key] for key in ("answered", "done", "failed", "no_result", "no_handler", "silent")] == [
-        ["web1"], ["web3"], ["web2"], ["web4"], ["db1"], []]
+        ["web1"],
+        ["web3"],
+        ["web2"],
+        ["web4"],
+        ["db1"],
+        [],
+    ]
     (failure,) = [one for one in found["results"] if one["node"] == "web2"]
     assert (failure["status"], failure["payload"], failure["timed_out"], failure["left_out"]) == (
-        1, "cp: No space left on device\n", False, 0)
+        1,
+        "cp: No space left on device\n",
+        False,
+        0,
+    )
     web4.kill()
     began = time.monotonic()
     assert web1.ctl("query", "--node=db1", "deploi") == (
-        3, "ack     db1\n\nacked         1  db1\nanswered      0\nno handler    1  db1\nno ack        0\n",
-        "gossipctl: no member has a handler for this query\n")
+        3,
+        "ack     db1\n\nacked         1  db1\nanswered      0\nno handler    1  db1\nno ack        0\n",
+        "gossipctl: no member has a handler for this query\n",
+    )
     assert time.monotonic() - began < 3.0
 
 
@@ -72,14 +100,23 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_go_on(lab):
     names = [f"web{number}" for number in range(1, 7)]
     broken = lab.directory / "broken"
     broken.touch()
-    web1, *_ = cluster(lab, {name: "cat" if name != "web3" else f"! test -e {broken} || {{ echo disk full; exit 1; }}"
-                             for name in names})
+    web1, *_ = cluster(
+        lab,
+        {name: "cat" if name != "web3" else f"! test -e {broken} || {{ echo disk full; exit 1; }}" for name in names},
+    )
     code, out, err = web1.ctl(f"--rpc-socket={web1.socket}", "query", "--batch", "1", "deploy", "it's v2")
     assert code == 4 and "status 1 after 0.0 s: disk full" in out
-    assert fates(out) == {"acked": "web1, web2, web3", "answered": "web1, web2", "failed": "web3", "no ack": "",
-                          "not asked": "web4, web5, web6"}
-    assert err == (f"gossipctl: stopped; to go on: gossipctl query --rpc-socket {web1.socket} --batch 1 --node=web3 "
-                   "--node=web4 --node=web5 --node=web6 -- deploy 'it'\"'\"'s v2'\n")
+    assert fates(out) == {
+        "acked": "web1, web2, web3",
+        "answered": "web1, web2",
+        "failed": "web3",
+        "no ack": "",
+        "not asked": "web4, web5, web6",
+    }
+    assert err == (
+        f"gossipctl: stopped; to go on: gossipctl query --rpc-socket {web1.socket} --batch 1 --node=web3 "
+        "--node=web4 --node=web5 --node=web6 -- deploy 'it'\"'\"'s v2'\n"
+    )
     broken.unlink()
     code, out, err = web1.ctl(*shlex.split(err.partition("to go on: gossipctl ")[2]))
     assert (code, err, fates(out)["done"], fates(out)["answered"]) == (0, "", "web3", "web4, web5, web6")
@@ -106,7 +143,7 @@ def test_an_output_that_is_too_large_gives_way_to_the_next_handlers_response(lab
     agent = lab.gossipd("web1", options=[f"--event-handler=query={script}" for script in ("seq 999", "echo fits")])
     agent.start()
     assert "answer  web1  fits\n" in agent.ctl("query", "load")[1]
-    with agent.client() as client:      # as Serf's clients ask
+    with agent.client() as client:  # as Serf's clients ask
         assert [answer.payload for answer in client.query("load", ack=False)] == [b"fits\n"]
 
 
@@ -115,9 +152,14 @@ def in_a_shell(agent: Gossipd, line: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["bash", "-c", command], cwd=ROOT, capture_output=True, text=True, timeout=60)
 
 
-@pytest.mark.parametrize(("output", "code", "said"), [
-    ("| head -2", 0, ""), ("2>&1 | true", 0, ""),
-    (">/dev/full", 1, "gossipctl: cannot write: No space left on device\n")])
+@pytest.mark.parametrize(
+    ("output", "code", "said"),
+    [
+        ("| head -2", 0, ""),
+        ("2>&1 | true", 0, ""),
+        (">/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
+    ],
+)
 def test_a_deploy_finishes_when_nobody_reads_its_output(lab, output, code, said):
     names, log = ["web1", "web2", "web3"], lab.directory / "deployed"
     web1, *_ = cluster(lab, dict.fromkeys(names, f"sleep 0.1; echo $SERF_SELF_NAME | tee -a {log}"))
@@ -162,8 +204,9 @@ def test_a_member_that_reboots_is_missed_also_by_a_daemon_that_has_restarted_unt
 def test_after_a_lost_terminal_the_daemons_log_says_where_the_deploy_stopped(lab, monkeypatch):
     monkeypatch.setenv("SUDO_USER", "ann")
     begun, go = lab.directory / "begun", lab.directory / "go"
-    web1, *_ = cluster(lab, {"web1": "true", "web2": f"touch {begun}; until test -e {go}; do sleep 0.05; done; false",
-                             "web3": "true"})
+    web1, *_ = cluster(
+        lab, {"web1": "true", "web2": f"touch {begun}; until test -e {go}; do sleep 0.05; done; false", "web3": "true"}
+    )
     asker = lab.spawn("ctl", [*GOSSIPCTL, f"--rpc-socket={web1.socket}", "query", "--batch=1", "deploy", "secret"])
     wait_until(begun.exists, "web2 runs its script", TOGETHER_S)
     asker.kill()
@@ -171,8 +214,11 @@ def test_after_a_lost_terminal_the_daemons_log_says_where_the_deploy_stopped(lab
     wait_until(lambda: "failed='web2'" in web1.log_text(), web1.log_tail, TOGETHER_S)
     about = rf"name='deploy' client='pid {asker.pid} uid \d+' label='ann as [^,]+, batch (\d) of 3'"
     assert re.findall(rf"query: (\w+) {about} (.*)", web1.log_text()) == [
-        ("sent", "1", "nodes='web1'"), ("ended", "1", "succeeded='web1'"),
-        ("sent", "2", "nodes='web2'"), ("ended", "2", "failed='web2'")]
+        ("sent", "1", "nodes='web1'"),
+        ("ended", "1", "succeeded='web1'"),
+        ("sent", "2", "nodes='web2'"),
+        ("ended", "2", "failed='web2'"),
+    ]
     assert "secret" not in web1.log_text()
 
 

@@ -29,7 +29,7 @@ def exit_status(line: str) -> int:
     except SystemExit as end:
         return end.code
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0.0)       # it would have ended with the process
+        signal.setitimer(signal.ITIMER_REAL, 0.0)  # it would have ended with the process
 
 
 def test_command_lines_are_taken(monkeypatch, tmp_path, capfd):
@@ -47,23 +47,32 @@ def test_settings_are_taken(capfd):
 
 def test_json_documents_keep_their_keys_and_types():
     expected = json.loads((EARLIER / "json.json").read_text())
-    found = {name: {key: SCHEMAS[name][key][0] for key in keys if key in SCHEMAS[name]}
-             for name, keys in expected.items()}
+    found = {
+        name: {key: SCHEMAS[name][key][0] for key in keys if key in SCHEMAS[name]} for name, keys in expected.items()
+    }
     assert found == expected
 
 
 def test_a_program_that_uses_the_clients_runs(lab):
     agent = lab.gossipd("web1", key=SECOND_KEY, settings={"rpc": {"auth_key": AUTH_KEY}})
     agent.start()
-    done = subprocess.run([sys.executable, EARLIER / "program", agent.socket, agent.rpc, AUTH_KEY], text=True,
-                          capture_output=True, env=os.environ | {"PYTHONPATH": str(ROOT)}, timeout=60)
+    done = subprocess.run(
+        [sys.executable, EARLIER / "program", agent.socket, agent.rpc, AUTH_KEY],
+        text=True,
+        capture_output=True,
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
+        timeout=60,
+    )
     assert done.stdout == (EARLIER / "program.out").read_text(), done.stderr
 
 
-@pytest.mark.parametrize(("version", "tags", "keys"), [
-    ("0.1.20261123160215", {"role": "web"}, [FIRST_KEY]),       # it stored no tags and keys without settings for them
-    ("0.1.20261222230425", {"role": "web", "zone": "b", "note": "Zo\u00eb's"}, [FIRST_KEY, SECOND_KEY]),
-])
+@pytest.mark.parametrize(
+    ("version", "tags", "keys"),
+    [
+        ("0.1.20261123160215", {"role": "web"}, [FIRST_KEY]),  # it stored no tags and keys without settings for them
+        ("0.1.20261222230425", {"role": "web", "zone": "b", "note": "Zo\u00eb's"}, [FIRST_KEY, SECOND_KEY]),
+    ],
+)
 def test_the_state_of_a_node_is_restored(lab, monkeypatch, version, tags, keys):
     state = lab.directory / "state"
     shutil.copytree(EARLIER / "state" / version, state)

@@ -29,7 +29,7 @@ class Machine:
         self.places = {"/etc/gossipd": str(home / "etc"), "/var/lib/gossipd": str(home / "lib")}
         for place in self.places.values():
             os.makedirs(place)
-        (home / "etc/gossipd.toml").touch()         # the package has one
+        (home / "etc/gossipd.toml").touch()  # the package has one
         self.node: Gossipd = lab.gossipd(name, options=["--config", self.places["/etc/gossipd"]])
         self._environment = {**os.environ, "GOSSIPCTL_RPC": self.node.rpc_own, "PYTHONPATH": str(ROOT)}
 
@@ -41,8 +41,8 @@ class Machine:
             return ""
         for there, here in self.places.items():
             command = command.replace(there, here)
-        command = command.replace(" -g _gossipd ", " ")     # that group need not exist here
-        shell = f"gossipctl() {{ {shlex.join(GOSSIPCTL)} \"$@\"; }}\n{command}"
+        command = command.replace(" -g _gossipd ", " ")  # that group need not exist here
+        shell = f'gossipctl() {{ {shlex.join(GOSSIPCTL)} "$@"; }}\n{command}'
         done = subprocess.run(["sh", "-c", shell], env=self._environment, capture_output=True, text=True, timeout=60)
         assert (done.returncode, done.stderr) == (0, ""), (command, done)
         return done.stdout
@@ -65,7 +65,7 @@ def reached(agent: Agent) -> set[str]:
 
 def follow(section: str, machines: list[Machine]) -> None:
     """Type the commands of a section. All members can read each other after each change."""
-    made: dict[str, str] = {}       # keys on the page -> those that were made here
+    made: dict[str, str] = {}  # keys on the page -> those that were made here
     agents = [machine.node for machine in machines]
     text = text_of("encryption.md").partition(f"\n## {section}\n")[2].partition("\n## ")[0]
     assert text, section
@@ -78,8 +78,11 @@ def follow(section: str, machines: list[Machine]) -> None:
             made |= dict(zip(KEY.findall(output), KEY.findall(said), strict=True))
             if command in CHANGES:
                 for agent in agents:
-                    wait_until(lambda agent=agent: reached(agent) == alive(agents).keys(),
-                               f"{agent} reaches all after {command!r} on {machine.node}", WITHIN_S)
+                    wait_until(
+                        lambda agent=agent: reached(agent) == alive(agents).keys(),
+                        f"{agent} reaches all after {command!r} on {machine.node}",
+                        WITHIN_S,
+                    )
 
 
 def test_the_page_shows_what_happens(lab):

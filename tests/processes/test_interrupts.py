@@ -18,20 +18,37 @@ from tests.support.processes import ROOT, die_with_parent
 from tests.support.require import ROUNDS
 
 LIVES = 8 * ROUNDS
-UP_S = 0.5              # a daemon is up by then, mostly
-PAUSE_S = 0.1           # at most, between two signals
+UP_S = 0.5  # a daemon is up by then, mostly
+PAUSE_S = 0.1  # at most, between two signals
 END_S = 20.0
 SIGINT_BIT = 1 << signal.SIGINT - 1
 
 
 def gossipd(directory: Path) -> list[str]:
-    return ["-m", "gossipd", "--node", "ann", "--bind", "127.0.0.1:0", "--rpc-socket", str(directory / "rpc.sock"),
-            "--snapshot", str(directory / "snapshot")]
+    return [
+        "-m",
+        "gossipd",
+        "--node",
+        "ann",
+        "--bind",
+        "127.0.0.1:0",
+        "--rpc-socket",
+        str(directory / "rpc.sock"),
+        "--snapshot",
+        str(directory / "snapshot"),
+    ]
 
 
 def serf_agent(directory: Path) -> list[str]:
-    return ["-m", "gossipd.serfcli", "agent", "-node=ann", "-bind=127.0.0.1:0", "-rpc-addr=127.0.0.1:0",
-            f"-snapshot={directory / 'snapshot'}"]
+    return [
+        "-m",
+        "gossipd.serfcli",
+        "agent",
+        "-node=ann",
+        "-bind=127.0.0.1:0",
+        "-rpc-addr=127.0.0.1:0",
+        f"-snapshot={directory / 'snapshot'}",
+    ]
 
 
 @pytest.fixture(params=[gossipd, serf_agent])
@@ -48,9 +65,12 @@ def catches_sigint(pid: int) -> bool:
 @contextmanager
 def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
     """The process, killed if it still runs in the end."""
-    with log.open("wb") as output, subprocess.Popen(
-            command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-            preexec_fn=die_with_parent) as process:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(
+            command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=output, stderr=output, preexec_fn=die_with_parent
+        ) as process,
+    ):
         try:
             yield process
         finally:
@@ -61,7 +81,7 @@ def interrupted(command: list[str], log: Path, rng: Random) -> tuple[int, str]:
     """(exit code, log) of a daemon that gets a signal at some moment, and a second one soon after it."""
     with running(command, log) as process:
         deadline = time.monotonic() + END_S
-        for caught in (True, False):        # by the interpreter, until our first lines
+        for caught in (True, False):  # by the interpreter, until our first lines
             while catches_sigint(process.pid) != caught:
                 assert process.poll() is None and time.monotonic() < deadline
                 time.sleep(0.0005)

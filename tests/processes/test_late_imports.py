@@ -71,10 +71,18 @@ def test_a_daemon_whose_files_are_gone_does_everything_that_it_did_before(lab):
     output = lab.directory / "handled"
     keyring = lab.directory / "keyring"
     keyring.write_text(f'["{b64encode(KEY).decode()}"]')
-    ann = lab.gossipd("ann", python=python, options=["--log-level", "debug"], settings={
-        "encryption": {"keyring_file": str(keyring)}, "node": {"tags_file": str(lab.directory / "tags")},
-        "snapshot": {"path": str(lab.directory / "snapshot")}, "discovery": {"cluster": "late"},
-        "rpc": {"auth_key": "secret"}})
+    ann = lab.gossipd(
+        "ann",
+        python=python,
+        options=["--log-level", "debug"],
+        settings={
+            "encryption": {"keyring_file": str(keyring)},
+            "node": {"tags_file": str(lab.directory / "tags")},
+            "snapshot": {"path": str(lab.directory / "snapshot")},
+            "discovery": {"cluster": "late"},
+            "rpc": {"auth_key": "secret"},
+        },
+    )
     ann.config.write_text(ann.config.read_text() + f'[[handler]]\non = ["user:deploy"]\nrun = "touch {output}"\n')
     bea = lab.gossipd("bea", key=b64encode(KEY).decode(), settings={"discovery": {"cluster": "late"}})
     ann.start()
@@ -84,8 +92,10 @@ def test_a_daemon_whose_files_are_gone_does_everything_that_it_did_before(lab):
     wait_until_together(ann, bea)
     use_everything(ann, bea, output)
     with socket.create_connection((ann.host, 7373)) as sock:
-        sock.sendall(b"\x82\xa7Command\xa9handshake\xa3Seq\x00\x81\xa7Version\x01"
-                     b"\x82\xa7Command\xa4auth\xa3Seq\x01\x81\xa7AuthKey\xa6secret")
+        sock.sendall(
+            b"\x82\xa7Command\xa9handshake\xa3Seq\x00\x81\xa7Version\x01"
+            b"\x82\xa7Command\xa4auth\xa3Seq\x01\x81\xa7AuthKey\xa6secret"
+        )
         sock.settimeout(WAIT_S)
         assert sock.recv(4096)
     assert "imported late" not in ann.log_text()

@@ -14,16 +14,17 @@ from tests.support.machines import Machines
 from tests.support.manual import MAN
 from tests.support.processes import Agent, Lab, Watch, wait_until, wait_until_together
 
-WHOLE_S = 10.0              # until a cluster is whole again: 1 to 5 s on an idle machine
+WHOLE_S = 10.0  # until a cluster is whole again: 1 to 5 s on an idle machine
 LEAVE_S = 10.0
 CRASH_S = 15.0
-POWER_CUT_S = 25.0          # until nobody doubts that a silent machine is gone; Serf's agents take longest
-QUIET_S = 1.5               # longer than a member event is held back by others
+POWER_CUT_S = 25.0  # until nobody doubts that a silent machine is gone; Serf's agents take longest
+QUIET_S = 1.5  # longer than a member event is held back by others
 MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
 FAST = {"swim": {"probe_interval": "200ms", "probe_timeout": "100ms", "suspicion_mult": 2}}
 
 
 # --- the table in gossipd(8), row by row ---
+
 
 def test_each_row_has_a_test():
     rows = re.findall(r"^\.It ([a-z].*?) Ta ", (MAN / "gossipd.8").read_text(), re.M)
@@ -50,13 +51,16 @@ class Cluster(Machines):
     def expect(self, *told: str, within_s: float) -> None:
         """Both get these events about g4, and no other ones about it."""
         wanted = [f"{kind} g4" for kind in told]
-        wait_until(lambda: all(events == wanted for events in self.told()),
-                   lambda: f"{wanted}, not {self.told()}", within_s)
+        wait_until(
+            lambda: all(events == wanted for events in self.told()), lambda: f"{wanted}, not {self.told()}", within_s
+        )
 
     def told(self) -> list[list[str]]:
         """To each of the two. On a busy machine others may fail for a moment."""
-        return [[event for event in watch.told()[before:] if event.endswith(" g4")]
-                for watch, before in self.watches.items()]
+        return [
+            [event for event in watch.told()[before:] if event.endswith(" g4")]
+            for watch, before in self.watches.items()
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -169,6 +173,7 @@ def test_new_address_is_no_failure(lab):
 
 
 # --- outages after which clusters were not whole: see also test_address.py ---
+
 
 def test_seeds_are_found_when_the_network_is_there_later_than_the_daemons(lab):
     names = "g1", "g2", "s1"

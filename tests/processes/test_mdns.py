@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from gossipd.daemon.discovery.links import Place, find_places, group_of, open_asker, open_group
+from gossipd.daemon.discovery.links import BoundLink, find_links, group_of, open_asker, open_group
 from tests.support.bridge import FIND_S, Bridge, discovered, seen
 from tests.support.processes import wait_until, wait_until_all_see, wait_until_together
 from tests.support.require import need_iptables
@@ -28,8 +28,9 @@ def test_each_finds_the_other_by_itself(lab, finder):
     net = Bridge(lab, "ab")
     ours, theirs = net.gossipd("g1", "a", ipv6=False), net.serf("s1", "b")
     net["b" if finder == "gossipd" else "a"].run(
-        "iptables", "-A", "OUTPUT", "-o", "eth0", "-p", "tcp", "--syn", "-j", "DROP")
-    for agent in (theirs, ours) if finder == "gossipd" else (ours, theirs):     # Serf asks once a minute
+        "iptables", "-A", "OUTPUT", "-o", "eth0", "-p", "tcp", "--syn", "-j", "DROP"
+    )
+    for agent in (theirs, ours) if finder == "gossipd" else (ours, theirs):  # Serf asks once a minute
         agent.start()
         if agent is ours:
             wait_until(lambda: discovered(ours)["links"], "it listens", FIND_S)
@@ -44,7 +45,9 @@ def test_gossipctl_discover_shows_who_is_heard_and_where(lab):
     lab.start(*agents)
     wait_until_together(*agents)
     assert {name: (one["address"], one["interfaces"], one["status"]) for name, one in seen(g1).items()} == {
-        "g2": ("10.47.0.2:7946", ["eth0"], "member"), "s1": ("10.47.0.3:7946", ["eth0"], "member")}
+        "g2": ("10.47.0.2:7946", ["eth0"], "member"),
+        "s1": ("10.47.0.3:7946", ["eth0"], "member"),
+    }
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
@@ -106,9 +109,9 @@ def test_each_socket_receives_from_its_own_link_whatever_port_a_packet_comes_fro
             assert [sock.recv(100) for _ in range(20)] == [interface.encode()] * 20
 
 
-def two_places() -> list[Place]:
-    def places() -> list[Place]:
-        return find_places([], v4=True, v6=False, loopback=False)
+def two_places() -> list[BoundLink]:
+    def places() -> list[BoundLink]:
+        return find_links([], v4=True, v6=False, loopback=False)
 
     wait_until(lambda: len(places()) == 2, "both interfaces run", FIND_S)
     return places()

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from gossipd.core.mdns.messages import AAAA, PTR, A, Packet, Question, Record, decode, encode
-from gossipd.core.mdns.service import Service
+from gossipd.core.mdns.service import ServiceRecords
 from tests.support.bridge import FIND_S, GROUP, GROUP_V6, Bridge, seen
 from tests.support.processes import ROOT, spawn, wait_until, wait_until_together
 from tests.support.require import need_program
 
 AVAHI, RESOLVED = ROOT / ".venv/avahi", ROOT / ".venv/resolved"
-NAME = (b"neighbor", b"local")      # what both answer for
+NAME = (b"neighbor", b"local")  # what both answer for
 
 
 @contextmanager
@@ -28,9 +28,11 @@ def neighbor(net: Bridge, at: str, user: str, setup: str, program: str, librarie
     users, groups = directory / "passwd", directory / "group"
     users.write_text(f"root:x:0:0::/:/bin/sh\n{user}:x:998:998::/:/bin/sh\n")
     groups.write_text(f"root:x:0:\n{user}:x:998:\n")
-    run = (f"mount -t tmpfs none /run && mount --bind {users} /etc/passwd && mount --bind {groups} /etc/group "
-           f"&& hostname {NAME[0].decode()} && {setup} "
-           f"&& export LD_LIBRARY_PATH={':'.join(map(str, libraries))} && exec {program}")
+    run = (
+        f"mount -t tmpfs none /run && mount --bind {users} /etc/passwd && mount --bind {groups} /etc/group "
+        f"&& hostname {NAME[0].decode()} && {setup} "
+        f"&& export LD_LIBRARY_PATH={':'.join(map(str, libraries))} && exec {program}"
+    )
     process = spawn(["unshare", "--mount", "--uts", "sh", "-ec", run], directory / "neighbor.log", net[at].inside)
     try:
         yield
@@ -44,9 +46,14 @@ def avahi(net: Bridge, at: str):
     program = need_program("avahi-daemon", "discovery beside avahi")
     config = net.lab.directory / "avahi.conf"
     config.write_text("[server]\nenable-dbus=no\nallow-interfaces=eth0\n")
-    return neighbor(net, at, "avahi", "mkdir /run/avahi-daemon",
-                    f"{program} --no-drop-root --no-chroot --no-rlimits -f {config}",
-                    list((AVAHI / "usr/lib").glob("*-linux-*")))
+    return neighbor(
+        net,
+        at,
+        "avahi",
+        "mkdir /run/avahi-daemon",
+        f"{program} --no-drop-root --no-chroot --no-rlimits -f {config}",
+        list((AVAHI / "usr/lib").glob("*-linux-*")),
+    )
 
 
 def resolved(net: Bridge, at: str):
@@ -56,12 +63,13 @@ def resolved(net: Bridge, at: str):
     config.write_text("[Resolve]\nMulticastDNS=yes\nLLMNR=no\nDNSStubListener=no\n")
     with net[at].inside():
         index = socket.if_nametoindex("eth0")
-    setup = ("mkdir -p /run/systemd/resolved.conf.d /run/systemd/resolve/netif "
-             f"&& cp {config} /run/systemd/resolved.conf.d/test.conf "
-             f"&& echo MDNS=yes >/run/systemd/resolve/netif/{index} && chown -R 998:998 /run/systemd/resolve "
-             "&& export SYSTEMD_LOG_LEVEL=debug SYSTEMD_LOG_TARGET=console")
-    return neighbor(net, at, "systemd-resolve", setup, program,
-                    list((RESOLVED / "usr/lib").glob("*-linux-*/systemd")))
+    setup = (
+        "mkdir -p /run/systemd/resolved.conf.d /run/systemd/resolve/netif "
+        f"&& cp {config} /run/systemd/resolved.conf.d/test.conf "
+        f"&& echo MDNS=yes >/run/systemd/resolve/netif/{index} && chown -R 998:998 /run/systemd/resolve "
+        "&& export SYSTEMD_LOG_LEVEL=debug SYSTEMD_LOG_TARGET=console"
+    )
+    return neighbor(net, at, "systemd-resolve", setup, program, list((RESOLVED / "usr/lib").glob("*-linux-*/systemd")))
 
 
 def ask(net: Bridge, at: str, question: Question, v6: bool = False) -> list[Record]:
@@ -105,7 +113,10 @@ def test_it_and_gossipd_on_the_same_host_do_not_disturb_each_other(lab, program,
         wait_until(it_answers, "it still answers", FIND_S)
         wait_until(lambda: it_answers(v6=True), "and by IPv6", FIND_S)
         for v6 in (False, True):
-            wait_until(lambda v6=v6: ask(net, "b", Question(Service("app", "g1", ("10.47.0.1", 7946)).name, PTR), v6),
-                       "gossipd answers", FIND_S)
+            wait_until(
+                lambda v6=v6: ask(net, "b", Question(ServiceRecords("app", "g1", ("10.47.0.1", 7946)).name, PTR), v6),
+                "gossipd answers",
+                FIND_S,
+            )
         log = (net.lab.directory / "neighbor.log").read_text()
         assert not re.search(r"(?i)(detected|found|name) conflict|neighbor-?2", log)

@@ -19,7 +19,7 @@ from tests.support.require import need_program
 WHAT = "alerts on the page about monitoring"
 FILES = files_of("monitoring.md")
 RULES = "/etc/prometheus/gossipd.rules.yml"
-REASON = '''web2: "quoted" $(reboot) `reboot` 'and' \\n; a\nsecond line'''
+REASON = """web2: "quoted" $(reboot) `reboot` 'and' \\n; a\nsecond line"""
 LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_crit_failed$": "3"}
 
 
@@ -32,8 +32,14 @@ def plug_in():
 
         def run(*argv):
             assert argv[0] == "/usr/bin/gossipctl"
-            return subprocess.run([*GOSSIPCTL, *argv[1:]], cwd=ROOT, capture_output=True, text=True, timeout=30.0,
-                                  env={**os.environ, "GOSSIPCTL_RPC": str(ana.socket)})
+            return subprocess.run(
+                [*GOSSIPCTL, *argv[1:]],
+                cwd=ROOT,
+                capture_output=True,
+                text=True,
+                timeout=30.0,
+                env={**os.environ, "GOSSIPCTL_RPC": str(ana.socket)},
+            )
 
         yield run
 
@@ -62,18 +68,31 @@ def test_prometheus_takes_the_numbers_and_the_rules(plug_in, tmp_path):
     assert "SUCCESS: 6 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
-@pytest.mark.parametrize(("series", "alerts"), [
-    # by metric of web1, its values each minute; what is reported after 20 minutes
-    ({"gossipd_members": "3x20", "gossipd_members_failed": "0x20", "gossipd_flaps_total": "7x20",
-      'gossipd_troubles{cause="restart"}': "1x20", 'gossipd_troubles{cause="stranger"}': "1x20"}, []),
-    ({"gossipd_members": "3x20", "gossipd_members_failed": "1x20", 'gossipd_troubles{cause="crash"}': "1x20"},
-     ["GossipdMembersFailed"]),
-    ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
-    ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
-    ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
-    ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
-    ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
-])
+@pytest.mark.parametrize(
+    ("series", "alerts"),
+    [
+        # by metric of web1, its values each minute; what is reported after 20 minutes
+        (
+            {
+                "gossipd_members": "3x20",
+                "gossipd_members_failed": "0x20",
+                "gossipd_flaps_total": "7x20",
+                'gossipd_troubles{cause="restart"}': "1x20",
+                'gossipd_troubles{cause="stranger"}': "1x20",
+            },
+            [],
+        ),
+        (
+            {"gossipd_members": "3x20", "gossipd_members_failed": "1x20", 'gossipd_troubles{cause="crash"}': "1x20"},
+            ["GossipdMembersFailed"],
+        ),
+        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
+        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
+        ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
+        ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
+        ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
+    ],
+)
 def test_each_alert_is_for_its_trouble_alone(series, alerts, tmp_path):
     (tmp_path / "rules").write_text(FILES[RULES])
     names = re.findall(r"alert: (\w+)", FILES[RULES])
@@ -84,11 +103,28 @@ def test_each_alert_is_for_its_trouble_alone(series, alerts, tmp_path):
         return f'{name}{{{labels}{"," * bool(labels)}instance="web1",job="gossipd"}}'
 
     values = [{"series": labelled(metric), "values": value} for metric, value in series.items()]
-    (tmp_path / "test").write_text(json.dumps({
-        "rule_files": ["rules"], "evaluation_interval": "1m",
-        "tests": [{"interval": "1m", "input_series": values, "promql_expr_test": [
-            {"expr": f'count(ALERTS{{alertname="{name}",alertstate="firing"}})', "eval_time": "20m",
-             "exp_samples": [{"labels": "{}", "value": 1}] if name in alerts else []} for name in names]}]}))
+    (tmp_path / "test").write_text(
+        json.dumps(
+            {
+                "rule_files": ["rules"],
+                "evaluation_interval": "1m",
+                "tests": [
+                    {
+                        "interval": "1m",
+                        "input_series": values,
+                        "promql_expr_test": [
+                            {
+                                "expr": f'count(ALERTS{{alertname="{name}",alertstate="firing"}})',
+                                "eval_time": "20m",
+                                "exp_samples": [{"labels": "{}", "value": 1}] if name in alerts else [],
+                            }
+                            for name in names
+                        ],
+                    }
+                ],
+            }
+        )
+    )
     assert "SUCCESS" in promtool("test", "rules", str(tmp_path / "test"))
 
 
@@ -96,11 +132,12 @@ def test_a_web_hook_gets_the_reason_as_it_is(tmp_path):
     need_program("jq", WHAT)
     page = (ROOT / "docs/monitoring.md").read_text()
     script = tomllib.loads(re.search(r"^run = '''jq .*?'''$", page, re.MULTILINE | re.DOTALL)[0])["run"]
-    (tmp_path / "curl").write_text(f"#!/bin/sh\necho \"$*\" >{shlex.quote(str(tmp_path))}/arguments; exec cat\n")
+    (tmp_path / "curl").write_text(f'#!/bin/sh\necho "$*" >{shlex.quote(str(tmp_path))}/arguments; exec cat\n')
     (tmp_path / "curl").chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "GOSSIPD_REASON": REASON}
-    posted = subprocess.run(["/bin/sh", "-c", script], env=environment, capture_output=True, text=True,
-                            check=True).stdout
+    posted = subprocess.run(
+        ["/bin/sh", "-c", script], env=environment, capture_output=True, text=True, check=True
+    ).stdout
     assert json.loads(posted) == {"text": REASON}
     assert "-d @- https://" in (tmp_path / "arguments").read_text()
 

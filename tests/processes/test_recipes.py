@@ -26,7 +26,7 @@ from tests.support.processes import ROOT, Lab, wait_until
 from tests.support.require import need, need_netns, need_program
 
 RECIPES = ROOT / "packaging/render"
-NO_PROBES = {"swim": {"probe_interval": "1h"}}      # so that nobody fails when the tests' machine is busy
+NO_PROBES = {"swim": {"probe_interval": "1h"}}  # so that nobody fails when the tests' machine is busy
 MEMBERS = {
     "bare": {},
     "web_1": {"role": "web", "port": "8080", "munin_group": "shop"},
@@ -93,8 +93,12 @@ class MuninNode(socketserver.StreamRequestHandler):
     timeout = SOON_S
 
     def handle(self):
-        responses = {"cap": "cap multigraph", "list": "load", "fetch": "load.value 1\n.",
-                     "config": f"graph_title {reached_at(self.connection)}\nload.label load\n."}
+        responses = {
+            "cap": "cap multigraph",
+            "list": "load",
+            "fetch": "load.value 1\n.",
+            "config": f"graph_title {reached_at(self.connection)}\nload.label load\n.",
+        }
         self.wfile.write(b"# munin node at node\n")
         for line in self.rfile:
             if (command := line.decode().split()[0]) not in responses:
@@ -119,14 +123,21 @@ class Cluster:
         for other in others:
             other.join("[::1]:8002")
         wait_until(lambda: self.own.statuses() == dict.fromkeys(MEMBERS, "alive"), self.own.statuses, SOON_S)
-        self.servers = [lab.keep(self._serving(port, MuninNode if port == 4949 else Web))
-                        for port in (80, 8080, 9100, 4949)]
+        self.servers = [
+            lab.keep(self._serving(port, MuninNode if port == 4949 else Web)) for port in (80, 8080, 9100, 4949)
+        ]
 
     def _member(self, lab, name, number):
         """It gossips over IPv4 and IPv6, on a port of its own."""
         host, port = f"[{HOSTS[name]}]" if ":" in HOSTS[name] else HOSTS[name], 8000 + number
-        return lab.gossipd(name, f"127.0.0.{number}", self.host.inside, tags=MEMBERS[name], settings=NO_PROBES,
-                           options=["--bind", f"[::]:{port}", "--advertise", f"{host}:{port}"])
+        return lab.gossipd(
+            name,
+            f"127.0.0.{number}",
+            self.host.inside,
+            tags=MEMBERS[name],
+            settings=NO_PROBES,
+            options=["--bind", f"[::]:{port}", "--advertise", f"{host}:{port}"],
+        )
 
     @contextmanager
     def _serving(self, port, handler):
@@ -153,6 +164,7 @@ def cluster():
 def boot(cluster):
     """Makes a fresh machine on one of the hosts."""
     with ExitStack() as stack:
+
         def fresh(host):
             machine = Fresh(cluster.network[host], cluster.own.socket)
             stack.callback(machine.close)
@@ -209,11 +221,15 @@ def request(client, host, method="GET", path="/", port=80):
 
 def wait_until_balanced(cluster, machine, addresses, servers=WEB):
     """Until requests to each of the addresses reach exactly these servers, which a reload takes a moment for."""
+
     def responses():
         return [{request(cluster.host, address) for _ in range(4 * len(servers))} for address in addresses]
 
-    wait_until(lambda: responses() == [{(200, server) for server in servers}] * len(addresses),
-               lambda: f"{responses()}\n{machine.log()}", SOON_S)
+    wait_until(
+        lambda: responses() == [{(200, server) for server in servers}] * len(addresses),
+        lambda: f"{responses()}\n{machine.log()}",
+        SOON_S,
+    )
 
 
 def reachable(servers, kind):
@@ -227,10 +243,12 @@ HAPROXY_CFG = "/etc/haproxy/haproxy.cfg"
 
 def haproxy_workers(machine):
     """User, group and root directory of the processes that serve requests."""
-    return set(machine.run("""master=$(cat /run/haproxy.pid)
+    return set(
+        machine.run("""master=$(cat /run/haproxy.pid)
         for pid in $(cat /proc/$master/task/$master/children); do
             echo $(awk '/^[UG]id/ { print $3 }' /proc/$pid/status) $(readlink /proc/$pid/root)
-        done""").splitlines())
+        done""").splitlines()
+    )
 
 
 CONFINED = {f"{USERS['haproxy']} {USERS['haproxy']} /var/lib/haproxy"}
@@ -276,7 +294,7 @@ def test_haproxy_serves_without_root_in_its_chroot_and_logs(cluster, machine):
     follow(machine, "haproxy")
     hide_beside(machine, HAPROXY_CFG, "nonsense\n")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as log:
-        log.bind(str(machine.file("/var/lib/haproxy/dev/log")))     # as Debian's unit provides it
+        log.bind(str(machine.file("/var/lib/haproxy/dev/log")))  # as Debian's unit provides it
         machine.run("chmod 666 /var/lib/haproxy/dev/log && systemctl start haproxy")
         wait_until(lambda: request(cluster.host, OWN["both"][0], path="/logged")[0] == 200, machine.log, SOON_S)
         assert haproxy_workers(machine) == CONFINED
@@ -364,8 +382,10 @@ def ask(cluster, server, name, kind):
 
 def wait_for_answers(cluster, servers, expected):
     def answers():
-        return [{name: ask(cluster, server, name, "AAAA" if ":" in host else "A") for name, host in expected.items()}
-                for server in servers]
+        return [
+            {name: ask(cluster, server, name, "AAAA" if ":" in host else "A") for name, host in expected.items()}
+            for server in servers
+        ]
 
     wait_until(lambda: answers() == [expected] * len(servers), lambda: str(answers()), SOON_S)
 
@@ -376,7 +396,7 @@ def test_dnsmasq_answers_for_the_members_and_follows_them_without_another_restar
     machine.run("systemctl start dnsmasq")
     follow(machine, "dnsmasq")
     wait_for_answers(cluster, OWN[kind], NAMED)
-    assert ask(cluster, OWN[kind][0], "six", "A") == "NOERROR"      # and no other server is asked
+    assert ask(cluster, OWN[kind][0], "six", "A") == "NOERROR"  # and no other server is asked
     started = machine.file("/run/dnsmasq.pid").read_text()
     edit(machine, "/etc/gossipd/dnsmasq.j2", "in members", 'in members if m.name != "bare"')
     follow(machine, "dnsmasq")
@@ -417,8 +437,10 @@ NOT_OWN = {name: {HOSTS[name]} for name in ("web_1", "six", "beyond", "below", "
 
 
 def resolve(machine, names):
-    return {name: {line.split()[0] for line in machine.attempt(f"getent ahosts {name}").stdout.splitlines()}
-            for name in names}
+    return {
+        name: {line.split()[0] for line in machine.attempt(f"getent ahosts {name}").stdout.splitlines()}
+        for name in names
+    }
 
 
 def test_the_resolver_finds_the_members_and_none_changes_what_the_machine_knew(machine):
@@ -438,19 +460,29 @@ def test_later_edits_of_etc_hosts_stay_and_members_that_are_gone_do_not(machine)
     machine.run("echo '192.0.2.8 printer' >>/etc/hosts; sed -i /NAS/d /etc/hosts")
     machine.run(handler_of(machine, "hosts").replace("--failed", "--failed --tag role=web"))
     assert resolve(machine, ["printer", "nas.example.org", "upper", "six"]) == {
-        "printer": {"192.0.2.8"}, "nas.example.org": set(), "upper": set(), "six": {HOSTS["six"]}}
+        "printer": {"192.0.2.8"},
+        "nas.example.org": set(),
+        "upper": set(),
+        "six": {HOSTS["six"]},
+    }
 
 
 def test_without_own_lines_localhost_is_still_this_machine(machine):
     follow(machine, "hosts")
     assert resolve(machine, ["localhost", "ip6-localhost", "LocalHost.", "localhost.localdomain", *NOT_OWN]) == {
-        "localhost": {"127.0.0.1", "::1"}, "ip6-localhost": {"::1"}, "LocalHost.": set(),
-        "localhost.localdomain": set(), **NOT_OWN}
+        "localhost": {"127.0.0.1", "::1"},
+        "ip6-localhost": {"::1"},
+        "LocalHost.": set(),
+        "localhost.localdomain": set(),
+        **NOT_OWN,
+    }
 
 
 def test_members_in_a_file_that_was_written_as_a_whole_do_not_become_own_lines(machine):
-    machine.file("/etc/hosts").write_text("# written by gossipctl render: change /etc/gossipd/hosts.j2\n"
-                                          f"127.0.0.1\tlocalhost\n192.0.2.8\tprinter\n\n{HOSTS['upper']}\tupper\n")
+    machine.file("/etc/hosts").write_text(
+        "# written by gossipctl render: change /etc/gossipd/hosts.j2\n"
+        f"127.0.0.1\tlocalhost\n192.0.2.8\tprinter\n\n{HOSTS['upper']}\tupper\n"
+    )
     follow(machine, "hosts")
     machine.run(handler_of(machine, "hosts").replace("--failed", "--failed --tag role=web"))
     assert resolve(machine, ["printer", "upper"]) == {"printer": {"192.0.2.8"}, "upper": set()}
@@ -469,8 +501,12 @@ AS_MUNIN = "setpriv --reuid munin --regid munin --clear-groups /usr/share/munin"
 
 @pytest.mark.parametrize("directory", ["/etc/munin/munin-conf.d", "/etc/munin/conf.d"])
 def test_munin_fetches_from_the_members_whatever_its_directory_is_called(machine, directory):
-    edit(machine, "/etc/munin/munin.conf", "includedir /etc/munin/munin-conf.d",
-         f"#includedir /nowhere\n includedir\t{directory}  # ours\nhtmldir /var/lib/munin")
+    edit(
+        machine,
+        "/etc/munin/munin.conf",
+        "includedir /etc/munin/munin-conf.d",
+        f"#includedir /nowhere\n includedir\t{directory}  # ours\nhtmldir /var/lib/munin",
+    )
     follow(machine, "munin")
     assert machine.file(f"{directory}/members.conf").exists()
     hide_beside(machine, f"{directory}/members.conf", f"[hidden;hidden]\naddress {HOSTS['bare']}\n")
@@ -489,13 +525,16 @@ def test_without_an_includedir_the_recipe_for_munin_fails_and_says_why(machine):
 
 # Prometheus
 
+
 def test_prometheus_scrapes_all_members(machine):
     job = re.findall(r"^# (  .*\n)", (RECIPES / "prometheus.toml").read_text(), re.M)
     with machine.file("/etc/prometheus/prometheus.yml").open("a") as config:
         config.write("".join(job) + "    scrape_interval: 1s\n")
     hide_beside(machine, "/etc/prometheus/members.json", json.dumps([{"targets": [f"{HOSTS['bare']}:8080"]}]))
-    machine.run("prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /run/metrics "
-                "--web.listen-address 127.0.0.1:9090 >/run/services.log 2>&1 &")
+    machine.run(
+        "prometheus --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /run/metrics "
+        "--web.listen-address 127.0.0.1:9090 >/run/services.log 2>&1 &"
+    )
     follow(machine, "prometheus")
 
     def scraped():
@@ -519,13 +558,25 @@ def test_ansible_knows_the_members_and_a_group_for_each_role_that_is_a_plain_nam
     for inventory in (INVENTORY, "-i /etc/ansible"):
         found = json.loads(machine.run(f"{ansible} {inventory} --list"))
         hosts = {name: variables["ansible_host"] for name, variables in found["_meta"]["hostvars"].items()}
-        assert hosts == {name + "~member" * (name in ("all", "web")): host
-                         for name, host in HOSTS.items() if name != "localhost"}
+        assert hosts == {
+            name + "~member" * (name in ("all", "web")): host for name, host in HOSTS.items() if name != "localhost"
+        }
         groups = {name: set(group["hosts"]) for name, group in found.items() if "hosts" in group}
         assert groups == {
-            "web": {"web_1", "six", "beyond", "below"}, "Web": {"upper"}, "é" * 200: {"nas.example.org"},
-            "ungrouped": {"bare", "lines", "every", "all~member", "web~member", "ip6-localhost", "LocalHost.",
-                          "localhost.localdomain"}}
+            "web": {"web_1", "six", "beyond", "below"},
+            "Web": {"upper"},
+            "é" * 200: {"nas.example.org"},
+            "ungrouped": {
+                "bare",
+                "lines",
+                "every",
+                "all~member",
+                "web~member",
+                "ip6-localhost",
+                "LocalHost.",
+                "localhost.localdomain",
+            },
+        }
 
 
 def test_a_member_with_the_name_of_a_group_does_not_take_its_place(machine):
@@ -539,8 +590,10 @@ def test_ansible_connects_to_the_members_and_localhost_stays_this_machine(boot, 
     ansible, members = need_program("ansible", WHAT), boot("members")
     machine.run("mkdir /run/home/.ssh && ssh-keygen -q -t ed25519 -N '' -f /run/home/.ssh/id_ed25519")
     shutil.copy(machine.file("/run/home/.ssh/id_ed25519.pub"), members.file("/run/keys"))
-    members.run("ssh-keygen -q -t ed25519 -N '' -f /run/key && "
-                "/usr/sbin/sshd -f /dev/null -h /run/key -o AuthorizedKeysFile=/run/keys -E /run/services.log")
+    members.run(
+        "ssh-keygen -q -t ed25519 -N '' -f /run/key && "
+        "/usr/sbin/sshd -f /dev/null -h /run/key -o AuthorizedKeysFile=/run/keys -E /run/services.log"
+    )
     machine.file("/run/home/.ssh/known_hosts").write_text("* " + members.file("/run/key.pub").read_text())
     wait_until(lambda: members.log().count("Server listening") == 2, members.log, SOON_S)
     follow(machine, "ansible")

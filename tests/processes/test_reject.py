@@ -18,7 +18,7 @@ NAMES = ("one", "two", "three", "four")
 SETTINGS = {"swim": {"refusal_grace": 0}, "serf": {"coalesce_period": 0}}
 UDP = ("-p", "udp", "--dport", "7946", "-j", "REJECT", "--reject-with", "icmp-port-unreachable")
 TCP = ("-p", "tcp", "--dport", "7946", "-j", "REJECT", "--reject-with", "tcp-reset")
-REJECTED = 6            # packets; the verdict would come with the first
+REJECTED = 6  # packets; the verdict would come with the first
 SETTLE_S, FAIL_S, OBSERVE_S = 15.0, 6.0, 40.0
 SEEN_BY_ALL = {"one": "alive", "two": "failed", "three": "alive", "four": "alive"}
 

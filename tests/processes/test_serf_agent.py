@@ -26,18 +26,36 @@ from tests.support.transcripts import (
 RE_JSON = {"tags": {"a": "1"}}
 FILES: dict[str, str] = {
     # what the recordings find in /etc/serf/cfg
-    "arr.json": "[]", "baddur.json": '{"reconnect_interval": "10"}', "badtags.json": '{"tags": ["a"]}',
-    "badtype.json": '{"node_name": 5}', "broken.json": "{bad", "case.json": '{"NODE_NAME": "upper", "Bind": "HOST"}',
-    "d1/a.json": '{"tags": {"a": "1", "b": "1"}}', "d1/b.json": '{"tags": {"b": "2"}, "log_level": "err"}',
-    "d1/c.txt": "not read", "empty.json": "", "nocomp.json": '{"enable_compression": false}', "null.json": "null",
-    "strbool.json": '{"leave_on_terminate": "true"}', "strint.json": '{"protocol": "4"}',
-    "strlist.json": '{"event_handlers": "x.sh"}', "tagint.json": '{"tags": {"a": 1, "b": true}}',
-    "two.json": '{"tags": {"a": "1"}} {"tags": {"b": "2"}}', "unknown.json": '{"bogus": 1}',
-    "unknown2.json": '{"unknown1": 1, "unknown2": 2}', "lot.json": '{"leave_on_terminate": true}',
-    "sli.json": '{"skip_leave_on_interrupt": true}', "re.json": json.dumps(RE_JSON),
-    "onlytags.json": '{"tags": {"a": "b"}}', "tags.json": '{"role": "web"}', "tags-bad.json": '["a"]',
-    "kr-ok.json": '["AAECAwQFBgcICQoLDA0ODw=="]', "kr-bad.json": '["zzz!"]', "kr-empty.json": "[]",
-    "kr-len.json": '["YWJj"]', "kr-obj.json": "{}",
+    "arr.json": "[]",
+    "baddur.json": '{"reconnect_interval": "10"}',
+    "badtags.json": '{"tags": ["a"]}',
+    "badtype.json": '{"node_name": 5}',
+    "broken.json": "{bad",
+    "case.json": '{"NODE_NAME": "upper", "Bind": "HOST"}',
+    "d1/a.json": '{"tags": {"a": "1", "b": "1"}}',
+    "d1/b.json": '{"tags": {"b": "2"}, "log_level": "err"}',
+    "d1/c.txt": "not read",
+    "empty.json": "",
+    "nocomp.json": '{"enable_compression": false}',
+    "null.json": "null",
+    "strbool.json": '{"leave_on_terminate": "true"}',
+    "strint.json": '{"protocol": "4"}',
+    "strlist.json": '{"event_handlers": "x.sh"}',
+    "tagint.json": '{"tags": {"a": 1, "b": true}}',
+    "two.json": '{"tags": {"a": "1"}} {"tags": {"b": "2"}}',
+    "unknown.json": '{"bogus": 1}',
+    "unknown2.json": '{"unknown1": 1, "unknown2": 2}',
+    "lot.json": '{"leave_on_terminate": true}',
+    "sli.json": '{"skip_leave_on_interrupt": true}',
+    "re.json": json.dumps(RE_JSON),
+    "onlytags.json": '{"tags": {"a": "b"}}',
+    "tags.json": '{"role": "web"}',
+    "tags-bad.json": '["a"]',
+    "kr-ok.json": '["AAECAwQFBgcICQoLDA0ODw=="]',
+    "kr-bad.json": '["zzz!"]',
+    "kr-empty.json": "[]",
+    "kr-len.json": '["YWJj"]',
+    "kr-obj.json": "{}",
 }
 
 ELSEWHERE = {
@@ -48,20 +66,29 @@ ELSEWHERE = {
 }
 STEPS = {
     # what the recorder did while the agent ran
-    "agent-cfg-nocomp": "INT", "agent-sigint": "INT", "agent-sigint-skip": "INT", "agent-sigint-twice": "INT INT",
-    "agent-sigint-then-hup": "INT HUP", "agent-sigterm": "TERM", "agent-sigterm-leave": "TERM",
-    "agent-sigusr1": "USR1 TERM", "agent-sighup": "reload TERM", "agent-sighup-broken": "break TERM",
+    "agent-cfg-nocomp": "INT",
+    "agent-sigint": "INT",
+    "agent-sigint-skip": "INT",
+    "agent-sigint-twice": "INT INT",
+    "agent-sigint-then-hup": "INT HUP",
+    "agent-sigterm": "TERM",
+    "agent-sigterm-leave": "TERM",
+    "agent-sigusr1": "USR1 TERM",
+    "agent-sighup": "reload TERM",
+    "agent-sighup-broken": "break TERM",
 }
 RUNS, LOG_BEGINS = "Serf agent running!", "Log data will now stream in"
 LOG = re.compile(
-    r"agent: Serf agent starting|serf: Event|agent: Received event: (user|query)|agent: (joined|Error invoking)")
+    r"agent: Serf agent starting|serf: Event|agent: Received event: (user|query)|agent: (joined|Error invoking)"
+)
 """Log lines that scripts wait for. The others are gossipd's own."""
 OUTPUT = re.compile(
-    "==> (Starting Serf|Serf agent|Joining cluster|Log data|Caught signal|Gracefully|Reloading|Failed to reload)")
+    "==> (Starting Serf|Serf agent|Joining cluster|Log data|Caught signal|Gracefully|Reloading|Failed to reload)"
+)
 WARNING = re.compile("==> (Deprecation warning|Warning|Using interface)")
 ERROR = "==> ERROR"
 NAMES = [name for name in all_names() if name.startswith("agent-") and name not in ELSEWHERE]
-PORT = random.randint(10_000, 20_000)       # of all interfaces; below those that the system gives away
+PORT = random.randint(10_000, 20_000)  # of all interfaces; below those that the system gives away
 
 
 @pytest.fixture
@@ -72,8 +99,11 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
     (tmp_path / "run").mkdir()
     for name, text in FILES.items():
         (directory / name).write_text(text.replace("HOST", stage.hosts["192.0.2.11"]))
-    stage.words = {"/etc/serf/cfg": str(directory), "/etc/serf/run": str(tmp_path / "run"),
-                   "-discover=test": f"-discover=t{stage.hosts['192.0.2.11'].replace('.', '')}"}
+    stage.words = {
+        "/etc/serf/cfg": str(directory),
+        "/etc/serf/run": str(tmp_path / "run"),
+        "-discover=test": f"-discover=t{stage.hosts['192.0.2.11'].replace('.', '')}",
+    }
     yield stage
 
 
@@ -84,8 +114,12 @@ def agent_argv(stage: Stage, transcript: Transcript) -> list[str]:
         argv.insert(0, f"-rpc-addr={stage.rpc}")
     if "-iface=eth0" in argv:
         argv = ["-iface=lo" if word == "-iface=eth0" else word for word in argv] + [f"-bind=0.0.0.0:{PORT}"]
-        stage.words |= {"'192.0.2.11:7946'": f"'127.0.0.1:{PORT}'", "address '192.0.2.11'": "address '127.0.0.1'",
-                        "alpha 192.0.2.11": "alpha 127.0.0.1", "'eth0'": "'lo'"}
+        stage.words |= {
+            "'192.0.2.11:7946'": f"'127.0.0.1:{PORT}'",
+            "address '192.0.2.11'": "address '127.0.0.1'",
+            "alpha 192.0.2.11": "alpha 127.0.0.1",
+            "'eth0'": "'lo'",
+        }
     if "-bind=[2001:db8::11]" in argv:
         argv[argv.index("-bind=[2001:db8::11]")] = f"-bind=[::1]:{PORT}"
         stage.words |= {"[2001:db8::11]:7946": f"[::1]:{PORT}", "alpha 2001:db8::11": "alpha ::1"}
@@ -130,8 +164,13 @@ def play(agent: RunningAgent, steps: str, stage: Stage) -> None:
 
 
 def rewrite(stage: Stage, step: str) -> None:
-    changed = {"tags": {"a": "2"}, "log_level": "debug", "node_name": "other",
-               "leave_on_terminate": step == "reload", "event_handlers": ["user=true"]}
+    changed = {
+        "tags": {"a": "2"},
+        "log_level": "debug",
+        "node_name": "other",
+        "leave_on_terminate": step == "reload",
+        "event_handlers": ["user=true"],
+    }
     text = "{broken" if step == "break" else json.dumps(changed)
     (stage.directory / "cfg" / "re.json").write_text(text)
 
@@ -146,8 +185,11 @@ def test_an_agent_says_what_was_recorded(name, stage):
         expected = compared(transcript.stdout)
         if transcript.exit is None:
             agent.wait_for(LOG_BEGINS)
-            wait_until(lambda: actual_lines(Outcome(None, agent.stdout, "")) == expected,
-                       lambda: f"{expected}\n{actual_lines(Outcome(None, agent.stdout, ''))}", END_S)
+            wait_until(
+                lambda: actual_lines(Outcome(None, agent.stdout, "")) == expected,
+                lambda: f"{expected}\n{actual_lines(Outcome(None, agent.stdout, ''))}",
+                END_S,
+            )
         else:
             outcome = agent.end()
             assert (outcome.code, actual_lines(outcome)) == (transcript.exit, expected), outcome.stdout + outcome.stderr

@@ -104,9 +104,12 @@ def test_a_start_join_is_told_before_the_log_begins(stage, start):
     agent.wait_for("EventMemberJoin: at-192.0.2.11")
     lines = agent.stdout.splitlines()
     at = lines.index("==> Joining cluster...(replay: false)")
-    assert lines[at + 1:at + 4] == ["    Join completed. Synced with 1 initial agents", "",
-                                    "==> Log data will now stream in as it occurs:"]
-    assert any(line.endswith("[INFO] agent: joined: 1 nodes") for line in lines[at + 4:])
+    assert lines[at + 1 : at + 4] == [
+        "    Join completed. Synced with 1 initial agents",
+        "",
+        "==> Log data will now stream in as it occurs:",
+    ]
+    assert any(line.endswith("[INFO] agent: joined: 1 nodes") for line in lines[at + 4 :])
 
 
 def test_two_agents_of_one_name_the_loser_ends_with_0(stage, start):
@@ -120,8 +123,9 @@ def test_two_agents_of_one_name_the_loser_ends_with_0(stage, start):
 
 
 def test_what_scripts_write_is_in_the_log_at_level_debug_and_a_failure_at_any(stage, start):
-    agent = start("-log-level=debug", "-event-handler=user=echo no such disk >&2; exit 3",
-                  "-event-handler=user=kill -9 $$")
+    agent = start(
+        "-log-level=debug", "-event-handler=user=echo no such disk >&2; exit 3", "-event-handler=user=kill -9 $$"
+    )
     with client(stage) as asking:
         asking.send_event("x")
         list(asking.query("load", timeout_s=0.2))

@@ -41,25 +41,75 @@ TAGS = {ALPHA: ["role=web", "dc=east"], BETA: ["role=db"]}
 NAMES = {ALPHA: "alpha", BETA: "beta", GAMMA: "gamma"}
 
 WITHOUT_AGENT = [
-    "event-badbool", "event-noname", "event-toomany", "flag-needs-argument", "force-leave-noargs", "help", "help-cmd",
-    "join-noargs", "keys-noargs", "keys-two", "leave-norunning", "members-bad-rpc-addr", "members-badflag",
-    "members-empty-rpc-addr", "members-env-addr", "members-h", "members-help", "members-norunning", "members-tag-bad",
-    "no-args", "query-badtag", "query-badtimeout", "query-noname", "query-relay", "query-toomany", "tags-none",
-    "unknown-command", "unknown-flag-global"]
+    "event-badbool",
+    "event-noname",
+    "event-toomany",
+    "flag-needs-argument",
+    "force-leave-noargs",
+    "help",
+    "help-cmd",
+    "join-noargs",
+    "keys-noargs",
+    "keys-two",
+    "leave-norunning",
+    "members-bad-rpc-addr",
+    "members-badflag",
+    "members-empty-rpc-addr",
+    "members-env-addr",
+    "members-h",
+    "members-help",
+    "members-norunning",
+    "members-tag-bad",
+    "no-args",
+    "query-badtag",
+    "query-badtimeout",
+    "query-noname",
+    "query-relay",
+    "query-toomany",
+    "tags-none",
+    "unknown-command",
+    "unknown-flag-global",
+]
 VERSIONS = ["version", "version-flag", "version-v", "version-anywhere"]
-INTERRUPTED = {"query-interrupted": 4, "reachability-interrupted": 2}      # after how many lines
-KEY_STEPS = [       # in this order: each finds the keys that those before it left
-    "keys-list", "keys-install", "keys-install-again", "keys-install-16byte", "keys-list-three",
-    "keys-install-badbase64", "keys-install-badlength", "keys-use", "keys-remove-primary", "keys-remove",
-    "keys-remove-unknown", "keys-use-unknown"]
-AUTH = ["auth-bad", "auth-env", "auth-missing", "auth-missing-event", "auth-missing-keys", "auth-missing-monitor",
-        "auth-missing-query", "auth-ok"]
+INTERRUPTED = {"query-interrupted": 4, "reachability-interrupted": 2}  # after how many lines
+KEY_STEPS = [  # in this order: each finds the keys that those before it left
+    "keys-list",
+    "keys-install",
+    "keys-install-again",
+    "keys-install-16byte",
+    "keys-list-three",
+    "keys-install-badbase64",
+    "keys-install-badlength",
+    "keys-use",
+    "keys-remove-primary",
+    "keys-remove",
+    "keys-remove-unknown",
+    "keys-use-unknown",
+]
+AUTH = [
+    "auth-bad",
+    "auth-env",
+    "auth-missing",
+    "auth-missing-event",
+    "auth-missing-keys",
+    "auth-missing-monitor",
+    "auth-missing-query",
+    "auth-ok",
+]
 ALONE = ["members-double-dash-flags", "auth-given-but-not-set"]
 FROZEN = ["reachability-missing", "keys-list-missing-node"]
 FAILED = ["members-failed", "members-failed-json", "rtt-failed-node", "reachability-failed-node"]
 FORGOTTEN = ["force-leave", "members-after-force-leave", "force-leave-prune", "members-after-prune"]
-OTHERS = ["keygen", "info", "info-json", "info-encrypted", "monitor", "monitor-remote-ended", "leave",
-          "query-badformat"]        # the same error as of other commands
+OTHERS = [
+    "keygen",
+    "info",
+    "info-json",
+    "info-encrypted",
+    "monitor",
+    "monitor-remote-ended",
+    "leave",
+    "query-badformat",
+]  # the same error as of other commands
 ELSEWHERE = {*WITHOUT_AGENT, *VERSIONS, *INTERRUPTED, *KEY_STEPS, *AUTH, *ALONE, *FROZEN, *FAILED, *FORGOTTEN, *OTHERS}
 QUESTIONS = [name for name in all_names() if not name.startswith("agent-") and name not in ELSEWHERE]
 """To a cluster of three."""
@@ -100,7 +150,7 @@ def cluster(
     directory: Path, hosts: list[str], *flags: str, tags: bool = True
 ) -> Iterator[tuple[Stage, dict[str, RunningAgent]]]:
     """Agents at these addresses, all of them joined."""
-    stage = Stage(directory, words={"no-such-host.invalid": "no..such.host"})       # needs no name server
+    stage = Stage(directory, words={"no-such-host.invalid": "no..such.host"})  # needs no name server
     script = directory / "answer.sh"
     script.write_text(ANSWERS)
     script.chmod(0o755)
@@ -135,6 +185,7 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
 
 # without an agent
 
+
 @pytest.mark.parametrize("name", WITHOUT_AGENT)
 def test_what_needs_no_agent(name, tmp_path):
     replay(Stage(tmp_path), name)
@@ -156,6 +207,7 @@ def test_a_new_key_has_32_bytes(tmp_path):
 
 
 # with three members
+
 
 @pytest.mark.parametrize("name", QUESTIONS)
 def test_what_three_members_answer(three, name):
@@ -198,6 +250,7 @@ def figures(text: str) -> dict[str, object]:
 
 # other clusters
 
+
 def test_keys_step_by_step(tmp_path):
     with cluster(tmp_path, [ALPHA, BETA], f"-encrypt={KEY}") as (stage, _):
         for name in KEY_STEPS:
@@ -211,8 +264,9 @@ def test_keys_step_by_step(tmp_path):
 def test_who_has_the_agents_key_may_ask(tmp_path):
     stage = Stage(tmp_path)
     (tmp_path / "auth.json").write_text('{"rpc_auth": "s3cret"}')
-    agent = stage.agent(["agent", "-node=authy", f"-bind={stage.hosts[GAMMA]}", f"-rpc-addr={stage.rpc}",
-                         "-config-file=auth.json"])
+    agent = stage.agent(
+        ["agent", "-node=authy", f"-bind={stage.hosts[GAMMA]}", f"-rpc-addr={stage.rpc}", "-config-file=auth.json"]
+    )
     try:
         agent.wait_for("EventMemberJoin")
         for name in AUTH:
@@ -243,8 +297,9 @@ def test_members_that_freeze_fail_and_are_forgotten(tmp_path):
 def at_once(stage: Stage, names: list[str]) -> None:
     """Before the state of things changes."""
     outcomes: dict[str, Outcome] = {}
-    threads = [Thread(target=lambda name=name: outcomes.update({name: stage.run(read_transcript(name))}))
-               for name in names]
+    threads = [
+        Thread(target=lambda name=name: outcomes.update({name: stage.run(read_transcript(name))})) for name in names
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -266,12 +321,15 @@ def test_monitor_shows_log_and_events(tmp_path):
         monitor = stage.popen(["monitor", f"-rpc-addr={stage.rpc}"])
         assert monitor.stdout is not None
         shown: list[str] = []
-        reader = Thread(target=lambda: shown.extend(iter(monitor.stdout.readline, "")))     # type: ignore[union-attr]
+        reader = Thread(target=lambda: shown.extend(iter(monitor.stdout.readline, "")))  # type: ignore[union-attr]
         reader.start()
         wait_until(lambda: any("EventMemberJoin: beta" in line for line in shown), "the log", END_S)
         beta = f"-rpc-addr={stage.hosts[BETA]}:7373"
-        for words in (["event", beta, "-coalesce=false", "deploy", "v1.2.3"], ["query", beta, "-timeout=300ms", "load"],
-                      ["tags", beta, "-set", "x=1", "-delete", "role"]):
+        for words in (
+            ["event", beta, "-coalesce=false", "deploy", "v1.2.3"],
+            ["query", beta, "-timeout=300ms", "load"],
+            ["tags", beta, "-set", "x=1", "-delete", "role"],
+        ):
             assert stage.popen(words).wait(END_S) == 0
         wait_until(lambda: any("event: member-update" in line for line in shown), "the update", END_S)
         time.sleep(0.2)
@@ -287,8 +345,11 @@ def monitor_lines(text: str) -> list[str]:
     """Events, and the log lines about them; without the numbers of events before, and the format of their values."""
     text = re.sub(r"(LTime|ID): \d+", r"\1: N", text)
     text = re.sub(r"(Payload|Members): .*", r"\1: VALUE", text)
-    return sorted(line for line in lines_of(text)
-                  if re.match(r"Event Info:|\t", line) or re.search(r"serf: Event|event: (user|query)", line))
+    return sorted(
+        line
+        for line in lines_of(text)
+        if re.match(r"Event Info:|\t", line) or re.search(r"serf: Event|event: (user|query)", line)
+    )
 
 
 def test_monitor_says_when_the_agent_is_gone(tmp_path):
@@ -296,7 +357,7 @@ def test_monitor_says_when_the_agent_is_gone(tmp_path):
         transcript = read_transcript("monitor-remote-ended")
 
         def kill() -> None:
-            time.sleep(2.0)         # for its requests
+            time.sleep(2.0)  # for its requests
             agents[ALPHA].process.kill()
 
         killer = Thread(target=kill)

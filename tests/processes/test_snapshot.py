@@ -14,7 +14,7 @@ from tests.support.processes import Gossipd, Lab, wait_until, wait_until_togethe
 from tests.support.serf import replay
 
 FAIL_S, WRITTEN_S = 45.0, 5.0
-HUGE_START_S = 10.0         # 2 s on an idle machine: 200 MB
+HUGE_START_S = 10.0  # 2 s on an idle machine: 200 MB
 HUGE_MEMORY_KB = 100_000
 
 
@@ -39,10 +39,14 @@ def test_a_huge_snapshot_is_no_long_wait_and_soon_a_short_one_which_still_has_on
     assert b.log_text() == f"gossipd: {path}: in use by another process (pid {a.pid})\n"
 
 
-@pytest.mark.parametrize(("why", "spoil", "mend"), [
-    ("No space left on device", lambda disk: disk.fill(), lambda disk: disk.free()),
-    ("Read-only file system", lambda disk: disk.read_only(True), lambda disk: disk.read_only(False)),
-], ids=["full", "read-only"])
+@pytest.mark.parametrize(
+    ("why", "spoil", "mend"),
+    [
+        ("No space left on device", lambda disk: disk.fill(), lambda disk: disk.free()),
+        ("Read-only file system", lambda disk: disk.read_only(True), lambda disk: disk.read_only(False)),
+    ],
+    ids=["full", "read-only"],
+)
 def test_a_disk_that_cannot_be_written_is_told_once_and_used_again_when_it_can(lab, why, spoil, mend):
     with small_disk(lab.directory / "disk") as disk:
         path = disk.path / "snapshot"
@@ -76,8 +80,11 @@ def test_daemons_killed_one_after_the_other_find_each_other_by_what_the_last_one
 
 def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_runs_those_that_it_missed(lab):
     def machine(name: str) -> Gossipd:
-        return lab.gossipd(name, settings={"snapshot": {"path": str(lab.directory / f"{name}.snapshot")}},
-                           options=[f"--event-handler=user=echo $SERF_USER_EVENT >>{lab.directory}/{name}.ran"])
+        return lab.gossipd(
+            name,
+            settings={"snapshot": {"path": str(lab.directory / f"{name}.snapshot")}},
+            options=[f"--event-handler=user=echo $SERF_USER_EVENT >>{lab.directory}/{name}.ran"],
+        )
 
     def ran(name: str, last: str) -> list[str]:
         path = lab.directory / f"{name}.ran"
@@ -91,8 +98,11 @@ def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_r
     original.kill()
     shutil.copy(lab.directory / "original.snapshot", lab.directory / "clone.snapshot")
     a.ctl("event", "missed")
-    wait_until(lambda: a.statuses()["original"] == "failed" and a.stats()["serf"]["event_queue"] == "0",
-               "the event is no longer gossiped", FAIL_S)
+    wait_until(
+        lambda: a.statuses()["original"] == "failed" and a.stats()["serf"]["event_queue"] == "0",
+        "the event is no longer gossiped",
+        FAIL_S,
+    )
     lab.start(original, clone)
     wait_until_together(a, original, clone)
     a.ctl("event", "new")

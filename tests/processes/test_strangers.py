@@ -15,13 +15,17 @@ PLAIN = "not encrypted, while this node encrypts"
 NO_KEY = "encrypted, while this node has no key"
 
 
-@pytest.mark.parametrize(("ours", "theirs", "we_say", "they_say"), [
-    ({"label": "x"}, {"label": "y"}, LABEL, LABEL),
-    ({"label": "x"}, {}, LABEL, LABEL),
-    ({"key": KEY}, {"key": OTHER_KEY}, UNKNOWN_KEY, UNKNOWN_KEY),
-    ({"key": KEY}, {}, PLAIN, NO_KEY),
-    ({}, {"key": OTHER_KEY}, NO_KEY, PLAIN),
-], ids=["labels", "label and none", "keys", "key and none", "none and key"])
+@pytest.mark.parametrize(
+    ("ours", "theirs", "we_say", "they_say"),
+    [
+        ({"label": "x"}, {"label": "y"}, LABEL, LABEL),
+        ({"label": "x"}, {}, LABEL, LABEL),
+        ({"key": KEY}, {"key": OTHER_KEY}, UNKNOWN_KEY, UNKNOWN_KEY),
+        ({"key": KEY}, {}, PLAIN, NO_KEY),
+        ({}, {"key": OTHER_KEY}, NO_KEY, PLAIN),
+    ],
+    ids=["labels", "label and none", "keys", "key and none", "none and key"],
+)
 def test_both_logs_say_once_what_does_not_match(lab, ours, theirs, we_say, they_say):
     a, b = (lab.gossipd(name, settings={"encryption": section}) for name, section in (("a", ours), ("b", theirs)))
     lab.start(a, b)

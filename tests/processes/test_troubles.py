@@ -21,11 +21,11 @@ from tests.support.require import need_iptables
 
 KEY, OTHER_KEY = "MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="
 OBSERVERS = ("g1", "g2", "g3")
-SPARE = "spare"             # a machine without an agent
-KNOWN_S = 40.0              # 2 to 18 s
-MENDED_S = 30.0             # 1 to 12 s
+SPARE = "spare"  # a machine without an agent
+KNOWN_S = 40.0  # 2 to 18 s
+MENDED_S = 30.0  # 1 to 12 s
 POLL_S = 0.5
-OF_THIS_MACHINE = "own overload"        # true, perhaps, where tests run
+OF_THIS_MACHINE = "own overload"  # true, perhaps, where tests run
 
 
 class Cluster(Network):
@@ -71,7 +71,7 @@ class Cluster(Network):
         """The troubles: "crash g3"; without a name for one of the machine itself."""
         code, document, error = self.agents[name].ctl("status", "-o", "json")
         if code not in (0, 4):
-            return [error]              # it may have just been started
+            return [error]  # it may have just been started
         troubles = json.loads(document)["troubles"]
         return [" ".join((one["cause"], *one["members"])) for one in troubles if one["cause"] != OF_THIS_MACHINE]
 
@@ -80,7 +80,7 @@ class Cluster(Network):
 class Case:
     begin: Callable[[Cluster], None]
     end: Callable[[Cluster], None]
-    known: dict[str, str]       # by observer
+    known: dict[str, str]  # by observer
 
 
 def cut_link(cluster: Cluster) -> None:
@@ -90,31 +90,56 @@ def cut_link(cluster: Cluster) -> None:
 
 ROUNDS = {
     "machines and networks": {
-        "crash": Case(lambda one: one.agents["g3"].kill(), lambda one: one.agents["g3"].launch(),
-                      {"g1": "crash g3", "g2": "crash g3"}),
-        "cut cable": Case(lambda one: one.unplug("g3"), lambda one: one.plug("g3"),
-                          {"g1": "down g3", "g2": "down g3", "g3": "isolated"}),
-        "UDP closed between two": Case(cut_link, lambda one: one.open_udp("g2", "g3"),
-                                       {"g2": "udp here g3", "g3": "udp here g2"}),
-        "own firewall": Case(lambda one: one.close_udp("g3", "OUTPUT"), lambda one: one.open_udp("g3"),
-                             {"g1": "udp here g3", "g2": "udp here g3", "g3": "own firewall"}),
-        "Serf's agent hangs": Case(lambda one: one.agents["s1"].signal(signal.SIGSTOP),
-                                   lambda one: one.agents["s1"].signal(signal.SIGCONT),
-                                   dict.fromkeys(OBSERVERS, "overload s1")),
+        "crash": Case(
+            lambda one: one.agents["g3"].kill(),
+            lambda one: one.agents["g3"].launch(),
+            {"g1": "crash g3", "g2": "crash g3"},
+        ),
+        "cut cable": Case(
+            lambda one: one.unplug("g3"),
+            lambda one: one.plug("g3"),
+            {"g1": "down g3", "g2": "down g3", "g3": "isolated"},
+        ),
+        "UDP closed between two": Case(
+            cut_link, lambda one: one.open_udp("g2", "g3"), {"g2": "udp here g3", "g3": "udp here g2"}
+        ),
+        "own firewall": Case(
+            lambda one: one.close_udp("g3", "OUTPUT"),
+            lambda one: one.open_udp("g3"),
+            {"g1": "udp here g3", "g2": "udp here g3", "g3": "own firewall"},
+        ),
+        "Serf's agent hangs": Case(
+            lambda one: one.agents["s1"].signal(signal.SIGSTOP),
+            lambda one: one.agents["s1"].signal(signal.SIGCONT),
+            dict.fromkeys(OBSERVERS, "overload s1"),
+        ),
     },
     "keys, names and processes": {
-        "wrong key": Case(lambda one: one.restart("g3", OTHER_KEY), lambda one: one.restart("g3"),
-                          {"g1": "key g3", "g2": "key g3", "g3": "own key"}),
-        "no key": Case(lambda one: one.restart("g3", ""), lambda one: one.restart("g3"),
-                       {"g1": "key g3", "g2": "key g3", "g3": "own key"}),
-        "cloned machine": Case(lambda one: one.gossipd("g3", machine=SPARE).launch(), Cluster.rename_clone,
-                               {"g1": "name g3", "g2": "name g3"}),
-        "gossipd hangs": Case(lambda one: one.agents["g3"].signal(signal.SIGSTOP),
-                              lambda one: one.agents["g3"].signal(signal.SIGCONT),
-                              {"g1": "overload g3", "g2": "overload g3"}),
-        "Serf's agent crashes": Case(lambda one: one.agents["s1"].kill(),
-                                     lambda one: one.agents["s1"].launch([one["g1"].host]),
-                                     dict.fromkeys(OBSERVERS, "crash s1")),
+        "wrong key": Case(
+            lambda one: one.restart("g3", OTHER_KEY),
+            lambda one: one.restart("g3"),
+            {"g1": "key g3", "g2": "key g3", "g3": "own key"},
+        ),
+        "no key": Case(
+            lambda one: one.restart("g3", ""),
+            lambda one: one.restart("g3"),
+            {"g1": "key g3", "g2": "key g3", "g3": "own key"},
+        ),
+        "cloned machine": Case(
+            lambda one: one.gossipd("g3", machine=SPARE).launch(),
+            Cluster.rename_clone,
+            {"g1": "name g3", "g2": "name g3"},
+        ),
+        "gossipd hangs": Case(
+            lambda one: one.agents["g3"].signal(signal.SIGSTOP),
+            lambda one: one.agents["g3"].signal(signal.SIGCONT),
+            {"g1": "overload g3", "g2": "overload g3"},
+        ),
+        "Serf's agent crashes": Case(
+            lambda one: one.agents["s1"].kill(),
+            lambda one: one.agents["s1"].launch([one["g1"].host]),
+            dict.fromkeys(OBSERVERS, "crash s1"),
+        ),
     },
 }
 
@@ -152,12 +177,20 @@ def wait_for(expected, within_s):
 def test_every_member_names_the_cause_and_soon_after_the_repair_all_is_well(clusters, cases):
     for cluster, case in zip(clusters, cases.values(), strict=True):
         case.begin(cluster)
-    wait_for({(title, name, cluster): [known] for cluster, (title, case) in zip(clusters, cases.items(), strict=True)
-              for name, known in case.known.items()}, KNOWN_S)
+    wait_for(
+        {
+            (title, name, cluster): [known]
+            for cluster, (title, case) in zip(clusters, cases.items(), strict=True)
+            for name, known in case.known.items()
+        },
+        KNOWN_S,
+    )
     for cluster, case in zip(clusters, cases.values(), strict=True):
         case.end(cluster)
-    wait_for({(title, name, cluster): [] for cluster, title in zip(clusters, cases, strict=True)
-              for name in OBSERVERS}, MENDED_S)
+    wait_for(
+        {(title, name, cluster): [] for cluster, title in zip(clusters, cases, strict=True) for name in OBSERVERS},
+        MENDED_S,
+    )
 
 
 def test_a_restart_is_no_trouble(clusters):

@@ -14,14 +14,16 @@ from tests.support.browser import Browser
 from tests.support.processes import GOSSIPCTL, ROOT, Gossipd, Lab, die_with_parent, wait_until
 
 HOSTILE = "<img src=x onerror=alert(1)>"
-SHOWN_S = 3.0               # from the moment when `gossipctl members` has it
+SHOWN_S = 3.0  # from the moment when `gossipctl members` has it
 
 
 @pytest.fixture(scope="module")
 def members() -> Iterator[list[Gossipd]]:
     with Lab() as lab:
-        found = [lab.gossipd(name, settings={"network": {"profile": "local"}}, tags={"role": f"<b>{name[:1]}</b>"})
-                 for name in ("ana", "bea", "cleo")]
+        found = [
+            lab.gossipd(name, settings={"network": {"profile": "local"}}, tags={"role": f"<b>{name[:1]}</b>"})
+            for name in ("ana", "bea", "cleo")
+        ]
         found.append(lab.gossipd("hostile", settings={"network": {"profile": "local"}}))
         found[-1].name = HOSTILE
         lab.gather(*found)
@@ -31,8 +33,14 @@ def members() -> Iterator[list[Gossipd]]:
 @pytest.fixture(scope="module")
 def address(members) -> Iterator[str]:
     """What `gossipctl web` prints."""
-    process = subprocess.Popen([*GOSSIPCTL, f"--rpc-socket={members[0].socket}", "web"], cwd=ROOT, text=True,
-                               stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=die_with_parent)
+    process = subprocess.Popen(
+        [*GOSSIPCTL, f"--rpc-socket={members[0].socket}", "web"],
+        cwd=ROOT,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=die_with_parent,
+    )
     assert process.stdout is not None
     yield process.stdout.readline().strip()
     process.terminate()
@@ -108,5 +116,3 @@ def test_a_written_page_needs_nothing_else(members, tmp_path):
     with Browser() as browser:
         browser.open(f"file://{path}")
         assert "4 members" in browser.text() and browser.complaints() == []
-
-

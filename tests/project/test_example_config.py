@@ -34,7 +34,7 @@ def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):
     tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2]
     assert re.findall(r"^# (\w+) = ", tail, flags=re.MULTILINE) == list(HANDLER_SETTINGS)
     file = tmp_path / "handler.toml"
-    lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)      # that is for another event
+    lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)  # that is for another event
     file.write_text("[[handler]]\n" + "".join(f"{line}\n" for line in lines))
-    (hook,) = load([str(file)]).hooks
-    assert hook.filters == (("member-join", ""), ("user", "deploy")) and hook.timeout_s == 60.0
+    (handler,) = load([str(file)]).handlers
+    assert handler.filters == (("member-join", ""), ("user", "deploy")) and handler.timeout_s == 60.0

@@ -14,15 +14,52 @@ from tests.unit.ctl.daemon import a_daemon
 from tests.unit.daemon.rpc.fakes import a_member
 
 INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | {
-    "builtins", "sys", "marshal", "posix", "zipimport", "time", "codecs", "encodings", "encodings.aliases",
-    "encodings.utf_8", "io", "abc", "stat", "posixpath", "genericpath", "os", "os.path", "__main__", "errno"}
+    "builtins",
+    "sys",
+    "marshal",
+    "posix",
+    "zipimport",
+    "time",
+    "codecs",
+    "encodings",
+    "encodings.aliases",
+    "encodings.utf_8",
+    "io",
+    "abc",
+    "stat",
+    "posixpath",
+    "genericpath",
+    "os",
+    "os.path",
+    "__main__",
+    "errno",
+}
 MEMBERS_MAY_IMPORT = {
-    "__future__", "_socket", "_struct", "struct",
-    "gossipd", "gossipd.errors", "gossipd.text", "gossipd.paths", "gossipd.msgpack_reader", "gossipd.client",
-    "gossipd.client.blocking", "gossipd.client.calls", "gossipd.client.session", "gossipd.client.records",
-    "gossipd.client.msgpack", "gossipd.client.filters",
-    "gossipd.ctl", "gossipd.ctl.main", "gossipd.ctl.spec", "gossipd.ctl.arguments", "gossipd.ctl.output",
-    "gossipd.ctl.connection", "gossipd.ctl.commands", "gossipd.ctl.commands.members", "gossipd.ctl.stdout",
+    "__future__",
+    "_socket",
+    "_struct",
+    "struct",
+    "gossipd",
+    "gossipd.errors",
+    "gossipd.text",
+    "gossipd.paths",
+    "gossipd.msgpack_reader",
+    "gossipd.client",
+    "gossipd.client.blocking",
+    "gossipd.client.calls",
+    "gossipd.client.session",
+    "gossipd.client.records",
+    "gossipd.client.msgpack",
+    "gossipd.client.filters",
+    "gossipd.ctl",
+    "gossipd.ctl.main",
+    "gossipd.ctl.spec",
+    "gossipd.ctl.arguments",
+    "gossipd.ctl.output",
+    "gossipd.ctl.connection",
+    "gossipd.ctl.commands",
+    "gossipd.ctl.commands.members",
+    "gossipd.ctl.stdout",
 }
 SCRIPT = """
 import sys
@@ -35,19 +72,38 @@ sys.exit(code)
 
 
 SERF_MAY_IMPORT = {
-    "__future__", "_socket", "_struct", "struct",
-    "gossipd", "gossipd.errors", "gossipd.text", "gossipd.paths", "gossipd.msgpack_reader", "gossipd.client",
-    "gossipd.client.blocking", "gossipd.client.calls", "gossipd.client.session", "gossipd.client.records",
-    "gossipd.client.msgpack", "gossipd.client.filters",
-    "gossipd.serfcli", "gossipd.serfcli.main", "gossipd.serfcli.spec", "gossipd.serfcli.flags",
-    "gossipd.serfcli.output", "gossipd.serfcli.client",
+    "__future__",
+    "_socket",
+    "_struct",
+    "struct",
+    "gossipd",
+    "gossipd.errors",
+    "gossipd.text",
+    "gossipd.paths",
+    "gossipd.msgpack_reader",
+    "gossipd.client",
+    "gossipd.client.blocking",
+    "gossipd.client.calls",
+    "gossipd.client.session",
+    "gossipd.client.records",
+    "gossipd.client.msgpack",
+    "gossipd.client.filters",
+    "gossipd.serfcli",
+    "gossipd.serfcli.main",
+    "gossipd.serfcli.spec",
+    "gossipd.serfcli.flags",
+    "gossipd.serfcli.output",
+    "gossipd.serfcli.client",
 }
 
 
 def gossipctl(daemon, line):
     """stdout, and the modules that it has imported."""
-    done = subprocess.run([sys.executable, "-IS", "-c", SCRIPT, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-IS", "-c", SCRIPT, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
+        capture_output=True,
+        text=True,
+    )
     assert done.returncode in (0, 3), done.stderr
     return done.stdout, set(done.stderr.split())
 
@@ -71,8 +127,11 @@ def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
 def test_serf_members_imports_no_more(tmp_path):
     """Four times as long as the real one, which takes 6 ms, is 24 ms."""
     script = SCRIPT.replace("gossipd.ctl.main", "gossipd.serfcli.main")
-    done = subprocess.run([sys.executable, "-IS", "-c", script, str(ROOT), "members", "-rpc-addr=127.0.0.1:1"],
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-IS", "-c", script, str(ROOT), "members", "-rpc-addr=127.0.0.1:1"],
+        capture_output=True,
+        text=True,
+    )
     assert done.stdout.startswith("Error connecting to Serf agent: ")
     assert set(done.stderr.split()) - INTERPRETER - SERF_MAY_IMPORT == set()
 
@@ -83,5 +142,8 @@ def test_other_commands_do_not_import_what_takes_long(tmp_path, line):
         daemon.backend.coordinates = {"alpha": Coordinate(), "beta": Coordinate()}
         daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
         _, imported = gossipctl(daemon, line)
-    assert imported & {"re", "socket", "typing", "dataclasses", "json", "msgpack", "logging", "argparse",
-                       "gossipd.re2.machine"} == set()
+    assert (
+        imported
+        & {"re", "socket", "typing", "dataclasses", "json", "msgpack", "logging", "argparse", "gossipd.re2.machine"}
+        == set()
+    )

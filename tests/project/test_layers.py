@@ -36,12 +36,30 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "__main__": ("daemon", "serfcli"),
     "": (),
 }
-LAYERS_OF_CORE = ("wire", "swim", "serf", "node")       # each may import those before it, and what no layer owns
+LAYERS_OF_CORE = ("wire", "swim", "serf", "node")  # each may import those before it, and what no layer owns
 
 # what computes is given time, chance and bytes: it may import no module that could fetch them
 COMPUTES = ("core", "re2")
-WORLD = ("trio", "os", "time", "socket", "signal", "pathlib", "logging", "select", "subprocess", "threading", "asyncio",
-         "selectors", "ssl", "secrets", "uuid", "tempfile", "shutil", "sdnotify")
+WORLD = (
+    "trio",
+    "os",
+    "time",
+    "socket",
+    "signal",
+    "pathlib",
+    "logging",
+    "select",
+    "subprocess",
+    "threading",
+    "asyncio",
+    "selectors",
+    "ssl",
+    "secrets",
+    "uuid",
+    "tempfile",
+    "shutil",
+    "sdnotify",
+)
 USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
 
 
@@ -71,7 +89,8 @@ def within(module: str, parts: tuple[str, ...]) -> bool:
 def test_a_module_imports_only_what_lies_below_it():
     assert [
         f"{path}:{line}: {own or 'gossipd'} must not import {target}"
-        for name, path in MODULES.items() for own in [(name + ".").split(".")[1]]
+        for name, path in MODULES.items()
+        for own in [(name + ".").split(".")[1]]
         for line, target in imports(path)
         if target.startswith("gossipd.") and not within(target, (*MAY_IMPORT[own], own))
     ] == []
@@ -81,9 +100,10 @@ def test_a_layer_of_the_core_imports_no_layer_above_it():
     assert [
         f"{path}:{line}: {target}"
         for index, layer in enumerate(LAYERS_OF_CORE)
-        for name, path in MODULES.items() if within(name, (f"core.{layer}",))
+        for name, path in MODULES.items()
+        if within(name, (f"core.{layer}",))
         for line, target in imports(path)
-        if within(target, tuple(f"core.{above}" for above in LAYERS_OF_CORE[index + 1:]))
+        if within(target, tuple(f"core.{above}" for above in LAYERS_OF_CORE[index + 1 :]))
     ] == []
 
 
@@ -91,8 +111,7 @@ def test_what_computes_cannot_touch_the_world():
     wrong = []
     for name, path in MODULES.items():
         forbidden = WORLD if within(name, COMPUTES) else () if within(name, USES_TRIO) else ("trio",)
-        wrong += [f"{path}:{line}: {target}" for line, target in imports(path)
-                  if target.partition(".")[0] in forbidden]
+        wrong += [f"{path}:{line}: {target}" for line, target in imports(path) if target.partition(".")[0] in forbidden]
     assert wrong == []
 
 
@@ -110,14 +129,15 @@ def test_chance_is_handed_in_never_taken_from_the_random_module():
 
 
 def test_nothing_of_gossipd_imports_the_client_for_trio():
-    found = [name for name, path in MODULES.items()
-             if "gossipd.client.trio" in {target for _, target in imports(path)}]
+    found = [name for name, path in MODULES.items() if "gossipd.client.trio" in {target for _, target in imports(path)}]
     assert found == ["gossipd.trioclient"], "its older name"
 
 
 def test_no_two_modules_import_each_other():
-    graph = {name: {target for _, target in imports(path) if target in MODULES and target != name}
-             for name, path in MODULES.items()}
+    graph = {
+        name: {target for _, target in imports(path) if target in MODULES and target != name}
+        for name, path in MODULES.items()
+    }
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -130,7 +150,8 @@ def test_the_folders_and_files_of_the_daemon_import_each_other_in_one_direction(
         if within(name, ("daemon",)) and name != "gossipd.daemon":
             own = name.split(".")[2]
             graph.setdefault(own, set()).update(
-                target.split(".")[2] for _, target in imports(path) if target.startswith("gossipd.daemon."))
+                target.split(".")[2] for _, target in imports(path) if target.startswith("gossipd.daemon.")
+            )
             graph[own].discard(own)
     try:
         TopologicalSorter(graph).prepare()
@@ -147,6 +168,10 @@ def test_importing_a_package_imports_nothing_else():
 
 def test_only_one_module_starts_tasks():
     """It keeps their exceptions from ending the daemon."""
-    starters = {name for name, path in MODULES.items() for node in ast.walk(ast.parse(path.read_text()))
-                if isinstance(node, ast.Attribute) and node.attr in ("start_soon", "spawn_system_task")}
+    starters = {
+        name
+        for name, path in MODULES.items()
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Attribute) and node.attr in ("start_soon", "spawn_system_task")
+    }
     assert starters == {"gossipd.daemon.tasks"}

@@ -26,16 +26,29 @@ def read_in(names: tuple[str, ...]) -> set[str]:
     found = set()
     for function in functions():
         if function.name.startswith(names):
-            inner = {node for other in ast.walk(function) for node in ast.walk(other)
-                     if isinstance(other, ast.FunctionDef | ast.Lambda) and other is not function}
-            found |= {node.attr for node in ast.walk(function) if isinstance(node, ast.Attribute) and node not in inner
-                      and node.attr in FIELDS and ast.unparse(node.value).endswith(("config", "swim", "serf"))}
+            inner = {
+                node
+                for other in ast.walk(function)
+                for node in ast.walk(other)
+                if isinstance(other, ast.FunctionDef | ast.Lambda) and other is not function
+            }
+            found |= {
+                node.attr
+                for node in ast.walk(function)
+                if isinstance(node, ast.Attribute)
+                and node not in inner
+                and node.attr in FIELDS
+                and ast.unparse(node.value).endswith(("config", "swim", "serf"))
+            }
     return found
 
 
 def test_a_setting_that_is_read_once_needs_a_restart_or_is_passed_on():
-    names = {about.target.partition(".")[2]: (section, key)
-             for section, settings in CORE.items() for key, about in settings.items()}
+    names = {
+        about.target.partition(".")[2]: (section, key)
+        for section, settings in CORE.items()
+        for key, about in settings.items()
+    }
     once = read_in(("__init__", "_build", "new_queue")) & names.keys()
     live = {field for field in once if names[field] not in NEEDS_RESTART}
     assert len(once) > 10 and live - HARMLESS == read_in(("configure",))

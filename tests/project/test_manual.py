@@ -44,7 +44,7 @@ def test_gossipds_page_names_the_values_as_the_help_does(flag):
 
 
 FROM_SERF = MAN / "gossipd-from-serf.7"
-WRONG_USAGE = 2     # argparse's
+WRONG_USAGE = 2  # argparse's
 PACKAGE = MAN.parent / "gossipd"
 
 
@@ -55,14 +55,18 @@ def test_the_command_lines_for_those_who_come_from_serf_are_ones_that_the_progra
         if program == "gossipd":
             assert parse(argv).paths == ["/etc/serf/serf.json"]
         else:
-            parse_gossipctl(argv)       # raises what it cannot read
+            parse_gossipctl(argv)  # raises what it cannot read
 
 
 def test_what_is_named_to_those_who_come_from_serf_exists():
     text = FROM_SERF.read_text()
     settings = {f"{section}.{key}" for section, keys in SETTINGS.items() for key in keys}
-    known = {r"Ql gossipctl (\S+)": COMMANDS, r"Ql serf (\S+)": ABOUT, r"Cm ([a-z_.]+)": settings | {*KEYS},
-             r"Fl ([a-z0-9-]+)": {*AGENT_FLAGS, *CONNECTION}}
+    known = {
+        r"Ql gossipctl (\S+)": COMMANDS,
+        r"Ql serf (\S+)": ABOUT,
+        r"Cm ([a-z_.]+)": settings | {*KEYS},
+        r"Fl ([a-z0-9-]+)": {*AGENT_FLAGS, *CONNECTION},
+    }
     for pattern, names in known.items():
         named = set(re.findall(pattern, text))
         assert named and named <= set(names)
@@ -71,7 +75,11 @@ def test_what_is_named_to_those_who_come_from_serf_exists():
 def test_those_who_come_from_serf_are_told_all_exit_codes_and_no_other():
     status = FROM_SERF.read_text().partition(".Sh EXIT STATUS\n")[2]
     assert {int(code) for code in re.findall(r"^\.It (\d+)$", status, re.M)} == {
-        serf.EXIT_OK, serf.EXIT_FAILED, serf.EXIT_UNKNOWN, serf.INTERRUPTED}
+        serf.EXIT_OK,
+        serf.EXIT_FAILED,
+        serf.EXIT_UNKNOWN,
+        serf.INTERRUPTED,
+    }
 
 
 def page(name, section):
@@ -79,11 +87,14 @@ def page(name, section):
     return (MAN / name).read_text().partition(f".Sh {section}\n")[2].partition("\n.Sh ")[0]
 
 
-@pytest.mark.parametrize(("name", "where"), [
-    ("gossipctl.1", ["ctl", "client", "paths.py"]),
-    ("gossipd.8", ["daemon", "config", "__main__.py", "paths.py"]),
-    ("gossipd-from-serf.7", ["serfcli"]),
-])
+@pytest.mark.parametrize(
+    ("name", "where"),
+    [
+        ("gossipctl.1", ["ctl", "client", "paths.py"]),
+        ("gossipd.8", ["daemon", "config", "__main__.py", "paths.py"]),
+        ("gossipd-from-serf.7", ["serfcli"]),
+    ],
+)
 def test_a_page_has_every_variable_that_its_program_looks_at_and_no_other(name, where):
     looked_at = set()
     for path in [PACKAGE / one for one in where]:
@@ -95,8 +106,11 @@ def test_a_page_has_every_variable_that_its_program_looks_at_and_no_other(name, 
 
 def test_no_other_part_looks_at_the_environment():
     """`os.environb`, handed on to handlers, is none of it."""
-    lookers = {source.relative_to(PACKAGE).parts[0] for source in PACKAGE.rglob("*.py")
-               if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()}
+    lookers = {
+        source.relative_to(PACKAGE).parts[0]
+        for source in PACKAGE.rglob("*.py")
+        if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()
+    }
     assert lookers <= {"ctl", "paths.py", "daemon", "serfcli"}
 
 
@@ -111,8 +125,11 @@ def test_the_page_of_handlers_has_every_variable_that_they_find_and_no_other():
 
 def test_a_page_has_every_exit_code_of_its_program_and_no_other():
     ours = {code for name, code in vars(Exit).items() if name.isupper()}
-    daemons = {int(code) for source in (PACKAGE / "daemon").rglob("*.py")
-               for code in re.findall(r"^EXIT_\w+ = (\d+)\b", source.read_text(), re.M)}
+    daemons = {
+        int(code)
+        for source in (PACKAGE / "daemon").rglob("*.py")
+        for code in re.findall(r"^EXIT_\w+ = (\d+)\b", source.read_text(), re.M)
+    }
     for name, codes in (("gossipctl.1", ours), ("gossipd.8", daemons | {WRONG_USAGE})):
         listed = re.findall(r"^\.It (\d+)$", page(name, "EXIT STATUS"), re.M)
         assert sorted(map(int, listed)) == sorted(codes)

@@ -29,7 +29,7 @@ UNIT = ROOT / "systemd/gossipd.service"
 HANDLERS = ROOT / "systemd/gossipd-handlers.service"
 HANDLERS_SOCKET = ROOT / "systemd/gossipd-handlers.socket"
 SOURCES = re.findall(r"[\w./]+", re.findall(r"^SOURCES := ((?:.*\\\n)*.*)", (ROOT / "Makefile").read_text(), re.M)[0])
-EXPOSURE_MAX = 1.5      # systemd-analyze security: 0 is shut, 10 is open
+EXPOSURE_MAX = 1.5  # systemd-analyze security: 0 is shut, 10 is open
 
 BUILD = "import sys; from setuptools import build_meta; print(getattr(build_meta, 'build_' + sys.argv[1])('dist'))"
 COMMITTED = "2030-01-02T03:04:05Z"
@@ -38,8 +38,11 @@ BUILT_VERSION = "0.1.20300102030405"
 LAUNCHERS = {"bin/gossipd": "-I", "bin/gossipctl": "-IS", "bin/serf": "-IS", "libexec/gossipd-handlers": "-I"}
 SYSTEM_PYTHON = "/usr/bin/python3"
 # without what a make that runs these tests passes on
-PLAIN = {name: value for name, value in os.environ.items()
-         if name not in ("PYTHON", "DEBIAN_PYTHON", "PYTHONDIR", "MAKEFLAGS", "DESTDIR")}
+PLAIN = {
+    name: value
+    for name, value in os.environ.items()
+    if name not in ("PYTHON", "DEBIAN_PYTHON", "PYTHONDIR", "MAKEFLAGS", "DESTDIR")
+}
 
 
 @pytest.fixture(scope="module")
@@ -118,17 +121,34 @@ def test_the_version_is_written_wherever_a_package_has_it(clone, tmp_path):
 def test_the_setuptools_here_builds_the_package_with_its_version(wheel):
     (metadata,) = [name for name in wheel.namelist() if name.endswith("/METADATA")]
     assert f"\nVersion: {BUILT_VERSION}\n" in wheel.read(metadata).decode()
-    for program in ("gossipd.__main__", "gossipd.ctl.main"):        # Python imports from archives, too
-        done = subprocess.run([sys.executable, "-c", f"from {program} import main; main()", "--version"], text=True,
-                              capture_output=True, cwd="/", env=os.environ | {"PYTHONPATH": wheel.filename})
+    for program in ("gossipd.__main__", "gossipd.ctl.main"):  # Python imports from archives, too
+        done = subprocess.run(
+            [sys.executable, "-c", f"from {program} import main; main()", "--version"],
+            text=True,
+            capture_output=True,
+            cwd="/",
+            env=os.environ | {"PYTHONPATH": wheel.filename},
+        )
         assert done.stdout.split()[1:] == [BUILT_VERSION], done.stderr
 
 
 def test_a_source_archive_has_all_that_make_installs(clone, sdist, tmp_path):
     installed = []
     for sources, into in ((clone, tmp_path / "clone"), (sdist, tmp_path / "sdist")):
-        subprocess.run(["make", "install", "install-serf", f"DESTDIR={into}", "PYTHONDIR=/python",
-                        f"DEBIAN_PYTHON={sys.executable}"], cwd=sources, check=True, capture_output=True, env=PLAIN)
+        subprocess.run(
+            [
+                "make",
+                "install",
+                "install-serf",
+                f"DESTDIR={into}",
+                "PYTHONDIR=/python",
+                f"DEBIAN_PYTHON={sys.executable}",
+            ],
+            cwd=sources,
+            check=True,
+            capture_output=True,
+            env=PLAIN,
+        )
         installed.append({path.relative_to(into): path.read_bytes() for path in into.rglob("*") if path.is_file()})
     assert installed[0] == installed[1]
     assert BUILT_VERSION.encode() in installed[1][Path("python/gossipd/__init__.py")]
@@ -157,8 +177,10 @@ def lines_for(python: object) -> dict[str, str]:
 
 def need_system_python() -> None:
     new_enough = f"{SYSTEM_PYTHON} -c 'import tomllib'"
-    need(subprocess.run(new_enough, shell=True, capture_output=True).returncode == 0,
-         f"the Python of packages: {SYSTEM_PYTHON} is missing or too old")
+    need(
+        subprocess.run(new_enough, shell=True, capture_output=True).returncode == 0,
+        f"the Python of packages: {SYSTEM_PYTHON} is missing or too old",
+    )
 
 
 def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path):
@@ -166,14 +188,26 @@ def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path
     (packages,) = python.parent.parent.glob("lib/python*/site-packages")
     (packages / "ours.pth").write_text("".join(f"{path}\n" for path in sys.path if path.endswith("-packages")))
     # each directory is named: without DESTDIR, a defect must not install into this machine
-    done = make("install", "install-serf", f"PYTHON={python}", f"PREFIX={prefix}", f"SYSCONFDIR={tmp_path}/etc",
-                f"PYTHONDIR={packages}")
+    done = make(
+        "install",
+        "install-serf",
+        f"PYTHON={python}",
+        f"PREFIX={prefix}",
+        f"SYSCONFDIR={tmp_path}/etc",
+        f"PYTHONDIR={packages}",
+    )
     assert done.returncode == 0 and "dependencies" not in done.stderr, done.stderr
     assert first_lines(prefix) == lines_for(python) and (packages / "gossipd/__init__.py").exists()
 
     def run(program, *words):
-        done = subprocess.run([prefix / program, *words], cwd="/", capture_output=True, text=True, timeout=60.0,
-                              env=os.environ | {"GOSSIPCTL_RPC": str(agent.socket)})
+        done = subprocess.run(
+            [prefix / program, *words],
+            cwd="/",
+            capture_output=True,
+            text=True,
+            timeout=60.0,
+            env=os.environ | {"GOSSIPCTL_RPC": str(agent.socket)},
+        )
         return done.stdout + done.stderr
 
     with Lab() as lab:
@@ -187,36 +221,56 @@ def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path
     assert "gossipd-handlers.socket" in run("libexec/gossipd-handlers", "/etc/gossipd")
 
 
-@pytest.mark.parametrize(("words", "environment"), [
-    (["PYTHON={python}"], {}), (["DEBIAN_PYTHON={python}"], {}), ([], {"PYTHON": "{python}"}),
-    (["DEBIAN_PYTHON={python}"], {"PYTHON": "false"}), (["PYTHON={python}", "DEBIAN_PYTHON=false"], {}),
-    (["PYTHON={relative}"], {}), (["PYTHON=shim"], {}),
-])
+@pytest.mark.parametrize(
+    ("words", "environment"),
+    [
+        (["PYTHON={python}"], {}),
+        (["DEBIAN_PYTHON={python}"], {}),
+        ([], {"PYTHON": "{python}"}),
+        (["DEBIAN_PYTHON={python}"], {"PYTHON": "false"}),
+        (["PYTHON={python}", "DEBIAN_PYTHON=false"], {}),
+        (["PYTHON={relative}"], {}),
+        (["PYTHON=shim"], {}),
+    ],
+)
 def test_however_the_python_is_named_its_absolute_path_is_written(tmp_path, words, environment):
     python = make_venv(tmp_path / "venv")
     (tmp_path / "shim").write_text(f'#!/bin/sh\nexec {python} "$@"\n')
     (tmp_path / "shim").chmod(0o755)
     paths = {"python": python, "relative": os.path.relpath(python, ROOT)}
-    done = make("install-serf", f"DESTDIR={tmp_path}/root", *(word.format(**paths) for word in words),
-                PATH=f"{tmp_path}:{PLAIN['PATH']}", **{key: text.format(**paths) for key, text in environment.items()})
+    done = make(
+        "install-serf",
+        f"DESTDIR={tmp_path}/root",
+        *(word.format(**paths) for word in words),
+        PATH=f"{tmp_path}:{PLAIN['PATH']}",
+        **{key: text.format(**paths) for key, text in environment.items()},
+    )
     assert done.returncode == 0 and "make install" not in done.stderr, done.stderr
     launcher = (tmp_path / "root/usr/local/bin/serf").read_text()
     assert launcher.startswith(f"#!{python} -IS\n") and f"\nHOME = '{tmp_path}/venv/lib/python3" in launcher
 
 
 @pytest.mark.parametrize("target", ["install", "install-serf"])
-@pytest.mark.parametrize(("kind", "reason"), [
-    ("old", "needs Python 3.11 or newer, and {python} is 3.10"), ("with blank", "has a blank"),
-    ("long" * 60, "too long"), ("missing", "nothing is installed"), ("true", "nothing is installed"),
-    ("nowhere", "PYTHONDIR must be an absolute path"),
-], ids=lambda value: value[:10])
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        ("old", "needs Python 3.11 or newer, and {python} is 3.10"),
+        ("with blank", "has a blank"),
+        ("long" * 60, "too long"),
+        ("missing", "nothing is installed"),
+        ("true", "nothing is installed"),
+        ("nowhere", "PYTHONDIR must be an absolute path"),
+    ],
+    ids=lambda value: value[:10],
+)
 def test_nothing_is_installed_for_a_python_that_cannot_run_the_programs(tmp_path, target, kind, reason):
     python = kind if kind in ("missing", "true") else make_venv(tmp_path / kind)
     if kind == "old":
         (packages,) = tmp_path.glob("old/lib/python*/site-packages")
         (packages / "old.pth").write_text("import sys; sys.version_info = (3, 10, 12, 'final', 0)\n")
-    done = make("-j2", "-k", target, f"PYTHON={python}", f"DESTDIR={tmp_path}/root",
-                *["PYTHONDIR="] * (kind == "nowhere"))
+    done = make(
+        "-j2", "-k", target, f"PYTHON={python}", f"DESTDIR={tmp_path}/root", *["PYTHONDIR="] * (kind == "nowhere")
+    )
     assert done.returncode != 0 and reason.format(python=python) in done.stderr, done.stderr
     assert not (tmp_path / "root").exists()
 
@@ -240,7 +294,7 @@ def test_packages_and_a_plain_make_install_use_the_systems_python_whichever_is_f
     need_system_python()
     python = make_venv(tmp_path / "venv")
     words, environment = [], {"PATH": f"{python.parent}:{PLAIN['PATH']}"}
-    if recipe:      # as under `make deb PYTHON=...`
+    if recipe:  # as under `make deb PYTHON=...`
         words = re.findall(r"\b\w*PYTHON=\S+", (ROOT / recipe).read_text())
         environment |= {"MAKEFLAGS": f"-- PYTHON={python} DEBIAN_PYTHON={python}", "PYTHON": str(python)}
     done = make("install", "install-serf", f"DESTDIR={tmp_path}", "PREFIX=/usr", *words, **environment)
@@ -264,8 +318,11 @@ def test_the_install_page_creates_the_directory_of_the_key_before_it_names_the_k
 
 
 def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel):
-    files = {str(path.relative_to(ROOT)) for path in (ROOT / "gossipd").rglob("*.*")
-             if path.suffix == ".py" or path.match("commands/completion.*") or path.name == "web.html"}
+    files = {
+        str(path.relative_to(ROOT))
+        for path in (ROOT / "gossipd").rglob("*.*")
+        if path.suffix == ".py" or path.match("commands/completion.*") or path.name == "web.html"
+    }
     assert {name for name in wheel.namelist() if ".dist-info/" not in name} == files
 
 
@@ -348,13 +405,15 @@ def test_no_number_of_failures_ends_the_service_for_good():
 
 def test_the_sandbox_is_as_tight_as_promised():
     analyze = need_program("systemd-analyze", "the unit's sandbox")
-    done = subprocess.run([analyze, "security", "--offline=true", "--no-pager", str(UNIT)],
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [analyze, "security", "--offline=true", "--no-pager", str(UNIT)], capture_output=True, text=True
+    )
     assert float(re.findall(r"exposure level.*: ([\d.]+)", done.stdout)[0]) <= EXPOSURE_MAX
 
 
 def test_systemd_can_make_the_user():
     sysusers = need_program("systemd-sysusers", "the unit's user")
-    done = subprocess.run([sysusers, "--dry-run", str(ROOT / "systemd/gossipd.sysusers")],
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        [sysusers, "--dry-run", str(ROOT / "systemd/gossipd.sysusers")], capture_output=True, text=True
+    )
     assert done.returncode == 0, done.stderr

@@ -25,8 +25,12 @@ def test_of_two_at_once_the_second_waits_for_the_first(tmp_path):
     (tmp_path / "pyproject.toml").touch()
     (tmp_path / "python").write_text(PYTHON)
     (tmp_path / "python").chmod(0o755)
-    both = [subprocess.Popen([prepare, "runtime"], env={"PATH": "/usr/bin:/bin", "PYTHON": "./python"},
-                             stderr=subprocess.PIPE, text=True) for _ in range(2)]
+    both = [
+        subprocess.Popen(
+            [prepare, "runtime"], env={"PATH": "/usr/bin:/bin", "PYTHON": "./python"}, stderr=subprocess.PIPE, text=True
+        )
+        for _ in range(2)
+    ]
     said = [one.communicate(timeout=30)[1] for one in both]
     assert [one.returncode for one in both] == [0, 0], said
     assert sum("making .venv" in text for text in said) == 1 == sum("waiting" in text for text in said)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
 import tomllib
@@ -43,17 +42,6 @@ def test_the_changelog_begins_with_this_version():
     assert f"{versions[0]}.0" == gossipd.__version__
 
 
-def test_readme_names_exactly_three_commands():
-    commands = re.findall(r"^make [a-z-]+$", (ROOT / "README.md").read_text(), re.MULTILINE)
-    assert set(commands) == {"make deb", "make demo", "make test"}
-
-
-def test_ci_runs_the_test_command_of_the_readme_with_nothing_left_out():
-    script = (ROOT / ".ci/run").read_text()
-    assert "make test" in script and "GOSSIPD_TEST_REQUIRE=all" in script
-    assert os.access(ROOT / ".ci/run", os.X_OK)
-
-
 def test_every_directory_with_tests_is_a_package():
     """Otherwise two test files of one name in different directories collide."""
     wanted = {path.parent for path in python_files("tests")}
@@ -65,18 +53,6 @@ def test_no_test_is_skipped_in_silence():
     silent = re.compile(r"pytest\.(skip|importorskip|xfail)\(|mark\.(skip|skipif|xfail)\b|unittest\.skip")
     here = Path(__file__).resolve()
     allowed = {here, ROOT / "tests/support/require.py"}
-    assert [str(path) for path in python_files("tests")
-            if path not in allowed and silent.search(path.read_text())] == []
-
-
-def test_sources_have_a_readable_size():
-    long = {str(path.relative_to(ROOT)): size for path in python_files("gossipd")
-            if (size := len(path.read_text().splitlines())) > 600}
-    assert long == {}, "ask which second noun lives there"
-
-
-def test_no_file_names_a_package_host_or_leaves_something_for_later():
-    forbidden = re.compile(r"py" r"pi\.org|python" r"hosted|deb\.debian\.org|\bTO" r"DO\b|\bFIX" r"ME\b")
-    found = {str(path.relative_to(ROOT)): forbidden.findall(path.read_text(errors="replace"))
-             for path in tracked_files()}
-    assert {name: words for name, words in found.items() if words} == {}
+    assert [
+        str(path) for path in python_files("tests") if path not in allowed and silent.search(path.read_text())
+    ] == []

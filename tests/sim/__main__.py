@@ -36,9 +36,11 @@ def _report(run: Run, wall_s: float, cpu_s: float) -> None:
     for key, value in run.facts.items():
         print(f"  {key} = {value}")
     wall_s, cpu_s = wall_s - run.building_s, cpu_s - run.building_cpu_s
-    print(f"  {len(world.hosts)} nodes made in {run.building_s:.2f} s; {world.now:.1f} s virtual in {wall_s:.2f} s:"
-          f" {wall_s / world.now:.3f} s, {cpu_s / world.now:.3f} s CPU for each virtual second;"
-          f" {packets} packets; {peak_mb:.0f} MB at most")
+    print(
+        f"  {len(world.hosts)} nodes made in {run.building_s:.2f} s; {world.now:.1f} s virtual in {wall_s:.2f} s:"
+        f" {wall_s / world.now:.3f} s, {cpu_s / world.now:.3f} s CPU for each virtual second;"
+        f" {packets} packets; {peak_mb:.0f} MB at most"
+    )
     print(f"  trace {world.trace.hexdigest()} of {world.trace.entries} entries, Python {sys.version.split()[0]}")
     for problem in run.problems:
         print(f"  WRONG: {problem}")

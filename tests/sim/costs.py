@@ -9,7 +9,7 @@ from gossipd.core.events import MEMBER_FAILED
 from gossipd.core.wire import messages as m
 from gossipd.core.wire.packet import Envelope
 from tests.sim.membership import start_and_join
-from tests.sim.recorders import Ears
+from tests.sim.recorders import EventRecorder
 from tests.sim.run import Run
 from tests.sim.world import World
 
@@ -23,8 +23,9 @@ def quiet(run: Run) -> None:
     run.facts["packets_per_node_s"] = round(_packets(world) / run.nodes / run.seconds, 3)
     sent_bytes = sum(host.sent_bytes for host in world.hosts.values())
     run.facts["bytes_per_node_s"] = round(sent_bytes / run.nodes / run.seconds, 1)
-    run.expect(not any(kind == MEMBER_FAILED for host in world.hosts.values() for _, kind, _ in host.events),
-               "somebody failed")
+    run.expect(
+        not any(kind == MEMBER_FAILED for host in world.hosts.values() for _, kind, _ in host.events), "somebody failed"
+    )
 
 
 def eager(run: Run) -> None:
@@ -47,7 +48,7 @@ def events(run: Run) -> None:
     """User events with and without eager copies: how many packets each takes, and how long."""
     for eagerly in (False, True):
         world = run.begin(eager=eagerly)
-        ears = Ears(world)
+        ears = EventRecorder(world)
         world.run_until(EVENTS_BEGIN_S)
         before = _packets(world)
         world.run_for(run.seconds)
@@ -58,7 +59,7 @@ def events(run: Run) -> None:
         each = (_packets(world) - before - 2 * idle) / EVENTS
         run.facts["eager_packets" if eagerly else "plain_packets"] = round(each, 1)
         run.facts["eager_all_s" if eagerly else "plain_all_s"] = round(median(ears.last_delays()), 3)
-        if eagerly:     # memberlist's gossip rounds alone miss one delivery in some thousands
+        if eagerly:  # memberlist's gossip rounds alone miss one delivery in some thousands
             run.problems += ears.problems()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import median
 
 from tests.sim.network import Quality
-from tests.sim.recorders import Ears
+from tests.sim.recorders import EventRecorder
 from tests.sim.run import Run
 from tests.sim.world import World
 
@@ -14,7 +14,7 @@ def events(run: Run) -> None:
     """Events of all nodes, where packets are lost, doubled and overtaken: each node hears each of them once."""
     quality = Quality(loss=0.05, duplicate=0.05, reorder=0.05)
     world = run.begin(quality=quality)
-    ears = Ears(world)
+    ears = EventRecorder(world)
     names = list(world.hosts)
     for number in range(100):
         world.at(5.0 + 10.0 * world.rng.random(), ears.send, world.rng.choice(names), f"e{number}", b"%d" % number)
@@ -33,7 +33,7 @@ def steady_events(run: Run) -> None:
     world = run.begin(push_pull_interval_s=0.0)
     for rate, count in ((50, round(50 * run.seconds)), (200, round(200 * run.seconds)), (1, 1)):
         world.run_for(2.0)
-        ears, packets = Ears(world), _sent_packets(world)
+        ears, packets = EventRecorder(world), _sent_packets(world)
         for number in range(count):
             world.at(world.now + number / rate, ears.send, "n0", f"e{rate}-{number}", bytes(32))
         world.run_for(count / rate)

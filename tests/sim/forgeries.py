@@ -33,11 +33,11 @@ from tests.sim.host import Host
 from tests.sim.world import World
 from tests.support.swim import encode_stream_user
 
-STRANGER: Address = ("10.9.9.9", 7946)      # no host of the world
-GHOSTS = ("ghost", "phantom")               # names that no host has
+STRANGER: Address = ("10.9.9.9", 7946)  # no host of the world
+GHOSTS = ("ghost", "phantom")  # names that no host has
 FORGED_TAGS = {"": b"", "none": encode_tags({}, 5), "bad": encode_tags({"role": "bad"}, 5)}
 VERSION_SETS = {"": VERSIONS, "old": bytes((1, 2, 2, 2, 5, 5)), "new": bytes((1, 5, 5, 2, 5, 5))}
-PADDING = 2048                              # bytes: such a message fits no packet, so it is not passed on
+PADDING = 2048  # bytes: such a message fits no packet, so it is not passed on
 
 INCARNATIONS = (0, 1, 2, 5, 1000, 1 << 31, (1 << 32) - 3, (1 << 32) - 2, (1 << 32) - 1)
 TIMES = (0, 1, 2, 3, 5, 8, 20, 600, 1 << 32, (1 << 32) + 3, 1 << 33, 1 << 62, (1 << 63) - 1)
@@ -54,7 +54,7 @@ class Forgery:
     kind: str
     values: tuple[tuple[str, str], ...]
     to: tuple[str, ...]
-    pause_s: float                  # before the next one
+    pause_s: float  # before the next one
 
     def __str__(self) -> str:
         words = [self.kind, *(f"{key}={value}" for key, value in self.values)]
@@ -80,8 +80,9 @@ def draw(rng: Random, names: list[str], victim: str) -> Forgery:
     drawn = KINDS[kind][0](rng, [*names, *names, victim, victim, victim, victim, victim, victim])
     others = tuple(name for name in names if name != victim)
     to = rng.choice(((), others, (victim,), (rng.choice(names),)))
-    return Forgery(kind, tuple((key, str(value)) for key, value in drawn.items() if value not in ("", 0)), to,
-                   rng.choice(PAUSES_S))
+    return Forgery(
+        kind, tuple((key, str(value)) for key, value in drawn.items() if value not in ("", 0)), to, rng.choice(PAUSES_S)
+    )
 
 
 Drawn = dict[str, object]
@@ -89,14 +90,22 @@ Drawn = dict[str, object]
 
 def _claim(rng: Random, names: list[str]) -> Drawn:
     """About whom, which incarnation, and from which address the datagram seems to come."""
-    return {"node": rng.choice((*names, *GHOSTS)), "incarnation": rng.choice(INCARNATIONS),
-            "source": rng.choice(("", rng.choice(names)))}
+    return {
+        "node": rng.choice((*names, *GHOSTS)),
+        "incarnation": rng.choice(INCARNATIONS),
+        "source": rng.choice(("", rng.choice(names))),
+    }
 
 
 def _draw_alive(rng: Random, names: list[str]) -> Drawn:
-    return {**_claim(rng, names), "address": rng.choice(("", "", "stranger", rng.choice(names))),
-            "port": rng.choice((0, 0, 0, 53)), "tags": rng.choice(list(FORGED_TAGS)),
-            "versions": rng.choice(("", "", *VERSION_SETS)), "stopping": rng.choice((0, 1))}
+    return {
+        **_claim(rng, names),
+        "address": rng.choice(("", "", "stranger", rng.choice(names))),
+        "port": rng.choice((0, 0, 0, 53)),
+        "tags": rng.choice(list(FORGED_TAGS)),
+        "versions": rng.choice(("", "", *VERSION_SETS)),
+        "stopping": rng.choice((0, 1)),
+    }
 
 
 def _draw_suspect(rng: Random, names: list[str]) -> Drawn:
@@ -130,13 +139,23 @@ def _draw_event(rng: Random, names: list[str]) -> Drawn:
 
 
 def _draw_query(rng: Random, names: list[str]) -> Drawn:
-    return {"ltime": rng.choice(TIMES), "id": rng.randrange(3), "name": rng.choice(QUERIES), "about": rng.choice(names),
-            "asker": rng.choice(names), "flags": rng.randrange(4), **_way(rng)}
+    return {
+        "ltime": rng.choice(TIMES),
+        "id": rng.randrange(3),
+        "name": rng.choice(QUERIES),
+        "about": rng.choice(names),
+        "asker": rng.choice(names),
+        "flags": rng.randrange(4),
+        **_way(rng),
+    }
 
 
 def _draw_state(rng: Random, names: list[str]) -> Drawn:
-    return {**{clock: rng.choice(TIMES) for clock in ("ltime", "event", "query", "status")},
-            "left": ",".join({rng.choice(names): None for _ in range(rng.randrange(3))}), "join": rng.choice((0, 1))}
+    return {
+        **{clock: rng.choice(TIMES) for clock in ("ltime", "event", "query", "status")},
+        "left": ",".join({rng.choice(names): None for _ in range(rng.randrange(3))}),
+        "join": rng.choice((0, 1)),
+    }
 
 
 def _draw_nothing(rng: Random, names: list[str]) -> Drawn:
@@ -172,8 +191,15 @@ class Attacker:
 
     def alive(self, values: Values, to: tuple[str, ...]) -> None:
         entry = self._entry(values)
-        self._datagram(encode(Alive(entry.incarnation, entry.name, entry.addr, entry.port, entry.meta, entry.vsn,
-                                    "stopping" in values)), values, to)
+        self._datagram(
+            encode(
+                Alive(
+                    entry.incarnation, entry.name, entry.addr, entry.port, entry.meta, entry.vsn, "stopping" in values
+                )
+            ),
+            values,
+            to,
+        )
 
     def suspect(self, values: Values, to: tuple[str, ...]) -> None:
         witnesses = tuple(self._world.hosts) if "refused" in values else ()
@@ -206,18 +232,39 @@ class Attacker:
 
     def query(self, values: Values, to: tuple[str, ...]) -> None:
         asker = self._world.hosts[values["asker"]]
-        self._user(encode_query(QueryMessage(
-            _int(values, "ltime"), _int(values, "id"), pack_ip(asker.address[0]), asker.address[1], asker.name,
-            values["name"], values["about"].encode(), 10**9, None, _int(values, "flags"))), values, to)
+        self._user(
+            encode_query(
+                QueryMessage(
+                    _int(values, "ltime"),
+                    _int(values, "id"),
+                    pack_ip(asker.address[0]),
+                    asker.address[1],
+                    asker.name,
+                    values["name"],
+                    values["about"].encode(),
+                    10**9,
+                    None,
+                    _int(values, "flags"),
+                )
+            ),
+            values,
+            to,
+        )
 
     def _entry(self, values: Values) -> PushPullEntry:
         """As the member itself would have it, but for what is forged."""
         host = self._world.hosts.get(values.get("address", values["node"]))
         address = host.address if host else STRANGER
         state = MemberState[values.get("state", "alive").upper()]
-        return PushPullEntry(values["node"], pack_ip(address[0]), _int(values, "port") or address[1],
-                             FORGED_TAGS[values.get("tags", "")], _int(values, "incarnation"), state,
-                             VERSION_SETS[values.get("versions", "")])
+        return PushPullEntry(
+            values["node"],
+            pack_ip(address[0]),
+            _int(values, "port") or address[1],
+            FORGED_TAGS[values.get("tags", "")],
+            _int(values, "incarnation"),
+            state,
+            VERSION_SETS[values.get("versions", "")],
+        )
 
     def _user(self, message: bytes, values: Values, to: tuple[str, ...]) -> None:
         if "large" in values:

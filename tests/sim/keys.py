@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from gossipd.core.commands import ChangeKeys, KeyOutcome
 from tests.sim.network import Quality
-from tests.sim.recorders import Ears, Mouths, ask_and_wait
+from tests.sim.recorders import EventRecorder, QueryResponders, ask_and_wait
 from tests.sim.run import Run
 from tests.sim.world import World
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))
-PAUSE_S = 10.0              # between two steps: what travels under the old key arrives, slow streams too
-TRIES_MAX = 10              # of one step, as a person would try again
+PAUSE_S = 10.0  # between two steps: what travels under the old key arrives, slow streams too
+TRIES_MAX = 10  # of one step, as a person would try again
 
 
 def rotation(run: Run) -> None:
     """A key is replaced while packets are lost: each step is repeated until all did it, and nobody is ever shut out."""
     world = run.begin(quality=Quality(loss=0.05, duplicate=0.02, reorder=0.02), keys=(OLD,))
-    ears = Ears(world)
-    Mouths(world, lambda host, event: 0.01)
+    ears = EventRecorder(world)
+    QueryResponders(world, lambda host, event: 0.01)
     world.run_until(5.0)
     for number, (action, key, asker) in enumerate((("install", NEW, "n0"), ("use", NEW, "n1"), ("remove", OLD, "n2"))):
         run.facts[f"{action}_tries"] = _until_all_did(run, action, key, asker)
@@ -50,8 +50,10 @@ def shut_out(run: Run) -> None:
     run.facts["rejected"] = sorted(rejected)
     run.expect(rejected == {"decrypt failed"}, f"rejected: {rejected}")
     others = [host for host in world.running() if host.name != "n1"]
-    run.expect(all(len([m for m in host.core.members() if m.status == "alive"]) == run.nodes - 1 for host in others),
-               "the others do not see each other, and only each other")
+    run.expect(
+        all(len([m for m in host.core.members() if m.status == "alive"]) == run.nodes - 1 for host in others),
+        "the others do not see each other, and only each other",
+    )
     world.restart("n1", keys=(NEW,))
     world.join("n1", "n0")
     run.agree(10.0)

@@ -8,8 +8,8 @@ from random import Random
 
 SEGMENT_BYTES = 1460
 FIRST_WINDOW_BYTES = 10 * SEGMENT_BYTES
-SYN_RETRY_S = 1.0           # Linux: the first retransmission of a SYN, doubling
-DATA_RETRY_S = 0.2          # Linux: the least retransmission timeout, doubling
+SYN_RETRY_S = 1.0  # Linux: the first retransmission of a SYN, doubling
+DATA_RETRY_S = 0.2  # Linux: the least retransmission timeout, doubling
 BYTES_PER_S = 125e6
 FLIPPED_BITS_MAX = 8
 
@@ -22,9 +22,9 @@ class Quality:
     delay_max_s: float = 0.0010
     loss: float = 0.0
     duplicate: float = 0.0
-    reorder: float = 0.0            # delayed by up to `reorder_s` more, so that later ones overtake
+    reorder: float = 0.0  # delayed by up to `reorder_s` more, so that later ones overtake
     reorder_s: float = 0.05
-    corrupt: float = 0.0            # bits flipped, cut short, or lengthened
+    corrupt: float = 0.0  # bits flipped, cut short, or lengthened
 
 
 class Network:
@@ -36,7 +36,7 @@ class Network:
         self._groups: dict[str, int] = {}
         self._cut_links: set[tuple[str, str]] = set()
         self._rejects: set[tuple[str, str]] = set()
-        self.restricted = False     # any cut or firewall: asked for every datagram, so it is kept as a flag
+        self.restricted = False  # any cut or firewall: asked for every datagram, so it is kept as a flag
 
     # who may talk to whom
 
@@ -103,7 +103,7 @@ class Network:
         rng = self._rng
         kind = rng.random()
         if kind < 0.2:
-            return data[:rng.randrange(len(data) + 1)]
+            return data[: rng.randrange(len(data) + 1)]
         if kind < 0.3:
             return data + rng.randbytes(rng.randrange(1, 40))
         damaged = bytearray(data)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.commands import QueryAnswer
-from tests.sim.recorders import Asked, Mouths, ask_and_wait
+from tests.sim.recorders import Asked, QueryResponders, ask_and_wait
 from tests.sim.run import Run
 from tests.sim.world import World
 
@@ -13,7 +13,7 @@ TIMEOUT_S = 2.0
 def query(run: Run) -> None:
     """A query as Serf's clients ask it: all ack, all answer, each once, and it ends at its deadline."""
     world = run.begin()
-    Mouths(world, lambda host, event: 0.5 * world.rng.random())
+    QueryResponders(world, lambda host, event: 0.5 * world.rng.random())
     world.run_until(5.0)
     asked, took = ask_and_wait(world, "n0", timeout_s=TIMEOUT_S)
     run.facts["took_s"] = round(took, 3)
@@ -27,7 +27,7 @@ def query_relays(run: Run) -> None:
     answered = {}
     for relay_factor in (0, 3):
         world = run.begin()
-        Mouths(world, lambda host, event: 0.01)
+        QueryResponders(world, lambda host, event: 0.01)
         world.run_until(5.0)
         asked = _lossy_queries(world, 0.3, relay_factor)
         answered[relay_factor] = share = sum(len(one.answers) for one in asked) / len(asked) / run.nodes

@@ -13,8 +13,8 @@ from gossipd.errors import CommandError
 from tests.sim.host import Host, HostState
 from tests.sim.world import World
 
-NAMED_MAX = 5               # names listed in one sentence
-FLUSH_S = 0.5               # how often the daemon writes its snapshot
+NAMED_MAX = 5  # names listed in one sentence
+FLUSH_S = 0.5  # how often the daemon writes its snapshot
 
 
 @dataclass(slots=True)
@@ -33,16 +33,16 @@ class Sent:
     at: float
     sender: str
     ltime: int
-    known: int                  # the highest Lamport time that the sender had heard by then
+    known: int  # the highest Lamport time that the sender had heard by then
 
 
 @dataclass(slots=True)
-class Ears:
+class EventRecorder:
     """Listens at every host. Events are told apart by their names: send each name once, with `send`."""
 
     world: World
-    heard: dict[str, list[Heard]] = field(default_factory=dict)     # by host
-    sent: dict[str, Sent] = field(default_factory=dict)             # by name of the event
+    heard: dict[str, list[Heard]] = field(default_factory=dict)  # by host
+    sent: dict[str, Sent] = field(default_factory=dict)  # by name of the event
 
     def __post_init__(self) -> None:
         self.world.listeners.append(self._listen)
@@ -63,35 +63,57 @@ class Ears:
 
     def missing(self) -> list[str]:
         """Events not heard, as "event at host", of the hosts that run now."""
-        return [f"{name} at {host.name}" for host in self.world.running() for name in self.sent
-                if not self.count(host.name)[name]]
+        return [
+            f"{name} at {host.name}"
+            for host in self.world.running()
+            for name in self.sent
+            if not self.count(host.name)[name]
+        ]
 
     def problems(self) -> list[str]:
         """What is wrong if every running host should have heard every event once."""
-        twice = [f"{name} at {host.name} {times} times" for host in self.world.running()
-                 for name, times in self.count(host.name).items() if times > 1]
-        unsent = [f"{one.name} at {name}" for name, all_ in self.heard.items() for one in all_
-                  if one.name not in self.sent]
-        return [*_sentence("never heard", self.missing()), *_sentence("heard again", twice),
-                *_sentence("heard but never sent", unsent), *self.disorder()]
+        twice = [
+            f"{name} at {host.name} {times} times"
+            for host in self.world.running()
+            for name, times in self.count(host.name).items()
+            if times > 1
+        ]
+        unsent = [
+            f"{one.name} at {name}" for name, all_ in self.heard.items() for one in all_ if one.name not in self.sent
+        ]
+        return [
+            *_sentence("never heard", self.missing()),
+            *_sentence("heard again", twice),
+            *_sentence("heard but never sent", unsent),
+            *self.disorder(),
+        ]
 
     def disorder(self) -> list[str]:
         """Lamport's promise: whoever sends an event gives it a later time than all that it had heard of."""
-        early = [f"{name} of {sent.ltime} after {sent.known}" for name, sent in self.sent.items()
-                 if sent.ltime <= sent.known]
-        changed = [f"{one.name} at {host}: {one.ltime}" for host, all_ in self.heard.items() for one in all_
-                   if one.name in self.sent and one.ltime != self.sent[one.name].ltime]
+        early = [
+            f"{name} of {sent.ltime} after {sent.known}" for name, sent in self.sent.items() if sent.ltime <= sent.known
+        ]
+        changed = [
+            f"{one.name} at {host}: {one.ltime}"
+            for host, all_ in self.heard.items()
+            for one in all_
+            if one.name in self.sent and one.ltime != self.sent[one.name].ltime
+        ]
         return [*_sentence("sent with too early a time", early), *_sentence("heard with another time", changed)]
 
     def overtakings(self) -> int:
         """How often a host heard an event after one with a later time."""
-        return sum(later.ltime < former.ltime for all_ in self.heard.values()
-                   for former, later in zip(all_, all_[1:], strict=False))
+        return sum(
+            later.ltime < former.ltime
+            for all_ in self.heard.values()
+            for former, later in zip(all_, all_[1:], strict=False)
+        )
 
     def delays(self) -> list[float]:
         """How long each event took to each host, in seconds, in order."""
-        return sorted(one.at - self.sent[one.name].at for all_ in self.heard.values() for one in all_
-                      if one.name in self.sent)
+        return sorted(
+            one.at - self.sent[one.name].at for all_ in self.heard.values() for one in all_ if one.name in self.sent
+        )
 
     def last_delays(self) -> list[float]:
         """How long each event took to the last host, in seconds."""
@@ -106,12 +128,12 @@ Answering = Callable[[Host, QueryEvent], float | None]
 
 
 @dataclass(slots=True)
-class Mouths:
+class QueryResponders:
     """Answers queries at every host, with its name."""
 
     world: World
     answering: Answering
-    asked: Counter[str] = field(default_factory=Counter)        # queries seen, by host
+    asked: Counter[str] = field(default_factory=Counter)  # queries seen, by host
 
     def __post_init__(self) -> None:
         self.world.listeners.append(self._listen)
@@ -126,7 +148,7 @@ class Mouths:
     def _respond(self, host: Host, boot: int, event: QueryEvent) -> None:
         if host.boot != boot or host.state is not HostState.RUNNING:
             return
-        with suppress(CommandError):        # it is too late
+        with suppress(CommandError):  # it is too late
             self.world.command(host.name, Respond(event.id, host.name.encode()))
 
 
@@ -156,8 +178,9 @@ def ask(world: World, name: str, *, early: bool = False, timeout_s: float = 0.0,
     return Asked(world.hosts[name], world.command(name, query), world.now)
 
 
-def ask_and_wait(world: World, name: str, *, early: bool = False, timeout_s: float = 0.0,
-                 relay_factor: int = 0) -> tuple[Asked, float]:
+def ask_and_wait(
+    world: World, name: str, *, early: bool = False, timeout_s: float = 0.0, relay_factor: int = 0
+) -> tuple[Asked, float]:
     """Ask everybody and run until the query is over. Returns the query and how long it took, in seconds."""
     asked = ask(world, name, early=early, timeout_s=timeout_s, relay_factor=relay_factor)
     took = world.wait_for(lambda: asked.outcome is not None, 30.0, 0.005)

@@ -39,20 +39,27 @@ class Run:
     clocks: ClockWatch = field(init=False)
     facts: dict[str, object] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
-    building_s: float = 0.0     # real time that making the world took
+    building_s: float = 0.0  # real time that making the world took
     building_cpu_s: float = 0.0
-    overrides: dict[str, Any] = field(default_factory=dict)     # settings over the scenario's own
+    overrides: dict[str, Any] = field(default_factory=dict)  # settings over the scenario's own
     slow_ones_may_err: bool = False
 
-    def begin(self, *, acquainted: bool = True, nodes: int | None = None, quality: Quality | None = None,
-              **settings: Any) -> World:
+    def begin(
+        self, *, acquainted: bool = True, nodes: int | None = None, quality: Quality | None = None, **settings: Any
+    ) -> World:
         """A new world for this run; what was asked for on the command line goes over `quality`."""
         quality = quality or Quality()
         if self.settings.loss is not None:
             quality.loss = self.settings.loss
         began, cpu = perf_counter(), process_time()
-        self.world = real_world(self.settings.seed, self.nodes if nodes is None else nodes, quality,
-                                acquainted=acquainted, trace=self.settings.trace, **{**settings, **self.overrides})
+        self.world = real_world(
+            self.settings.seed,
+            self.nodes if nodes is None else nodes,
+            quality,
+            acquainted=acquainted,
+            trace=self.settings.trace,
+            **{**settings, **self.overrides},
+        )
         self.building_s += perf_counter() - began
         self.building_cpu_s += process_time() - cpu
         self.agreement = Agreement(self.world)
@@ -82,8 +89,17 @@ class Run:
     @property
     def command_line(self) -> str:
         given = self.settings
-        words = ["python", "-m", "tests.sim", "--scenario", self.name, "--seed", str(given.seed),
-                 "--nodes", str(self.nodes)]
+        words = [
+            "python",
+            "-m",
+            "tests.sim",
+            "--scenario",
+            self.name,
+            "--seed",
+            str(given.seed),
+            "--nodes",
+            str(self.nodes),
+        ]
         if given.seconds is not None:
             words += ["--seconds", f"{given.seconds:g}"]
         if given.loss is not None:
@@ -95,7 +111,7 @@ class Run:
 class Scenario:
     play: Callable[[Run], None]
     nodes: int
-    seconds: float              # virtual time that it takes, or at most takes
+    seconds: float  # virtual time that it takes, or at most takes
 
     @property
     def about(self) -> str:

@@ -32,17 +32,17 @@ from tests.sim.recorders import ask_and_wait
 NODES = 4
 NAMES = [f"n{number}" for number in range(NODES)]
 TAGS = {"role": "web"}
-HEALING_S = 75.0                # virtual: two rounds of push/pull, a suspicion and a reconnect
-JOINING_S = 6.0                 # until the second push/pull of a join is over
+HEALING_S = 75.0  # virtual: two rounds of push/pull, a suspicion and a reconnect
+JOINING_S = 6.0  # until the second push/pull of a join is over
 NEWCOMER = "new"
 FORGERIES_MAX = 8
-COLLECT_EVERY = 50              # trials: worlds are frozen (see `acquaint`), so nothing else frees them
-PROGRESS_EVERY = 1000           # trials
+COLLECT_EVERY = 50  # trials: worlds are frozen (see `acquaint`), so nothing else frees them
+PROGRESS_EVERY = 1000  # trials
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    seed: int                   # of the simulated world
+    seed: int  # of the simulated world
     forgeries: tuple[Forgery, ...]
 
     def __str__(self) -> str:
@@ -78,7 +78,7 @@ def harm(trial: Trial) -> list[str]:
             siege.world.run_for(forgery.pause_s)
         siege.world.run_for(HEALING_S)
         return sorted({*_wrong_members(siege)}) or sorted({*_unheard(siege)})
-    except Exception as error:      # whatever it is: that is what we look for
+    except Exception as error:  # whatever it is: that is what we look for
         return [f"{type(error).__name__} in {_place(error)}"]
 
 
@@ -143,7 +143,7 @@ def shortened(trial: Trial, symptom: str) -> Trial:
 
 def _without_one(trial: Trial) -> Iterator[Trial]:
     for at in range(len(trial.forgeries)):
-        yield replace(trial, forgeries=trial.forgeries[:at] + trial.forgeries[at + 1:])
+        yield replace(trial, forgeries=trial.forgeries[:at] + trial.forgeries[at + 1 :])
 
 
 # many of them
@@ -152,7 +152,7 @@ def _without_one(trial: Trial) -> Iterator[Trial]:
 @dataclass(frozen=True, slots=True)
 class Failure:
     symptom: str
-    trial: Trial                # shortened
+    trial: Trial  # shortened
 
     @property
     def kind(self) -> str:

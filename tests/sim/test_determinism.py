@@ -17,16 +17,24 @@ from tests.support.require import ROOT, find_program, need
 
 SCENARIOS = ("mess", "events", "rotation", "all-down", "namesakes-meet")
 ARGUMENTS = ("-m", "tests.sim", "--seed", "5", "--nodes", "8", "--seconds", "30", "--scenario")
-PYTHONS = ("python3", "python3.11", "python3.12", "python3.13", "python3.14", "/usr/bin/python3",
-           str(ROOT / ".venv/bin/python"))
+PYTHONS = (
+    "python3",
+    "python3.11",
+    "python3.12",
+    "python3.13",
+    "python3.14",
+    "/usr/bin/python3",
+    str(ROOT / ".venv/bin/python"),
+)
 VERSIONS = "import sys, msgpack; print(sys.version_info[:3], msgpack.version)"
 
 
 def digest_by(python: str, scenario: str, hash_seed: str = "random") -> str:
     """The trace hash of a run in a process of its own."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    done = subprocess.run([python, *ARGUMENTS, scenario], cwd=ROOT, env=environment, capture_output=True, text=True,
-                          timeout=60)
+    done = subprocess.run(
+        [python, *ARGUMENTS, scenario], cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60
+    )
     words = [line.split() for line in done.stdout.splitlines()]
     digests = [line[1] for line in words if line[:1] == ["trace"]]
     assert len(digests) == 1, done.stdout + done.stderr

@@ -10,21 +10,27 @@ from tests.sim.checkers import heard
 from tests.sim.poison import VICTIM, Siege
 
 INVENTED, PER_S, PER_PACKET = 60_000, 10_000, 20
-NORMAL_S = 6.5          # in which all of a small cluster see a crash (test_scenarios.py)
+NORMAL_S = 6.5  # in which all of a small cluster see a crash (test_scenarios.py)
 
 
 def invented(first: int, count: int) -> list[Alive]:
     """Names at one host, each with a port of its own, as containers have."""
-    return [Alive(1, f"x{number}", pack_ip(VICTIM[0]), 1024 + number % 60_000, b"", VERSIONS)
-            for number in range(first, first + count)]
+    return [
+        Alive(1, f"x{number}", pack_ip(VICTIM[0]), 1024 + number % 60_000, b"", VERSIONS)
+        for number in range(first, first + count)
+    ]
 
 
 def test_a_crash_is_noticed_as_usual_while_somebody_invents_ten_thousand_members_a_second() -> None:
     siege = Siege()
     world, start = siege.world, siege.world.now
     for packet in range(INVENTED // PER_PACKET):
-        world.at(start + packet * PER_PACKET / PER_S, siege.introduces, invented(packet * PER_PACKET, PER_PACKET),
-                 f"n{packet % 3}")
+        world.at(
+            start + packet * PER_PACKET / PER_S,
+            siege.introduces,
+            invented(packet * PER_PACKET, PER_PACKET),
+            f"n{packet % 3}",
+        )
     crashed = start + INVENTED / PER_S - 3.0
     world.at(crashed, world.crash, "n4")
     world.run_until(crashed + 2 * NORMAL_S)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.sim.real import real_world
-from tests.sim.recorders import Ears
+from tests.sim.recorders import EventRecorder
 from tests.sim.test_scenarios import number, played
 from tests.sim.world import World
 
@@ -17,8 +17,8 @@ from tests.sim.world import World
 @pytest.mark.parametrize("seed", [1, 2, 5])
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = played("events", seed=seed)
-    assert number(run, "median_s") < 0.02         # ten a second at random: about half of them share packets
-    assert number(run, "missed_by_gossip") <= 2         # of 2000; the rest came by push/pull
+    assert number(run, "median_s") < 0.02  # ten a second at random: about half of them share packets
+    assert number(run, "missed_by_gossip") <= 2  # of 2000; the rest came by push/pull
 
 
 @pytest.mark.parametrize("nodes, loss, packets", [(5, 0.0, 2.0), (5, 0.05, 2.0), (8, 0.05, 6.0), (20, 0.0, 10.5)])
@@ -31,7 +31,7 @@ def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(
 
 def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> None:
     world = real_world(1, 20, acquainted=True, push_pull_interval_s=0.0)
-    ears = Ears(world)
+    ears = EventRecorder(world)
     for sent in range(2000):
         world.at(1.0 + sent / 2000, ears.send, "n0", f"{sent:05}", bytes(32))
     world.run_until(2.2)
@@ -44,7 +44,7 @@ def test_members_that_have_just_failed_take_no_copies_from_those_that_live(rate:
     world = real_world(1, 9, acquainted=True, push_pull_interval_s=0.0)
     for name in ("n5", "n6", "n7", "n8"):
         world.crash(name)
-    ears = Ears(world)
+    ears = EventRecorder(world)
     for sent in range(40):
         world.at(8.0 + sent / rate, ears.send, "n0", f"{sent:02}", bytes(32))
     world.run_until(30.0)
@@ -52,7 +52,7 @@ def test_members_that_have_just_failed_take_no_copies_from_those_that_live(rate:
 
 
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
-    played("events", seed=3, loss=0.33, seconds=120.0)      # with one seed in six somebody is taken for dead as well
+    played("events", seed=3, loss=0.33, seconds=120.0)  # with one seed in six somebody is taken for dead as well
 
 
 # queries
@@ -119,9 +119,9 @@ def test_of_two_namesakes_alone_one_stays(seed: int) -> None:
 # the checkers themselves
 
 
-def deaf_world() -> tuple[World, Ears]:
+def deaf_world() -> tuple[World, EventRecorder]:
     world = real_world(1, 5)
-    ears = Ears(world)
+    ears = EventRecorder(world)
     world.run_until(5.0)
     return world, ears
 

@@ -6,7 +6,7 @@ from hashlib import blake2b
 from struct import Struct
 from typing import TextIO
 
-_HEAD = Struct("<dcIH")     # time, kind, length, host: fixed size, so that no two traces read the same
+_HEAD = Struct("<dcIH")  # time, kind, length, host: fixed size, so that no two traces read the same
 
 
 class Trace:

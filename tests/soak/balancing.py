@@ -37,15 +37,15 @@ KINDS = ("serf", "gossipd")
 PROGRAMS = ("haproxy", "nginx")
 NAMES = {"haproxy": "HAProxy", "nginx": "nginx", "serf": "Serf", "gossipd": "gossipd"}
 WHAT = "load balancers that follow the members"
-RATE = 100              # requests a second to each balancer
-CLIENTS = 20            # for each balancer, so a few slow responses do not hold back the others
+RATE = 100  # requests a second to each balancer
+CLIENTS = 20  # for each balancer, so a few slow responses do not hold back the others
 REQUEST_TIMEOUT_S = 10.0
-SERVERS = 3             # at first
-STOP_S = 4.0            # from a server's leave to the end of its HTTP server
+SERVERS = 3  # at first
+STOP_S = 4.0  # from a server's leave to the end of its HTTP server
 READY_S = 30.0
-LATE_S = 1.0            # that a script may start late, on a busy machine
+LATE_S = 1.0  # that a script may start late, on a busy machine
 RECIPES = ROOT / "packaging/render"
-FILES = {"haproxy": "haproxy.cfg", "nginx": "members.conf"}         # that follow the members
+FILES = {"haproxy": "haproxy.cfg", "nginx": "members.conf"}  # that follow the members
 CHECKS = {"haproxy": "-c -q -f {0}/haproxy.cfg", "nginx": "-t -q -c {0}/nginx.conf"}
 # lines of the template that need what HAProxy's package sets up, or that would put it into the background
 INSTALLED = re.compile(r"^ +(user|group|chroot|daemon|log|option httplog|stats socket|errorfile)\b.*\n", re.MULTILINE)
@@ -80,8 +80,8 @@ class Load:
     def __init__(self, client: Namespace, host: str, rate: float = RATE) -> None:
         self._client, self._host, self._pause_s = client, host, CLIENTS / rate
         self._begun = time.monotonic()
-        self.responses: list[tuple[float, float, str]] = []     # monotonic time, seconds it took, server
-        self.failures: list[tuple[float, str]] = []             # seconds since the start of the load, reason
+        self.responses: list[tuple[float, float, str]] = []  # monotonic time, seconds it took, server
+        self.failures: list[tuple[float, str]] = []  # seconds since the start of the load, reason
         self._end = threading.Event()
         self._threads = [threading.Thread(target=self._run, args=(number / rate,)) for number in range(CLIENTS)]
 
@@ -126,12 +126,12 @@ class Figures:
     """Of one balancer and one part of a run."""
 
     requests: int
-    failures: list[tuple[float, str]]       # after how many seconds, and why
+    failures: list[tuple[float, str]]  # after how many seconds, and why
     slowest_s: float
     reloads: int
-    refused: int                # configurations that the program did not accept
-    shortest_s: float           # between the starts of two runs that reloaded, by one daemon
-    new_s: list[float]          # from the start of each new server's agent to its first response
+    refused: int  # configurations that the program did not accept
+    shortest_s: float  # between the starts of two runs that reloaded, by one daemon
+    new_s: list[float]  # from the start of each new server's agent to its first response
 
     def good(self) -> bool:
         """No request failed, no configuration was refused, and there was one reload in `interval` at most."""
@@ -159,13 +159,16 @@ class Balancer:
         self.directory.mkdir()
         self._log = self.directory / "reloads"
         self._log.touch()
-        self.restarted = 0.0        # the agent: Unix time
+        self.restarted = 0.0  # the agent: Unix time
         libraries = ":".join(map(str, (ROOT / ".venv/recipes/usr/lib").glob("*-linux-*")))
-        self._script(program, f"LD_LIBRARY_PATH={libraries} exec {need_program(program, WHAT)} \"$@\"")
-        self._script("gossipctl", f"cd {ROOT} && BEGUN=$(date +%s.%N) exec {shlex.join(GOSSIPCTL)} \"$@\"")
-        self._script("reload", f"""{self.directory}/{program} {CHECKS[program].format(self.directory)}; status=$?
+        self._script(program, f'LD_LIBRARY_PATH={libraries} exec {need_program(program, WHAT)} "$@"')
+        self._script("gossipctl", f'cd {ROOT} && BEGUN=$(date +%s.%N) exec {shlex.join(GOSSIPCTL)} "$@"')
+        self._script(
+            "reload",
+            f"""{self.directory}/{program} {CHECKS[program].format(self.directory)}; status=$?
 echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
-[ $status = 0 ] && kill -{RELOADS[program]:d} $(cat {self.directory}/pid)""")
+[ $status = 0 ] && kill -{RELOADS[program]:d} $(cat {self.directory}/pid)""",
+        )
         (self.directory / f"{program}.j2").write_text(INSTALLED.sub("", (RECIPES / f"{program}.j2").read_text()))
         self.configure([])
         (self.directory / "nginx.conf").write_text(BALANCER.format(self.directory))
@@ -181,27 +184,50 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
         """With the recipe as it is, but for paths and the command that reloads."""
         here, program = self.directory, self.program
         recipe = (RECIPES / f"{program}.toml").read_text()
-        for old, new in {"/etc/gossipd": here, f"/etc/{program}/conf.d": here, f"/etc/{program}": here,
-                         f"systemctl try-reload-or-restart {program}": f"{here}/reload",
-                         "gossipctl": f"{here}/gossipctl", "haproxy -c": f"{here}/haproxy -c",
-                         "nginx -t": f"{here}/nginx -t -c {here}/nginx.conf"}.items():
+        for old, new in {
+            "/etc/gossipd": here,
+            f"/etc/{program}/conf.d": here,
+            f"/etc/{program}": here,
+            f"systemctl try-reload-or-restart {program}": f"{here}/reload",
+            "gossipctl": f"{here}/gossipctl",
+            "haproxy -c": f"{here}/haproxy -c",
+            "nginx -t": f"{here}/nginx -t -c {here}/nginx.conf",
+        }.items():
             recipe = recipe.replace(old, str(new))
         assert "/etc/" not in recipe and "systemctl" not in recipe, recipe
-        agent = lab.gossipd(f"lb-{program}", self.host.host, self.host.inside, tags={"role": "lb"},
-                            settings={"snapshot": {"path": f"{here}/snapshot"}})
+        agent = lab.gossipd(
+            f"lb-{program}",
+            self.host.host,
+            self.host.inside,
+            tags={"role": "lb"},
+            settings={"snapshot": {"path": f"{here}/snapshot"}},
+        )
         with agent.config.open("a") as config:
             config.write(recipe)
         return agent
 
     def _serf(self, lab: Lab) -> Agent:
         after, line = LINES[self.program]
-        words = {"after": after, "line": line, "file": self.directory / FILES[self.program],
-                 "reload": self.directory / "reload"}
-        handlers = {"member-join": self._script("joined", JOINED.format(**words)),
-                    "member-leave,member-failed": self._script("gone", GONE.format(**words))}
-        return lab.serf(f"lb-{self.program}", self.host.host, self.host.inside, tags={"role": "lb"},
-                        options=[f"-snapshot={self.directory}/snapshot",
-                                 *(f"-event-handler={events}={path}" for events, path in handlers.items())])
+        words = {
+            "after": after,
+            "line": line,
+            "file": self.directory / FILES[self.program],
+            "reload": self.directory / "reload",
+        }
+        handlers = {
+            "member-join": self._script("joined", JOINED.format(**words)),
+            "member-leave,member-failed": self._script("gone", GONE.format(**words)),
+        }
+        return lab.serf(
+            f"lb-{self.program}",
+            self.host.host,
+            self.host.inside,
+            tags={"role": "lb"},
+            options=[
+                f"-snapshot={self.directory}/snapshot",
+                *(f"-event-handler={events}={path}" for events, path in handlers.items()),
+            ],
+        )
 
     def configure(self, members: list[dict[str, object]]) -> None:
         """By the recipe's template, without a reload."""
@@ -262,7 +288,7 @@ class Cluster:
         self.balancers = [Balancer(lab, kind, program, network[program]) for program in PROGRAMS]
         self._seeds = [balancer.agent.gossip for balancer in self.balancers]
         self._later = [Server(lab, kind, name, network[name]) for name in names]
-        self.servers: list[Server] = []     # that take requests
+        self.servers: list[Server] = []  # that take requests
         self._begun: dict[str, float] = {}  # when each server's agent was started first: monotonic time
 
     def add(self, count: int) -> None:
@@ -300,7 +326,7 @@ class Cluster:
             agent.signal(signal.SIGINT)
             agent.wait_for_end(READY_S)
             agent.launch(self._seeds)
-            self.servers[(number - 1) % len(self.servers)].agent.ready()        # never are all away
+            self.servers[(number - 1) % len(self.servers)].agent.ready()  # never are all away
         for server in self.servers:
             server.agent.ready()
 
@@ -343,21 +369,29 @@ class Cluster:
         loads = [Load(self.network["client"], balancer.host.host) for balancer in self.balancers]
         with loads[0], loads[1]:
             yield
-        parts.append({balancer.program: self._figures(balancer, load, begun, known)
-                      for balancer, load in zip(self.balancers, loads, strict=True)})
+        parts.append(
+            {
+                balancer.program: self._figures(balancer, load, begun, known)
+                for balancer, load in zip(self.balancers, loads, strict=True)
+            }
+        )
 
     def _figures(self, balancer: Balancer, load: Load, begun: float, known: list[str]) -> Figures:
         """`begun`: Unix time from which on reloads count. `known`: servers that were not new then."""
         reloads = [(at, accepted) for at, accepted in balancer.reloads() if at > begun]
-        pauses = [after - before for (before, _), (after, _) in pairwise(reloads)
-                  if not before < balancer.restarted < after]
+        pauses = [
+            after - before for (before, _), (after, _) in pairwise(reloads) if not before < balancer.restarted < after
+        ]
         first = {server: at for at, _, server in reversed(load.responses)}
         return Figures(
-            requests=len(load.responses) + len(load.failures), failures=load.failures,
+            requests=len(load.responses) + len(load.failures),
+            failures=load.failures,
             slowest_s=max(took_s for _, took_s, _ in load.responses),
-            reloads=len(reloads), refused=sum(not accepted for _, accepted in reloads),
+            reloads=len(reloads),
+            refused=sum(not accepted for _, accepted in reloads),
             shortest_s=min(pauses, default=INTERVAL_S),
-            new_s=[at - self._begun[server] for server, at in first.items() if server not in known])
+            new_s=[at - self._begun[server] for server, at in first.items() if server not in known],
+        )
 
 
 def balance(kind: str, pause_s: float, added: int, flaps: int, closed_s: float = 0.0) -> list[dict[str, Figures]]:
@@ -397,14 +431,18 @@ def table(results: Mapping[str, list[dict[str, Figures]]]) -> str:
     def failed(figures: Figures) -> str:
         return f"{len(figures.failures):,} of {figures.requests:,}"
 
-    rows = [["", *(f"{NAMES[program]}, {NAMES[kind]}" for program, kind in columns)],
-            ["---", *("--:" for _ in columns)],
-            ["members change: failed requests", *map(failed, changing)],
-            ["members change: reloads", *(str(one.reloads) for one in changing)],
-            ["from a new server's start to its first request (median)",
-             *(f"{median(one.new_s):.1f} s" if one.new_s else "never" for one in changing)],
-            ["gossip closed: failed requests", *map(failed, closed)],
-            ["gossip closed: reloads", *(str(one.reloads) for one in closed)]]
+    rows = [
+        ["", *(f"{NAMES[program]}, {NAMES[kind]}" for program, kind in columns)],
+        ["---", *("--:" for _ in columns)],
+        ["members change: failed requests", *map(failed, changing)],
+        ["members change: reloads", *(str(one.reloads) for one in changing)],
+        [
+            "from a new server's start to its first request (median)",
+            *(f"{median(one.new_s):.1f} s" if one.new_s else "never" for one in changing),
+        ],
+        ["gossip closed: failed requests", *map(failed, closed)],
+        ["gossip closed: reloads", *(str(one.reloads) for one in closed)],
+    ]
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
@@ -418,8 +456,9 @@ def main() -> int:
     options = parser.parse_args()
     try:
         need_iptables(WHAT)
-        results = {kind: balance(kind, options.pause, options.added, options.flaps, options.closed)
-                   for kind in options.kinds}
+        results = {
+            kind: balance(kind, options.pause, options.added, options.flaps, options.closed) for kind in options.kinds
+        }
     except pytest.skip.Exception as error:
         print(error, file=sys.stderr)
         return 1

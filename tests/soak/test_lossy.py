@@ -9,7 +9,7 @@ from tests.support.processes import wait_until_together
 from tests.support.require import need_iptables
 
 LOSSY_S, RECOVER_S = 600.0, 120.0
-LOSS = ("-m", "statistic", "--mode", "random", "--probability", "0.1")      # of what comes in, UDP and TCP
+LOSS = ("-m", "statistic", "--mode", "random", "--probability", "0.1")  # of what comes in, UDP and TCP
 
 
 def test_nobody_is_declared_dead_by_either_kind_while_each_host_loses_a_tenth(lab):

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from tests.support.netns import Network
 from tests.support.processes import Agent, Gossipd, Lab, Serf
 
-FIND_S = 20.0           # Serf gathers answers for 1 s; the rest is for slow machines
+FIND_S = 20.0  # Serf gathers answers for 1 s; the rest is for slow machines
 GROUP, GROUP_V6 = ("224.0.0.251", 5353), "ff02::fb"
 
 
@@ -26,8 +26,12 @@ class Bridge(Network):
         self._serf_options = ["-discover=app", *(["-iface=eth0"] if ipv4 and ipv6 else [])]
         for number, name in enumerate(names, 1):
             host = self[name]
-            host.run("sh", "-c", f"echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad;"
-                                 f"echo {int(not ipv6)} >/proc/sys/net/ipv6/conf/all/disable_ipv6")
+            host.run(
+                "sh",
+                "-c",
+                f"echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad;"
+                f"echo {int(not ipv6)} >/proc/sys/net/ipv6/conf/all/disable_ipv6",
+            )
             host.run("ip", "link", "set", "eth0", "down")
             host.run("ip", "link", "set", "eth0", "up")
             host.run("ip", "route", "add", "default", "dev", "eth0")

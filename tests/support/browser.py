@@ -14,8 +14,17 @@ from typing import Any
 from tests.support.processes import die_with_parent
 from tests.support.require import need_program
 
-FLAGS = ["--headless", "--hide-scrollbars", "--disable-gpu", "--disable-quic", "--no-first-run",
-         "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage"]
+FLAGS = [
+    "--headless",
+    "--hide-scrollbars",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-dev-shm-usage",
+]
 REPLY_S = 60.0
 
 
@@ -24,15 +33,29 @@ class Browser:
         program, driver = need_program("chromium", "pages"), need_program("chromedriver", "pages")
         self._home = tempfile.TemporaryDirectory(prefix="browser-")
         self._driver = subprocess.Popen(
-            [driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
-            preexec_fn=die_with_parent, env={**os.environ, "HOME": self._home.name})
+            [driver, "--port=0"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+            preexec_fn=die_with_parent,
+            env={**os.environ, "HOME": self._home.name},
+        )
         assert self._driver.stdout is not None
         started = next(line for line in self._driver.stdout if "started successfully" in line)
         self._port = int(re.findall(r"\d+", started)[-1])
         flags = [*FLAGS, f"--window-size={width},{height}", *["--no-sandbox"] * (os.geteuid() == 0)]
-        self._session = self._ask("POST", "/session", {"capabilities": {"alwaysMatch": {
-            "goog:chromeOptions": {"binary": program, "args": flags},
-            "goog:loggingPrefs": {"browser": "ALL", "performance": "ALL"}}}})["sessionId"]
+        self._session = self._ask(
+            "POST",
+            "/session",
+            {
+                "capabilities": {
+                    "alwaysMatch": {
+                        "goog:chromeOptions": {"binary": program, "args": flags},
+                        "goog:loggingPrefs": {"browser": "ALL", "performance": "ALL"},
+                    }
+                }
+            },
+        )["sessionId"]
 
     def __enter__(self) -> Browser:
         return self
@@ -79,8 +102,11 @@ class Browser:
         return {match[1] for url in found if (match := re.match(r"\w+://([^/:]+)", url))}
 
     def dark(self, on: bool) -> None:
-        self._do("goog/cdp/execute", cmd="Emulation.setEmulatedMedia", params={
-            "features": [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]})
+        self._do(
+            "goog/cdp/execute",
+            cmd="Emulation.setEmulatedMedia",
+            params={"features": [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]},
+        )
 
     def picture(self, path: Path) -> None:
         from base64 import b64decode

@@ -30,13 +30,16 @@ def example() -> str:
 
 def _section(name: str, about: str) -> str:
     return f"\n\n{_comment(about)}#[{name}]\n" + "".join(
-        _setting(key, setting, (name, key) in NEEDS_RESTART) for key, setting in SETTINGS[name].items())
+        _setting(key, setting, (name, key) in NEEDS_RESTART) for key, setting in SETTINGS[name].items()
+    )
 
 
 def _handlers() -> str:
     """There may be any number of these, and by default there is none: an example, commented out for good."""
-    keys = "".join(f"\n{_comment(about.help)}# {key} = {HANDLER_EXAMPLES.get(key) or about.default_text()}\n"
-                   for key, about in HANDLER_SETTINGS.items())
+    keys = "".join(
+        f"\n{_comment(about.help)}# {key} = {HANDLER_EXAMPLES.get(key) or about.default_text()}\n"
+        for key, about in HANDLER_SETTINGS.items()
+    )
     return f"\n\n{_comment(ABOUT_HANDLERS)}# [[{HANDLER}]]\n{keys}"
 
 

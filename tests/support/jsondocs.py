@@ -21,8 +21,11 @@ def schemas(text: str) -> dict[str, Keys]:
         rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in rest.splitlines()]
         with_variant = "in" in rows[0]
         assert name not in found, name
-        found[name] = {key: (row[1], row[2] if with_variant else "all")
-                       for row in rows[2:] for key in re.findall(r"`(\w+)`", row[0])}
+        found[name] = {
+            key: (row[1], row[2] if with_variant else "all")
+            for row in rows[2:]
+            for key in re.findall(r"`(\w+)`", row[0])
+        }
     return found
 
 
@@ -34,8 +37,11 @@ def wrong(value: Any, schema: str, variant: str = "all", where: str = "") -> lis
     where = where or schema
     if not isinstance(value, dict):
         return [f"{where}: no object"]
-    keys = {key: type for key, (type, variants) in SCHEMAS[schema].items()
-            if variants == "all" or variant in variants.split(", ")}
+    keys = {
+        key: type
+        for key, (type, variants) in SCHEMAS[schema].items()
+        if variants == "all" or variant in variants.split(", ")
+    }
     problems = [f"{where}: {key} is missing" for key in keys.keys() - value.keys()]
     problems += [f"{where}: {key} is not documented" for key in value.keys() - keys.keys()]
     for key in keys.keys() & value.keys():
@@ -53,13 +59,19 @@ def _wrong_one(value: Any, type: str, where: str) -> list[str]:
     if type.startswith("array of "):
         if not isinstance(value, list):
             return [f"{where}: no array"]
-        return [problem for number, one in enumerate(value)
-                for problem in _wrong_type(one, type.removeprefix("array of "), f"{where}[{number}]")]
+        return [
+            problem
+            for number, one in enumerate(value)
+            for problem in _wrong_type(one, type.removeprefix("array of "), f"{where}[{number}]")
+        ]
     if type.startswith("object of "):
         if not isinstance(value, dict):
             return [f"{where}: no object"]
-        return [problem for key, one in value.items()
-                for problem in _wrong_type(one, type.removeprefix("object of "), f"{where}.{key}")]
+        return [
+            problem
+            for key, one in value.items()
+            for problem in _wrong_type(one, type.removeprefix("object of "), f"{where}.{key}")
+        ]
     if type in SCHEMAS:
         return wrong(value, type, value.get("type", "all") if type == "ANSWER" else "all", where)
     if type == "number":

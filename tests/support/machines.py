@@ -1,9 +1,9 @@
 """Machines on one network, each with an agent that is set up as usual: any address, a snapshot, perhaps seeds.
 
-    machines = Machines(lab, "g1", "g2", "s1")      # s1 runs Serf; gone with the lab
-    machines.gather()
-    machines.lab.agents["g1"].kill()
-    machines.move("g1", "10.47.0.99")
+machines = Machines(lab, "g1", "g2", "s1")      # s1 runs Serf; gone with the lab
+machines.gather()
+machines.lab.agents["g1"].kill()
+machines.move("g1", "10.47.0.99")
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ SHOWN = 4
 
 
 class Machines(Network):
-    def __init__(self, lab: Lab, *names: str, seeds: Iterable[str] = (),
-                 settings: Mapping[str, Mapping[str, Any]] | None = None) -> None:
+    def __init__(
+        self, lab: Lab, *names: str, seeds: Iterable[str] = (), settings: Mapping[str, Mapping[str, Any]] | None = None
+    ) -> None:
         """`seeds` are names: every agent lists these machines, also itself. `settings` are gossipd's."""
         super().__init__(names)
         self.lab = lab
@@ -44,8 +45,11 @@ class Machines(Network):
         for agent in self.agents:
             if agent.kind == "gossipd":
                 snapshot = self.lab.directory / f"{agent.name}.snapshot"
-                wait_until(lambda snapshot=snapshot: len(replay(snapshot.read_bytes()).alive) >= len(self.agents),
-                           f"{agent} has all in its snapshot", WRITTEN_S)
+                wait_until(
+                    lambda snapshot=snapshot: len(replay(snapshot.read_bytes()).alive) >= len(self.agents),
+                    f"{agent} has all in its snapshot",
+                    WRITTEN_S,
+                )
 
     def move(self, name: str, host: str) -> None:
         """To another address."""
@@ -72,5 +76,8 @@ class Machines(Network):
         except ClientError:
             return ["does not respond"]
         expected = {one.name: f"alive {one.host}" for one in self.agents}
-        return [f"{name} {seen.get(name, 'unknown')}" for name in {**expected, **seen}
-                if seen.get(name) != expected.get(name)]
+        return [
+            f"{name} {seen.get(name, 'unknown')}"
+            for name in {**expected, **seen}
+            if seen.get(name) != expected.get(name)
+        ]

@@ -124,8 +124,11 @@ or else a daemon started by this user.
 """
 
 OUTPUT = (
-    ("Fl o , Fl -output Ar FORMAT", "with json, write objects for other programs instead of text; json.md in "
-     "/usr/share/doc/gossipd describes them. Commands with further formats list them"),
+    (
+        "Fl o , Fl -output Ar FORMAT",
+        "with json, write objects for other programs instead of text; json.md in "
+        "/usr/share/doc/gossipd describes them. Commands with further formats list them",
+    ),
     ("Fl -json", "the same as -o json, and for events as -o jsonl"),
 )
 
@@ -137,29 +140,37 @@ GOSSIPCTL_TAIL = r""".Sh SEE ALSO
 
 def settings_page() -> str:
     """gossipd.toml(5)."""
-    return "".join((
-        SETTINGS_HEAD,
-        *(_section(name, kind.__doc__ or "", SETTINGS[name]) for name, kind in SECTIONS.items()),
-        _section(f"[{HANDLER}]", ABOUT_HANDLERS, HANDLER_SETTINGS),
-        PROTOCOL_HEAD,
-        *(_section(name, about, SETTINGS[name]) for name, about in ABOUT_PROTOCOL.items()),
-        SETTINGS_TAIL,
-    ))
+    return "".join(
+        (
+            SETTINGS_HEAD,
+            *(_section(name, kind.__doc__ or "", SETTINGS[name]) for name, kind in SECTIONS.items()),
+            _section(f"[{HANDLER}]", ABOUT_HANDLERS, HANDLER_SETTINGS),
+            PROTOCOL_HEAD,
+            *(_section(name, about, SETTINGS[name]) for name, about in ABOUT_PROTOCOL.items()),
+            SETTINGS_TAIL,
+        )
+    )
 
 
 def gossipctl_page() -> str:
     """gossipctl(1)."""
-    return "".join((
-        GOSSIPCTL_HEAD,
-        "These options may stand before or after any command:\n",
-        _options(GLOBAL_OPTIONS),
-        ".Pp\n", _text(f"All commands but {_those_without_output()} also have these:"), _list(OUTPUT),
-        ".Sh COMMANDS\n",
-        *map(_command, COMMANDS.values()),
-        ".Sh ENVIRONMENT\n", _list((f"Ev {name}", text) for name, text in ENVIRONMENT),
-        ".Sh EXIT STATUS\n", _list(EXIT_CODES),
-        GOSSIPCTL_TAIL,
-    ))
+    return "".join(
+        (
+            GOSSIPCTL_HEAD,
+            "These options may stand before or after any command:\n",
+            _options(GLOBAL_OPTIONS),
+            ".Pp\n",
+            _text(f"All commands but {_those_without_output()} also have these:"),
+            _list(OUTPUT),
+            ".Sh COMMANDS\n",
+            *map(_command, COMMANDS.values()),
+            ".Sh ENVIRONMENT\n",
+            _list((f"Ev {name}", text) for name, text in ENVIRONMENT),
+            ".Sh EXIT STATUS\n",
+            _list(EXIT_CODES),
+            GOSSIPCTL_TAIL,
+        )
+    )
 
 
 def _those_without_output() -> str:
@@ -171,16 +182,24 @@ def _command(command: Command) -> str:
     usage = " ".join(filter(None, [command.name, _escaped(command.arguments)]))
     examples = "".join(f"# {what}\n{_escaped(line)}\n" for line, what in command.examples)
     options = [one for one in command.options if one.key != "json" and one.choices[1:] != ("json",)]
-    return "".join((
-        f".Ss {usage}\\&\n", _text(f"{_sentence(command.summary)} {command.about}".strip()),
-        _options(options) if options else "",
-        f".Bd -literal -offset indent\n{examples}.Ed\n",
-    ))
+    return "".join(
+        (
+            f".Ss {usage}\\&\n",
+            _text(f"{_sentence(command.summary)} {command.about}".strip()),
+            _options(options) if options else "",
+            f".Bd -literal -offset indent\n{examples}.Ed\n",
+        )
+    )
 
 
 def _options(options: Iterable[Option]) -> str:
-    return _list((" , ".join(f"Fl {name[1:]}" for name in option.names)
-                  + (f" Ar {option.metavar}" if option.metavar else ""), option.help) for option in options)
+    return _list(
+        (
+            " , ".join(f"Fl {name[1:]}" for name in option.names) + (f" Ar {option.metavar}" if option.metavar else ""),
+            option.help,
+        )
+        for option in options
+    )
 
 
 def _list(entries: Iterable[tuple[str, str]]) -> str:

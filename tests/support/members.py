@@ -12,9 +12,19 @@ from gossipd.core.wire.codec import pack
 from gossipd.text import to_bytes
 
 
-def build_member(name: str, addr: bytes, tags: Mapping[str, str] | None = None, status: str = "alive",
-                 versions: bytes = VERSIONS, *, port: int = 7946, state: str = "", changed: float = 0.0,
-                 previous: dict[str, Any] | None = None, **more: object) -> Member:
+def build_member(
+    name: str,
+    addr: bytes,
+    tags: Mapping[str, str] | None = None,
+    status: str = "alive",
+    versions: bytes = VERSIONS,
+    *,
+    port: int = 7946,
+    state: str = "",
+    changed: float = 0.0,
+    previous: dict[str, Any] | None = None,
+    **more: object,
+) -> Member:
     """`previous`: the status, address and tags that the last event showed, if they were others."""
     member = Member(name, addr, port, _meta(tags or {}), versions, changed)
     member.status = Status(status)

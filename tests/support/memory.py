@@ -59,7 +59,7 @@ class MemoryPort:
         self.sent: list[tuple[bytes, Address]] = []
         self.waiting: deque[tuple[bytes, Address]] = deque()
         self.refused: list[Address] = []
-        self.send_error = ""        # why nothing can leave
+        self.send_error = ""  # why nothing can leave
         self.dialled: deque[trio.abc.Stream] = deque()
         self.packet_bell = trio.Event()
         self.stream_bell = trio.Event()

@@ -13,29 +13,60 @@ from tests.support.browser import Browser
 from tests.unit.ctl.daemon import a_daemon
 from tests.unit.daemon.rpc.fakes import a_member
 
-RTT_MS = {"web1": 0.0, "web2": 0.4, "web3": 0.6, "web4": 0.5, "db1": 1.1, "db2": 1.3, "cache1": 0.9, "cache2": 0.8,
-          "dr1": 14.0, "dr2": 15.0, "dr3": 13.0, "lb1": 0.5, "lb2": 0.7}
+RTT_MS = {
+    "web1": 0.0,
+    "web2": 0.4,
+    "web3": 0.6,
+    "web4": 0.5,
+    "db1": 1.1,
+    "db2": 1.3,
+    "cache1": 0.9,
+    "cache2": 0.8,
+    "dr1": 14.0,
+    "dr2": 15.0,
+    "dr3": 13.0,
+    "lb1": 0.5,
+    "lb2": 0.7,
+}
 LOST = ("web4", "db2", "cache2")
 WHY = "declared dead by web2: no response"
 
 
 def draw(path: Path) -> None:
     now = time.time()
-    members = [a_member(name, number, tags={"rack": "b1"}, state="alive", changed=-3e5, incarnation=1, rtt_s=ms / 1000)
-               for number, (name, ms) in enumerate(RTT_MS.items()) if name not in LOST]
-    members += [a_member(name, number, "failed", tags={"rack": "b3"}, state="dead", changed=-130.0, incarnation=1,
-                         reason=WHY) for number, name in enumerate(LOST, 20)]
+    members = [
+        a_member(name, number, tags={"rack": "b1"}, state="alive", changed=-3e5, incarnation=1, rtt_s=ms / 1000)
+        for number, (name, ms) in enumerate(RTT_MS.items())
+        if name not in LOST
+    ]
+    members += [
+        a_member(name, number, "failed", tags={"rack": "b3"}, state="dead", changed=-130.0, incarnation=1, reason=WHY)
+        for number, name in enumerate(LOST, 20)
+    ]
     troubles = [
-        {"Cause": "split", "Members": list(LOST), "Since": now - 130, "Reason": "stopped responding together",
-         "Advice": "check what they share: a switch, a router, power"},
-        {"Cause": "udp there", "Members": ["dr2"], "Since": now - 1500, "Reason": "UDP from here does not arrive there",
-         "Advice": "let UDP port 7946 through the firewall of dr2"}]
-    changes = [(now - 1500, {"event": "trouble", "member": "dr2", "reason": troubles[1]["Reason"]}),
-               *((now - 130, {"event": "member-failed", "member": name, "reason": WHY}) for name in LOST)]
-    web.past = lambda *options, silent: reversed(changes)       # type: ignore[assignment]
+        {
+            "Cause": "split",
+            "Members": list(LOST),
+            "Since": now - 130,
+            "Reason": "stopped responding together",
+            "Advice": "check what they share: a switch, a router, power",
+        },
+        {
+            "Cause": "udp there",
+            "Members": ["dr2"],
+            "Since": now - 1500,
+            "Reason": "UDP from here does not arrive there",
+            "Advice": "let UDP port 7946 through the firewall of dr2",
+        },
+    ]
+    changes = [
+        (now - 1500, {"event": "trouble", "member": "dr2", "reason": troubles[1]["Reason"]}),
+        *((now - 130, {"event": "member-failed", "member": name, "reason": WHY}) for name in LOST),
+    ]
+    web.past = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
     with tempfile.TemporaryDirectory() as directory, a_daemon(Path(directory) / "rpc.sock") as daemon:
         daemon.backend.name, daemon.backend.member_list, daemon.backend.troubles = "web1", members, troubles
-        daemon.backend.wall = lambda moment: now + moment       # type: ignore[method-assign]
+        daemon.backend.wall = lambda moment: now + moment  # type: ignore[method-assign]
         page = Path(directory) / "page.html"
         web.run(parse(["web", "--rpc-socket", daemon.path, "--write", str(page)]))
         with Browser(1100, 890) as browser:

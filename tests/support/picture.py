@@ -11,8 +11,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PICTURE = ROOT / "docs/demo.svg"
-SHOWN = ("Three daemons start", "An event runs", "cal crashes")    # sections of the demo, by their headlines
-WIDTH, LINE_HEIGHT, MARGIN = 800, 19, 18                            # pixels
+SHOWN = ("Three daemons start", "An event runs", "cal crashes")  # sections of the demo, by their headlines
+WIDTH, LINE_HEIGHT, MARGIN = 800, 19, 18  # pixels
 CLASSES = {"1": "bold", "2": "dim", "31": "red", "32": "green", "33": "yellow"}
 SVG = """\
 <svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">
@@ -36,17 +36,29 @@ def draw(output: str) -> str:
     """The picture of what the demo printed in colors."""
     sections = output.strip().split("\n\n")
     lines = "\n\n".join(part for part in sections if any(headline in part for headline in SHOWN)).splitlines()
-    texts = [f'<text x="{MARGIN}" y="{MARGIN + LINE_HEIGHT * number}" xml:space="preserve">{_in_colors(line)}</text>'
-             for number, line in enumerate(lines, 1) if line]
+    texts = [
+        f'<text x="{MARGIN}" y="{MARGIN + LINE_HEIGHT * number}" xml:space="preserve">{_in_colors(line)}</text>'
+        for number, line in enumerate(lines, 1)
+        if line
+    ]
     return SVG.format(width=WIDTH, height=2 * MARGIN + LINE_HEIGHT * (len(lines) + 1) - 5, lines="\n".join(texts))
 
 
 def _in_colors(line: str) -> str:
-    return re.sub("\x1b\\[(\\d+)m(.*?)\x1b\\[0m", lambda part: f'<tspan class="{CLASSES[part[1]]}">{part[2]}</tspan>',
-                  escape(line, quote=False))
+    return re.sub(
+        "\x1b\\[(\\d+)m(.*?)\x1b\\[0m",
+        lambda part: f'<tspan class="{CLASSES[part[1]]}">{part[2]}</tspan>',
+        escape(line, quote=False),
+    )
 
 
 if __name__ == "__main__":
-    done = subprocess.run([sys.executable, "-m", "tests.demo"], env={**os.environ, "FORCE_COLOR": "1"}, cwd=ROOT,
-                          stdout=subprocess.PIPE, text=True, check=True)
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.demo"],
+        env={**os.environ, "FORCE_COLOR": "1"},
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=True,
+    )
     PICTURE.write_text(draw(done.stdout))

@@ -13,7 +13,7 @@ from tests.support.processes import GOSSIP_PORT, Place
 
 UDP_PAUSE_S, TCP_PAUSE_S = 0.005, 0.02
 LAST_ACK_S = 1.5
-SO_RCVBUFFORCE = 33     # socket(7), needs root
+SO_RCVBUFFORCE = 33  # socket(7), needs root
 RECEIVE_BUFFER_BYTES = 4 << 20
 _SEQ = b"SeqNo"
 
@@ -31,8 +31,8 @@ class Pings:
         self._udp.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
         self._end = threading.Event()
         self.sent: dict[int, float] = {}
-        self.acked: dict[int, float] = {}       # times, monotonic
-        self.refused: list[str] = []            # by the host, UDP and TCP
+        self.acked: dict[int, float] = {}  # times, monotonic
+        self.refused: list[str] = []  # by the host, UDP and TCP
         self._threads = [threading.Thread(target=work) for work in (self._send, self._receive, self._connect)]
 
     def __enter__(self) -> Self:
@@ -56,7 +56,7 @@ class Pings:
         return f"pings sent={len(self.sent)} lost={self.lost} refused={self.refused} longest silence={silence:.2f} s"
 
     def _send(self) -> None:
-        seq = 1 << 20       # always encoded in four bytes
+        seq = 1 << 20  # always encoded in four bytes
         while not self._end.wait(UDP_PAUSE_S):
             seq += 1
             self.sent[seq] = time.monotonic()
@@ -74,7 +74,7 @@ class Pings:
             except OSError as error:
                 self.refused.append(f"UDP {errno.errorcode[error.errno or 0]}")
                 continue
-            for part in data.split(_SEQ)[1:]:       # an ack may share its packet
+            for part in data.split(_SEQ)[1:]:  # an ack may share its packet
                 if part[0] == 0xCE:
                     self.acked.setdefault(struct.unpack(">I", part[1:5])[0], time.monotonic())
 

@@ -28,9 +28,9 @@ from gossipd.client.blocking import Client, ClientError, Event, Member
 ROOT = Path(__file__).resolve().parent.parent.parent
 GOSSIP_PORT, RPC_PORT = 7946, 7373
 GOSSIPCTL = (sys.executable, "-c", "import sys; from gossipd.ctl.main import main; sys.exit(main())")
-START_S = 20.0          # from exec to RPC on a machine that has other things to do
-TOGETHER_S = 30.0       # until all members see each other, there
-ANSWER_S = 60.0         # for one command of gossipctl
+START_S = 20.0  # from exec to RPC on a machine that has other things to do
+TOGETHER_S = 30.0  # until all members see each other, there
+ANSWER_S = 60.0  # for one command of gossipctl
 POLL_S = 0.02
 LOG_TAIL_BYTES = 12000
 SHORT_MAX = 60
@@ -80,8 +80,15 @@ def die_with_parent() -> None:
 def spawn(argv: list[str], log: Path, place: Place = nullcontext) -> subprocess.Popen[bytes]:
     """A child that dies with us, in a process group of its own, its output appended to `log`."""
     with log.open("ab") as output, place():
-        return subprocess.Popen(argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-                                start_new_session=True, preexec_fn=die_with_parent)
+        return subprocess.Popen(
+            argv,
+            cwd=ROOT,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            preexec_fn=die_with_parent,
+        )
 
 
 class Agent:
@@ -173,8 +180,15 @@ class Agent:
     def ctl(self, *words: str, payload: str = "") -> tuple[int, str, str]:
         """Exit code, output and errors of gossipctl."""
         with self.place():
-            done = subprocess.run([*GOSSIPCTL, *words], env={**os.environ, "GOSSIPCTL_RPC": self.rpc_own}, cwd=ROOT,
-                                  input=payload, capture_output=True, text=True, timeout=ANSWER_S)
+            done = subprocess.run(
+                [*GOSSIPCTL, *words],
+                env={**os.environ, "GOSSIPCTL_RPC": self.rpc_own},
+                cwd=ROOT,
+                input=payload,
+                capture_output=True,
+                text=True,
+                timeout=ANSWER_S,
+            )
         return done.returncode, done.stdout, done.stderr
 
     def stats(self) -> dict[str, dict[str, str]]:
@@ -216,24 +230,47 @@ class Gossipd(Agent):
 
     kind = "gossipd"
 
-    def __init__(self, name: str, host: str, directory: Path, place: Place, *, tags: Mapping[str, str] | None = None,
-                 key: str = "", settings: Mapping[str, Mapping[str, Any]] | None = None,
-                 python: str = sys.executable, options: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        name: str,
+        host: str,
+        directory: Path,
+        place: Place,
+        *,
+        tags: Mapping[str, str] | None = None,
+        key: str = "",
+        settings: Mapping[str, Mapping[str, Any]] | None = None,
+        python: str = sys.executable,
+        options: Iterable[str] = (),
+    ) -> None:
         super().__init__(name, host, directory, place)
         self.socket = directory / f"{name}.sock"
         self._tags, self._key, self._python, self.options = dict(tags or {}), key, python, list(options)
         self.config = directory / f"{name}.toml"
-        self.config.write_text("".join(
-            f"[{section}]\n" + "".join(f"{setting} = {json.dumps(value)}\n" for setting, value in values.items())
-            for section, values in (settings or {}).items()))
+        self.config.write_text(
+            "".join(
+                f"[{section}]\n" + "".join(f"{setting} = {json.dumps(value)}\n" for setting, value in values.items())
+                for section, values in (settings or {}).items()
+            )
+        )
 
     @property
     def rpc_own(self) -> str:
         return str(self.socket)
 
     def argv(self, join: Iterable[str]) -> list[str]:
-        flags = ["--config", str(self.config), "--node", self.name, "--bind", self.gossip,
-                 "--rpc-addr", self.rpc, "--rpc-socket", str(self.socket)]
+        flags = [
+            "--config",
+            str(self.config),
+            "--node",
+            self.name,
+            "--bind",
+            self.gossip,
+            "--rpc-addr",
+            self.rpc,
+            "--rpc-socket",
+            str(self.socket),
+        ]
         flags += ["--encrypt-key", self._key] if self._key else []
         flags += [word for key, value in self._tags.items() for word in ("--tag", f"{key}={value}")]
         flags += [word for address in join for word in ("--join", address)]
@@ -249,8 +286,18 @@ class Serf(Agent):
 
     kind = "serf"
 
-    def __init__(self, name: str, host: str, directory: Path, place: Place, program: str, *,
-                 tags: Mapping[str, str] | None = None, key: str = "", options: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        name: str,
+        host: str,
+        directory: Path,
+        place: Place,
+        program: str,
+        *,
+        tags: Mapping[str, str] | None = None,
+        key: str = "",
+        options: Iterable[str] = (),
+    ) -> None:
         super().__init__(name, host, directory, place)
         self.program = program
         self._tags, self._key, self.options = dict(tags or {}), key, list(options)
@@ -268,10 +315,10 @@ class Watch:
 
     def __init__(self, agent: Agent, kinds: tuple[str, ...]) -> None:
         self.agent = agent
-        self.events: list[tuple[float, Event]] = []     # monotonic time of arrival, event
+        self.events: list[tuple[float, Event]] = []  # monotonic time of arrival, event
         self._client = agent.client()
         stream = self._client.events(*kinds)
-        self._client.stats()    # Serf's agent answers first and subscribes then, but before the next request
+        self._client.stats()  # Serf's agent answers first and subscribes then, but before the next request
         threading.Thread(target=self._gather, args=(stream,), daemon=True).start()
 
     def __repr__(self) -> str:
@@ -288,8 +335,14 @@ class Watch:
 
     def when(self, kind: str, name: str) -> float | None:
         """When this was first told: monotonic seconds."""
-        return next((at for at, event in list(self.events)
-                     if event.kind == kind and name in [member.name for member in event.members]), None)
+        return next(
+            (
+                at
+                for at, event in list(self.events)
+                if event.kind == kind and name in [member.name for member in event.members]
+            ),
+            None,
+        )
 
 
 def _short_directory() -> str:

@@ -16,9 +16,25 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 MARK = "NOT TESTED: "
-PLACES = ":".join(["/usr/sbin", "/sbin", "/lib/systemd", *(str(ROOT / ".venv" / place) for place in (
-    "serf/usr/bin", "avahi/usr/sbin", "resolved/lib/systemd", "resolved/usr/lib/systemd", "recipes/usr/sbin",
-    "recipes/usr/bin", "recipes/ansible/bin"))])
+PLACES = ":".join(
+    [
+        "/usr/sbin",
+        "/sbin",
+        "/lib/systemd",
+        *(
+            str(ROOT / ".venv" / place)
+            for place in (
+                "serf/usr/bin",
+                "avahi/usr/sbin",
+                "resolved/lib/systemd",
+                "resolved/usr/lib/systemd",
+                "recipes/usr/sbin",
+                "recipes/usr/bin",
+                "recipes/ansible/bin",
+            )
+        ),
+    ]
+)
 """Of programs that are not on everybody's PATH, or that `prepare` has unpacked."""
 ROUNDS = int(os.environ.get("GOSSIPD_TEST_ROUNDS", "1"))
 """How often tests repeat what depends on chance; `make soak` repeats it more."""

@@ -37,8 +37,9 @@ class Connection:
         self._socket.close()
 
     def send(self, messages: list[object]) -> None:
-        self._socket.sendall(b"".join(packb(one, use_bin_type=True, unicode_errors="surrogateescape")
-                                      for one in messages))
+        self._socket.sendall(
+            b"".join(packb(one, use_bin_type=True, unicode_errors="surrogateescape") for one in messages)
+        )
 
     def read(self) -> Any:
         """The next object; None at the end. Raises TimeoutError."""

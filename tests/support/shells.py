@@ -1,8 +1,8 @@
 """Interactive shells on a terminal of their own, to press keys in.
 
-    with bash(directory, programs) as shell:
-        shell.words("gossipctl memb\t")             # ["gossipctl", "members"]: what the line then means to the shell
-        shell.words("gossipctl rtt " + shell.ALL)   # with all that it offers in place
+with bash(directory, programs) as shell:
+    shell.words("gossipctl memb\t")             # ["gossipctl", "members"]: what the line then means to the shell
+    shell.words("gossipctl rtt " + shell.ALL)   # with all that it offers in place
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.support.processes import die_with_parent, wait_until
 
 START_S, ANSWER_S = 20.0, 20.0
 START_OF_LINE = "\x01"
-ALL = "\x18a"           # inserts all that is offered, as the files below say
+ALL = "\x18a"  # inserts all that is offered, as the files below say
 
 
 def _take_terminal() -> None:
@@ -34,8 +34,15 @@ class Shell:
         self.answer = directory / "answer"
         self._terminal, theirs = pty.openpty()
         self._process = subprocess.Popen(
-            argv, cwd=directory, env=environment, stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True,
-            preexec_fn=_take_terminal)
+            argv,
+            cwd=directory,
+            env=environment,
+            stdin=theirs,
+            stdout=theirs,
+            stderr=theirs,
+            start_new_session=True,
+            preexec_fn=_take_terminal,
+        )
         os.close(theirs)
         self.shown = b""
         self._say("record ready\r", START_S)
@@ -98,7 +105,8 @@ def bash(program: str, directory: Path, environment: dict[str, str], scripts: li
 def zsh(program: str, directory: Path, environment: dict[str, str], scripts: list[Path]) -> Shell:
     """With these completions in its function path."""
     (directory / ".zshrc").write_text(
-        "".join(f"fpath=('{script.parent}' $fpath)\n" for script in scripts[:1]) + ZSH + RECORD)
+        "".join(f"fpath=('{script.parent}' $fpath)\n" for script in scripts[:1]) + ZSH + RECORD
+    )
     return Shell([program, "-d", "-i"], directory, {**environment, "ZDOTDIR": str(directory)})
 
 
@@ -116,7 +124,7 @@ def fish(program: str, directory: Path, environment: dict[str, str], scripts: li
     """With these completions where a user's are looked for."""
     places = directory / ".config/fish"
     (places / "completions").mkdir(parents=True)
-    (directory / ".local/share/fish/generated_completions").mkdir(parents=True)     # else fish makes them for minutes
+    (directory / ".local/share/fish/generated_completions").mkdir(parents=True)  # else fish makes them for minutes
     (places / "config.fish").write_text(FISH)
     for script in scripts:
         (places / "completions" / script.name).symlink_to(script)

@@ -9,7 +9,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect, OpenExchange, SendDatagram
 from gossipd.core.swim.broadcasts import BroadcastQueue, retransmit_limit
 from gossipd.core.swim.config import VERSIONS, SwimConfig
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 from gossipd.core.wire.codec import decode, pack
 from gossipd.core.wire.messages import USER, Alive, Message, PushPull, User
@@ -34,8 +34,9 @@ class RecordingUpper:
     def local_state(self, join: bool) -> bytes:
         return b"state"
 
-    def merge_remote_state(self, state: bytes, join: bool, now: float, out: list[Effect],
-                           dialled_by: Address | None = None) -> None:
+    def merge_remote_state(
+        self, state: bytes, join: bool, now: float, out: list[Effect], dialled_by: Address | None = None
+    ) -> None:
         self.states.append((state, join))
 
     def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
@@ -71,10 +72,10 @@ class Bench:
 
     def __init__(self, seed: int = 1, now: float = 0.0, **settings: object) -> None:
         defaults: dict[str, object] = {"name": "me", "addr": bytes([127, 0, 47, 1])}
-        self.config = SwimConfig(**{**defaults, **settings})    # type: ignore[arg-type]
+        self.config = SwimConfig(**{**defaults, **settings})  # type: ignore[arg-type]
         self.upper = RecordingUpper()
         self.envelope = Envelope(None, self.config.label.encode(), self.config.compress, lambda n: bytes(n))
-        self.membership = Membership(self.config, self.envelope, Random(seed))
+        self.membership = Memberlist(self.config, self.envelope, Random(seed))
         self.swim = self.membership.swim
         self.prober = self.membership.prober
         self.gossiper = self.membership.gossiper
@@ -98,8 +99,9 @@ class Bench:
     def pull(self, state: PushPull, now: float) -> list[str]:
         """Start a push/pull that is answered with `state` at once. Returns what `done` was told."""
         results: list[str] = []
-        self.membership.push_pulls.start(STRANGER, state.join, lambda failure, now, out: results.append(failure), now,
-                                   self.out)
+        self.membership.push_pulls.start(
+            STRANGER, state.join, lambda failure, now, out: results.append(failure), now, self.out
+        )
         self.membership.exchanges.finished(self.exchanges("sync")[-1].id, state, "", now, self.out)
         return results
 
@@ -149,8 +151,15 @@ def address_number(name: str) -> bytes:
     return bytes([10, 0, number >> 8, number & 255])
 
 
-def alive(name: str, incarnation: int = 1, meta: bytes = b"", addr: bytes | None = None, port: int = 7946,
-          vsn: bytes = VERSIONS, stopping: bool = False) -> Alive:
+def alive(
+    name: str,
+    incarnation: int = 1,
+    meta: bytes = b"",
+    addr: bytes | None = None,
+    port: int = 7946,
+    vsn: bytes = VERSIONS,
+    stopping: bool = False,
+) -> Alive:
     return Alive(incarnation, name, addr if addr is not None else address_number(name), port, meta, vsn, stopping)
 
 

@@ -37,8 +37,8 @@ _TIMES = (
 class Transcript:
     name: str
     environment: dict[str, str]
-    argv: list[str]             # without the program's name
-    exit: int | None            # None: it was still running
+    argv: list[str]  # without the program's name
+    exit: int | None  # None: it was still running
     stdout: str
     stderr: str
 
@@ -53,13 +53,16 @@ def read_transcript(name: str) -> Transcript:
     at = words.index("serf")
     environment = dict(word.split("=", 1) for word in words[:at])
     code = next(line for line in others if line.startswith("exit: ")).removeprefix("exit: ").split()[0]
-    return Transcript(name, environment, words[at + 1:], None if code == "none" else int(code), stdout, stderr)
+    return Transcript(name, environment, words[at + 1 :], None if code == "none" else int(code), stdout, stderr)
 
 
 def _words(command: str) -> list[str]:
     """Recorded commands quote only what is empty."""
-    return ["" if word == '""' else word for word in command.split(" ")] if '"' in command else \
-        [shlex.split(word)[0] if word[:1] == "'" else word for word in command.split(" ")]
+    return (
+        ["" if word == '""' else word for word in command.split(" ")]
+        if '"' in command
+        else [shlex.split(word)[0] if word[:1] == "'" else word for word in command.split(" ")]
+    )
 
 
 def all_names() -> list[str]:
@@ -94,8 +97,8 @@ class Stage:
     """Loopback addresses in place of the recorded ones, and a directory in place of the recorded paths."""
 
     directory: Path
-    hosts: dict[str, str] = field(default_factory=dict)         # recorded -> here
-    words: dict[str, str] = field(default_factory=dict)         # further recorded text -> what is meant here
+    hosts: dict[str, str] = field(default_factory=dict)  # recorded -> here
+    words: dict[str, str] = field(default_factory=dict)  # further recorded text -> what is meant here
 
     def __post_init__(self) -> None:
         self.hosts = self.hosts or free_hosts()
@@ -118,8 +121,10 @@ class Stage:
 
     def run(self, transcript: Transcript, interrupt_after: int = 0) -> Outcome:
         """With `interrupt_after`, SIGINT follows that many lines of output."""
-        environment = {"SERF_RPC_ADDR": self.rpc, **{key: self.here(value)
-                                                      for key, value in transcript.environment.items()}}
+        environment = {
+            "SERF_RPC_ADDR": self.rpc,
+            **{key: self.here(value) for key, value in transcript.environment.items()},
+        }
         process = self.popen([self.here(word) for word in transcript.argv], environment)
         assert process.stdout is not None
         first = "".join(process.stdout.readline() for _ in range(interrupt_after))
@@ -130,9 +135,16 @@ class Stage:
 
     def popen(self, argv: Sequence[str], environment: Mapping[str, str] | None = None) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            [*SERF, *argv], cwd=ROOT, env={**os.environ, "PYTHONUNBUFFERED": "1", **(environment or {})},
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-            errors="surrogateescape", preexec_fn=die_with_parent)
+            [*SERF, *argv],
+            cwd=ROOT,
+            env={**os.environ, "PYTHONUNBUFFERED": "1", **(environment or {})},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            errors="surrogateescape",
+            preexec_fn=die_with_parent,
+        )
 
     def agent(self, argv: Sequence[str]) -> RunningAgent:
         return RunningAgent(self, argv)
@@ -147,9 +159,14 @@ class RunningAgent:
         self._err = self._out.with_suffix(".err")
         with self._out.open("wb") as out, self._err.open("wb") as err:
             self.process = subprocess.Popen(
-                [*SERF, *argv], cwd=stage.directory, stdin=subprocess.DEVNULL, stdout=out, stderr=err,
+                [*SERF, *argv],
+                cwd=stage.directory,
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=err,
                 preexec_fn=die_with_parent,
-                env={**os.environ, "PYTHONPATH": str(ROOT), "XDG_RUNTIME_DIR": str(stage.directory)})
+                env={**os.environ, "PYTHONPATH": str(ROOT), "XDG_RUNTIME_DIR": str(stage.directory)},
+            )
 
     @property
     def stdout(self) -> str:

@@ -19,8 +19,9 @@ def nested(inner):
     return st.lists(inner, max_size=20) | st.dictionaries(st.text(max_size=5), inner, max_size=20)
 
 
-SCALARS = (st.none() | st.booleans() | st.integers(-1 << 63, (1 << 64) - 1) | st.text(max_size=40)
-           | st.binary(max_size=40))
+SCALARS = (
+    st.none() | st.booleans() | st.integers(-1 << 63, (1 << 64) - 1) | st.text(max_size=40) | st.binary(max_size=40)
+)
 VALUES = st.recursive(SCALARS | st.floats(allow_nan=False), nested, max_leaves=10)
 
 
@@ -28,7 +29,7 @@ def read_all(data: bytes, step: int = 1 << 20) -> list[object]:
     reader = Reader()
     found = []
     for at in range(0, len(data), step):
-        reader.feed(data[at:at + step])
+        reader.feed(data[at : at + step])
         while (value := reader.next()) is not NOTHING:
             found.append(value)
     return found
@@ -44,8 +45,23 @@ def test_it_reads_what_msgpack_packs_however_it_is_split(value, step):
     assert read_all(msgpack.packb(value, use_bin_type=True) * 2, step) == [value, value]
 
 
-@pytest.mark.parametrize("value", ["x" * 31, "x" * 32, "x" * 255, "x" * 256, "x" * 65536, b"x" * 255, b"x" * 256,
-                                   b"x" * 65536, [0] * 15, [0] * 16, [0] * 65536, dict.fromkeys(range(70000), 1)])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "x" * 31,
+        "x" * 32,
+        "x" * 255,
+        "x" * 256,
+        "x" * 65536,
+        b"x" * 255,
+        b"x" * 256,
+        b"x" * 65536,
+        [0] * 15,
+        [0] * 16,
+        [0] * 65536,
+        dict.fromkeys(range(70000), 1),
+    ],
+)
 def test_lengths_at_the_edges_survive(value):
     data = msgpack.packb(value, use_bin_type=True)
     assert read_all(data, 1000) == read_all(pack(value)) == [value]
@@ -89,14 +105,17 @@ def test_small_pieces_of_a_long_object_cost_no_more_than_others():
     assert process_time() - began < 1.0
 
 
-@pytest.mark.parametrize("data", [
-    b"\xc1",                                # no such type
-    b"\xdd\xff\xff\xff\xff",                # an array of four billion
-    b"\xdf\xff\xff\xff\xff",
-    b"\x91" * 5000,                         # nested 5000 deep
-    b"\x81\x80\x01",                        # a map as the key of a map
-    b"\xdd\x00\x00\x20\x01" + b"\xc0" * 9000,
-])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"\xc1",  # no such type
+        b"\xdd\xff\xff\xff\xff",  # an array of four billion
+        b"\xdf\xff\xff\xff\xff",
+        b"\x91" * 5000,  # nested 5000 deep
+        b"\x81\x80\x01",  # a map as the key of a map
+        b"\xdd\x00\x00\x20\x01" + b"\xc0" * 9000,
+    ],
+)
 def test_bombs_are_malformed(data):
     unpacker = Unpacker(bytes)
     unpacker.feed(data)

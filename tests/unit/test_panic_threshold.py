@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from gossipd.panic_threshold import TOGETHER_S, present
+from gossipd.panic_threshold import TOGETHER_S, serving_members
 
 
 @dataclass
@@ -37,7 +37,9 @@ def files(names: str, story: str, runs: bool = True) -> list[str]:
             for member in everyone.values():
                 member.since, member.incarnation = now, int(member.status == "alive")
         if runs or step is steps[-1]:
-            chosen, failures = present([everyone[name] for name in sorted(selected)], everyone.values(), failures, now)
+            chosen, failures = serving_members(
+                [everyone[name] for name in sorted(selected)], everyone.values(), failures, now
+            )
             found.append("".join(member.name for member in chosen))
     return found
 
@@ -58,14 +60,17 @@ TIMES_ALONE_TELL = [
 ]
 
 
-@pytest.mark.parametrize(("names", "story", "expected"), [
-    *TIMES_ALONE_TELL,
-    ("abc", "0 failed a, 60 untagged bc", "bc -"),
-    ("abc", "0 failed a, 20 restart, 21 untagged bc", "bc bc -"),
-    ("abc", "0 failed ab, 60 restart, 99 tick", "abc abc abc"),
-    ("abc", "0 failed ab, 60 alive d, 90 untagged d", "abc cd c"),
-    ("abc", "0 failed a, 60 alive a, 90 failed ab", "bc abc abc"),
-])
+@pytest.mark.parametrize(
+    ("names", "story", "expected"),
+    [
+        *TIMES_ALONE_TELL,
+        ("abc", "0 failed a, 60 untagged bc", "bc -"),
+        ("abc", "0 failed a, 20 restart, 21 untagged bc", "bc bc -"),
+        ("abc", "0 failed ab, 60 restart, 99 tick", "abc abc abc"),
+        ("abc", "0 failed ab, 60 alive d, 90 untagged d", "abc cd c"),
+        ("abc", "0 failed a, 60 alive a, 90 failed ab", "bc abc abc"),
+    ],
+)
 def test_failed_members_stay_only_if_they_failed_together_and_outnumber_the_living(names, story, expected):
     assert [found or "-" for found in files(names, story)] == expected.split()
 
@@ -77,17 +82,17 @@ def test_a_new_file_has_the_same_members_as_one_that_followed_each_change(names,
 
 def test_a_failed_member_at_the_address_of_a_live_one_is_out_and_does_not_count():
     a, b, c, other = Member("a", "1", "failed"), Member("b", "2", "failed"), Member("c", "3"), Member("other", "1")
-    assert present([a, b, c], [a, b, c], {}, 1.0)[0] == [a, b, c]
-    assert present([a, b, c], [a, b, c, other], {}, 1.0)[0] == [c]
+    assert serving_members([a, b, c], [a, b, c], {}, 1.0)[0] == [a, b, c]
+    assert serving_members([a, b, c], [a, b, c, other], {}, 1.0)[0] == [c]
 
 
 def test_with_serfs_agent_a_member_has_failed_when_that_is_first_seen():
     a, b, c = members = [Member(name, name, since=None, incarnation=None) for name in "abc"]
     a.status = "failed"
-    _, failures = present(members, members, {}, 0.0)
+    _, failures = serving_members(members, members, {}, 0.0)
     b.status = "failed"
-    assert present(members, members, failures, 10.0)[0] == members
-    assert present(members, members, failures, 30.0)[0] == [c]
+    assert serving_members(members, members, failures, 10.0)[0] == members
+    assert serving_members(members, members, failures, 30.0)[0] == [c]
 
 
 @pytest.mark.parametrize("seed", range(50))

@@ -16,7 +16,7 @@ def test_a_daemon_without_rights_uses_the_users_runtime_directory(monkeypatch):
 @pytest.fixture
 def shared(monkeypatch, tmp_path_factory):
     """What stands for /tmp, for a user without XDG_RUNTIME_DIR; and /run/user is empty."""
-    tmp_path = tmp_path_factory.mktemp("s")     # the path of a socket may have 107 bytes
+    tmp_path = tmp_path_factory.mktemp("s")  # the path of a socket may have 107 bytes
     monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
     for name, constant in (("user", "RUNTIME_DIRS"), ("tmp", "SHARED_DIR")):
         (tmp_path / name).mkdir()
@@ -72,8 +72,11 @@ def test_the_packaged_daemon_comes_first_and_is_named_if_there_is_none(shared):
 
 def test_a_socket_beside_that_directory_needs_no_private_one(shared):
     usual = f"{shared}/gossipd-{os.getuid()}"
-    assert [name for name in ("/rpc.sock", "-8f3a/rpc.sock", ".sock", "-lab.sock", "0/rpc.sock")
-            if paths.is_in_shared_dir(usual + name)] == ["/rpc.sock", "-8f3a/rpc.sock"]
+    assert [
+        name
+        for name in ("/rpc.sock", "-8f3a/rpc.sock", ".sock", "-lab.sock", "0/rpc.sock")
+        if paths.is_in_shared_dir(usual + name)
+    ] == ["/rpc.sock", "-8f3a/rpc.sock"]
 
 
 def test_only_an_own_directory_that_others_cannot_write_to_is_private(tmp_path):

@@ -17,19 +17,19 @@ from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import MDNS_PORT, Link
 from gossipd.core.mdns.messages import PTR, Packet, Question, Record, decode, encode
 from gossipd.core.mdns.peers import Peers
-from gossipd.core.mdns.service import TTL_S, Service, folded
+from gossipd.core.mdns.service import TTL_S, ServiceRecords, folded
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.errors import WireError
 
-ANNOUNCEMENTS = 3                   # after 0, 1 and 3 s (RFC 6762 §8.3)
-FIRST_QUERY_S = (0.02, 0.12)        # random, so that machines that start together spread theirs (RFC 6762 §5.2)
-QUERY_PAUSE_S = 1.0                 # doubles up to one of these:
-QUERY_PAUSE_ALONE_S = 60.0          # there are no other members, or some failed: Serf's pause
-QUERY_PAUSE_COMPLETE_S = 300.0      # all members are alive
-RESPONSE_DELAY_S = (0.02, 0.12)     # before responses to the group (RFC 6762 §6)
-RESPONSE_PAUSE_S = 1.0              # between responses to the group
-PACKETS_PER_S, PACKETS_BURST = 100.0, 300.0     # that are decoded
-PACKET_BYTES = 256                              # a large packet counts as several of this size
+ANNOUNCEMENTS = 3  # after 0, 1 and 3 s (RFC 6762 §8.3)
+FIRST_QUERY_S = (0.02, 0.12)  # random, so that machines that start together spread theirs (RFC 6762 §5.2)
+QUERY_PAUSE_S = 1.0  # doubles up to one of these:
+QUERY_PAUSE_ALONE_S = 60.0  # there are no other members, or some failed: Serf's pause
+QUERY_PAUSE_COMPLETE_S = 300.0  # all members are alive
+RESPONSE_DELAY_S = (0.02, 0.12)  # before responses to the group (RFC 6762 §6)
+RESPONSE_PAUSE_S = 1.0  # between responses to the group
+PACKETS_PER_S, PACKETS_BURST = 100.0, 300.0  # that are decoded
+PACKET_BYTES = 256  # a large packet counts as several of this size
 RESPONSES_PER_S, RESPONSES_BURST = 20.0, 100.0  # to single nodes
 
 
@@ -69,7 +69,11 @@ class Discovery:
     """
 
     def __init__(
-        self, service: Service, members: Callable[[], tuple[int, int]], families: Iterable[bool], rng: Random,
+        self,
+        service: ServiceRecords,
+        members: Callable[[], tuple[int, int]],
+        families: Iterable[bool],
+        rng: Random,
         count: Callable[[str], None],
     ) -> None:
         self.service = service
@@ -79,8 +83,8 @@ class Discovery:
         self._families = tuple(families)
         self._timers: TimerQueue[str] = TimerQueue()
         self._announcement = service.announcement()
-        self._pending: dict[Record, None] = {}          # for the next response to the group
-        self._announcements = self._queries = 0         # since the links last changed
+        self._pending: dict[Record, None] = {}  # for the next response to the group
+        self._announcements = self._queries = 0  # since the links last changed
         self._last_query_at = self._responded = -inf
         self._last_query = b""
         self._packets = TokenBucket(PACKETS_PER_S, PACKETS_BURST)
@@ -108,7 +112,7 @@ class Discovery:
                 case "query":
                     self._query(now, out)
                 case _:
-                    records, self._pending = [*self._pending], {}       # first: should this raise, others are answered
+                    records, self._pending = [*self._pending], {}  # first: should this raise, others are answered
                     self._tell_group(encode(Packet(response=True, records=records)), now, out)
 
     def receive(self, data: bytes, source: Address, link: Link, to_group: bool, now: float, out: list[Action]) -> None:
@@ -116,7 +120,7 @@ class Discovery:
         if link not in self.links or not self.service.may_concern(data):
             return
         if data in (self._announcement, self._last_query):
-            return      # our own: the group includes the sender
+            return  # our own: the group includes the sender
         if not self._packets.take(now, 1 + len(data) // PACKET_BYTES):
             self._count("mdns packet dropped")
             return
@@ -127,7 +131,7 @@ class Discovery:
             return
         if not packet.response:
             self._receive_query(packet, source, link, now, out)
-        elif source[1] == MDNS_PORT and (to_group or link.has(source[0])):      # RFC 6762 §6, §11
+        elif source[1] == MDNS_PORT and (to_group or link.has(source[0])):  # RFC 6762 §6, §11
             self._receive_response(packet, source[0], link, now, out)
         else:
             self._count("mdns response not from this link")
@@ -140,7 +144,7 @@ class Discovery:
     def move(self, address: Address, now: float, out: list[Action]) -> None:
         """This node has another address: withdraw its records, and announce the new ones."""
         self.goodbye(now, out)
-        self.service = Service(self.service.cluster, self.service.node, address)
+        self.service = ServiceRecords(self.service.cluster, self.service.node, address)
         self._announcement, self._announcements = self.service.announcement(), 0
         self._timers.set("announce", now)
 
@@ -166,12 +170,15 @@ class Discovery:
             self._timers.set("announce", now + 2 ** (self._announcements - 1))
 
     def _query(self, now: float, out: list[Action]) -> None:
-        self._timers.set("query", now + QUERY_PAUSE_ALONE_S)        # should this raise
+        self._timers.set("query", now + QUERY_PAUSE_ALONE_S)  # should this raise
         self._send_query(now, out)
-        out.append(Found(self.peers.addresses(now)))        # some may have expired
+        out.append(Found(self.peers.addresses(now)))  # some may have expired
         others, failed = self._members()
-        longest = (max(QUERY_PAUSE_COMPLETE_S, 2.0 * others) if others and not failed
-                   else max(QUERY_PAUSE_ALONE_S, 1.0 * others))
+        longest = (
+            max(QUERY_PAUSE_COMPLETE_S, 2.0 * others)
+            if others and not failed
+            else max(QUERY_PAUSE_ALONE_S, 1.0 * others)
+        )
         pause = min(longest, QUERY_PAUSE_S * 2 ** min(self._queries, 20))
         self._queries += 1
         self._timers.set("query", now + pause * self._rng.uniform(0.9, 1.1))
@@ -188,18 +195,21 @@ class Discovery:
         if not records or link not in self._links_to_announce_on() or self._is_known(packet, records):
             return
         if source[1] == MDNS_PORT:
-            if not self._pending:       # one response for all queries that arrive meanwhile
+            if not self._pending:  # one response for all queries that arrive meanwhile
                 soonest = now + self._rng.uniform(*RESPONSE_DELAY_S)
                 self._timers.set("respond", max(soonest, self._responded + RESPONSE_PAUSE_S))
             self._pending |= records
-        elif link.has(source[0]) and self._responses.take(now):     # a legacy query (RFC 6762 §6.7)
+        elif link.has(source[0]) and self._responses.take(now):  # a legacy query (RFC 6762 §6.7)
             plain = [replace(record, flush=False) for record in records]
             out.append(SendResponse(link, encode(Packet(packet.id, True, packet.questions[:1], plain)), source))
 
     def _is_known(self, packet: Packet, records: dict[Record, None]) -> bool:
         """The query lists our record among the known answers, with enough time to live (RFC 6762 §7.1)."""
-        known = [folded(record.target, self.service.name) for record in packet.records
-                 if record.type == PTR and 2 * record.ttl >= TTL_S]
+        known = [
+            folded(record.target, self.service.name)
+            for record in packet.records
+            if record.type == PTR and 2 * record.ttl >= TTL_S
+        ]
         return self.service.pointer in records and folded(self.service.instance, self.service.name) in known
 
     # --- received responses ------------------------------------------------------------------------------------------

@@ -33,4 +33,4 @@ class Link:
         if isinstance(address, IPv4Address):
             broadcasts = [network.broadcast_address for network in self.networks if network.num_addresses > 2]
             return 0 < address.packed[0] < 224 and address not in broadcasts
-        return not address.is_link_local        # gossip has no scopes
+        return not address.is_link_local  # gossip has no scopes

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from gossipd.core.addresses import Address
 
-PEERS_MAX = 2048                    # then those are forgotten that were found longest ago
+PEERS_MAX = 2048  # then those are forgotten that were found longest ago
 TTL_MAX_S = 4500
 
 
@@ -14,15 +14,15 @@ TTL_MAX_S = 4500
 class Peer:
     name: str
     address: Address
-    source: str                     # host that sent the last response about it
-    heard: float                    # when: seconds, monotonic
+    source: str  # host that sent the last response about it
+    heard: float  # when: seconds, monotonic
     expires: float
-    interfaces: dict[str, float]    # last response on each
+    interfaces: dict[str, float]  # last response on each
 
 
 class Peers:
     def __init__(self) -> None:
-        self._peers: dict[Address, Peer] = {}       # the latest response last
+        self._peers: dict[Address, Peer] = {}  # the latest response last
 
     def found(self, name: str, address: Address, ttl: int, source: str, interface: str, now: float) -> None:
         """A response announces this member."""

@@ -23,8 +23,8 @@ from gossipd.core.mdns.messages import (
 )
 from gossipd.text import to_bytes, to_text
 
-HOST_ADDRESSES_MAX = 8          # of one host in a packet: each of its servers is a peer at each
-TTL_S = 120                                             # Serf's
+HOST_ADDRESSES_MAX = 8  # of one host in a packet: each of its servers is a peer at each
+TTL_S = 120  # Serf's
 SERVICES: Name = (b"_services", b"_dns-sd", b"_udp", b"local")
 """A question for this name asks which services there are (RFC 6763 §9)."""
 
@@ -38,14 +38,14 @@ def folded(name: Name, service: Name) -> Name:
     """For comparisons, as DNS ignores letter case. The cluster in a name like `service` keeps its own: Serf's clusters
     `app` and `App` are two, and its agents join whoever responds."""
     cluster, end = max(0, len(name) - len(service)), max(0, len(name) - 2)
-    return (*lower(name[:cluster]), *name[cluster:end], *lower(name[max(cluster, end):]))
+    return (*lower(name[:cluster]), *name[cluster:end], *lower(name[max(cluster, end) :]))
 
 
 def lower(name: Name) -> Name:
     return tuple(label.lower() for label in name)
 
 
-class Service:
+class ServiceRecords:
     """`node` at the numeric `address` (what it advertises) is a member of `cluster`.
 
     Its host name is invented, as the machine's own may belong to another responder.
@@ -68,7 +68,7 @@ class Service:
 
     def may_concern(self, data: bytes) -> bool:
         """A cheap test that ignores most packets of other services. Single labels are never compressed."""
-        data = data.lower()         # lengths and pointers are no letters
+        data = data.lower()  # lengths and pointers are no letters
         return any(mark in data for mark in self._marks)
 
     def answer(self, question: Question) -> list[Record]:
@@ -77,8 +77,9 @@ class Service:
         if name == self.name:
             return self.records if kind in (PTR, ANY) else []
         if name == folded(self.instance, self.name):
-            return {SRV: [self.server, self.place], TXT: [self.about],
-                    ANY: [self.server, self.place, self.about]}.get(kind, [])
+            return {SRV: [self.server, self.place], TXT: [self.about], ANY: [self.server, self.place, self.about]}.get(
+                kind, []
+            )
         if name == self.host:
             return [self.place] if kind in (self.place.type, ANY) else []
         return [self._kind] if lower(question.name) == SERVICES and kind in (PTR, ANY) else []
@@ -101,7 +102,7 @@ class Service:
                 yield self._node_name(record.target)
 
     def _node_name(self, instance: Name) -> str:
-        """"" for no instance of this service. Serf does not escape dots, so a node's name may be several labels."""
+        """ "" for no instance of this service. Serf does not escape dots, so a node's name may be several labels."""
         length = len(instance) - len(self.name)
         if length <= 0 or folded(instance[length:], self.name) != self.name:
             return ""
@@ -118,7 +119,7 @@ class Service:
 def _label(node: str) -> bytes:
     """The node's name as one label; a long one is cut, and a checksum makes it unique."""
     name = to_bytes(node)
-    return name if len(name) <= LABEL_BYTES_MAX else name[:LABEL_BYTES_MAX - 9] + f"-{_checksum(node)}".encode()
+    return name if len(name) <= LABEL_BYTES_MAX else name[: LABEL_BYTES_MAX - 9] + f"-{_checksum(node)}".encode()
 
 
 def _checksum(text: str) -> str:

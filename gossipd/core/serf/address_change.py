@@ -23,41 +23,47 @@ from gossipd.core.addresses import Address, format_address, unpack_ip
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.roster import Roster
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import ALIVE, Member
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.core.wire.messages import Alive, Dead
 
-STEP_S = 0.1                    # between the messages above
-REPEAT_S = 1.0                  # after the first alive message with the new address
-PAUSE_S = 1.5                   # until the next time: the members agree within it
+STEP_S = 0.1  # between the messages above
+REPEAT_S = 1.0  # after the first alive message with the new address
+PAUSE_S = 1.5  # until the next time: the members agree within it
 RECLAIMS_PER_S, RECLAIMS_AT_ONCE = 0.1, 3
 """A peer may invent old records of us, and each time all members see us leave and join."""
-PINGS = 3                       # to the former address, so that one lost packet does not decide
-LOOKS, LOOK_MEMBERS = 3, 16     # push/pulls after a change of address: how often, and with how many members
+PINGS = 3  # to the former address, so that one lost packet does not decide
+LOOKS, LOOK_MEMBERS = 3, 16  # push/pulls after a change of address: how often, and with how many members
 LOOK_S, NEXT_LOOK_S = 1.0, 5.0  # before the first, also while there are no members; before a further one
-SILENT_S = 5.0                  # so long after the pings a report is believed
-FORMER_MAX = 16                 # addresses
-RENAMED_PAUSE_S = 1.0           # from a join until old names leave: our clock has caught up by then
+SILENT_S = 5.0  # so long after the pings a report is believed
+FORMER_MAX = 16  # addresses
+RENAMED_PAUSE_S = 1.0  # from a join until old names leave: our clock has caught up by then
 
 
-class Move:
-    def __init__(self, lower: Membership, roster: Roster, localnode: LocalNode, timers: TimerQueue[Hashable],
-                 former: Address | None) -> None:
+class AddressChange:
+    def __init__(
+        self,
+        lower: Memberlist,
+        roster: Roster,
+        local_node: LocalNode,
+        timers: TimerQueue[Hashable],
+        former: Address | None,
+    ) -> None:
         """`former`: the address of this node in its own snapshot."""
-        self._lower, self._roster, self._localnode, self._timers = lower, roster, localnode, timers
+        self._memberlist, self._roster, self._localnode, self._timers = lower, roster, local_node, timers
         self._former: dict[Address, float] = {} if former is None else {former: -inf}
         """Since when nobody with our name responds there: seconds, monotonic."""
         self._pinging: dict[Address, None] = {}
-        self._known: Alive | None = None        # reported while its address was pinged
-        self._next = 0.0                        # not before: seconds, monotonic
-        self._looks = 0                         # still to do
+        self._known: Alive | None = None  # reported while its address was pinged
+        self._next = 0.0  # not before: seconds, monotonic
+        self._looks = 0  # still to do
         self._reclaims = TokenBucket(RECLAIMS_PER_S, RECLAIMS_AT_ONCE)
         self._leave: Dead
 
     def start(self, now: float, out: list[Effect]) -> None:
         """Ping the former address in time: the first member that responds to us will report it."""
-        self._former.pop(self._lower.local.address, None)
+        self._former.pop(self._memberlist.local.address, None)
         if self._former:
             self._look_soon(now)
         for address in list(self._former):
@@ -70,42 +76,46 @@ class Move:
     def _look(self, now: float, out: list[Effect]) -> None:
         """Push/pull with some members: those that still have the old record report it. The one that we joined may have
         started as late as we, and know only the new address."""
-        others = self._lower.members.pick(LOOK_MEMBERS, lambda m: m.state == ALIVE and m is not self._lower.local)
+        others = self._memberlist.members.pick(
+            LOOK_MEMBERS, lambda m: m.state == ALIVE and m is not self._memberlist.local
+        )
         if self._roster.leaving or not self._looks:
             return
         self._timers.set(self._look, now + (NEXT_LOOK_S if others else LOOK_S))
         if others:
             self._looks -= 1
-            self._lower.join([member.address for member in others], lambda reached, failures, now, out: None, now, out)
+            self._memberlist.join(
+                [member.address for member in others], lambda reached, failures, now, out: None, now, out
+            )
 
     def to(self, addr: bytes, port: int, now: float, out: list[Effect]) -> None:
         """The address of this node has changed."""
-        local = self._lower.local
+        local = self._memberlist.local
         if (addr, port) == (local.addr, local.port):
             return
         before = Alive(local.incarnation, local.name, local.addr, local.port, local.meta, local.vsn)
         self._former.pop(local.address, None)
         # without members we have had no network either: the address has to be pinged before a report of it counts
-        self._former[local.address] = now if self._lower.anyone_up() else -inf
+        self._former[local.address] = now if self._memberlist.anyone_up() else -inf
         if len(self._former) > FORMER_MAX:
             del self._former[next(iter(self._former))]
         local.move(addr, port)
         self._former.pop(local.address, None)
         self._roster.updated(local, now, out)
         self._look_soon(now)
-        if self._lower.anyone_up():
+        if self._memberlist.anyone_up():
             self._begin(before, now, out)
 
     def was_at(self, address: Address) -> bool:
         """Whether a record of us with this address is merely old, or written in another form."""
-        return address in self._former or address == self._lower.local.address
+        return address in self._former or address == self._memberlist.local.address
 
     def on_old_record(self, known: Alive, now: float, out: list[Effect]) -> bool:
         """A member that we connected to knows this node like that. False if that is no former address of ours."""
         address = unpack_ip(known.addr), known.port
         if not self.was_at(address):
             return False
-        if address == self._lower.local.address or now < self._former[address] + SILENT_S:
+        if address == self._memberlist.local.address or now < self._former[address] + SILENT_S:
             self._reclaim(known, now, out)
         else:
             self._known = known
@@ -133,13 +143,13 @@ class Move:
 
         self._pinging[address] = None
         for _ in range(PINGS):
-            self._lower.ping(self._lower.local.name, address, pinged, now, out)
+            self._memberlist.ping(self._memberlist.local.name, address, pinged, now, out)
 
     def _reclaim(self, known: Alive, now: float, out: list[Effect]) -> None:
         if now < self._next:
             self._timers.set(self._look, self._next)
         elif self._reclaims.take(now):
-            address, here = (unpack_ip(known.addr), known.port), self._lower.local.address
+            address, here = (unpack_ip(known.addr), known.port), self._memberlist.local.address
             what = f"its former address {format_address(address)}" if address != here else "its address in another form"
             out.append(Notice(INFO, f"members know this node at {what}: informing them"))
             self._begin(known, now, out)
@@ -149,8 +159,8 @@ class Move:
         if self._roster.leaving:
             return
         self._next = now + PAUSE_S
-        alive, self._leave = self._lower.last_words_at(known)
-        self._lower.broadcast_own(alive, now, out)
+        alive, self._leave = self._memberlist.handover_messages(known)
+        self._memberlist.broadcast_own(alive, now, out)
         self._timers.set(self._announce_leave, now + STEP_S)
 
     def _announce_leave(self, now: float, out: list[Effect]) -> None:
@@ -160,25 +170,25 @@ class Move:
 
     def _send_leave(self, now: float, out: list[Effect]) -> None:
         if not self._roster.leaving:
-            self._lower.broadcast_own(self._leave, now, out)
+            self._memberlist.broadcast_own(self._leave, now, out)
             for delay_s in (0.0, REPEAT_S):
                 self._timers.set((self._come_back, delay_s), now + STEP_S + delay_s)
 
     def _come_back(self, delay_s: float, now: float, out: list[Effect]) -> None:
         if not self._roster.leaving:
-            self._lower.announce(now, out)
+            self._memberlist.announce(now, out)
             self._roster.announce_alive(now)
 
 
 class OldNames:
     """Another name at our own address, in the snapshot or in the cluster, can only be a former one of ours."""
 
-    def __init__(self, lower: Membership, roster: Roster, localnode: LocalNode, timers: TimerQueue[Hashable]) -> None:
-        self._lower, self._roster, self._localnode, self._timers = lower, roster, localnode, timers
+    def __init__(self, lower: Memberlist, roster: Roster, local_node: LocalNode, timers: TimerQueue[Hashable]) -> None:
+        self._memberlist, self._roster, self._localnode, self._timers = lower, roster, local_node, timers
         self.names: dict[str, None] = {}
 
     def joined(self, member: Member, now: float) -> None:
-        local = self._lower.local
+        local = self._memberlist.local
         if member is local:
             return
         if member.address == local.address:
@@ -190,5 +200,5 @@ class OldNames:
         names, self.names = self.names, {}
         for name in names if not self._roster.leaving else ():
             member = self._roster.table.get(name)
-            if member is None or member.address == self._lower.local.address:    # else another machine has it
+            if member is None or member.address == self._memberlist.local.address:  # else another machine has it
                 self._localnode.end(name, now, out, prune=False)

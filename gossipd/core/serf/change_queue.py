@@ -13,13 +13,13 @@ T = TypeVar("T")
 CHANGES_MAX = 64
 """Changes in one queue."""
 
-Kept = Callable[[str, float, list[Effect]], None]
+OnSaved = Callable[[str, float, list[Effect]], None]
 """("" or why writing failed, now, out)"""
-Save = Callable[[T, Kept, float, list[Effect]], None]
+Save = Callable[[T, OnSaved, float, list[Effect]], None]
 """(content, done, now, out): write it, then call `done`, now or later. There is no further call before that."""
 
 
-def stays_in_memory(what: object, kept: Kept, now: float, out: list[Effect]) -> None:
+def stays_in_memory(what: object, kept: OnSaved, now: float, out: list[Effect]) -> None:
     """For a node without a file."""
     kept("", now, out)
 
@@ -29,9 +29,9 @@ class ChangeQueue(Generic[T]):
 
     def __init__(self, what: str, save: Save[T]) -> None:
         self._what, self._save = what, save
-        self._waiting: deque[tuple[Callable[[], T | None], Kept]] = deque()     # the first one is being kept
+        self._waiting: deque[tuple[Callable[[], T | None], OnSaved]] = deque()  # the first one is being kept
 
-    def change(self, after: Callable[[], T | None], over: Kept, now: float, out: list[Effect]) -> None:
+    def change(self, after: Callable[[], T | None], over: OnSaved, now: float, out: list[Effect]) -> None:
         """When it is this change's turn, `after` returns the new content, or None if nothing changes; it may raise
         CommandError. Once that is written, `over` makes the change, or gets the error. Raises CommandError if the
         change fails at once."""
@@ -55,7 +55,7 @@ class ChangeQueue(Generic[T]):
         try:
             over(failure, now, out)
         except Exception:
-            over("internal error", now, out)        # this command gets a reply, and the next change starts
+            over("internal error", now, out)  # this command gets a reply, and the next change starts
             raise
         finally:
             self._waiting.popleft()

@@ -17,15 +17,15 @@ from gossipd.errors import WireError
 DIMENSIONS = 8
 ERROR_MAX = 1.5
 CE = CC = 0.25
-WINDOW = 20                     # adjustment samples
-HEIGHT_MIN = 1e-5               # seconds
-LATENCIES = 3                   # round trips of each node, for the median
+WINDOW = 20  # adjustment samples
+HEIGHT_MIN = 1e-5  # seconds
+LATENCIES = 3  # round trips of each node, for the median
 GRAVITY_RHO = 150.0
 ZERO = 1e-6
 RTT_NS_MAX = 10_000_000_000
 DISTANCE_NS_MAX = (1 << 63) - 1
 
-PEER_SECONDS_MAX = 100.0        # larger components are refused
+PEER_SECONDS_MAX = 100.0  # larger components are refused
 PEER_ERROR_MAX = 10.0
 _VERSION = b"\x01"
 _NUMBERS = frozenset((float, int))
@@ -71,8 +71,12 @@ def decode_coordinate(payload: bytes) -> Coordinate:
     vec = take_list(fields, b"Vec")
     if len(vec) != DIMENSIONS or not _NUMBERS.issuperset(map(type, vec)):
         raise WireError(BAD_FIELD, "coordinate dimensions")
-    peer = Coordinate(tuple(map(float, vec)), take_float(fields, b"Error"),    # type: ignore[arg-type]
-                      take_float(fields, b"Adjustment"), take_float(fields, b"Height"))
+    peer = Coordinate(
+        tuple(map(float, vec)),  # type: ignore[arg-type]
+        take_float(fields, b"Error"),
+        take_float(fields, b"Adjustment"),
+        take_float(fields, b"Height"),
+    )
     if not believable(peer):
         raise WireError(BAD_FIELD, "absurd coordinate")
     return peer
@@ -81,8 +85,15 @@ def decode_coordinate(payload: bytes) -> Coordinate:
 def believable(peer: Coordinate) -> bool:
     """Finite values can still be so large that they would spoil all coordinates of the cluster."""
     low, high = -PEER_SECONDS_MAX, PEER_SECONDS_MAX
-    return (len(peer.vec) == DIMENSIONS and peer.is_finite() and low <= min(peer.vec) and max(peer.vec) <= high
-            and low <= peer.adjustment <= high and 0.0 <= peer.height <= high and 0.0 <= peer.error <= PEER_ERROR_MAX)
+    return (
+        len(peer.vec) == DIMENSIONS
+        and peer.is_finite()
+        and low <= min(peer.vec)
+        and max(peer.vec) <= high
+        and low <= peer.adjustment <= high
+        and 0.0 <= peer.height <= high
+        and 0.0 <= peer.error <= PEER_ERROR_MAX
+    )
 
 
 class Coordinates:
@@ -94,7 +105,7 @@ class Coordinates:
         self.coordinate = ORIGIN
         self.ack_payload = encode_coordinate(ORIGIN) if enabled else b""
         self.resets = 0
-        self._peers: dict[str, bytes] = {}      # as received: a quarter of the decoded size
+        self._peers: dict[str, bytes] = {}  # as received: a quarter of the decoded size
         self._latencies: dict[str, tuple[float, ...]] = {}
         self._window = [0.0] * WINDOW
         self._window_at = 0
@@ -135,12 +146,12 @@ class Coordinates:
     def _reset(self) -> None:
         self.resets += 1
         self.coordinate = ORIGIN
-        self._window = [0.0] * WINDOW       # Serf keeps it, and so resets again at each of the next 19 updates
+        self._window = [0.0] * WINDOW  # Serf keeps it, and so resets again at each of the next 19 updates
 
     def _filter(self, name: str, rtt_s: float) -> float:
         latencies = (*self._latencies.get(name, ()), rtt_s)[-LATENCIES:]
         self._latencies[name] = latencies
-        return sorted(latencies)[len(latencies) // 2]       # the larger of two
+        return sorted(latencies)[len(latencies) // 2]  # the larger of two
 
     def _attract(self, peer: Coordinate, rtt_s: float) -> Coordinate:
         c = self.coordinate

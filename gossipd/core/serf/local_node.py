@@ -13,9 +13,9 @@ from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.tags import encode_tags
-from gossipd.core.serf.user_events import Hold
+from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.broadcasts import Done
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError
@@ -47,23 +47,32 @@ FAILURES_SHOWN = 5
 """In the log, for a join that succeeded with other addresses."""
 
 SaveTags = Save[Mapping[str, str]]
-Then = Callable[[bool, float, list[Effect]], None]
+OnSent = Callable[[bool, float, list[Effect]], None]
 """(was it sent in full, now, out)"""
 
 
 class LocalNode:
-    def __init__(self, config: SerfConfig, lower: Membership, roster: Roster, clock: LamportClock, queues: Queues,
-                 save_tags: SaveTags, timers: TimerQueue[Hashable], hold: Hold,
-                 flush: Callable[[list[Effect]], None]) -> None:
+    def __init__(
+        self,
+        config: SerfConfig,
+        lower: Memberlist,
+        roster: Roster,
+        clock: LamportClock,
+        queues: Queues,
+        save_tags: SaveTags,
+        timers: TimerQueue[Hashable],
+        hold: JoinEventBuffer,
+        flush: Callable[[list[Effect]], None],
+    ) -> None:
         """`flush` delivers the events that the coalescers hold."""
         self._hold, self._flush = hold, flush
-        self._config, self._lower, self._roster, self._clock = config, lower, roster, clock
+        self._config, self._memberlist, self._roster, self._clock = config, lower, roster, clock
         self._queues, self._timers = queues, timers
         self._tag_changes = ChangeQueue("tags", save_tags)
-        self.leave_sent: Done       # ends the present wait of a leave
-        self.left = False           # after `Roster.leaving`
-        self.ignoring_old = 0       # joins in progress without replay of older user events
-        self._leave_id = 0          # of the command
+        self.leave_sent: Done  # ends the present wait of a leave
+        self.left = False  # after `Roster.leaving`
+        self.ignoring_old = 0  # joins in progress without replay of older user events
+        self._leave_id = 0  # of the command
         self.tags: Mapping[str, str] = dict(config.tags)
         self.meta = encode_tags(config.tags, config.protocol)
 
@@ -92,17 +101,17 @@ class LocalNode:
                 out.append(Notice(WARNING, f"joined, but some addresses failed count={len(failures)} error={shown!r}"))
             then(reached, failures, now, out)
 
-        join = self._lower.ping_and_join if command.ping else self._lower.join
+        join = self._memberlist.ping_and_join if command.ping else self._memberlist.join
         join(command.addresses, done, now, out)
         if not command.replay:
-            self.ignoring_old += 1      # not if `join` raises: `done` is never called then
+            self.ignoring_old += 1  # not if `join` raises: `done` is never called then
             if self.ignoring_old and not self._roster.anyone_else_alive():
                 self._hold.start(now)
 
     def announce_leave(self, now: float) -> None:
         """Broadcast a leave intent that `Roster.announce_alive` takes back soon (move.py)."""
-        local, ltime = self._lower.config.name, self._clock.increment()
-        self._roster.join_intent(local, self._clock.time, now)      # so that we do not refute it ourselves
+        local, ltime = self._memberlist.config.name, self._clock.increment()
+        self._roster.join_intent(local, self._clock.time, now)  # so that we do not refute it ourselves
         self._queues.send(self._clock, encode_leave(LeaveIntent(ltime, local)), now)
 
     # leave: broadcast the leave intent, then the leave message, then respond to probes for a while
@@ -114,7 +123,9 @@ class LocalNode:
         if self._roster.leaving:
             raise CommandError("Leave already in progress")
         self._roster.leaving, self._leave_id = True, id
-        message, others = self._apply_leave(LeaveIntent(0, self._lower.config.name, returns=command.returns), now, out)
+        message, others = self._apply_leave(
+            LeaveIntent(0, self._memberlist.config.name, returns=command.returns), now, out
+        )
         if others:
             self.leave_sent = self._wait(self._send_leave, now)
             self._queues.send(self._clock, message, now, self.leave_sent)
@@ -125,7 +136,7 @@ class LocalNode:
         if not sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave intent"))
         self.leave_sent = self._wait(self._linger, now)
-        self._lower.leave(self.leave_sent, now, out)
+        self._memberlist.leave(self.leave_sent, now, out)
 
     def _linger(self, sent: bool, now: float, out: list[Effect]) -> None:
         if not sent:
@@ -176,9 +187,10 @@ class LocalNode:
     def set_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:
         """The old tags stay if the new ones are too long or cannot be saved, or if this node leaves. Raises
         CommandError if that is known at once."""
+
         def over(failure: str, now: float, out: list[Effect]) -> None:
             if not failure and self._roster.leaving:
-                failure = TAGS_NOT_SENT         # it began to leave while they were saved
+                failure = TAGS_NOT_SENT  # it began to leave while they were saved
             if failure:
                 out.append(Reply(id, error=failure))
             else:
@@ -205,14 +217,15 @@ class LocalNode:
         def over(sent: bool, now: float, out: list[Effect]) -> None:
             out.append(Reply(id, error="" if sent else TAGS_NOT_SENT))
 
-        self._lower.update_meta(self._wait(over, now), now, out)
+        self._memberlist.update_meta(self._wait(over, now), now, out)
 
-    def _wait(self, then: Then, now: float) -> Done:
+    def _wait(self, then: OnSent, now: float) -> Done:
         """`then` runs once: when the returned function was called, or after the broadcast timeout.
 
         A queue reports the last transmission while it fills a packet, where no effect may be added, so `then` runs from
         a timer, immediately.
         """
+
         def done(at: float) -> None:
             if (then, False) in self._timers:
                 self._timers.cancel((then, False))

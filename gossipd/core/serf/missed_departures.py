@@ -8,22 +8,24 @@ from gossipd.core.addresses import Address, pack_ip
 from gossipd.core.effects import Effect
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN
 from gossipd.core.serf.roster import Roster
-from gossipd.core.serf.snapshot import Restored
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import LEFT, Member, Status
 from gossipd.core.timers import TimerQueue
 from gossipd.core.troubles import GONE
 
-SETTLE_S = 10.0             # after the first contact: a second push/pull follows a join after 5 s at most
-ALONE_MAX_S = 60.0          # the network may be up later than this node
+SETTLE_S = 10.0  # after the first contact: a second push/pull follows a join after 5 s at most
+ALONE_MAX_S = 60.0  # the network may be up later than this node
 LOOK_PAUSE_S = 1.0
 
 
-class Absent:
+class MissedDepartures:
     """Lists the members of the snapshot that are not found again: as left if another member says so, else as failed."""
 
-    def __init__(self, restored: Restored, lower: Membership, roster: Roster, timers: TimerQueue[Hashable]) -> None:
-        self._restored, self._lower, self._roster, self._timers = restored, lower, roster, timers
+    def __init__(
+        self, restored: RestoredState, lower: Memberlist, roster: Roster, timers: TimerQueue[Hashable]
+    ) -> None:
+        self._restored, self._memberlist, self._roster, self._timers = restored, lower, roster, timers
         self._started = self._alone_until = 0.0
 
     def start(self, now: float) -> None:
@@ -49,7 +51,7 @@ class Absent:
             if name in roster.table or name in roster.pruned or not (was_alive or name in restored.tags):
                 continue
             record = _record(name, address, restored.tags.get(name, b""), now)
-            if self._lower.members.is_up_at(address):       # it has another name now
+            if self._memberlist.members.is_up_at(address):  # it has another name now
                 record.state = LEFT
             roster.missing(record, MEMBER_JOIN if was_alive else MEMBER_FAILED, now, out)
 

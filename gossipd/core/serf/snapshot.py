@@ -30,8 +30,8 @@ from gossipd.core.serf.lamport import ADOPTED_MAX
 from gossipd.text import to_bytes, to_text
 
 LTIME_BITS = 64
-WARNINGS_MAX = 10               # logged; further ones are only counted
-LINE_BYTES_MAX = 65536          # longer lines are ignored; a name has 255 bytes at most
+WARNINGS_MAX = 10  # logged; further ones are only counted
+LINE_BYTES_MAX = 65536  # longer lines are ignored; a name has 255 bytes at most
 MEMBERS_MAX = 65536
 _ALIVE, _NOT_ALIVE, _FAILED = b"alive: ", b"not-alive: ", b"# failed: "
 _CLOCK, _EVENT_CLOCK, _QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock: "
@@ -42,27 +42,28 @@ _LEAVE = b"leave"
 
 
 @dataclass(slots=True)
-class Restored:
+class RestoredState:
     """Content of a snapshot. Addresses are text, `host:port`."""
 
     alive: dict[str, str] = field(default_factory=dict)
     failed: dict[str, str] = field(default_factory=dict)
-    tags: dict[str, bytes] = field(default_factory=dict)        # metadata; none of those that stopped for a while
+    tags: dict[str, bytes] = field(default_factory=dict)  # metadata; none of those that stopped for a while
     clock: int = 0
     event_clock: int = 0
     query_clock: int = 0
     cluster: str = ""
-    invited: bool = False               # the name of the cluster came with an invitation
+    invited: bool = False  # the name of the cluster came with an invitation
     warnings: list[str] = field(default_factory=list)
     warnings_count: int = 0
-    ends_in_newline: bool = True        # else its last line was ignored
-    node: str | None = None             # None in the snapshots of Serf and of earlier versions
-    stopped: dict[str, bytes] = field(default_factory=dict)     # metadata of those that stopped for a while
+    ends_in_newline: bool = True  # else its last line was ignored
+    node: str | None = None  # None in the snapshots of Serf and of earlier versions
+    stopped: dict[str, bytes] = field(default_factory=dict)  # metadata of those that stopped for a while
 
-    def plausible(self) -> Restored:
+    def plausible(self) -> RestoredState:
         """The same without clocks that no cluster can have reached."""
         clock, event_clock, query_clock = (
-            time if time <= ADOPTED_MAX else 0 for time in (self.clock, self.event_clock, self.query_clock))
+            time if time <= ADOPTED_MAX else 0 for time in (self.clock, self.event_clock, self.query_clock)
+        )
         return replace(self, clock=clock, event_clock=event_clock, query_clock=query_clock)
 
     def is_of_another(self, cluster: str) -> bool:
@@ -99,19 +100,19 @@ class Restored:
             self.warnings.append(text)
 
 
-class Replay:
+class SnapshotParser:
     """Reads a snapshot of any length in pieces. Never raises: invalid lines are skipped with a warning. A last line
     without newline is ignored, and members beyond `members_max` too."""
 
     def __init__(self, rejoin_after_leave: bool = False, members_max: int = MEMBERS_MAX) -> None:
         self._rejoin_after_leave, self._members_max = rejoin_after_leave, members_max
-        self._restored = Restored()
+        self._restored = RestoredState()
         self._alive: dict[bytes, bytes] = {}
         self._failed: dict[bytes, bytes] = {}
         self._tags: dict[bytes, bytes] = {}
         self._stopped: dict[bytes, bytes] = {}
-        self._piece = b""           # the beginning of a line
-        self._too_long = False      # the beginning of the line was dropped
+        self._piece = b""  # the beginning of a line
+        self._too_long = False  # the beginning of the line was dropped
         self._left_out = 0
 
     def feed(self, text: bytes) -> None:
@@ -127,7 +128,7 @@ class Replay:
             self._restored.warn(f"snapshot line too long: {self._piece[:100]!r}")
             self._piece, self._too_long = b"", True
 
-    def end(self) -> Restored:
+    def end(self) -> RestoredState:
         restored = self._restored
         if self._left_out:
             restored.warn(f"more than {self._members_max} members, {self._left_out} lines left out")
@@ -177,7 +178,7 @@ class Replay:
             restored.warn(f"unrecognized snapshot line: {line[:100]!r}")
 
     def _peer(self, line: bytes, key: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
-        name, space, address = line[len(key):].rpartition(b" ")
+        name, space, address = line[len(key) :].rpartition(b" ")
         if not space:
             self._restored.warn(f"snapshot line without address: {line[:100]!r}")
         elif len(line) > LINE_BYTES_MAX:
@@ -191,7 +192,7 @@ class Replay:
 
     def _metadata(self, text: bytes, into: dict[bytes, bytes]) -> None:
         name, _, digits = text.rpartition(b" ")
-        if name in self._alive or name in self._failed:     # else they would have no limit
+        if name in self._alive or name in self._failed:  # else they would have no limit
             into[name] = digits
 
     def _leave(self) -> None:
@@ -214,7 +215,7 @@ class Replay:
         self._restored.forget()
 
 
-def _number(line: bytes, prefix: bytes, before: int, restored: Restored) -> int:
+def _number(line: bytes, prefix: bytes, before: int, restored: RestoredState) -> int:
     digits = line.removeprefix(prefix)
     if digits.isdigit() and len(digits) <= 20 and not int(digits) >> LTIME_BITS:
         return int(digits)
@@ -226,7 +227,7 @@ class Snapshot:
     """What the file has to say; it is always written as a whole. `version` rises with every change, and `urgent` is the
     latest one that is more than a Lamport time."""
 
-    def __init__(self, restored: Restored, cluster: str = "") -> None:
+    def __init__(self, restored: RestoredState, cluster: str = "") -> None:
         self.version = self.urgent = 1
         self._alive, self._failed, self._tags = dict(restored.alive), dict(restored.failed), dict(restored.tags)
         self._stopped, self._node = dict(restored.stopped), restored.node
@@ -235,8 +236,8 @@ class Snapshot:
         alive, so that it reports their end."""
         self._clock, self._event_clock = restored.clock, restored.event_clock
         self._query_clock = restored.query_clock
-        self._leaving = False           # members stay as they were,
-        self._left_for_good = False     # and so do the clocks of events and queries
+        self._leaving = False  # members stay as they were,
+        self._left_for_good = False  # and so do the clocks of events and queries
         self._cluster = cluster
         self._invited = restored.invited and cluster == restored.cluster
 
@@ -319,13 +320,21 @@ class Snapshot:
         name = _CLUSTER + to_bytes(self._cluster) + b"\n" + (_INVITED + b"\n") * self._invited if self._cluster else b""
         if self._node is not None:
             name = _NODE + to_bytes(self._node) + b"\n" + name
-        return partial(_text_of, {name: where for name, (_, where, _) in held.items()} | self._alive,
-                       {name: where for name, where in self._failed.items() if name not in held},
-                       {name: meta for name, (_, _, meta) in held.items()} | self._tags,
-                       {name: meta for name, meta in self._stopped.items() if name not in held},
-                       name,
-                       _EVENT_CLOCK + b"%d\n" % self._event_clock + _QUERY_CLOCK + b"%d\n" % self._query_clock
-                       + (_LEAVE + b"\n") * self._left_for_good + _CLOCK + b"%d\n" % self._clock)
+        return partial(
+            _text_of,
+            {name: where for name, (_, where, _) in held.items()} | self._alive,
+            {name: where for name, where in self._failed.items() if name not in held},
+            {name: meta for name, (_, _, meta) in held.items()} | self._tags,
+            {name: meta for name, meta in self._stopped.items() if name not in held},
+            name,
+            _EVENT_CLOCK
+            + b"%d\n" % self._event_clock
+            + _QUERY_CLOCK
+            + b"%d\n" % self._query_clock
+            + (_LEAVE + b"\n") * self._left_for_good
+            + _CLOCK
+            + b"%d\n" % self._clock,
+        )
 
 
 def _is_in_one_line(name: str) -> bool:
@@ -333,8 +342,14 @@ def _is_in_one_line(name: str) -> bool:
     return "\n" not in name and "\r" not in name
 
 
-def _text_of(alive: dict[str, str], failed: dict[str, str], tags: dict[str, bytes], stopped: dict[str, bytes],
-             name: bytes, rest: bytes) -> bytes:
+def _text_of(
+    alive: dict[str, str],
+    failed: dict[str, str],
+    tags: dict[str, bytes],
+    stopped: dict[str, bytes],
+    name: bytes,
+    rest: bytes,
+) -> bytes:
     lines = [_ALIVE + to_bytes(name) + b" " + to_bytes(where) + b"\n" for name, where in alive.items()]
     lines += [_FAILED + to_bytes(name) + b" " + to_bytes(where) + b"\n" for name, where in failed.items()]
     for key, metadata in (_TAGS, tags), (_STOPPED, stopped):

@@ -9,15 +9,15 @@ from gossipd.core.effects import Effect, Rejected
 from gossipd.core.events import UserEvent
 from gossipd.core.serf.coalesce import UserCoalescer
 from gossipd.core.serf.config import USER_EVENT_BYTES_MAX, SerfConfig
-from gossipd.core.serf.lamport import LamportClock, Recent
+from gossipd.core.serf.lamport import DedupBuffer, LamportClock
 from gossipd.core.serf.messages import EVENTS_BYTES_MAX, EventSlot, PushPullState, UserEventMessage, encode_user_event
 from gossipd.core.serf.queues import Queues
-from gossipd.core.serf.snapshot import Restored, Snapshot
+from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes
 
-EVENT_MEMORY_BYTES = 256        # of each that is remembered, besides name and payload
+EVENT_MEMORY_BYTES = 256  # of each that is remembered, besides name and payload
 RING_BYTES_MAX = EVENTS_BYTES_MAX * 3 // 4
 """Of all remembered events, so that they fit a push/pull: 512 of the largest do. Beyond, the oldest are forgotten."""
 
@@ -25,8 +25,16 @@ RING_BYTES_MAX = EVENTS_BYTES_MAX * 3 // 4
 class UserEvents:
     """Sends and delivers events. The recent ones are sent in push/pulls."""
 
-    def __init__(self, config: SerfConfig, clock: LamportClock, queues: Queues, snapshot: Snapshot,
-                 coalescer: UserCoalescer, restored: Restored, name: str) -> None:
+    def __init__(
+        self,
+        config: SerfConfig,
+        clock: LamportClock,
+        queues: Queues,
+        snapshot: Snapshot,
+        coalescer: UserCoalescer,
+        restored: RestoredState,
+        name: str,
+    ) -> None:
         """`restored`: the snapshot with which the node `name` starts."""
         self._config, self._clock, self._queues = config, clock, queues
         self._snapshot, self._coalescer = snapshot, coalescer
@@ -36,20 +44,20 @@ class UserEvents:
         self.continues = bool(restored.event_clock and restored.alive) and self._inherited is None
         """This node was a member before, so the first push/pull delivers what it has missed."""
         snapshot.belongs_to(name if self._inherited is None else "")
-        self.recent: Recent[tuple[str, bytes]] = Recent(clock, RING_BYTES_MAX)
+        self.recent: DedupBuffer[tuple[str, bytes]] = DedupBuffer(clock, RING_BYTES_MAX)
 
     def send(self, name: str, payload: bytes | None, coalesce: bool, now: float, out: list[Effect]) -> None:
         """Broadcast an event, and deliver it here. Raises CommandError if it is too large."""
         limit = self._config.user_event_bytes
         size = _size(name, payload)
         if size > limit:
-            raise CommandError(f"user event exceeds configured limit of {limit} bytes before encoding",
-                               f"{size} bytes")
+            raise CommandError(f"user event exceeds configured limit of {limit} bytes before encoding", f"{size} bytes")
         event = UserEventMessage(self._clock.time, name, payload or None, coalesce)
         message = encode_user_event(event)
         if len(message) > limit:
-            raise CommandError(f"encoded user event exceeds configured limit of {limit} bytes after encoding",
-                               f"{len(message)} bytes")
+            raise CommandError(
+                f"encoded user event exceeds configured limit of {limit} bytes after encoding", f"{len(message)} bytes"
+            )
         self._clock.increment()
         self.receive(event, now, out)
         self._queues.send(self._clock, message, now)
@@ -57,7 +65,7 @@ class UserEvents:
     def receive(self, event: UserEventMessage, now: float, out: list[Effect]) -> bool:
         """True if the event is new and must be rebroadcast."""
         size = _size(event.name, event.payload) + EVENT_MEMORY_BYTES
-        key = event.name, event.payload or b""      # no payload and an empty one are the same event
+        key = event.name, event.payload or b""  # no payload and an empty one are the same event
         if not self.recent.add(self._config.event_buffer, event.ltime, key, event.payload, size):
             return False
         self._snapshot.user_event(event.ltime)
@@ -66,8 +74,10 @@ class UserEvents:
 
     def slots(self) -> list[EventSlot]:
         """The remembered events, oldest first."""
-        return [EventSlot(slot.ltime, [(name, payload) for (name, _), payload in slot.payloads.items()])
-                for slot in sorted(self.recent.slots.values(), key=lambda slot: slot.ltime)]
+        return [
+            EventSlot(slot.ltime, [(name, payload) for (name, _), payload in slot.payloads.items()])
+            for slot in sorted(self.recent.slots.values(), key=lambda slot: slot.ltime)
+        ]
 
     def replay(self, state: PushPullState, ignore_old: bool, now: float, out: list[Effect]) -> None:
         """Receive the events of a peer's push/pull, after its clocks, without rebroadcasts.
@@ -78,7 +88,7 @@ class UserEvents:
         plausible = state.event_ltime <= self._clock.time
         if plausible and (ignore_old or self._inherited is not None):
             self.recent.minimum = max(self.recent.minimum, state.event_ltime)
-            self._snapshot.user_event(state.event_ltime - 1)        # they stay old after a restart
+            self._snapshot.user_event(state.event_ltime - 1)  # they stay old after a restart
         if self._inherited is not None:
             if plausible and _is_from_cluster(state, self._inherited, self._name):
                 self._inherited = None
@@ -91,10 +101,11 @@ class UserEvents:
                         self.receive(UserEventMessage(slot.ltime, name, payload, False), now, out)
 
 
-def _is_from_cluster(state: PushPullState, inherited: Restored, own_name: str) -> bool:
+def _is_from_cluster(state: PushPullState, inherited: RestoredState, own_name: str) -> bool:
     """False for the state of a second clone that has not found the cluster either."""
     return state.event_ltime > inherited.event_clock + 1 or any(
-        name in state.status_ltimes and name not in state.left for name in inherited.alive if name != own_name)
+        name in state.status_ltimes and name not in state.left for name in inherited.alive if name != own_name
+    )
 
 
 HELD_S = 10.0
@@ -106,7 +117,7 @@ Receive = Callable[[bytes, Address, float, list[Effect], bool], None]
 """(message, source, now, out, whether it was unencrypted): receive a user event. Raises WireError."""
 
 
-class Hold:
+class JoinEventBuffer:
     """Holds user events while a node without other members joins without replay: recent events may arrive before the
     response to the join, which shows what is older than the join. Active while its timer runs.
     """

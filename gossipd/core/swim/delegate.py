@@ -18,8 +18,9 @@ class Delegate(Protocol):
     def local_state(self, join: bool) -> bytes:
         """The user state of a push/pull."""
 
-    def merge_remote_state(self, state: bytes, join: bool, now: float, out: list[Effect],
-                           dialled_by: Address | None = None) -> None:
+    def merge_remote_state(
+        self, state: bytes, join: bool, now: float, out: list[Effect], dialled_by: Address | None = None
+    ) -> None:
         """A peer's user state, after its member list was merged. `dialled_by`: the peer, if it started the push/pull;
         None if we did. Raises WireError if it is unusable."""
 

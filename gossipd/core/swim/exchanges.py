@@ -17,8 +17,9 @@ class Exchanges:
         self._waiting: dict[int, ExchangeDone] = {}
         self._last = 0
 
-    def open(self, to: Address, request: bytes, deadline: float, purpose: str, done: ExchangeDone,
-             out: list[Effect]) -> None:
+    def open(
+        self, to: Address, request: bytes, deadline: float, purpose: str, done: ExchangeDone, out: list[Effect]
+    ) -> None:
         self._last += 1
         self._waiting[self._last] = done
         out.append(OpenExchange(self._last, to, request, deadline, purpose))

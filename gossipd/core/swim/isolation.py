@@ -17,8 +17,8 @@ from math import inf
 
 from gossipd.core.effects import Effect
 from gossipd.core.swim.config import SwimConfig
-from gossipd.core.swim.pings import Pings, Result
-from gossipd.core.swim.state import Swim
+from gossipd.core.swim.pings import PingResult, Pings
+from gossipd.core.swim.state import MemberStates
 
 ROUNDS = 4
 """Unanswered rounds, each as long as the probe timeout. The link may fail for as long without consequences."""
@@ -28,12 +28,12 @@ remain without an ack once in 50 000 times."""
 
 
 class Isolation:
-    def __init__(self, config: SwimConfig, swim: Swim, pings: Pings) -> None:
+    def __init__(self, config: SwimConfig, swim: MemberStates, pings: Pings) -> None:
         self._config, self._swim, self._pings = config, swim, pings
         self.isolated = False
-        self.since = 0.0                # when the first probe without a response began: seconds, monotonic
-        self._last_response = self._last_ping = -inf        # of any member
-        self._rounds = 0                # of pings, since the last response
+        self.since = 0.0  # when the first probe without a response began: seconds, monotonic
+        self._last_response = self._last_ping = -inf  # of any member
+        self._rounds = 0  # of pings, since the last response
         self._next_round = inf
 
     def next_deadline(self) -> float:
@@ -53,7 +53,7 @@ class Isolation:
     def probe_failed(self, started: float, sent: bool, now: float) -> None:
         """A probe that began at `started` ended without an ack. `sent`: our ping could leave this machine."""
         if sent and self._last_ping >= started:
-            return      # probably we are overloaded, and responses wait: more pings would make that worse
+            return  # probably we are overloaded, and responses wait: more pings would make that worse
         if self._last_response < started and self._next_round == inf:
             self.since, self._rounds, self._next_round = started, 0, now
 
@@ -66,12 +66,13 @@ class Isolation:
             self._swim.delegate.on_isolation(True, now - self.since, now, out)
         self._rounds += 1
         if not self._ping_some(now, out) and not self.isolated:
-            self._next_round = inf      # all were declared dead meanwhile: no response from nobody proves nothing
+            self._next_round = inf  # all were declared dead meanwhile: no response from nobody proves nothing
 
     def _ping_some(self, now: float, out: list[Effect]) -> bool:
         """False if no other member is up."""
-        def done(result: Result, now: float, out: list[Effect]) -> None:
-            if result is Result.ACKED:
+
+        def done(result: PingResult, now: float, out: list[Effect]) -> None:
+            if result is PingResult.ACKED:
                 self.responded(now, out)
 
         local = self._swim.local

@@ -15,10 +15,10 @@ from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.exchanges import Exchanges
 from gossipd.core.swim.gossiper import Gossiper
 from gossipd.core.swim.outbox import PART_BYTES, Outbox
-from gossipd.core.swim.pings import Result
+from gossipd.core.swim.pings import PingResult
 from gossipd.core.swim.prober import Prober
 from gossipd.core.swim.push_pull import JoinDone, PushPulls
-from gossipd.core.swim.state import Swim
+from gossipd.core.swim.state import MemberStates
 from gossipd.core.swim.table import Member, MemberTable
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import USER, Alive, Dead
@@ -30,14 +30,14 @@ PingDone = Callable[[bool, float, list[Effect]], None]
 EXTRA_COPIES = 1
 COPIES_MAX = 64
 STOP_COPIES = 2
-JOINS_AFTER_PINGS = 3       # one of them may belong to another cluster
-GOSSIP_BYTES_MIN = 1300     # what may be gossiped however small packets are set
+JOINS_AFTER_PINGS = 3  # one of them may belong to another cluster
+GOSSIP_BYTES_MIN = 1300  # what may be gossiped however small packets are set
 
 
-class Membership:
+class Memberlist:
     def __init__(self, config: SwimConfig, envelope: Envelope, rng: Random) -> None:
         self.config = config
-        self.swim = Swim(config, rng)
+        self.swim = MemberStates(config, rng)
         self.exchanges = Exchanges()
         self.outbox = Outbox(config, envelope, self.swim.members, [self.swim.queue])
         self.prober = Prober(config, self.swim, self.outbox, self.exchanges, rng)
@@ -80,12 +80,20 @@ class Membership:
 
         return BroadcastQueue(raised, self.config.eager_delays_s if self.config.eager else (), spread)
 
-    def queue_user(self, queue: BroadcastQueue, message: bytes, now: float, *, source: Address | None = None,
-                   on_done: Done | None = None, delay_s: float = 0.0) -> None:
+    def queue_user(
+        self,
+        queue: BroadcastQueue,
+        message: bytes,
+        now: float,
+        *,
+        source: Address | None = None,
+        on_done: Done | None = None,
+        delay_s: float = 0.0,
+    ) -> None:
         """Broadcast `message` (no memberlist type byte) after `delay_s`, but not back to its `source`."""
         begins, reached = now + delay_s, () if source is None else (source,)
         if source is not None and self.gossiper.reaches_all_at_once:
-            begins = self.gossiper.round_after(begins)       # it reached the others too, unless packets were lost
+            begins = self.gossiper.round_after(begins)  # it reached the others too, unless packets were lost
         queue.add(_USER_TYPE + message, now, message, reached=reached, on_done=on_done, begins=begins)
 
     def send_user(self, to: Address, message: bytes, out: list[Effect]) -> None:
@@ -93,13 +101,15 @@ class Membership:
 
     def ping(self, name: str, to: Address, done: PingDone, now: float, out: list[Effect]) -> None:
         """Ping the node `name` at `to`, member or not."""
-        def pinged(result: Result, now: float, out: list[Effect]) -> None:
-            done(result is Result.ACKED, now, out)
+
+        def pinged(result: PingResult, now: float, out: list[Effect]) -> None:
+            done(result is PingResult.ACKED, now, out)
 
         self.prober.pings.send(name, to, self.config.probe_timeout_s, pinged, now, out)
 
     def join(self, addresses: list[Address], done: JoinDone, now: float, out: list[Effect]) -> None:
         """Push/pull with all of these addresses."""
+
         def joined(contacted: int, failures: list[str], now: float, out: list[Effect]) -> None:
             if contacted:
                 self.gossiper.joined(now)
@@ -115,10 +125,10 @@ class Membership:
         acked: list[Address] = []
         waiting = len(addresses)
 
-        def pinged(to: Address, result: Result, now: float, out: list[Effect]) -> None:
+        def pinged(to: Address, result: PingResult, now: float, out: list[Effect]) -> None:
             nonlocal waiting
             waiting -= 1
-            if result is Result.ACKED:
+            if result is PingResult.ACKED:
                 acked.append(to)
             if not waiting and acked:
                 self.join(acked[:JOINS_AFTER_PINGS], done, now, out)
@@ -158,8 +168,8 @@ class Membership:
         for _ in range(STOP_COPIES):
             self._send_to_many(alive, out)
 
-    def last_words_at(self, known: Alive) -> tuple[Alive, Dead]:
-        return self.swim.last_words_at(known)
+    def handover_messages(self, known: Alive) -> tuple[Alive, Dead]:
+        return self.swim.handover_messages(known)
 
     def broadcast_own(self, message: Alive | Dead, now: float, out: list[Effect]) -> None:
         """Broadcast what we say about ourselves, without applying it. In clusters of up to COPIES_MAX all members

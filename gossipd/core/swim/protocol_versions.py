@@ -9,7 +9,7 @@ from __future__ import annotations
 from gossipd.core.swim.config import VERSIONS
 
 VERSION_BYTES = 6
-NAME_SHOWN_MAX = 200            # characters of a name in an error
+NAME_SHOWN_MAX = 200  # characters of a name in an error
 MEMBERLIST = VERSIONS[2], VERSIONS[2]
 """The version of memberlist's protocol that every Serf speaks."""
 SERF = VERSIONS[3], VERSIONS[4]
@@ -28,7 +28,7 @@ def incompatibility(name: str, vsn: bytes) -> str:
     """
     vsn = vsn.ljust(VERSION_BYTES, b"\0")
     at, layer = (3, "delegate protocol") if _fits(vsn[:3], MEMBERLIST) else (0, "protocol")
-    low, high, current = vsn[at:at + 3]
+    low, high, current = vsn[at : at + 3]
     understood = f"[{max(low, VERSIONS[at])}, {min(high, VERSIONS[at + 1])}]"
     return f"Node '{name[:NAME_SHOWN_MAX]}' {layer} version ({current}) is incompatible: {understood}"
 

@@ -28,7 +28,7 @@ from gossipd.core.guard import Guard
 from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
-from gossipd.core.swim.probe_history import NO_RESPONSE, STOPPED, Outcomes
+from gossipd.core.swim.probe_history import NO_RESPONSE, STOPPED, ProbeHistory
 from gossipd.core.swim.protocol_versions import VERSION_BYTES, usable_versions
 from gossipd.core.swim.suspicion import Suspicion, suspicion_for
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberTable, address_of
@@ -36,29 +36,29 @@ from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Alive, Dead, Suspect
 
-INCARNATION_MAX = 2**32 - 1     # on the wire
-WITNESSES_MAX = 8               # nodes that saw a port refused, in one message
-WITNESS_NAMES_MAX = 600         # characters of their names together: longer ones are not forwarded
-RESTART_S = 6.0                 # a member that announced its stop has this long to return: Serf's agents take 5 to 8 s
-WITHOUT_EVIDENCE_S = 0.2        # later than others declares a node dead what it has not probed: they can say why
-WHY_MAX = 200                   # characters that say why a member was declared dead
+INCARNATION_MAX = 2**32 - 1  # on the wire
+WITNESSES_MAX = 8  # nodes that saw a port refused, in one message
+WITNESS_NAMES_MAX = 600  # characters of their names together: longer ones are not forwarded
+RESTART_S = 6.0  # a member that announced its stop has this long to return: Serf's agents take 5 to 8 s
+WITHOUT_EVIDENCE_S = 0.2  # later than others declares a node dead what it has not probed: they can say why
+WHY_MAX = 200  # characters that say why a member was declared dead
 
 
-class Swim:
+class MemberStates:
     """Applies alive, suspect and dead messages, and refutes those about the local node."""
 
     def __init__(self, config: SwimConfig, rng: Random) -> None:
         self.config = config
-        self.guard = Guard()            # around all work caused by input from peers
+        self.guard = Guard()  # around all work caused by input from peers
         self.members = MemberTable(rng)
         self.queue = BroadcastQueue(self._retransmit_limit, config.eager_delays_s if config.eager else ())
-        self.health = 0                 # Lifeguard's local health score: 0 is healthy
-        self.outcomes = Outcomes()      # of our probes
+        self.health = 0  # Lifeguard's local health score: 0 is healthy
+        self.outcomes = ProbeHistory()  # of our probes
         self.suspicions: dict[str, Suspicion] = {}
-        self.timeouts: TimerQueue[str] = TimerQueue()       # of suspicions, by name
-        self.incarnation = 0            # our own counter
+        self.timeouts: TimerQueue[str] = TimerQueue()  # of suspicions, by name
+        self.incarnation = 0  # our own counter
         self.leaving = False
-        self.version = 0                # goes up with every change to the table
+        self.version = 0  # goes up with every change to the table
         self.on_suspected_by_other: Callable[[Member, float, list[Effect]], None] = lambda member, now, out: None
         self.on_last_chance: Callable[[Member, float, list[Effect]], None] = lambda member, now, out: None
         self.delegate: Delegate
@@ -93,7 +93,7 @@ class Swim:
         alive.stopping = True
         return alive
 
-    def last_words_at(self, known: Alive) -> tuple[Alive, Dead]:
+    def handover_messages(self, known: Alive) -> tuple[Alive, Dead]:
         """An alive message that replaces the record `known` that peers have of us, and a leave message that ends it. It
         says that we stop there, so that gossipd does not announce a member that is back at its former address.
         Claims about that record are no longer refuted."""
@@ -120,7 +120,7 @@ class Swim:
         member = self.members.get(alive.node)
         mine = member is self.local
         if member is not None and not mine and member.knows(alive.incarnation, alive.addr, alive.port):
-            return      # the usual case
+            return  # the usual case
         if (mine and self.leaving) or not usable(alive):
             return
         alive = self._complete(alive)
@@ -149,8 +149,15 @@ class Swim:
         """Replace port 0 by the default, and cut off what follows the versions."""
         if alive.port and len(alive.vsn) == VERSION_BYTES:
             return alive
-        return Alive(alive.incarnation, alive.node, alive.addr, alive.port or self.config.bind_port, alive.meta,
-                     alive.vsn[:VERSION_BYTES], alive.stopping)
+        return Alive(
+            alive.incarnation,
+            alive.node,
+            alive.addr,
+            alive.port or self.config.bind_port,
+            alive.meta,
+            alive.vsn[:VERSION_BYTES],
+            alive.stopping,
+        )
 
     def may_take_over_name(self, member: Member, now: float) -> bool:
         """Whether a node at another address may take over this name."""
@@ -162,10 +169,17 @@ class Swim:
         alive = self._complete(alive)
         self._apply_alive(member, alive, now, out, address_of(alive.addr, alive.port))
 
-    def _apply_alive(self, member: Member, alive: Alive, now: float, out: list[Effect], source: Address | None = None,
-                     done: Done | None = None) -> None:
+    def _apply_alive(
+        self,
+        member: Member,
+        alive: Alive,
+        now: float,
+        out: list[Effect],
+        source: Address | None = None,
+        done: Done | None = None,
+    ) -> None:
         eager = source is not None or member is self.local
-        if alive.stopping and member.state >= DEAD:     # it is not back
+        if alive.stopping and member.state >= DEAD:  # it is not back
             member.incarnation, member.back_by = alive.incarnation, now + RESTART_S
             self._broadcast(member, encode(alive), now, source, eager, done)
             return
@@ -189,8 +203,9 @@ class Swim:
 
     # suspect (memberlist state.go suspectNode)
 
-    def on_suspect(self, suspect: Suspect, source: Address | None, now: float, out: list[Effect],
-                   reason: str = "") -> None:
+    def on_suspect(
+        self, suspect: Suspect, source: Address | None, now: float, out: list[Effect], reason: str = ""
+    ) -> None:
         member = self.members.get(suspect.node)
         if member is None or suspect.incarnation < member.incarnation:
             return
@@ -207,8 +222,9 @@ class Swim:
         else:
             self._suspect(member, suspect, source, now, out, reason)
 
-    def _suspect(self, member: Member, suspect: Suspect, source: Address | None, now: float, out: list[Effect],
-                 reason: str) -> None:
+    def _suspect(
+        self, member: Member, suspect: Suspect, source: Address | None, now: float, out: list[Effect], reason: str
+    ) -> None:
         member.incarnation = suspect.incarnation
         reason = reason or f"suspected by {suspect.source}"
         member.set_state(SUSPECT, now, reason)
@@ -232,10 +248,13 @@ class Swim:
         if suspicion.refused_by or not suspect.refused or self.config.refusal_witnesses < 1:
             return False
         if suspicion.acked and source is not None:
-            return False        # others may have seen the port refused before the member acknowledged our probe
+            return False  # others may have seen the port refused before the member acknowledged our probe
         member = self.members.get(suspect.node)
-        known = tuple(dict.fromkeys(n for n in suspect.refused[:WITNESSES_MAX]
-                                    if n != suspect.node and self.members.get(n) is not None))
+        known = tuple(
+            dict.fromkeys(
+                n for n in suspect.refused[:WITNESSES_MAX] if n != suspect.node and self.members.get(n) is not None
+            )
+        )
         if member is None or not known or len(known) < self.witnesses_needed(member):
             return False
         suspicion.refused_by, suspicion.refused_at = known, now
@@ -265,8 +284,11 @@ class Swim:
     def _owes_last_chance(self, suspicion: Suspicion) -> bool:
         """Whether to send the member our suspicion once more before it is declared dead: if we were cut off, it may
         never have received one."""
-        return (suspicion.last_chance_at == -math.inf and not suspicion.refused_by
-                and self.config.name in suspicion.accusers)
+        return (
+            suspicion.last_chance_at == -math.inf
+            and not suspicion.refused_by
+            and self.config.name in suspicion.accusers
+        )
 
     def _end_suspicion(self, member: Member) -> None:
         if self.suspicions.pop(member.name, None) is not None:
@@ -283,7 +305,7 @@ class Swim:
                 self._set_suspicion_timer(member, suspicion)
                 self.on_last_chance(member, now, out)
             else:
-                self._end_suspicion(member)     # first: should this raise, the next failed probe begins another
+                self._end_suspicion(member)  # first: should this raise, the next failed probe begins another
                 dead = Dead(member.incarnation, name, self.config.name, why=self._why(member, suspicion, now))
                 self._apply_dead(member, dead, now, out)
 
@@ -293,7 +315,7 @@ class Swim:
         member = self.members.get(dead.node)
         if member is None or dead.incarnation < member.incarnation:
             return
-        lets_go = member.state == DEAD and now < member.back_by and dead.source == dead.node     # of its former address
+        lets_go = member.state == DEAD and now < member.back_by and dead.source == dead.node  # of its former address
         if member.state >= DEAD and not lets_go:
             return
         if member is self.local and not self.leaving:
@@ -301,10 +323,17 @@ class Swim:
             return
         self._apply_dead(member, dead, now, out, source)
 
-    def _apply_dead(self, member: Member, dead: Dead, now: float, out: list[Effect], source: Address | None = None,
-                    done: Done | None = None) -> None:
+    def _apply_dead(
+        self,
+        member: Member,
+        dead: Dead,
+        now: float,
+        out: list[Effect],
+        source: Address | None = None,
+        done: Done | None = None,
+    ) -> None:
         suspicion = self.suspicions.get(member.name)
-        why = dead.why or ("" if suspicion is None else self._why(member, suspicion, now))     # Serf's agents send none
+        why = dead.why or ("" if suspicion is None else self._why(member, suspicion, now))  # Serf's agents send none
         if (not why or why.startswith(NO_RESPONSE)) and (cause := self._cause(member)):
             why = f"{cause}; {why}"[:WHY_MAX] if why else cause
         self.outcomes.recent.pop(member.name, None)
@@ -336,20 +365,29 @@ class Swim:
         local = self.local
         local.incarnation = self.incarnation
         self.change_health(+1)
-        ordinary = not claim.startswith(("suspect", "dead")) or claim == f"dead from {local.name}"    # it had left
+        ordinary = not claim.startswith(("suspect", "dead")) or claim == f"dead from {local.name}"  # it had left
         text = f"refuting claim={claim!r} incarnation={self.incarnation}"
-        out.append(Notice(DEBUG, text) if ordinary else
-                   Notice(WARNING, f"another node could not reach this one, {text}"))
+        out.append(
+            Notice(DEBUG, text) if ordinary else Notice(WARNING, f"another node could not reach this one, {text}")
+        )
         self._broadcast(local, encode(self.own_alive()), now, None)
 
     def own_alive(self, meta: bytes | None = None) -> Alive:
         """Our record, perhaps with new metadata."""
         local = self.local
-        return Alive(self.incarnation, local.name, local.addr, local.port, local.meta if meta is None else meta,
-                     local.vsn)
+        return Alive(
+            self.incarnation, local.name, local.addr, local.port, local.meta if meta is None else meta, local.vsn
+        )
 
-    def _broadcast(self, member: Member, message: bytes, now: float, source: Address | None, eager: bool = True,
-                   done: Done | None = None) -> None:
+    def _broadcast(
+        self,
+        member: Member,
+        message: bytes,
+        now: float,
+        source: Address | None,
+        eager: bool = True,
+        done: Done | None = None,
+    ) -> None:
         """`source` needs no copy. The member that it is about gets one, so that it can refute."""
         self.version += 1
         self.queue.add(message, now, member.name, reached=[source] if source else [], on_done=done, eager=eager)

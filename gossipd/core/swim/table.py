@@ -60,33 +60,53 @@ class Member:
     Events hold copies, as it was at that moment. A simulator holds a million of these.
     """
 
-    __slots__ = ("name", "addr", "port", "meta", "vsn", "address", "incarnation", "state", "changed", "reason",
-                 "back_by", "table", "place", "round", "status", "ltime", "since", "returned", "last_event", "shown",
-                 "rtt_s")
+    __slots__ = (
+        "name",
+        "addr",
+        "port",
+        "meta",
+        "vsn",
+        "address",
+        "incarnation",
+        "state",
+        "changed",
+        "reason",
+        "back_by",
+        "table",
+        "place",
+        "round",
+        "status",
+        "ltime",
+        "since",
+        "returned",
+        "last_event",
+        "shown",
+        "rtt_s",
+    )
 
     def __init__(self, name: str, addr: bytes, port: int, meta: bytes, vsn: bytes, now: float) -> None:
         self.name = name
         self.addr = addr
         self.port = port
-        self.meta = meta            # its tags (serf/tags.py)
-        self.vsn = vsn              # memberlist min, max, current; Serf min, max, current
+        self.meta = meta  # its tags (serf/tags.py)
+        self.vsn = vsn  # memberlist min, max, current; Serf min, max, current
         self.address: Address = address_of(addr, port)
         self.incarnation = 0
-        self.state = DEAD           # until its first alive is applied
-        self.changed = now          # when the state last changed: seconds, monotonic
-        self.reason = ""            # why the state is what it is, for people
-        self.back_by = -math.inf    # until then it may restart, as it announced that it stops: seconds, monotonic
-        self.table: MemberTable | None = None       # that holds it
-        self.place = 0              # in the table's list of members that are up
-        self.round = 0              # of probes: the last in which it has a turn
+        self.state = DEAD  # until its first alive is applied
+        self.changed = now  # when the state last changed: seconds, monotonic
+        self.reason = ""  # why the state is what it is, for people
+        self.back_by = -math.inf  # until then it may restart, as it announced that it stops: seconds, monotonic
+        self.table: MemberTable | None = None  # that holds it
+        self.place = 0  # in the table's list of members that are up
+        self.round = 0  # of probes: the last in which it has a turn
         # of the Serf layer
         self.status = Status.NONE
-        self.ltime = 0              # of the last intent applied
-        self.since = now            # when the status last changed: seconds, monotonic
-        self.returned = -math.inf   # when it came back after it had left or failed
-        self.last_event = ""        # kind of the last event delivered about it
-        self.shown: tuple[Status, Address, bytes] | None = None     # what that showed: status, address and metadata
-        self.rtt_s: float | None = None     # median of the last round trips to it
+        self.ltime = 0  # of the last intent applied
+        self.since = now  # when the status last changed: seconds, monotonic
+        self.returned = -math.inf  # when it came back after it had left or failed
+        self.last_event = ""  # kind of the last event delivered about it
+        self.shown: tuple[Status, Address, bytes] | None = None  # what that showed: status, address and metadata
+        self.rtt_s: float | None = None  # median of the last round trips to it
 
     def move(self, addr: bytes, port: int) -> None:
         listed = self.table if self.is_up else None
@@ -103,8 +123,7 @@ class Member:
 
     def knows(self, incarnation: int, addr: bytes, port: int) -> bool:
         """Whether an alive message with these fields changes nothing."""
-        return (0 <= self.incarnation - incarnation <= INCARNATION_LEAP
-                and addr == self.addr and port == self.port)
+        return 0 <= self.incarnation - incarnation <= INCARNATION_LEAP and addr == self.addr and port == self.port
 
     def set_state(self, state: MemberState, now: float, reason: str) -> None:
         was_up = self.is_up
@@ -151,10 +170,10 @@ class MemberTable:
 
     def __init__(self, rng: Random) -> None:
         self._by_name: dict[str, Member] = {}
-        self.up: list[Member] = []          # alive or suspect, self included
-        self._names_at: Counter[Address] = Counter()    # of those
+        self.up: list[Member] = []  # alive or suspect, self included
+        self._names_at: Counter[Address] = Counter()  # of those
         self._died: deque[Member] = deque(maxlen=DIED_MAX)
-        self.order: list[Member] = []       # of this round of probes
+        self.order: list[Member] = []  # of this round of probes
         self._round = 1
         self._rng = rng
 
@@ -234,7 +253,7 @@ class MemberTable:
     def pick(self, count: int, wanted: Callable[[Member], bool]) -> list[Member]:
         """Up to `count` different random members that are `wanted`, of those that are up or died last."""
         up, died = self.up, self._died
-        size = len(up) + min(len(up), len(died))        # at least half of the picks are up, however many died
+        size = len(up) + min(len(up), len(died))  # at least half of the picks are up, however many died
         if count < 1:
             return []
         if size < 3 * count:

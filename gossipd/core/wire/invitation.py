@@ -16,9 +16,9 @@ from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE
 from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, OVERHEAD, KeyPair, Keyring, derive_key, open_once, seal_once
 from gossipd.errors import WireError
 
-REQUEST, RESPONSE = 0x49, 0x4A      # type bytes, inside the encryption
-REQUEST_BYTES_MAX = 4096            # of the whole stream; real ones have about 100
-KEYS_MAX = 1024                     # in a response
+REQUEST, RESPONSE = 0x49, 0x4A  # type bytes, inside the encryption
+REQUEST_BYTES_MAX = 4096  # of the whole stream; real ones have about 100
+KEYS_MAX = 1024  # in a response
 SECRET_BYTES = 15
 _SECRET_CHARS, _CHECK_CHARS = 24, 2
 _ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"
@@ -29,6 +29,7 @@ Entropy = Callable[[int], bytes]
 
 
 # The line
+
 
 def secret_text(secret: bytes) -> str:
     """As in a line, with two characters that reveal typing errors."""
@@ -58,24 +59,25 @@ def _base32(data: bytes, length: int) -> str:
 
 # The two streams
 
+
 @dataclass(slots=True)
 class Request:
-    key: bytes                      # public, new for each newcomer: it tells them apart
-    name: str                       # of the newcomer
-    cluster: str                    # the name that its settings require, "" for any
+    key: bytes  # public, new for each newcomer: it tells them apart
+    name: str  # of the newcomer
+    cluster: str  # the name that its settings require, "" for any
     frame: bytes = field(repr=False)
 
 
 @dataclass(slots=True)
-class Welcome:
+class InvitationGrant:
     """What a newcomer needs."""
 
-    cluster: str                    # "" for a cluster without a name
-    by: str                         # name of the node that invited it
-    keys: list[bytes] = field(repr=False)       # primary first; none for a cluster that is not encrypted
+    cluster: str  # "" for a cluster without a name
+    by: str  # name of the node that invited it
+    keys: list[bytes] = field(repr=False)  # primary first; none for a cluster that is not encrypted
 
 
-class Newcomer:
+class Invitee:
     """Asks to be let in. `request` may be sent again: that counts as one use."""
 
     def __init__(self, secret: bytes, name: str, cluster: str, entropy: Entropy) -> None:
@@ -83,7 +85,7 @@ class Newcomer:
         message = pack({"Key": self._pair.public, "Name": name, "Cluster": cluster})
         self.request = _seal(_ring(secret, b"request"), REQUEST, message, entropy)
 
-    def read(self, frame: bytes) -> Welcome | str:
+    def read(self, frame: bytes) -> InvitationGrant | str:
         """The response, or the reason why there is none. Raises WireError if it is not from who made the line."""
         response = unpack_map(_open(_ring(self._secret, b"reply"), RESPONSE, frame))
         if error := take_str(response, b"Error"):
@@ -95,9 +97,9 @@ class Newcomer:
         if len(keys) != len(take_list(fields, b"Keys")):
             raise WireError(BAD_FIELD, "Keys")
         cluster = take_str(fields, b"Cluster", CLUSTER_MAX)
-        if cluster and cluster.split() != [cluster]:        # the snapshot has lines
+        if cluster and cluster.split() != [cluster]:  # the snapshot has lines
             raise WireError(BAD_FIELD, "Cluster")
-        return Welcome(cluster, take_str(fields, b"By", NAME_MAX), keys)
+        return InvitationGrant(cluster, take_str(fields, b"By", NAME_MAX), keys)
 
 
 class Inviter:
@@ -115,7 +117,7 @@ class Inviter:
             raise WireError(BAD_FIELD, "Name")
         return Request(take_bytes(fields, b"Key"), name, take_str(fields, b"Cluster", CLUSTER_MAX), frame)
 
-    def welcome(self, request: Request, welcome: Welcome) -> bytes:
+    def welcome(self, request: Request, welcome: InvitationGrant) -> bytes:
         """The response, which only the sender of the request can read. Raises WireError if its key is unusable."""
         pair = KeyPair(self._entropy(32))
         key = derive_key(self._secret, pair.agree(request.key), _INFO + b"keys")

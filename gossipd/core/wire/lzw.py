@@ -9,19 +9,19 @@ from gossipd.errors import WireError
 
 _CLEAR = 256
 _EOF = 257
-_FIRST = 258            # the first code that stands for more than one byte
+_FIRST = 258  # the first code that stands for more than one byte
 _WIDTH_MIN = 9
 _WIDTH_MAX = 12
-_LAST = 4095            # the encoder clears when it gets here; the decoder may fill the table up to and with it
+_LAST = 4095  # the encoder clears when it gets here; the decoder may fill the table up to and with it
 _CODES_PER_STEP = 4096
-_STEP_BYTES_MAX = 256 * 1024     # of plaintext: one code may stand for 4 KB
+_STEP_BYTES_MAX = 256 * 1024  # of plaintext: one code may stand for 4 KB
 
 
 def compress(plain: bytes) -> bytes:
     """The stream that the reference writes, byte for byte. About 8 MB/s."""
     table: dict[int, int] = {}
     out = bytearray()
-    pending, pending_bits = _CLEAR, _WIDTH_MIN      # bits not written yet, the first at the bottom
+    pending, pending_bits = _CLEAR, _WIDTH_MIN  # bits not written yet, the first at the bottom
     width, high = _WIDTH_MIN, _EOF
     code = -1
     for byte in plain:
@@ -84,13 +84,13 @@ class Decompressor:
 
     def __init__(self, data: bytes, limit: int) -> None:
         self.plain = bytearray()
-        self.done = False                       # EOF was read; what follows it is ignored
+        self.done = False  # EOF was read; what follows it is ignored
         self._data = data
-        self._limit = limit                     # bytes of plaintext
-        self._position = 0                      # of the next byte to read
-        self._value, self._bits = 0, 0          # read but not used
+        self._limit = limit  # bytes of plaintext
+        self._position = 0  # of the next byte to read
+        self._value, self._bits = 0, 0  # read but not used
         self._width = _WIDTH_MIN
-        self._starts = array("L")               # of the strings since CLEAR, until the table is full
+        self._starts = array("L")  # of the strings since CLEAR, until the table is full
 
     def step(self, codes: int) -> None:
         """Add the next `codes` codes or fewer to `plain`, about 256 KB at most. Raises WireError."""
@@ -113,7 +113,7 @@ class Decompressor:
             if start > stop:
                 break
             if bits < width:
-                chunk = data[position:position + 4]
+                chunk = data[position : position + 4]
                 value |= int.from_bytes(chunk, "little") << bits
                 position += 4
                 bits += 8 * len(chunk)
@@ -126,9 +126,9 @@ class Decompressor:
                 plain.append(code)
             elif code > _EOF:
                 at = code - _FIRST
-                text = plain[starts[at]:start if at + 1 == len(starts) else starts[at + 1] + 1]
+                text = plain[starts[at] : start if at + 1 == len(starts) else starts[at + 1] + 1]
                 plain += text
-                if at + 1 == len(starts):       # it is the string before it, and then its first byte
+                if at + 1 == len(starts):  # it is the string before it, and then its first byte
                     plain.append(text[0])
             elif code == _CLEAR:
                 del starts[:]

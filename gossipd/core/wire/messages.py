@@ -31,8 +31,8 @@ LABEL = 244
 @dataclass(slots=True)
 class Ping:
     seq: int
-    node: str                   # the intended target; "" = anyone
-    source_addr: bytes = b""    # the sender's advertised address, 4 or 16 bytes; b"" = not given
+    node: str  # the intended target; "" = anyone
+    source_addr: bytes = b""  # the sender's advertised address, 4 or 16 bytes; b"" = not given
     source_port: int = 0
     source_node: str = ""
 
@@ -40,7 +40,7 @@ class Ping:
 @dataclass(slots=True)
 class IndirectPing:
     seq: int
-    target: bytes               # the target's address, raw
+    target: bytes  # the target's address, raw
     port: int
     node: str
     nack: bool = False
@@ -53,14 +53,14 @@ class IndirectPing:
 class Ack:
     seq: int
     payload: bytes = b""
-    cluster: str = ""           # only on streams: packets have a nack for it
+    cluster: str = ""  # only on streams: packets have a nack for it
 
 
 @dataclass(slots=True)
 class Nack:
     seq: int
-    refused: bool = False       # our own key "Refused": the target's port was refused
-    cluster: str = ""           # the first message of a packet names its sender's cluster so, with `seq` 0
+    refused: bool = False  # our own key "Refused": the target's port was refused
+    cluster: str = ""  # the first message of a packet names its sender's cluster so, with `seq` 0
 
 
 @dataclass(slots=True)
@@ -72,27 +72,27 @@ class Err:
 class Suspect:
     incarnation: int
     node: str
-    source: str                 # `From`: the node that suspects it
-    refused: tuple[str, ...] = ()   # our own key "Refused": nodes that saw the port refused
+    source: str  # `From`: the node that suspects it
+    refused: tuple[str, ...] = ()  # our own key "Refused": nodes that saw the port refused
 
 
 @dataclass(slots=True)
 class Dead:
     incarnation: int
     node: str
-    source: str                 # equal to `node`: its own leave message
-    why: str = ""               # our own key "Why": the reason, for people
+    source: str  # equal to `node`: its own leave message
+    why: str = ""  # our own key "Why": the reason, for people
 
 
 @dataclass(slots=True)
 class Alive:
     incarnation: int
     node: str
-    addr: bytes                 # kept byte for byte
+    addr: bytes  # kept byte for byte
     port: int
     meta: bytes
-    vsn: bytes                  # six version numbers
-    stopping: bool = False      # our own key "Stopping": its process ends without leaving, and may soon be back
+    vsn: bytes  # six version numbers
+    stopping: bool = False  # our own key "Stopping": its process ends without leaving, and may soon be back
 
 
 @dataclass(slots=True)
@@ -109,7 +109,7 @@ class PushPullEntry:
     port: int
     meta: bytes
     incarnation: int
-    state: int                  # a MemberState (swim/table.py), or a number that we do not know
+    state: int  # a MemberState (swim/table.py), or a number that we do not know
     vsn: bytes
 
 
@@ -119,15 +119,15 @@ class PushPull:
     entries: list[PushPullEntry] = field(default_factory=list)
     user_state: bytes = b""
     cluster: str = ""
-    named_only: bool = False    # the sender admits no nodes without a cluster name
+    named_only: bool = False  # the sender admits no nodes without a cluster name
 
 
 @dataclass(slots=True)
-class Locked:
+class UndecryptedStream:
     """No message of memberlist: a whole encrypted stream that no key of the cluster opens. An invitation might."""
 
     frame: bytes
-    error: WireError            # the answer if none does
+    error: WireError  # the answer if none does
 
 
-Message = Ping | IndirectPing | Ack | Nack | Err | Suspect | Dead | Alive | User | PushPull | Locked
+Message = Ping | IndirectPing | Ack | Nack | Err | Suspect | Dead | Alive | User | PushPull | UndecryptedStream

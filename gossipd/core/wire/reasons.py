@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-GARBAGE = "garbage"                         # not MessagePack, or not in the shape the message has
-TRUNCATED = "truncated"                     # ends before the message does
-BAD_TYPE = "bad type"                       # an unknown message type, or one that is not allowed here
-BAD_FIELD = "bad field"                     # a value of the wrong type, out of range or too long
+GARBAGE = "garbage"  # not MessagePack, or not in the shape the message has
+TRUNCATED = "truncated"  # ends before the message does
+BAD_TYPE = "bad type"  # an unknown message type, or one that is not allowed here
+BAD_FIELD = "bad field"  # a value of the wrong type, out of range or too long
 BAD_CRC = "bad crc"
 BAD_LZW = "bad lzw"
 BAD_ALGORITHM = "bad compression algorithm"
 WRONG_LABEL = "wrong label"
 DECRYPT_FAILED = "decrypt failed"
-PLAINTEXT_REFUSED = "plaintext refused"     # we have a key, the peer did not use one
-OTHER_CLUSTER = "another cluster"           # the peer's cluster has another name than ours, or none
-NO_KEY = "no key"                           # the peer used a key, we have none
-TOO_LARGE = "too large"                     # one of the caps on bytes, parts or entries
-TOO_DEEP = "too deep"                       # layers within layers
-CLOSED = "closed"                           # a stream that ended before its first byte
-RESET = "closed by a reset"                 # ... or at any time, with an error of the network
+PLAINTEXT_REFUSED = "plaintext refused"  # we have a key, the peer did not use one
+OTHER_CLUSTER = "another cluster"  # the peer's cluster has another name than ours, or none
+NO_KEY = "no key"  # the peer used a key, we have none
+TOO_LARGE = "too large"  # one of the caps on bytes, parts or entries
+TOO_DEEP = "too deep"  # layers within layers
+CLOSED = "closed"  # a stream that ended before its first byte
+RESET = "closed by a reset"  # ... or at any time, with an error of the network
 
 KEY_REASONS = (DECRYPT_FAILED, PLAINTEXT_REFUSED, NO_KEY)
 """The peer has another encryption key than we, or one of us has none."""

@@ -7,7 +7,7 @@ import sys
 from gossipd.client.blocking import ClientError, ConnectionLost, SettingInfo
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import BOLD, Exit, Failed, colored, colors_wanted, complain, printable, show, table
+from gossipd.ctl.output import BOLD, Exit, Failed, colored, colors_wanted, printable, show, table, warn
 from gossipd.ctl.progress import Progress, end_with_reader
 from gossipd.text import to_bytes
 
@@ -20,6 +20,7 @@ def run(arguments: Arguments) -> int:
 
 
 # info
+
 
 def _info(arguments: Arguments) -> int:
     with connect(arguments) as client:
@@ -39,15 +40,37 @@ def _info(arguments: Arguments) -> int:
 
 
 def _show_settings(arguments: Arguments, settings: list[SettingInfo]) -> None:
-    records = [{"name": one.name, "value": one.value, "source": one.source or None,
-                "needs_restart": one.needs_restart, "changed": one.changed or None} for one in settings]
-    show(arguments, {"settings": records}, table(["SETTING", "VALUE", "FROM"], [
-        [one.name, printable(one.value),
-         (printable(one.source) or "default") + ", needs a restart" * one.needs_restart
-         + f", but {printable(one.changed)}" * bool(one.changed)] for one in settings]))
+    records = [
+        {
+            "name": one.name,
+            "value": one.value,
+            "source": one.source or None,
+            "needs_restart": one.needs_restart,
+            "changed": one.changed or None,
+        }
+        for one in settings
+    ]
+    show(
+        arguments,
+        {"settings": records},
+        table(
+            ["SETTING", "VALUE", "FROM"],
+            [
+                [
+                    one.name,
+                    printable(one.value),
+                    (printable(one.source) or "default")
+                    + ", needs a restart" * one.needs_restart
+                    + f", but {printable(one.changed)}" * bool(one.changed),
+                ]
+                for one in settings
+            ],
+        ),
+    )
 
 
 # reload
+
 
 def _reload(arguments: Arguments) -> int:
     with connect(arguments) as client:
@@ -56,19 +79,26 @@ def _reload(arguments: Arguments) -> int:
         except ClientError as error:
             if arguments.json or type(error) is not ClientError:
                 raise
-            for line in str(error).splitlines():        # one for each mistake in the settings
-                complain(line)
+            for line in str(error).splitlines():  # one for each mistake in the settings
+                warn(line)
             return Exit.ERROR
-    lines = [f"{what}: {', '.join(names)}\n" for what, names in (
-        ("applied", found.applied), ("needs a restart", found.needs_restart)) if names]
-    show(arguments, {"applied": found.applied, "needs_restart": found.needs_restart, "warnings": found.warnings},
-         "".join(lines) or "nothing changed\n")
+    lines = [
+        f"{what}: {', '.join(names)}\n"
+        for what, names in (("applied", found.applied), ("needs a restart", found.needs_restart))
+        if names
+    ]
+    show(
+        arguments,
+        {"applied": found.applied, "needs_restart": found.needs_restart, "warnings": found.warnings},
+        "".join(lines) or "nothing changed\n",
+    )
     for warning in () if arguments.json else found.warnings:
-        complain(f"warning: {warning}")
+        warn(f"warning: {warning}")
     return Exit.OK
 
 
 # monitor
+
 
 def _monitor(arguments: Arguments) -> int:
     level = arguments.text("level") or "info"
@@ -86,6 +116,7 @@ def _monitor(arguments: Arguments) -> int:
 
 
 # tags
+
 
 def _tags(arguments: Arguments) -> int:
     action, words = arguments.words[0], arguments.words[1:]

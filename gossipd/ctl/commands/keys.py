@@ -10,7 +10,7 @@ from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, complain, printable, show, table
+from gossipd.ctl.output import Exit, printable, show, table, warn
 from gossipd.ctl.payload import payload_argument
 from gossipd.ctl.progress import Progress
 from gossipd.errors import ConfigError
@@ -29,7 +29,7 @@ def run(arguments: Arguments) -> int:
     if not listing and not (key and action in ("install", "use", "remove")) or arguments.flag("force"):
         raise UsageError("keys needs rotate, list, install KEY, use KEY or remove KEY; only rotate takes --force")
     with connect(arguments) as client, Progress(lambda: "waiting for all members"):
-        if len(key) == DIGITS:      # no key in base64 is so short
+        if len(key) == DIGITS:  # no key in base64 is so short
             key = _with_fingerprint(client, key)
         change = {"install": client.install_key, "use": client.use_key, "remove": client.remove_key}
         result = client.list_keys() if action == "list" else change[action](key)
@@ -38,8 +38,8 @@ def run(arguments: Arguments) -> int:
         return Exit.OK
     if action == "list" or result.done is None:
         for node in sorted(result.messages):
-            complain(f"{printable(node)}: {result.messages[node]}")
-    complain(result.error)
+            warn(f"{printable(node)}: {result.messages[node]}")
+    warn(result.error)
     return Exit.PARTLY if result.responses > result.errors else Exit.ERROR
 
 
@@ -90,8 +90,10 @@ def _listing(result: KeyResult) -> str:
     primaries = result.primaries
     keys = sorted(result.keys, key=lambda key: (-(primaries or {}).get(key, 0), -result.keys[key], key))
     columns = [result.keys] if primaries is None else [result.keys, primaries]
-    return table(["KEY", "MEMBERS", "IN USE"][:1 + len(columns)], [
-        [fingerprint_of_text(key), *(f"{counts.get(key, 0)}/{result.nodes}" for counts in columns)] for key in keys])
+    return table(
+        ["KEY", "MEMBERS", "IN USE"][: 1 + len(columns)],
+        [[fingerprint_of_text(key), *(f"{counts.get(key, 0)}/{result.nodes}" for counts in columns)] for key in keys],
+    )
 
 
 def _by_node(result: KeyResult) -> str:
@@ -104,7 +106,10 @@ def _by_node(result: KeyResult) -> str:
 def _json(result: KeyResult, action: str) -> dict[str, object]:
     """As documented in docs/json.md; keys are only ever added."""
     record: dict[str, object] = {
-        "error": result.error, "nodes": result.nodes, "responses": result.responses, "errors": result.errors,
+        "error": result.error,
+        "nodes": result.nodes,
+        "responses": result.responses,
+        "errors": result.errors,
         "messages": dict(sorted(result.messages.items())),
         "done": None if result.done is None else sorted(result.done),
         "silent": None if result.silent is None else sorted(result.silent),
@@ -112,9 +117,14 @@ def _json(result: KeyResult, action: str) -> dict[str, object]:
     if action == "list":
         primaries = result.primaries
         record["keys"] = [
-            {"fingerprint": fingerprint_of_text(key), "key": fingerprint_of_text(key), "nodes": result.keys[key],
-             "in_use": None if primaries is None else primaries.get(key, 0)}
-            for key in sorted(result.keys)]
+            {
+                "fingerprint": fingerprint_of_text(key),
+                "key": fingerprint_of_text(key),
+                "nodes": result.keys[key],
+                "in_use": None if primaries is None else primaries.get(key, 0),
+            }
+            for key in sorted(result.keys)
+        ]
     return record
 
 

@@ -7,11 +7,11 @@ from time import monotonic, sleep, time
 from gossipd.client.blocking import Discovered, Query
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, Failed, age, complain, printable, rfc3339, show, since_ms, table
+from gossipd.ctl.output import Exit, Failed, age, printable, rfc3339, show, since_ms, table, warn
 from gossipd.ctl.progress import Progress
 
 WAIT_S = 1.0
-PING = "_serf_ping"         # members only acknowledge it
+PING = "_serf_ping"  # members only acknowledge it
 
 
 def run(arguments: Arguments) -> int:
@@ -19,6 +19,7 @@ def run(arguments: Arguments) -> int:
 
 
 # discover
+
 
 def _discover(arguments: Arguments) -> int:
     wait_s = arguments.seconds("wait", WAIT_S, least=0.0)
@@ -29,16 +30,30 @@ def _discover(arguments: Arguments) -> int:
                 sleep(wait_s)
             found = client.discovered()
     now = time()
-    show(arguments, _json(found), table(["NAME", "ADDRESS", "STATUS", "INTERFACE", "HEARD"], [[
-        printable(one.name), one.address,
-        f"{one.status} ({one.failures})" if one.status == "failed" else one.status,
-        printable(",".join(one.interfaces)), f"{age(now - one.heard)} ago",
-    ] for one in found.seen]) if found.seen else "")
+    show(
+        arguments,
+        _json(found),
+        table(
+            ["NAME", "ADDRESS", "STATUS", "INTERFACE", "HEARD"],
+            [
+                [
+                    printable(one.name),
+                    one.address,
+                    f"{one.status} ({one.failures})" if one.status == "failed" else one.status,
+                    printable(",".join(one.interfaces)),
+                    f"{age(now - one.heard)} ago",
+                ]
+                for one in found.seen
+            ],
+        )
+        if found.seen
+        else "",
+    )
     for interface, family, trouble in found.links:
         if trouble:
-            complain(f"{printable(interface)}, {family}: {trouble}")
+            warn(f"{printable(interface)}, {family}: {trouble}")
     if not found.seen:
-        complain(_why_empty(found))
+        warn(_why_empty(found))
     return Exit.OK if found.seen else Exit.NOTHING
 
 
@@ -55,41 +70,61 @@ def _json(found: Discovered) -> dict[str, object]:
     """As documented in docs/json.md; keys are only ever added."""
     return {
         "cluster": found.cluster or None,
-        "links": [{"interface": interface, "family": family, "trouble": trouble or None}
-                  for interface, family, trouble in found.links],
-        "seen": [{
-            "name": one.name, "host": one.host, "port": one.port, "address": one.address,
-            "interfaces": list(one.interfaces), "source": one.source, "heard": rfc3339(one.heard),
-            "expires": rfc3339(one.expires), "status": one.status, "failures": one.failures,
-        } for one in found.seen],
+        "links": [
+            {"interface": interface, "family": family, "trouble": trouble or None}
+            for interface, family, trouble in found.links
+        ],
+        "seen": [
+            {
+                "name": one.name,
+                "host": one.host,
+                "port": one.port,
+                "address": one.address,
+                "interfaces": list(one.interfaces),
+                "source": one.source,
+                "heard": rfc3339(one.heard),
+                "expires": rfc3339(one.expires),
+                "status": one.status,
+                "failures": one.failures,
+            }
+            for one in found.seen
+        ],
     }
 
 
 # reachability
 
+
 def _reachability(arguments: Arguments) -> int:
     query: Query | None = None
     with connect(arguments) as client, Progress(lambda: f"{len(query.acked)} reached" if query else "sending query"):
-        client.stats()      # connects before the time is measured
+        client.stats()  # connects before the time is measured
         begun = monotonic()
         query = client.query(PING, timeout_s=arguments.seconds("timeout", 0.0))
         reached = [(answer.node, since_ms(begun)) for answer in query]
         silent, members = query.silent, client.members()
-    if silent is None:      # Serf's agent
+    if silent is None:  # Serf's agent
         silent = [one.name for one in members if one.status == "alive" and one.name not in query.acked]
     rows = [[printable(name), f"{after_ms:.1f}ms"] for name, after_ms in reached]
-    show(arguments, {"reached": [{"node": name, "after_ms": after_ms} for name, after_ms in reached], "silent": silent,
-                     "duration_ms": since_ms(begun)},
-         table(["NODE", "AFTER"], rows + [[printable(name), "no reply"] for name in silent]))
+    show(
+        arguments,
+        {
+            "reached": [{"node": name, "after_ms": after_ms} for name, after_ms in reached],
+            "silent": silent,
+            "duration_ms": since_ms(begun),
+        },
+        table(["NODE", "AFTER"], rows + [[printable(name), "no reply"] for name in silent]),
+    )
     if failed := [one.name for one in members if one.status == "failed"]:
-        complain(f"not asked, as they have failed: {', '.join(failed)}; why: gossipctl status")
+        warn(f"not asked, as they have failed: {', '.join(failed)}; why: gossipctl status")
     if silent:
-        complain(f"{len(silent)} of {len(silent) + len(reached)} live members did not respond")
+        warn(f"{len(silent)} of {len(silent) + len(reached)} live members did not respond")
         return Exit.PARTLY
     return Exit.OK
 
 
 # rtt
+
 
 def _rtt(arguments: Arguments) -> int:
     names = list(arguments.words)
@@ -103,6 +138,9 @@ def _rtt(arguments: Arguments) -> int:
                 raise Failed(Exit.NOTHING, f"no coordinate for {name!r}: unknown member, or not measured yet")
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
-    show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)},
-         f"{printable(names[0])} <-> {printable(names[1])}: {rtt_ms:.3f} ms\n")
+    show(
+        arguments,
+        {"nodes": names, "rtt_ms": round(rtt_ms, 6)},
+        f"{printable(names[0])} <-> {printable(names[1])}: {rtt_ms:.3f} ms\n",
+    )
     return Exit.OK

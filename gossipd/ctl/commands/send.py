@@ -9,7 +9,7 @@ from gossipd.ctl.output import Exit, printable, show
 from gossipd.ctl.payload import payload_argument
 
 NUMBER_MAX = (1 << 64) - 1
-UNKNOWN_TO_SERF = "No pending queries matching ID"      # gossipd has a more specific error
+UNKNOWN_TO_SERF = "No pending queries matching ID"  # gossipd has a more specific error
 
 
 def run(arguments: Arguments) -> int:
@@ -34,8 +34,10 @@ def _respond(arguments: Arguments) -> int:
             client.answer_query(query, payload)
         except ClientError as error:
             if str(error) == UNKNOWN_TO_SERF:
-                raise ClientError("a Serf agent accepts responses only on the connection that received the query; "
-                                  "use the Python client for that") from None
+                raise ClientError(
+                    "a Serf agent accepts responses only on the connection that received the query; "
+                    "use the Python client for that"
+                ) from None
             raise
     show(arguments, {"query": query}, "")
     return Exit.OK

@@ -13,17 +13,17 @@ from gossipd.core.mdns.links import MDNS_PORT, Link
 from gossipd.daemon.net.interfaces import ipv4_addresses, ipv6_table
 
 GROUP_V4, GROUP_V6 = "224.0.0.251", "ff02::fb"
-LINKS_MAX = 32                  # each takes two sockets
-HOPS = 255                      # RFC 6762 §11
+LINKS_MAX = 32  # each takes two sockets
+HOPS = 255  # RFC 6762 §11
 
-_SIOCGIFFLAGS, _SIOCGIFNETMASK = 0x8913, 0x891B                             # netdevice(7)
+_SIOCGIFFLAGS, _SIOCGIFNETMASK = 0x8913, 0x891B  # netdevice(7)
 _IFF_UP, _IFF_LOOPBACK, _IFF_RUNNING, _IFF_MULTICAST = 1, 8, 0x40, 0x1000
-_UNUSABLE = 0x48                # linux/if_addr.h: tentative, duplicate
-_IP_MULTICAST_ALL = 49          # linux/in.h
+_UNUSABLE = 0x48  # linux/if_addr.h: tentative, duplicate
+_IP_MULTICAST_ALL = 49  # linux/in.h
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class BoundLink:
     """A link as the system knows it. `host` is our address there; in IPv6 the link-local one, if there is one."""
 
     link: Link
@@ -31,7 +31,7 @@ class Place:
     host: str
 
 
-def find_places(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list[Place]:
+def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list[BoundLink]:
     """Those of `names`, or all that can multicast; loopback interfaces only by name or if `loopback` wants only them.
 
     Where there are too many, those with IPv4 addresses come first.
@@ -47,9 +47,9 @@ def find_places(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> lis
         try:
             index = socket.if_nametoindex(interface)
         except OSError:
-            continue        # gone meanwhile
+            continue  # gone meanwhile
         chosen = next((one for one in own if is_v6 and one.is_link_local), own[0])
-        places.append(Place(Link(interface, is_v6, tuple(one.network for one in own)), index, str(chosen.ip)))
+        places.append(BoundLink(Link(interface, is_v6, tuple(one.network for one in own)), index, str(chosen.ip)))
     return places[:LINKS_MAX]
 
 
@@ -79,16 +79,19 @@ def _ipv4_addresses() -> Iterator[tuple[str, IPv4Interface]]:
             try:
                 mask = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFNETMASK, request)[20:24])
             except OSError:
-                continue    # gone meanwhile
+                continue  # gone meanwhile
             yield label.partition(":")[0], IPv4Interface(f"{host}/{mask}")
 
 
 def _ipv6_addresses() -> list[tuple[str, IPv6Interface]]:
-    return [(interface, IPv6Interface(f"{host}/{prefix}")) for interface, host, prefix, flags in ipv6_table()
-            if not flags & _UNUSABLE]
+    return [
+        (interface, IPv6Interface(f"{host}/{prefix}"))
+        for interface, host, prefix, flags in ipv6_table()
+        if not flags & _UNUSABLE
+    ]
 
 
-def open_group(place: Place) -> socket.socket:
+def open_group(place: BoundLink) -> socket.socket:
     """A socket that receives what is sent to the group on this link, and sends from port 5353. Raises OSError.
 
     It is bound to the group's address, not to any: so packets for this host's port 5353 stay with the programs that
@@ -107,7 +110,7 @@ def open_group(place: Place) -> socket.socket:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, group)
         else:
             sock.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, HOPS)
-            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)    # only of the interface joined below
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)  # only of the interface joined below
             sock.bind((GROUP_V4, MDNS_PORT))
             sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, _mreqn(GROUP_V4, place))
     except BaseException:
@@ -116,7 +119,7 @@ def open_group(place: Place) -> socket.socket:
     return sock
 
 
-def open_asker(place: Place) -> socket.socket:
+def open_asker(place: BoundLink) -> socket.socket:
     """A socket that sends queries to the group on this link and receives unicast responses. Raises OSError."""
     sock = socket.socket(_family(place), socket.SOCK_DGRAM)
     try:
@@ -129,16 +132,16 @@ def open_asker(place: Place) -> socket.socket:
     return sock
 
 
-def group_of(place: Place) -> tuple[str, int] | tuple[str, int, int, int]:
+def group_of(place: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:
     """The address of the mDNS group, for sockets of this link."""
     return (GROUP_V6, MDNS_PORT, 0, place.index) if place.link.v6 else (GROUP_V4, MDNS_PORT)
 
 
-def _family(place: Place) -> int:
+def _family(place: BoundLink) -> int:
     return socket.AF_INET6 if place.link.v6 else socket.AF_INET
 
 
-def _send_on(sock: socket.socket, place: Place) -> None:
+def _send_on(sock: socket.socket, place: BoundLink) -> None:
     if place.link.v6:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, place.index)
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
@@ -147,6 +150,6 @@ def _send_on(sock: socket.socket, place: Place) -> None:
         sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, HOPS)
 
 
-def _mreqn(group: str, place: Place) -> bytes:
+def _mreqn(group: str, place: BoundLink) -> bytes:
     """struct ip_mreqn, ip(7)."""
     return socket.inet_aton(group) + socket.inet_aton(place.host) + struct.pack("@i", place.index)

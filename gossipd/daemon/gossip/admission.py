@@ -5,19 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from dataclasses import dataclass
 
-STREAMS_MAX = 128               # at once; memberlist serves 127 push/pulls
-STREAMS_PER_SOURCE_MAX = 64     # of one host: half, as a whole test cluster may live behind one address
-STREAM_BYTES_MAX = 48 << 20     # of memory for all streams together; a push/pull of 65,000 members takes 35 MB
+STREAMS_MAX = 128  # at once; memberlist serves 127 push/pulls
+STREAMS_PER_SOURCE_MAX = 64  # of one host: half, as a whole test cluster may live behind one address
+STREAM_BYTES_MAX = 48 << 20  # of memory for all streams together; a push/pull of 65,000 members takes 35 MB
 
 
 @dataclass(slots=True, eq=False)
 class IncomingStream:
-
     host: str
-    arrived: float                  # seconds, monotonic
-    dismiss: Callable[[], None]     # close it without a reply
-    moved: int = 0                  # bytes of request and reply
-    held: int = 0                   # bytes of memory
+    arrived: float  # seconds, monotonic
+    dismiss: Callable[[], None]  # close it without a reply
+    moved: int = 0  # bytes of request and reply
+    held: int = 0  # bytes of memory
 
 
 class IncomingStreams:

@@ -16,22 +16,22 @@ from gossipd.config.source import TEXT_BYTES_MAX, read_text
 from gossipd.config.value_types import seeds_in, split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.serf.local_node import FAILURES_SHOWN
-from gossipd.core.serf.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, Source
+from gossipd.core.serf.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, AddressSource
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.join import is_ours, look_up_all
+from gossipd.daemon.gossip.join import is_own_endpoint, resolve_all
 from gossipd.daemon.handlers.environment import inherited
 from gossipd.daemon.handlers.process import Child
 from gossipd.daemon.lifecycle import EXIT_GAVE_UP
 from gossipd.daemon.log.notices import hint
-from gossipd.daemon.log.throttle import Throttle, more
+from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import GossipdError
 
-LOOK_TIMEOUT_S = 10.0       # for a DNS server or a command
-ENTRIES_MAX = 1024          # of a file, a command, or DNS service records, that are looked up at a time
+LOOK_TIMEOUT_S = 10.0  # for a DNS server or a command
+ENTRIES_MAX = 1024  # of a file, a command, or DNS service records, that are looked up at a time
 WARNING_INTERVAL_S = 600.0  # for seeds with the same error
-REASON_MAX = 200            # characters of what a peer may have sent
+REASON_MAX = 200  # characters of what a peer may have sent
 
 NO_RESPONSE = "no response"
 STDERR = 2
@@ -44,9 +44,9 @@ log = logging.getLogger("gossipd.gossiper")
 @dataclass(slots=True, eq=False)
 class Seed:
     text: str
-    source: Source
-    problems: dict[str, str] = field(default_factory=dict)      # of the last look-up, by name
-    next_look: float = 0.0          # 0: there was none yet
+    source: AddressSource
+    problems: dict[str, str] = field(default_factory=dict)  # of the last look-up, by name
+    next_look: float = 0.0  # 0: there was none yet
 
     @property
     def is_host(self) -> bool:
@@ -67,7 +67,7 @@ class Seeds:
         """Use these settings from now on. What is known about seeds that stay remains."""
         before, self._seeds, self._join = self._seeds, {}, join
         for text in dict.fromkeys(join.seeds):
-            self._seeds[text] = before.pop(text) if text in before else Seed(text, Source(f"joined seed={text}"))
+            self._seeds[text] = before.pop(text) if text in before else Seed(text, AddressSource(f"joined seed={text}"))
             self._seeds[text].source.pause_max_s = join.retry_interval_s
         for seed in before.values():
             self._engine.resume(partial(self._search.offer, seed.source, ()))
@@ -110,8 +110,11 @@ class Seeds:
         """Why it is no member, or ""."""
         if self._is_member(seed):
             return ""
-        failed = {address: problem for address in self._search.empty(seed.source)
-                  if (problem := seed.source.addresses[address].problem)}
+        failed = {
+            address: problem
+            for address in self._search.empty(seed.source)
+            if (problem := seed.source.addresses[address].problem)
+        }
         problems = seed.problems | {format_address(address): reason(problem) for address, problem in failed.items()}
         if not problems:
             return ""
@@ -123,22 +126,27 @@ class Seeds:
         await self._engine.has_address.wait()
         pause_s, failures = FIRST_PAUSE_S, 0
         while True:
-            if not (seed.is_host and self._is_member(seed)):        # other kinds of seeds may have new addresses
+            if not (seed.is_host and self._is_member(seed)):  # other kinds of seeds may have new addresses
                 with self._engine.guard:
-                    found = await self._look_up(seed) or [*seed.source.addresses]      # those may still be right
+                    found = await self._look_up(seed) or [*seed.source.addresses]  # those may still be right
                     self._engine.resume(partial(self._search.offer, seed.source, found))
             longest_s = self._join.retry_interval_s
-            if not self._engine.node.living():
+            if not self._engine.node.live_addresses():
                 longest_s = min(longest_s, ALONE_PAUSE_S)
             problem = self._problem(seed)
             failures = failures + 1 if problem else 0
-            settled = self._is_member(seed) or not (problem or seed.source.addresses)     # this node, then
+            settled = self._is_member(seed) or not (problem or seed.source.addresses)  # this node, then
             pause_s = FIRST_PAUSE_S if settled else min(2 * pause_s, longest_s)
             nap_s = (longest_s if settled else pause_s) * self._rng.uniform(0.8, 1.2)
             seed.next_look = self._engine.clock() + nap_s
             if failures >= QUIET_ATTEMPTS and (held := self._warnings.admit(problem, self._engine.clock())) is not None:
-                log.warning("seed not reached, trying again seed=%s error=%r in_s=%.1f%s", seed.text, problem, nap_s,
-                            more(held))
+                log.warning(
+                    "seed not reached, trying again seed=%s error=%r in_s=%.1f%s",
+                    seed.text,
+                    problem,
+                    nap_s,
+                    suppressed_suffix(held),
+                )
             await trio.sleep(nap_s)
 
     async def _look_up(self, seed: Seed) -> list[Address]:
@@ -148,19 +156,25 @@ class Seeds:
         except GossipdError as error:
             seed.problems = {seed.text: str(error)}
             return []
-        found = await look_up_all(texts, self._default_port, self._engine.guard)
+        found = await resolve_all(texts, self._default_port, self._engine.guard)
         seed.problems = {text: reason(one) for text, one in zip(texts, found, strict=True) if isinstance(one, str)}
-        living = self._engine.node.living()
-        return [address for one in found if not isinstance(one, str) for address in one
-                if address in living or not is_ours(self._engine, address)]
+        living = self._engine.node.live_addresses()
+        return [
+            address
+            for one in found
+            if not isinstance(one, str)
+            for address in one
+            if address in living or not is_own_endpoint(self._engine, address)
+        ]
 
     async def _give_up(self) -> None:
         patience_s = self._join.retry_max * self._join.retry_interval_s
         await trio.sleep(patience_s)
         problems = [f"{seed.text}: {problem}" for seed in self._seeds.values() if (problem := self._problem(seed))]
         if not self._search.met and problems:
-            log.error("no seed reached, giving up after_s=%.0f error=%r", patience_s,
-                      "; ".join(problems[:FAILURES_SHOWN]))
+            log.error(
+                "no seed reached, giving up after_s=%.0f error=%r", patience_s, "; ".join(problems[:FAILURES_SHOWN])
+            )
             self._engine.life.stop(EXIT_GAVE_UP)
 
 
@@ -174,6 +188,7 @@ def reason(error: str) -> str:
 
 
 # --- where addresses come from ---------------------------------------------------------------------------------------
+
 
 async def entries(seed: str) -> list[str]:
     """The addresses or names that a seed stands for now. Raises GossipdError with the reason if there are none.
@@ -208,7 +223,7 @@ def _service_records(name: str) -> list[str]:
     except DNSException as error:
         raise GossipdError(str(error)[:REASON_MAX]) from None
     found = [(record.target.to_text(omit_final_dot=True), record.port) for record in records]
-    if [target for target, _ in found] == ["."]:        # RFC 2782
+    if [target for target, _ in found] == ["."]:  # RFC 2782
         raise GossipdError("the name service says that there is no such service")
     return [f"{target}:{port}" for target, port in found]
 
@@ -216,7 +231,7 @@ def _service_records(name: str) -> list[str]:
 async def _output(command: str) -> str:
     """What it writes to stdout. Its stderr is that of this daemon."""
     environment = inherited(os.environb)
-    if credentials := os.environb.get(CREDENTIALS):     # it runs in our sandbox, and may need a token from there
+    if credentials := os.environb.get(CREDENTIALS):  # it runs in our sandbox, and may need a token from there
         environment[CREDENTIALS] = credentials
     try:
         child = Child(command, environment, b"", errors=STDERR, kept_bytes=TEXT_BYTES_MAX)

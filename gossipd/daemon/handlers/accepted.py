@@ -13,14 +13,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.config.loader import config_files, load
 from gossipd.config.source import MissingFile, read_json
 from gossipd.daemon.handlers.lookup import check_owner, choose, find_handler, read_handlers
 from gossipd.daemon.handlers.protocol import Request
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.state.files import replace_file
-from gossipd.daemon.validation import check, rights_in
+from gossipd.daemon.validation import permissions_in, validate
 from gossipd.errors import ConfigError
 
 log = logging.getLogger("gossipd.handlers")
@@ -30,24 +30,27 @@ class AcceptedHandlers:
     def __init__(self, paths: Sequence[str], record: str) -> None:
         """`paths`: the settings. `record`: the file that keeps the handlers, as the service ends when it is idle."""
         self._paths, self._record = paths, record
-        self._hooks = self._read_record()
+        self._handlers = self._read_record()
 
     def accept(self) -> None:
         """The daemon has accepted the settings files as they are now."""
-        hooks, skipped = read_handlers(self._paths)
-        if skipped and self._hooks and self._reload_would_fail(os.getuid()):
-            return      # they have got a mistake since
-        self._hooks = hooks
-        text = json.dumps([asdict(hook) for hook in self._hooks], ensure_ascii=False)
+        handlers, skipped = read_handlers(self._paths)
+        if skipped and self._handlers and self._reload_would_fail(os.getuid()):
+            return  # they have got a mistake since
+        self._handlers = handlers
+        text = json.dumps([asdict(handler) for handler in self._handlers], ensure_ascii=False)
         try:
             replace_file(self._record, text.encode(), 0o600, keep_mode=False)
         except OSError as error:
-            log.warning("cannot write %s: %s; a mistake in a settings file would disable its handlers", self._record,
-                        error.strerror)
+            log.warning(
+                "cannot write %s: %s; a mistake in a settings file would disable its handlers",
+                self._record,
+                error.strerror,
+            )
 
-    def find(self, request: Request, uid: int) -> Hook:
+    def find(self, request: Request, uid: int) -> Handler:
         """The handler for a request of the daemon with this user. Raises HandlerError if there is none."""
-        accepted = choose(self._hooks, request)
+        accepted = choose(self._handlers, request)
         try:
             current = find_handler(self._paths, request)
         except HandlerError:
@@ -60,19 +63,19 @@ class AcceptedHandlers:
         """The service finds this out itself: a daemon that was taken over must not keep a handler that root removed."""
         try:
             config = load(self._paths)
-            check(config)
-            rights_in(config)
+            validate(config)
+            permissions_in(config)
             user = User(uid)
             return not all(user.may_read(os.stat(name)) for path in self._paths for name in config_files(path))
         except (ConfigError, OSError):
             return True
 
-    def _read_record(self) -> list[Hook]:
+    def _read_record(self) -> list[Handler]:
         try:
             with suppress(MissingFile):
                 records = read_json(self._record)
                 check_owner(self._record)
-                return [Hook(**{**fields, "filters": tuple(map(tuple, fields["filters"]))}) for fields in records]
+                return [Handler(**{**fields, "filters": tuple(map(tuple, fields["filters"]))}) for fields in records]
         except (ConfigError, LookupError, TypeError) as error:
             log.warning("the last accepted handlers are not used error=%r", str(error))
         return []

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.process import SLOW_S
 
 
@@ -18,11 +18,11 @@ class _Turn:
 
     script: str
     keys: list[Hashable]
-    blocked: int = 0        # in how many of its queues another run is ahead of it
+    blocked: int = 0  # in how many of its queues another run is ahead of it
     ready: trio.Event = field(default_factory=trio.Event)
 
 
-class Turns:
+class RunOrder:
     """Runs with something in common follow each other in the order of `take`. All others run at the same time.
 
     That is the script; for events also the queue of their handlers, or without one the member that they are about.
@@ -32,15 +32,15 @@ class Turns:
 
     def __init__(self, waits: Callable[[str, str], None] = lambda script, slow: None) -> None:
         """`waits(script, slow)` is called when a run has waited for SLOW_S; the script `slow` runs."""
-        self._queues: dict[Hashable, list[_Turn]] = {}      # by key
+        self._queues: dict[Hashable, list[_Turn]] = {}  # by key
         self._waits = waits
 
-    def take(self, hook: Hook, members: Iterable[str] | None) -> AbstractAsyncContextManager[None]:
+    def enqueue(self, handler: Handler, members: Iterable[str] | None) -> AbstractAsyncContextManager[None]:
         """A place behind earlier runs; enter it, and run the script inside.
 
         `members`: the names in a member event; None for a query.
         """
-        turn = _Turn(hook.script, [*dict.fromkeys(_keys(hook, members))])
+        turn = _Turn(handler.script, [*dict.fromkeys(_keys(handler, members))])
         for key in turn.keys:
             queue = self._queues.setdefault(key, [])
             if queue:
@@ -79,8 +79,8 @@ class Turns:
         return turn
 
 
-def _keys(hook: Hook, members: Iterable[str] | None) -> list[Hashable]:
-    keys: list[Hashable] = [("script", hook.script)]
+def _keys(handler: Handler, members: Iterable[str] | None) -> list[Hashable]:
+    keys: list[Hashable] = [("script", handler.script)]
     if members is not None:
-        keys += [("queue", hook.queue)] if hook.queue else [("member", name) for name in members]
+        keys += [("queue", handler.queue)] if handler.queue else [("member", name) for name in members]
     return keys

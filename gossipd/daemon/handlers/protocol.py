@@ -24,14 +24,14 @@ from gossipd.core.wire.codec import (
     unpack_map,
 )
 from gossipd.daemon.handlers.environment import REASON, RPC
-from gossipd.daemon.handlers.process import Outcome
+from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.errors import WireError
 from gossipd.text import to_text
 
-REQUEST_BYTES_MAX = 16 << 20    # a join of 65,000 members with 100 bytes of tags each has 10 MB
+REQUEST_BYTES_MAX = 16 << 20  # a join of 65,000 members with 100 bytes of tags each has 10 MB
 REPLY_BYTES_MAX = 64 << 10
-VARIABLES_MAX = 1024            # a node's tags fit into 512 bytes
+VARIABLES_MAX = 1024  # a node's tags fit into 512 bytes
 _LENGTH_BYTES = 4
 
 
@@ -55,8 +55,9 @@ class Request:
     @property
     def event(self) -> EventFilter:
         """Kind and name, as filters compare them."""
-        kind, user, query = (to_text(self.variables.get(name, b""))
-                             for name in (b"SERF_EVENT", b"SERF_USER_EVENT", b"SERF_QUERY_NAME"))
+        kind, user, query = (
+            to_text(self.variables.get(name, b"")) for name in (b"SERF_EVENT", b"SERF_USER_EVENT", b"SERF_QUERY_NAME")
+        )
         return kind, user or query
 
     @property
@@ -68,8 +69,16 @@ class Request:
 
     def encode(self) -> bytes:
         """Raises HandlerError if it is too large."""
-        body = pack({"Run": self.script, "User": self.user, "Variables": self.variables, "Input": self.stdin,
-                     "Token": self.token, "Kind": self.kind})
+        body = pack(
+            {
+                "Run": self.script,
+                "User": self.user,
+                "Variables": self.variables,
+                "Input": self.stdin,
+                "Token": self.token,
+                "Kind": self.kind,
+            }
+        )
         if len(body) > REQUEST_BYTES_MAX:
             raise HandlerError(f"the event has more than {REQUEST_BYTES_MAX >> 20} MiB")
         return _framed(body)
@@ -79,11 +88,21 @@ def decode_request(body: bytes) -> Request:
     """Raises HandlerError."""
     try:
         fields = unpack_map(body, items_max=2 * VARIABLES_MAX)
-        variables = {key: value for key, value in take_map(fields, b"Variables").items()
-                     if isinstance(key, bytes) and isinstance(value, bytes)
-                     and (key.startswith(b"SERF_") or key in (REASON, RPC))}
-        return Request(take_str(fields, b"Run"), take_str(fields, b"User"), variables, take_bytes(fields, b"Input"),
-                       take_bytes(fields, b"Token"), take_str(fields, b"Kind") or RUN)
+        variables = {
+            key: value
+            for key, value in take_map(fields, b"Variables").items()
+            if isinstance(key, bytes)
+            and isinstance(value, bytes)
+            and (key.startswith(b"SERF_") or key in (REASON, RPC))
+        }
+        return Request(
+            take_str(fields, b"Run"),
+            take_str(fields, b"User"),
+            variables,
+            take_bytes(fields, b"Input"),
+            take_bytes(fields, b"Token"),
+            take_str(fields, b"Kind") or RUN,
+        )
     except WireError as error:
         raise HandlerError(f"not a request: {error}") from None
 
@@ -100,23 +119,36 @@ def decode_tokens(body: bytes) -> list[bytes]:
         raise HandlerError(f"no tokens: {error}") from None
 
 
-def encode_reply(outcome: Outcome | HandlerError) -> bytes:
+def encode_reply(outcome: ProcessResult | HandlerError) -> bytes:
     if isinstance(outcome, HandlerError):
-        return _framed(pack({"Error": str(outcome)[:REPLY_BYTES_MAX // 8]}))
-    return _framed(pack({
-        "Status": max(outcome.status, 0), "Signal": max(-outcome.status, 0), "Output": outcome.output,
-        "Duration": outcome.duration_s, "TimedOut": outcome.timed_out, "LeftOut": outcome.left_out}))
+        return _framed(pack({"Error": str(outcome)[: REPLY_BYTES_MAX // 8]}))
+    return _framed(
+        pack(
+            {
+                "Status": max(outcome.status, 0),
+                "Signal": max(-outcome.status, 0),
+                "Output": outcome.output,
+                "Duration": outcome.duration_s,
+                "TimedOut": outcome.timed_out,
+                "LeftOut": outcome.left_out,
+            }
+        )
+    )
 
 
-def decode_reply(body: bytes) -> Outcome:
+def decode_reply(body: bytes) -> ProcessResult:
     """Raises HandlerError, also with the reason why the service did not run the script."""
     try:
         fields = unpack_map(body)
         if b"Error" in fields:
             raise HandlerError(take_str(fields, b"Error"))
-        return Outcome(take_uint(fields, b"Status") - take_uint(fields, b"Signal"), take_bytes(fields, b"Output"),
-                       take_float(fields, b"Duration"), take_bool(fields, b"TimedOut"),
-                       take_uint(fields, b"LeftOut", 64))
+        return ProcessResult(
+            take_uint(fields, b"Status") - take_uint(fields, b"Signal"),
+            take_bytes(fields, b"Output"),
+            take_float(fields, b"Duration"),
+            take_bool(fields, b"TimedOut"),
+            take_uint(fields, b"LeftOut", 64),
+        )
     except WireError as error:
         raise HandlerError(f"not a reply: {error}") from None
 

@@ -9,11 +9,11 @@ from functools import partial
 
 import trio
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.environment import RPC
-from gossipd.daemon.handlers.local_launcher import Finish, Launcher
-from gossipd.daemon.handlers.process import SLOW_S, Outcome, not_run
+from gossipd.daemon.handlers.local_launcher import Finish, LocalLauncher
+from gossipd.daemon.handlers.process import SLOW_S, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import (
     ACCEPT,
     REPLY_BYTES_MAX,
@@ -28,13 +28,13 @@ from gossipd.daemon.handlers.protocol import (
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.tasks import open_tasks
 
-SEND_TIMEOUT_S = 30.0       # of a request; the service may have to start first
-ACCEPT_TIMEOUT_S = 10.0     # a start or reload of the daemon waits this long for the service
-LEFT_OVER_S = 3600.0        # for runs that a former daemon has left to the service, which come first
+SEND_TIMEOUT_S = 30.0  # of a request; the service may have to start first
+ACCEPT_TIMEOUT_S = 10.0  # a start or reload of the daemon waits this long for the service
+LEFT_OVER_S = 3600.0  # for runs that a former daemon has left to the service, which come first
 LOST = "gossipd-handlers.service did not start, or ended before the script did: journalctl -u gossipd-handlers"
 
 
-class Remote(Launcher):
+class ServiceLauncher(LocalLauncher):
     """By the service that listens on the unix socket `path`."""
 
     outlives_daemon = True
@@ -43,9 +43,9 @@ class Remote(Launcher):
         """`rpc`: the daemon's address for gossipctl."""
         self._path, self._environment = path, {RPC: os.fsencode(rpc)}
 
-    def check(self, hook: Hook) -> None:
-        if hook.user:
-            User(hook.user)
+    def check(self, handler: Handler) -> None:
+        if handler.user:
+            User(handler.user)
 
     async def accept_settings(self) -> None:
         with trio.move_on_after(ACCEPT_TIMEOUT_S):
@@ -56,9 +56,11 @@ class Remote(Launcher):
             return
         raise HandlerError("gossipd-handlers.service does not respond")
 
-    async def start(self, hook: Hook, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b"") -> Finish:
+    async def start(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
+    ) -> Finish:
         """The script runs to its end whether anybody waits for the reply or not."""
-        request = Request(hook.script, hook.user, {**self._environment, **variables}, stdin, token)
+        request = Request(handler.script, handler.user, {**self._environment, **variables}, stdin, token)
         return partial(_finish, await self._send(request))
 
     async def reported(self, token: bytes) -> None:
@@ -66,7 +68,7 @@ class Remote(Launcher):
             stream = await self._send(Request(token=token, kind=REPORTED))
             stream.socket.close()
 
-    async def take_over(self, report: Callable[[bytes, Outcome | None], None], guard: Guard) -> None:
+    async def take_over(self, report: Callable[[bytes, ProcessResult | None], None], guard: Guard) -> None:
         async def finish(token: bytes) -> None:
             report(token, None)
             try:
@@ -91,13 +93,14 @@ class Remote(Launcher):
         try:
             stream = await trio.open_unix_socket(self._path)
         except OSError as error:
-            raise HandlerError(f"cannot connect to {self._path}: {error.strerror}; "
-                               "try: systemctl start gossipd-handlers.socket") from None
+            raise HandlerError(
+                f"cannot connect to {self._path}: {error.strerror}; try: systemctl start gossipd-handlers.socket"
+            ) from None
         try:
             with trio.fail_after(SEND_TIMEOUT_S):
                 await stream.send_all(data)
         except trio.BrokenResourceError:
-            pass        # there may be a reply that says why
+            pass  # there may be a reply that says why
         except trio.TooSlowError:
             stream.socket.close()
             raise HandlerError("gossipd-handlers.service does not respond") from None
@@ -107,7 +110,7 @@ class Remote(Launcher):
         return stream
 
 
-async def _finish(stream: trio.SocketStream, timeout_s: float, slow: Callable[[], None]) -> Outcome:
+async def _finish(stream: trio.SocketStream, timeout_s: float, slow: Callable[[], None]) -> ProcessResult:
     with stream.socket:
         with trio.move_on_after(SLOW_S) as patience:
             await trio.lowlevel.wait_readable(stream.socket.fileno())
@@ -118,7 +121,7 @@ async def _finish(stream: trio.SocketStream, timeout_s: float, slow: Callable[[]
         raise HandlerError("gossipd-handlers.service does not respond")
 
 
-async def _reply(stream: trio.SocketStream) -> Outcome:
+async def _reply(stream: trio.SocketStream) -> ProcessResult:
     reply = await receive(stream, REPLY_BYTES_MAX)
     if not reply:
         raise HandlerError(LOST)

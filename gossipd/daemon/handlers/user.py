@@ -9,8 +9,8 @@ import stat
 from gossipd.errors import GossipdError
 
 ROOT = 0
-SETPRIV = "/usr/bin/setpriv"        # of util-linux
-SHELL = b"/bin/sh"                  # runs the scripts; system users have none that works
+SETPRIV = "/usr/bin/setpriv"  # of util-linux
+SHELL = b"/bin/sh"  # runs the scripts; system users have none that works
 
 
 class HandlerError(GossipdError):

@@ -19,11 +19,11 @@ from gossipd.core.wire.reasons import (
     WRONG_LABEL,
 )
 from gossipd.daemon.log.member_events import fields
-from gossipd.daemon.log.throttle import Throttle, more
+from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
-HINT_INTERVAL_S = 60.0              # between lines about one peer whose settings differ from ours
-INTERNAL_ERROR_INTERVAL_S = 60.0    # between tracebacks from one place in the code
-FOREIGN_S, HOSTS_MAX = 60.0, 64     # how long, and of how many, it is known that they have another key
+HINT_INTERVAL_S = 60.0  # between lines about one peer whose settings differ from ours
+INTERNAL_ERROR_INTERVAL_S = 60.0  # between tracebacks from one place in the code
+FOREIGN_S, HOSTS_MAX = 60.0, 64  # how long, and of how many, it is known that they have another key
 _CLOSED = "perhaps a label mismatch: nodes with another label close without an error"
 _HINTS = {
     OTHER_CLUSTER: "if they belong together, set the same network.cluster",
@@ -43,17 +43,18 @@ log = logging.getLogger("gossipd.node")
 def hint(failure: str) -> str:
     """The setting that probably differs between us and a peer, for a `WireError` or a failed exchange, also in Serf's
     words; "" for none."""
-    return next((text for start, text in _HINTS.items()
-                 if failure.startswith((start, SERFS_WORDS.get(start, start)))), "")
+    return next(
+        (text for start, text in _HINTS.items() if failure.startswith((start, SERFS_WORDS.get(start, start)))), ""
+    )
 
 
 class NodeLog:
     def __init__(self) -> None:
         self._rejections, self._mismatches = Throttle(), Throttle(HINT_INTERVAL_S)
         self._notices, self._errors = Throttle(), Throttle(INTERNAL_ERROR_INTERVAL_S)
-        self._foreign: dict[str, tuple[float, float, bool]] = {}        # by host: first and last such message, dialled
+        self._foreign: dict[str, tuple[float, float, bool]] = {}  # by host: first and last such message, dialled
 
-    def foreign(self, now: float) -> dict[str, tuple[float, bool]]:
+    def key_mismatches(self, now: float) -> dict[str, tuple[float, bool]]:
         """By address, since when a host has another key, and whether we have dialled it."""
         self._foreign = {host: seen for host, seen in self._foreign.items() if now < seen[1] + FOREIGN_S}
         return {host: (first, dialled) for host, (first, _, dialled) in self._foreign.items()}
@@ -62,10 +63,11 @@ class NodeLog:
         """This host has a member: whatever its key was, it is ours now."""
         self._foreign.pop(host, None)
 
-    def met(self, host: str, reason: str, now: float, dialled: bool = False) -> None:
+    def note_key_mismatch(self, host: str, reason: str, now: float, dialled: bool = False) -> None:
         """A message of this host was rejected, or it rejected ours after we had `dialled` it."""
         if reason.removeprefix("remote error: ").startswith(KEY_REASONS) and (
-                host in self._foreign or len(self._foreign) < HOSTS_MAX):
+            host in self._foreign or len(self._foreign) < HOSTS_MAX
+        ):
             first, _, before = self._foreign.get(host, (now, now, False))
             self._foreign[host] = first, now, dialled or before
 
@@ -73,7 +75,7 @@ class NodeLog:
         """At most one line a second for each reason, and one a minute for a host whose settings differ from ours."""
         reason, detail, source = rejected.reason, rejected.detail, rejected.source
         cause = hint(f"{reason}: {detail}")
-        self.met(source[0], reason, now)
+        self.note_key_mismatch(source[0], reason, now)
         peer = f"{cause} {source[0]}"
         if cause and not self._mismatches.is_due(peer, now):
             self._mismatches.admit(peer, now)
@@ -82,19 +84,31 @@ class NodeLog:
         if held is not None:
             if cause:
                 held += self._mismatches.admit(peer, now) or 0
-            log.warning("rejected input reason=%r source=%s%s%s%s", reason, format_address(source),
-                        f" detail={detail!r}" if detail not in ("", reason) else "",
-                        f" hint={cause!r}" if cause else "", more(held))
+            log.warning(
+                "rejected input reason=%r source=%s%s%s%s",
+                reason,
+                format_address(source),
+                f" detail={detail!r}" if detail not in ("", reason) else "",
+                f" hint={cause!r}" if cause else "",
+                suppressed_suffix(held),
+            )
 
     def notice(self, notice: Notice, now: float) -> None:
         level, text = notice.level, notice.text
         held = self._notices.admit(notice.kind or text, now) if level > DEBUG else 0
         if held is not None:
-            log.log(level, "%s%s", text, more(held), extra=fields([notice.member] if notice.member else []))
+            log.log(
+                level, "%s%s", text, suppressed_suffix(held), extra=fields([notice.member] if notice.member else [])
+            )
 
     def internal_error(self, error: Exception, now: float) -> None:
         place = place_of(error)
         held = self._errors.admit(place, now)
         if held is not None:
-            log.error("internal error, input dropped place=%s error=%s%s", place, type(error).__name__, more(held),
-                      exc_info=error)
+            log.error(
+                "internal error, input dropped place=%s error=%s%s",
+                place,
+                type(error).__name__,
+                suppressed_suffix(held),
+                exc_info=error,
+            )

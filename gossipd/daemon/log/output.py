@@ -12,17 +12,22 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-LINE_BYTES_MAX = 4096       # PIPE_BUF: a pipe that has room for anything has room for all of this
-RING_LINES = 512            # sent to a new monitor, as in Serf
-TRACEBACK_INDENT = "    "   # so that no line of an exception's text looks like a line of the log
-STALL_MS = 50               # longest wait for a blocked pipe; then lines are dropped and counted until it has room
+LINE_BYTES_MAX = 4096  # PIPE_BUF: a pipe that has room for anything has room for all of this
+RING_LINES = 512  # sent to a new monitor, as in Serf
+TRACEBACK_INDENT = "    "  # so that no line of an exception's text looks like a line of the log
+STALL_MS = 50  # longest wait for a blocked pipe; then lines are dropped and counted until it has room
 JOURNAL_SOCKET = "/run/systemd/journal/socket"
-MESSAGE_BYTES_MAX = 48 << 10    # a traceback; with all names of an event it fits into a datagram, which holds 200 KB
+MESSAGE_BYTES_MAX = 48 << 10  # a traceback; with all names of an event it fits into a datagram, which holds 200 KB
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _SYSLOG = {logging.DEBUG: 7, logging.INFO: 6, logging.WARNING: 4, logging.ERROR: 3, logging.CRITICAL: 2}
-_SERF_LEVELS = {logging.DEBUG: "DEBUG", logging.INFO: "INFO", logging.WARNING: "WARN", logging.ERROR: "ERR",
-                logging.CRITICAL: "ERR"}
+_SERF_LEVELS = {
+    logging.DEBUG: "DEBUG",
+    logging.INFO: "INFO",
+    logging.WARNING: "WARN",
+    logging.ERROR: "ERR",
+    logging.CRITICAL: "ERR",
+}
 _COLOURS = {logging.WARNING: "\x1b[33m", logging.ERROR: "\x1b[31m", logging.CRITICAL: "\x1b[31m"}
 
 
@@ -32,8 +37,8 @@ def set_up(level: str, style: str, program: str = "gossipd") -> LogRing:
     if style == "auto":
         style = "journal" if is_journal else "text"
     formats = {"text": text_line, "journal": journal_lines, "json": json_line}
-    if is_journal:      # in any format: gossipctl needs the fields and the priority
-        with suppress(OSError):     # else stderr leads there, too, but without them
+    if is_journal:  # in any format: gossipctl needs the fields and the priority
+        with suppress(OSError):  # else stderr leads there, too, but without them
             message = journal_message if style == "journal" else formats[style]
             return install(JournalHandler(JOURNAL_SOCKET, program, message), LEVELS[level])
     return install(StderrHandler(sys.stderr.fileno(), formats[style]), LEVELS[level])
@@ -95,8 +100,14 @@ def json_line(record: logging.LogRecord) -> str:
     """One JSON object for each record: time (unix seconds), level, logger, text."""
     import json  # takes 2 ms, and only this format needs it
 
-    return json.dumps({"time": round(record.created, 3), "level": record.levelname.lower(), "logger": record.name,
-                       "text": text_of(record)})
+    return json.dumps(
+        {
+            "time": round(record.created, 3),
+            "level": record.levelname.lower(),
+            "logger": record.name,
+            "text": text_of(record),
+        }
+    )
 
 
 def short_name(record: logging.LogRecord) -> str:
@@ -142,7 +153,7 @@ class StderrHandler(logging.Handler):
 
     def write_line(self, line: bytes) -> None:
         """Write one or more whole lines; cut off what is too long for one write."""
-        self.write(line if len(line) <= LINE_BYTES_MAX else line[:LINE_BYTES_MAX - 5] + b" ...\n")
+        self.write(line if len(line) <= LINE_BYTES_MAX else line[: LINE_BYTES_MAX - 5] + b" ...\n")
 
     def write(self, data: bytes) -> None:
         """Write it at once or not at all; before it, how many were dropped."""
@@ -165,7 +176,7 @@ class StderrHandler(logging.Handler):
         try:
             os.write(self._fd, line)
         except OSError:
-            self.dropped += 1       # stderr is closed: go on without it
+            self.dropped += 1  # stderr is closed: go on without it
 
 
 class JournalHandler(StderrHandler):
@@ -175,7 +186,7 @@ class JournalHandler(StderrHandler):
         """`program`: the identifier in the journal. Raises OSError."""
         self._path, self._program = path, program
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self._socket.setblocking(False)     # others might fill journald's queue after `poll` has seen room
+        self._socket.setblocking(False)  # others might fill journald's queue after `poll` has seen room
         self._socket.connect(path)
         super().__init__(self._socket.fileno(), message)
 
@@ -192,7 +203,7 @@ class JournalHandler(StderrHandler):
                 return
             except BlockingIOError:
                 break
-            except OSError:                 # systemd has made a new socket
+            except OSError:  # systemd has made a new socket
                 with suppress(OSError):
                     self._socket.connect(self._path)
         self.dropped += 1
@@ -203,10 +214,14 @@ def journal_entry(program: str, text: str, level: int, fields: Iterable[tuple[st
     message = text.encode("utf-8", "replace")
     if len(message) > MESSAGE_BYTES_MAX:
         message = message[:MESSAGE_BYTES_MAX] + b" ..."
-    return b"".join((
-        _field("MESSAGE", message), _field("PRIORITY", b"%d" % _SYSLOG.get(level, 6)),
-        _field("SYSLOG_IDENTIFIER", program.encode()), *(_field(name, value.encode("utf-8", "replace"))
-                                                   for name, value in fields)))
+    return b"".join(
+        (
+            _field("MESSAGE", message),
+            _field("PRIORITY", b"%d" % _SYSLOG.get(level, 6)),
+            _field("SYSLOG_IDENTIFIER", program.encode()),
+            *(_field(name, value.encode("utf-8", "replace")) for name, value in fields),
+        )
+    )
 
 
 def _field(name: str, value: bytes) -> bytes:

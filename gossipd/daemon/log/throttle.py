@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-INTERVAL_S = 1.0    # at most one line of each kind in this time
-KINDS_MAX = 64      # further kinds share one limit; there are about two dozen
+INTERVAL_S = 1.0  # at most one line of each kind in this time
+KINDS_MAX = 64  # further kinds share one limit; there are about two dozen
 OTHER = "other"
 
 
@@ -37,6 +37,6 @@ class Throttle:
             self._held.pop(kind, None)
 
 
-def more(held: int) -> str:
+def suppressed_suffix(held: int) -> str:
     """The end of a log line that also stands for `held` others."""
     return f" more={held}" if held else ""

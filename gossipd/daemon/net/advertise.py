@@ -5,10 +5,7 @@ from __future__ import annotations
 import logging
 import re
 import socket
-from collections.abc import Callable
 from dataclasses import dataclass, replace
-
-import trio
 
 from gossipd.config.schema import Config
 from gossipd.core.addresses import (
@@ -22,13 +19,11 @@ from gossipd.core.addresses import (
     parse_address,
 )
 from gossipd.core.swim.config import DEFAULT_PORT
-from gossipd.daemon.engine import Engine
-from gossipd.daemon.net.interfaces import LOCAL, has_ipv6, interface_addresses, is_ours, on_interface, routed_hosts
+from gossipd.daemon.net.interfaces import LOCAL, has_ipv6, interface_addresses, on_interface
 from gossipd.daemon.net.sockets import plain_source
 from gossipd.errors import ConfigError, GossipdError
 
 LOOPBACK = "127.0.0.1"
-CHECK_S = 1.0           # between looks at the machine's addresses, which take 0.1 ms
 PRIVATE = re.compile(r"10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.|f[cd]\w\w:")
 """RFC 1918, 6598 and 4193, as systems write addresses. Importing `ipaddress` takes 3 ms."""
 
@@ -38,7 +33,7 @@ log = logging.getLogger("gossipd.address")
 @dataclass(frozen=True, slots=True)
 class Advertised:
     address: Address
-    why: str            # for the log
+    why: str  # for the log
 
 
 def node_name(config: Config) -> str:
@@ -56,10 +51,15 @@ def without_own_name(config: Config) -> Config:
     if not text or is_loopback(parse_address(text, 0)[0]) or not is_loopback(found := resolve(text, DEFAULT_PORT)[0]):
         return config
     if parse_address(text, bind[1])[1] != bind[1]:
-        raise GossipdError(f"network.advertise: {text} is {found} here, where other machines do not reach this node: "
-                           "set its address instead of the name")
-    log.warning("network.advertise: %s is %s here, where other machines do not reach this node: using its own address",
-                text, found)
+        raise GossipdError(
+            f"network.advertise: {text} is {found} here, where other machines do not reach this node: "
+            "set its address instead of the name"
+        )
+    log.warning(
+        "network.advertise: %s is %s here, where other machines do not reach this node: using its own address",
+        text,
+        found,
+    )
     return replace(config, network=replace(config.network, advertise=""))
 
 
@@ -71,7 +71,7 @@ def bind_address(config: Config) -> Address:
     return (ANY_IP4, found[1]) if found[0] == ANY_IP6 and not has_ipv6() else found
 
 
-def is_found(config: Config) -> bool:
+def is_autodetected(config: Config) -> bool:
     """Whether the advertised address is not configured, but found among those of this machine."""
     return not config.network.advertise and parse_address(config.network.bind, 0)[0] in WILDCARDS
 
@@ -88,13 +88,16 @@ def advertised_address(config: Config, bound: Address) -> Advertised | None:
         if chosen[0] in WILDCARDS:
             raise ConfigError(f"network.advertise: {format_address(chosen)} is a wildcard address")
         return Advertised(chosen, "configured")
-    if interface and is_found(config):
+    if interface and is_autodetected(config):
         at = on_interface(interface, (ANY_IP6, port))
         return Advertised(at, f"address of {interface}") if at else None
     if host not in WILDCARDS:
         return Advertised(bound, "the bind address")
-    usable = [(not PRIVATE.match(one), ":" in one, name, one) for name, one in interface_addresses()
-              if not one.startswith(LOCAL) and not (host == ANY_IP4 and ":" in one)]
+    usable = [
+        (not PRIVATE.match(one), ":" in one, name, one)
+        for name, one in interface_addresses()
+        if not one.startswith(LOCAL) and not (host == ANY_IP4 and ":" in one)
+    ]
     if not usable:
         return None
     is_public, _, name, best = min(usable, key=lambda one: one[:2])
@@ -106,56 +109,6 @@ def advertised_bytes(address: Address, found: bool) -> bytes:
     does: else a node that takes over a Serf agent's name would seem to have a new address."""
     raw = pack_ip(address[0])
     return bytes(10) + b"\xff\xff" + raw if found and len(raw) == 4 else raw
-
-
-async def follow_address(engine: Engine, config: Config, bind: Callable[[Address], None]) -> None:
-    """If the address of this node was found, look every CHECK_S whether the machine still has it. If not, move to
-    another one, or wait for one. `bind` moves the sockets of a node that uses one interface only."""
-    if not is_found(config):
-        return
-    known = engine.node.address if engine.has_address.is_set() else None
-    displaced = False           # to an address that other machines may not reach, such as that of a container bridge
-    while True:
-        waiting_for = ""
-        try:
-            address = find_address(engine, config, displaced)
-            if address is None:
-                waiting_for = "a network address"
-            elif address != known:
-                move(engine, address, bind)
-        except GossipdError as error:
-            address, waiting_for = None, f"a network address: {error}"
-        except OSError:
-            address = known     # no free file descriptor: look again later
-        if address != known:
-            displaced = known is not None and address is not None and address[0] not in routed_hosts()
-        if waiting_for != engine.waiting_for:
-            engine.waiting_for = waiting_for
-            if waiting_for:
-                log.warning("this machine has no address that other members could use: waiting for %s", waiting_for)
-        known = address
-        await trio.sleep(CHECK_S)
-
-
-def move(engine: Engine, address: Address, bind: Callable[[Address], None]) -> None:
-    """Raises GossipdError if the sockets cannot be bound there."""
-    everywhere = engine.port.address[0] in WILDCARDS
-    if not everywhere and address != engine.port.address:
-        bind(address)
-    log.info("this node has the address %s now, before: %s", format_address(address),
-             format_address(engine.node.address) if engine.has_address.is_set() else "none")
-    engine.moved(advertised_bytes(address, everywhere), address[1])
-
-
-def find_address(engine: Engine, config: Config, displaced: bool) -> Address | None:
-    """The present address of this node if the machine still has it, else another one. With `displaced`, one that leads
-    to other machines is preferred."""
-    own = engine.node.address
-    if engine.has_address.is_set() and is_ours(own[0]):
-        better = advertised_address(config, engine.port.address) if displaced else None
-        return better.address if better and better.address[0] in routed_hosts() else own
-    found = advertised_address(config, engine.port.address)
-    return found.address if found else None
 
 
 def resolve(text: str, default_port: int) -> Address:

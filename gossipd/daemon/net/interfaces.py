@@ -15,14 +15,14 @@ from gossipd.errors import GossipdError
 LINK_LOCAL = ("169.254.", "fe8", "fe9", "fea", "feb")
 LOCAL = ("127.", "::1", *LINK_LOCAL)
 """Loopback and link-local addresses begin like this."""
-INTERFACES_MAX = 1024           # IPv4 addresses that are looked at
+INTERFACES_MAX = 1024  # IPv4 addresses that are looked at
 
-_SIOCGIFCONF, _SIOCGIFFLAGS = 0x8912, 0x8913    # netdevice(7)
+_SIOCGIFCONF, _SIOCGIFFLAGS = 0x8912, 0x8913  # netdevice(7)
 _IFF_UP = 1
 _IFREQ_BYTES = 40 if sys.maxsize > 1 << 32 else 32
-_PROC_IF_INET6 = "/proc/self/net/if_inet6"      # the service has no /proc/net (ProcSubset=pid)
+_PROC_IF_INET6 = "/proc/self/net/if_inet6"  # the service has no /proc/net (ProcSubset=pid)
 _BRIDGE = "/sys/class/net/{}/bridge"
-_TEMPORARY, _DUPLICATE, _DEPRECATED, _TENTATIVE = 0x01, 0x08, 0x20, 0x40        # linux/if_addr.h
+_TEMPORARY, _DUPLICATE, _DEPRECATED, _TENTATIVE = 0x01, 0x08, 0x20, 0x40  # linux/if_addr.h
 _ROUTE_PROBES = {socket.AF_INET: ("192.0.2.1", 9), socket.AF_INET6: ("2001:db8::1", 9)}
 
 
@@ -37,8 +37,11 @@ def interface_addresses() -> list[InterfaceAddress]:
     there only if other machines can use no other.
     """
     routed = routed_hosts()
-    found = [(name, host) for name, host in (*ipv4_addresses(), *ipv6_addresses())
-             if host in routed or not os.path.exists(_BRIDGE.format(name))]
+    found = [
+        (name, host)
+        for name, host in (*ipv4_addresses(), *ipv6_addresses())
+        if host in routed or not os.path.exists(_BRIDGE.format(name))
+    ]
     deprecated = [host for _, host, _, flags in ipv6_table() if flags & _DEPRECATED]
     lasting = [one for one in found if one[1] not in deprecated]
     if any(not host.startswith(LOCAL) for _, host in lasting):
@@ -46,7 +49,7 @@ def interface_addresses() -> list[InterfaceAddress]:
     return sorted(found, key=lambda one: one[1] not in routed)
 
 
-def is_ours(host: str) -> bool:
+def is_local_ip(host: str) -> bool:
     """Whether this machine has the address `host`, and other machines could use it."""
     return not host.startswith(LOCAL) and any(host == one for _, one in (*ipv4_addresses(), *ipv6_addresses()))
 
@@ -93,11 +96,11 @@ def ipv4_addresses() -> list[InterfaceAddress]:
         answer = fcntl.ioctl(sock, _SIOCGIFCONF, struct.pack("iP", size, address))
         used = struct.unpack("iP", answer)[0]
         for at in range(0, used, _IFREQ_BYTES):
-            request = table[at:at + _IFREQ_BYTES].tobytes()
+            request = table[at : at + _IFREQ_BYTES].tobytes()
             try:
                 flags = struct.unpack_from("16xH", fcntl.ioctl(sock, _SIOCGIFFLAGS, request))[0]
             except OSError:
-                continue        # the interface is gone again
+                continue  # the interface is gone again
             if flags & _IFF_UP:
                 name = request[:16].partition(b"\0")[0].decode(errors="replace")
                 found.append((name, socket.inet_ntoa(request[20:24])))
@@ -117,9 +120,11 @@ def ipv6_table() -> list[tuple[str, str, int, int]]:
         with open(_PROC_IF_INET6) as lines:
             rows = [line.split() for line in lines]
     except OSError:
-        return []       # no IPv6 here
-    return [(interface, socket.inet_ntop(socket.AF_INET6, bytes.fromhex(raw)), int(prefix, 16), int(flags, 16))
-            for raw, _, prefix, _, flags, interface in rows]
+        return []  # no IPv6 here
+    return [
+        (interface, socket.inet_ntop(socket.AF_INET6, bytes.fromhex(raw)), int(prefix, 16), int(flags, 16))
+        for raw, _, prefix, _, flags, interface in rows
+    ]
 
 
 def routed_hosts() -> list[str]:
@@ -131,5 +136,5 @@ def routed_hosts() -> list[str]:
                 sock.connect(target)
                 hosts.append(str(sock.getsockname()[0]))
         except OSError:
-            pass        # no route, or no such family
+            pass  # no route, or no such family
     return hosts

@@ -19,27 +19,44 @@ from gossipd.daemon.net.interfaces import LINK_LOCAL
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
 
-DATAGRAM_BYTES_MAX = 65536      # what memberlist reads
-BATCH_MAX = 64                  # datagrams taken before other tasks get a turn
-REFUSALS_MAX = 64               # entries of the error queue taken at a time
+DATAGRAM_BYTES_MAX = 65536  # what memberlist reads
+BATCH_MAX = 64  # datagrams taken before other tasks get a turn
+REFUSALS_MAX = 64  # entries of the error queue taken at a time
 RECEIVE_BUFFER_BYTES = 4 << 20  # asked for; the kernel gives at most net.core.rmem_max
-BACKLOG = 1024                  # connections that may wait for accept
+BACKLOG = 1024  # connections that may wait for accept
 SEGMENT_BYTES = 1220
 """Of gossip streams, in both directions. With its headers it fits into 1280 bytes, which every IPv6 link carries: where
 a path silently drops longer packets, a stream would stand still."""
-PORT_TRIES_MAX = 20             # when any port will do
+PORT_TRIES_MAX = 20  # when any port will do
 
 # linux/in.h, linux/in6.h, linux/errqueue.h: Python has no names for them.
 _IP_RECVERR, _IPV6_RECVERR = 11, 25
-_SOCK_EXTENDED_ERR = struct.Struct("=IBBBBII")      # errno, origin, type, code, pad, info, data
+_SOCK_EXTENDED_ERR = struct.Struct("=IBBBBII")  # errno, origin, type, code, pad, info, data
 _ORIGIN_ICMP, _ORIGIN_ICMP6 = 2, 3
 _MAPPED = "::ffff:"
 
-_SOFT = frozenset({
-    errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN, errno.EACCES,
-    errno.EPERM, errno.EMSGSIZE, errno.ENOPROTOOPT, errno.EPROTO, errno.ENOBUFS, errno.ENOMEM, errno.ETIMEDOUT,
-    errno.EAFNOSUPPORT, errno.EOPNOTSUPP, errno.ENONET, errno.EADDRNOTAVAIL, errno.EINVAL,
-})
+_SOFT = frozenset(
+    {
+        errno.ECONNREFUSED,
+        errno.EHOSTUNREACH,
+        errno.ENETUNREACH,
+        errno.EHOSTDOWN,
+        errno.ENETDOWN,
+        errno.EACCES,
+        errno.EPERM,
+        errno.EMSGSIZE,
+        errno.ENOPROTOOPT,
+        errno.EPROTO,
+        errno.ENOBUFS,
+        errno.ENOMEM,
+        errno.ETIMEDOUT,
+        errno.EAFNOSUPPORT,
+        errno.EOPNOTSUPP,
+        errno.ENONET,
+        errno.EADDRNOTAVAIL,
+        errno.EINVAL,
+    }
+)
 """Errors that concern one datagram only. Any other error means that the socket itself is broken."""
 
 
@@ -66,7 +83,7 @@ class UdpPort:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         self._sock, self._recvfrom, self._sendto = sock, sock.recvfrom, sock.sendto
         self.address: Address = plain_source(sock.getsockname())
-        self.has_errors = False         # the error queue is worth reading
+        self.has_errors = False  # the error queue is worth reading
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
         """Use another socket from now on. Raises GossipdError."""
@@ -77,7 +94,7 @@ class UdpPort:
 
     async def wait(self) -> None:
         """Until `drain` or `refusals` has something."""
-        with suppress(trio.ClosedResourceError):        # it has moved
+        with suppress(trio.ClosedResourceError):  # it has moved
             await trio.lowlevel.wait_readable(self._sock)
 
     def drain(self, receive: Callable[[bytes, Address], None]) -> int:
@@ -88,7 +105,7 @@ class UdpPort:
                 data, source = recvfrom(DATAGRAM_BYTES_MAX)
             except BlockingIOError:
                 if count == 0:
-                    self.has_errors = True      # readable without a datagram: an error is queued
+                    self.has_errors = True  # readable without a datagram: an error is queued
                 return count
             except OSError as error:
                 self._pending(error)
@@ -158,7 +175,7 @@ def port_unreachable(data: bytes, to: str) -> bool:
     number, origin, kind, code, *_ = _SOCK_EXTENDED_ERR.unpack_from(data)
     if number != errno.ECONNREFUSED or (origin, kind, code) not in ((_ORIGIN_ICMP, 3, 3), (_ORIGIN_ICMP6, 1, 4)):
         return False
-    offender = data[_SOCK_EXTENDED_ERR.size:]
+    offender = data[_SOCK_EXTENDED_ERR.size :]
     family = int.from_bytes(offender[:2], sys.byteorder)
     raw = offender[4:8] if family == socket.AF_INET else offender[8:24]
     return raw == _pack(to)
@@ -170,7 +187,7 @@ def plain_source(name: Any) -> Address:
         return name[0], name[1]
     host, port, _, scope = name
     if host.startswith(_MAPPED) and "." in host:
-        return host[len(_MAPPED):], port
+        return host[len(_MAPPED) :], port
     return (f"{host}%{scope}" if scope and "%" not in host else host), port
 
 
@@ -207,7 +224,7 @@ class TcpListener:
         except trio.ClosedResourceError:
             if listening is self._sock:
                 raise
-            return await self.accept()      # it has moved
+            return await self.accept()  # it has moved
         return trio.SocketStream(sock), plain_source(name)
 
     def close(self) -> None:
@@ -269,7 +286,8 @@ def _bound(kind: int, address: Address, store: SocketStore | None) -> socket.soc
     transport = "TCP" if kind == socket.SOCK_STREAM else "UDP"
     try:
         return (store or SocketStore()).get(
-            transport.lower(), partial(is_bound, address=address), partial(_bind, kind, address))
+            transport.lower(), partial(is_bound, address=address), partial(_bind, kind, address)
+        )
     except OSError as error:
         reason = error.strerror or str(error)
         if error.errno == errno.EINVAL and address[0].startswith("fe80:") and "%" not in address[0]:

@@ -24,10 +24,10 @@ class Budget:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._turn_s = 0.0          # work since other tasks had a turn
-        self._left_s = BURST_S      # expensive work that may be done at once
-        self._at = clock()          # when both were updated
-        self._queue = trio.Lock()   # connections that wait, in order
+        self._turn_s = 0.0  # work since other tasks had a turn
+        self._left_s = BURST_S  # expensive work that may be done at once
+        self._at = clock()  # when both were updated
+        self._queue = trio.Lock()  # connections that wait, in order
 
     @property
     def has_room(self) -> bool:

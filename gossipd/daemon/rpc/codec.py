@@ -24,6 +24,7 @@ MEMBERS_REQUEST = re.compile(rb"\x82(?:%b%b|%b%b)" % (_COMMAND, _SEQ, _SEQ, _COM
 
 # --- values: nil and a missing field give the zero value; each function raises Malformed for other types -------------
 
+
 def text(value: object) -> str:
     """Any bytes; those that are no UTF-8 survive as surrogates."""
     if isinstance(value, bytes):

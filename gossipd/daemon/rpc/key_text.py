@@ -16,7 +16,7 @@ def key_bytes(text: str) -> bytes:
     except ValueError:
         at = len(text) - len(text.lstrip(ascii_letters + digits + "+/\r\n"))
         if at == len(text):
-            at -= at % 4        # cut off: where the last group begins
+            at -= at % 4  # cut off: where the last group begins
         raise CommandError(f"illegal base64 data at input byte {at}") from None
 
 

@@ -16,7 +16,11 @@ WORK_MAX = 100_000
 
 
 def select_members(
-    members: list[Member], tags: dict[str, str], status: str, name: str, own_view: bool,
+    members: list[Member],
+    tags: dict[str, str],
+    status: str,
+    name: str,
+    own_view: bool,
 ) -> list[Member]:
     """The members that match every expression E, searched for as `^E$`. Raises RegexError.
 

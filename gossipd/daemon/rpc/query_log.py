@@ -7,8 +7,8 @@ from collections.abc import Collection
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 
-NAMES_MAX = 50          # of each list in a line
-LABEL_MAX = 200         # characters
+NAMES_MAX = 50  # of each list in a line
+LABEL_MAX = 200  # characters
 
 log = logging.getLogger("gossipd.query")
 
@@ -21,7 +21,7 @@ class QueryLog:
         """`peer` is the client as the kernel names it, `label` what the client says about itself."""
         self._query = query
         self._about = f"name={query.name!r} client={peer!r} label={label[:LABEL_MAX]!r}"
-        self._results: dict[str, str] = {}      # by member
+        self._results: dict[str, str] = {}  # by member
 
     def sent(self) -> None:
         query = self._query
@@ -42,7 +42,8 @@ class QueryLog:
 
     def ended(self, outcome: QueryOutcome) -> None:
         rows: dict[str, list[str]] = {
-            row: [] for row in ("failed", "no_result", "no_ack", "no_handler", "unknown", "succeeded")}
+            row: [] for row in ("failed", "no_result", "no_ack", "no_handler", "unknown", "succeeded")
+        }
         for name, row in self._results.items():
             rows[row].append(name)
         named = () if self._query.tags else self._query.nodes

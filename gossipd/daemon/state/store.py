@@ -19,7 +19,7 @@ from gossipd.config.schema import Config
 from gossipd.config.source import MissingFile, read_json
 from gossipd.config.tags_file import read_tags, tags_text
 from gossipd.core.effects import Effect
-from gossipd.core.serf.change_queue import Kept, stays_in_memory
+from gossipd.core.serf.change_queue import OnSaved, stays_in_memory
 from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
 from gossipd.core.serf.tags import encode_tags
@@ -44,8 +44,8 @@ log = logging.getLogger("gossipd.state")
 class Applied:
     """What the settings said about the key and the tags when they were last applied."""
 
-    key: str = ""       # its fingerprint
-    earlier: tuple[str, ...] = ()       # of keys that they had before, newest last
+    key: str = ""  # its fingerprint
+    earlier: tuple[str, ...] = ()  # of keys that they had before, newest last
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -57,8 +57,9 @@ def applied_by(config: Config, before: Applied) -> Applied:
 
 def tag_changes(before: Mapping[str, str], after: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
     """Tags that were set or changed, and tags that were deleted."""
-    return {key: value for key, value in after.items() if before.get(key) != value}, \
-        [key for key in before if key not in after]
+    return {key: value for key, value in after.items() if before.get(key) != value}, [
+        key for key in before if key not in after
+    ]
 
 
 class SavedFile(Generic[T]):
@@ -68,15 +69,22 @@ class SavedFile(Generic[T]):
     `name` and `things` are for the log: the file and its content. `failure(reason)` is the error of the change.
     """
 
-    def __init__(self, path: str, name: str, things: str, text: Callable[[T], str], failure: Callable[[str], str],
-                 keep_mode: bool) -> None:
+    def __init__(
+        self,
+        path: str,
+        name: str,
+        things: str,
+        text: Callable[[T], str],
+        failure: Callable[[str], str],
+        keep_mode: bool,
+    ) -> None:
         self._path, self._name, self._things = path, name, things
         self._text, self._failure, self._keep_mode = text, failure, keep_mode
         self._log = logging.getLogger(f"gossipd.{name}")
         # the core waits for the end of one before it begins the next
-        self._send, self._receive = trio.open_memory_channel[tuple[T, Kept]](1)
+        self._send, self._receive = trio.open_memory_channel[tuple[T, OnSaved]](1)
 
-    def save(self, content: T, kept: Kept, now: float, out: list[Effect]) -> None:
+    def save(self, content: T, kept: OnSaved, now: float, out: list[Effect]) -> None:
         """For the core, which leaves `content` as it is: `kept` is called when `run` has written it."""
         self._send.send_nowait((content, kept))
 
@@ -103,16 +111,21 @@ class SavedFile(Generic[T]):
 
 def keyring_file(path: str) -> SavedFile[Sequence[bytes]]:
     """Only its owner may read it, whatever its mode was before."""
-    return SavedFile(path, "keyring", "keys", keyring_text, lambda why: f"cannot write {path}: {why}",
-                    keep_mode=False)
+    return SavedFile(path, "keyring", "keys", keyring_text, lambda why: f"cannot write {path}: {why}", keep_mode=False)
 
 
 def tags_file(path: str) -> SavedFile[Mapping[str, str]]:
-    return SavedFile(path, "tags", "tags", tags_text,
-                    lambda why: f"Failed to write tags file: open {path}: {why.lower()}", keep_mode=True)
+    return SavedFile(
+        path,
+        "tags",
+        "tags",
+        tags_text,
+        lambda why: f"Failed to write tags file: open {path}: {why.lower()}",
+        keep_mode=True,
+    )
 
 
-class Saved:
+class StateStore:
     """The files with keys and tags: those that the settings name, else files in the state directory.
 
     Only for the latter, `APPLIED` is kept: whoever changed a key or a tag last, a client or the settings, wins. Without
@@ -123,7 +136,8 @@ class Saved:
     def __init__(self, config: Config, remembers: bool) -> None:
         self._config = config
         self._keyring, self._tags, self._applied = (
-            state_file(name) if remembers else "" for name in (KEYRING, TAGS, APPLIED))
+            state_file(name) if remembers else "" for name in (KEYRING, TAGS, APPLIED)
+        )
         keyring, tags = config.encryption.keyring_file or self._keyring, config.node.tags_file or self._tags
         self._writers = keyring_file(keyring), tags_file(tags)
         self.save_keys: SaveKeys = self._writers[0].save if keyring else stays_in_memory
@@ -170,8 +184,9 @@ class Saved:
         if not key or (known == before.key and key in keyring):
             return b""
         if known == before.key or (known in before.earlier and keyring and key not in keyring):
-            log.warning("%s is not used any more: the keys changed since; take it out",
-                        config.where("encryption", "key"))
+            log.warning(
+                "%s is not used any more: the keys changed since; take it out", config.where("encryption", "key")
+            )
             return b""
         return key
 
@@ -221,14 +236,20 @@ class Saved:
     def _write_applied(self) -> None:
         """If the file says something else."""
         applied = self._before
-        if self._applied and applied != self._written and _write(self._applied, json.dumps(
-                {"key": applied.key, "earlier_keys": applied.earlier, "tags": dict(applied.tags)}, indent=2)):
+        if (
+            self._applied
+            and applied != self._written
+            and _write(
+                self._applied,
+                json.dumps({"key": applied.key, "earlier_keys": applied.earlier, "tags": dict(applied.tags)}, indent=2),
+            )
+        ):
             self._written = applied
 
     async def _write_later(self) -> None:
         while self._before != self._written:
             await trio.sleep(RETRY_S)
-            with suppress(OSError):         # no thread can be started
+            with suppress(OSError):  # no thread can be started
                 await in_thread(self._write_applied)
 
 

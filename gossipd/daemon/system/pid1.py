@@ -9,7 +9,7 @@ from contextlib import suppress
 PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
 
-def go_on_as_child() -> None:
+def fork_if_pid1() -> None:
     """If this is process 1, return in a child of it. The parent passes signals on, reaps, and ends with its status.
 
     Before threads are started. The daemon could not reap by itself: it would take the ends of its scripts from those
@@ -21,7 +21,7 @@ def go_on_as_child() -> None:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
     child = os.fork()
     if not child:
-        os.setpgid(0, 0)        # else Ctrl-C would reach it twice, and the second one ends it without leaving
+        os.setpgid(0, 0)  # else Ctrl-C would reach it twice, and the second one ends it without leaving
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
         return
     while True:
@@ -29,7 +29,7 @@ def go_on_as_child() -> None:
         if number == signal.SIGCHLD:
             _reap(child)
         else:
-            os.kill(child, number)      # not reaped yet
+            os.kill(child, number)  # not reaped yet
 
 
 def _reap(child: int) -> None:
@@ -38,4 +38,4 @@ def _reap(child: int) -> None:
         while (ended := os.waitpid(-1, os.WNOHANG))[0]:
             if ended[0] == child:
                 status = os.waitstatus_to_exitcode(ended[1])
-                os._exit(status if status >= 0 else 128 - status)       # as shells have it
+                os._exit(status if status >= 0 else 128 - status)  # as shells have it

@@ -20,11 +20,18 @@ def sandbox_warnings(config: Config, files: Iterable[str]) -> Iterator[str]:
     """`files`: those with the settings."""
     seeds = [split_seed(seed) for seed in config.join.seeds]
     programs = [rest.split()[0] for kind, rest in seeds if kind == "exec"]
-    paths = [*files, *(rest for kind, rest in seeds if kind == "file"), config.encryption.keyring_file,
-             config.node.tags_file, config.snapshot.path, config.rpc.socket]
+    paths = [
+        *files,
+        *(rest for kind, rest in seeds if kind == "file"),
+        config.encryption.keyring_file,
+        config.node.tags_file,
+        config.snapshot.path,
+        config.rpc.socket,
+    ]
     for path in dict.fromkeys(filter(None, [*paths, *programs])):
         for option, directories in (HIDDEN | NOT_EXECUTABLE if path in programs else HIDDEN).items():
-            if any(name.startswith(f"{directory}/") for name in (path, os.path.realpath(path))
-                   for directory in directories):
+            if any(
+                name.startswith(f"{directory}/") for name in (path, os.path.realpath(path)) for directory in directories
+            ):
                 yield f"{path}: the service cannot use this path, as gossipd.service has {option}="
                 break

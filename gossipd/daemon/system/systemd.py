@@ -16,12 +16,12 @@ import trio
 from gossipd.daemon.log.output import one_line
 
 STATUS_INTERVAL_S = 1.0
-STOP_MORE_S = 10.0          # for handlers, clients and files, after the time limit for leaving
-TIMER_LATE_MAX_S = 5.0      # a timer of the protocol that is later than this hangs
-SIGNS_OF_LIFE = 4           # in the time after which the watchdog ends the daemon
-FIRST_DESCRIPTOR = 3        # of those that the manager passes: sd_listen_fds(3)
-SEND_MAX_S = 5.0            # for what must not be lost, while the manager is busy: its queue has room for ten messages
-RELEASE_S, RELEASE_POLL_S = 1.0, 0.005      # until the manager has closed a socket that it should forget
+STOP_MORE_S = 10.0  # for handlers, clients and files, after the time limit for leaving
+TIMER_LATE_MAX_S = 5.0  # a timer of the protocol that is later than this hangs
+SIGNS_OF_LIFE = 4  # in the time after which the watchdog ends the daemon
+FIRST_DESCRIPTOR = 3  # of those that the manager passes: sd_listen_fds(3)
+SEND_MAX_S = 5.0  # for what must not be lost, while the manager is busy: its queue has room for ten messages
+RELEASE_S, RELEASE_POLL_S = 1.0, 0.005  # until the manager has closed a socket that it should forget
 
 log = logging.getLogger("gossipd.systemd")
 
@@ -31,11 +31,11 @@ class Notifier:
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
-        self._unsent = ""           # what the manager still waits for
+        self._unsent = ""  # what the manager still waits for
         if os.environ.get("NOTIFY_SOCKET"):
             from sdnotify import SystemdNotifier
 
-            self._socket = SystemdNotifier().socket         # None if nobody listens at this path
+            self._socket = SystemdNotifier().socket  # None if nobody listens at this path
 
     @property
     def has_manager(self) -> bool:
@@ -44,7 +44,7 @@ class Notifier:
     def ready(self, status: str) -> None:
         """The sockets are bound. A join may still be under way: the first node of a cluster has none."""
         if not self._notify(f"READY=1\nSTATUS={one_line(status)}", SEND_MAX_S):
-            self._unsent = "READY=1\n"      # the manager would end this process
+            self._unsent = "READY=1\n"  # the manager would end this process
 
     async def run(self, status: Callable[[], str], end: trio.Event) -> None:
         """Send `status()` when it has changed, until `end`. Members choose their names, and each further line would be
@@ -75,8 +75,9 @@ class Notifier:
 
     def stopping(self, status: str, leave_s: float = 0.0) -> None:
         """The daemon ends, after leaving the cluster for at most `leave_s`: the manager must not kill it earlier."""
-        self._notify(f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={int((leave_s + STOP_MORE_S) * 1e6)}",
-                     SEND_MAX_S)
+        self._notify(
+            f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={int((leave_s + STOP_MORE_S) * 1e6)}", SEND_MAX_S
+        )
 
     def hand_over(self, pid: int) -> None:
         """Make this other process the main one of the service."""
@@ -169,7 +170,7 @@ def _inherited_sockets() -> dict[str, socket.socket]:
             sock = socket.socket(fileno=descriptor)
         except OSError:
             with suppress(OSError):
-                os.close(descriptor)        # another kind of file
+                os.close(descriptor)  # another kind of file
             continue
         sock.set_inheritable(False)
         sockets[names[position] if position < len(names) else ""] = sock

@@ -11,13 +11,30 @@ from typing import Any, TypeVar
 
 import trio
 
-PRELOAD_DELAY_S = 0.5       # clients that waited for the daemon come first
+PRELOAD_DELAY_S = 0.5  # clients that waited for the daemon come first
 PRELOAD_RETRY_S = 5.0
-ALWAYS = ("gossipd.core.wire.lzw", "ipaddress", "hashlib", "hmac", "json", "binascii", "unicodedata", "difflib",
-          "encodings.idna", "tomllib", "pwd", "grp", "gossipd.re2.unicode_tables")
-TO_ENCRYPT = ("cryptography.exceptions", "cryptography.hazmat.primitives.ciphers.aead",
-              "cryptography.hazmat.primitives.hashes", "cryptography.hazmat.primitives.kdf.hkdf",
-              "cryptography.hazmat.primitives.asymmetric.x25519")
+ALWAYS = (
+    "gossipd.core.wire.lzw",
+    "ipaddress",
+    "hashlib",
+    "hmac",
+    "json",
+    "binascii",
+    "unicodedata",
+    "difflib",
+    "encodings.idna",
+    "tomllib",
+    "pwd",
+    "grp",
+    "gossipd.re2.unicode_tables",
+)
+TO_ENCRYPT = (
+    "cryptography.exceptions",
+    "cryptography.hazmat.primitives.ciphers.aead",
+    "cryptography.hazmat.primitives.hashes",
+    "cryptography.hazmat.primitives.kdf.hkdf",
+    "cryptography.hazmat.primitives.asymmetric.x25519",
+)
 
 T = TypeVar("T")
 # trio 0.22 calls it by another name
@@ -63,7 +80,8 @@ async def load(module: str) -> None:
         try:
             await in_thread(import_module, module)
             return
-        except (ImportError, OSError) as error:     # such as "too many open files"
-            log.warning("cannot load a module, next attempt in %.0f s module=%s error=%r", PRELOAD_RETRY_S, module,
-                        str(error))
+        except (ImportError, OSError) as error:  # such as "too many open files"
+            log.warning(
+                "cannot load a module, next attempt in %.0f s module=%s error=%r", PRELOAD_RETRY_S, module, str(error)
+            )
             await trio.sleep(PRELOAD_RETRY_S)

@@ -8,8 +8,8 @@ import signal
 import sys
 
 from gossipd.daemon.log.output import LogRing, change_level, install
-from gossipd.daemon.system.pid1 import go_on_as_child
-from gossipd.daemon.validation import check
+from gossipd.daemon.system.pid1 import fork_if_pid1
+from gossipd.daemon.validation import validate
 from gossipd.errors import GossipdError
 from gossipd.serfcli.agent.console import Console
 from gossipd.serfcli.agent.settings import read
@@ -23,10 +23,10 @@ log = logging.getLogger("gossipd.agent")
 
 def run_agent(argv: list[str]) -> int:
     """The exit code."""
-    gc.disable()        # the start makes no garbage worth collecting
-    signal.signal(signal.SIGINT, signal.SIG_DFL)        # ends the program without a traceback, until the daemon runs
-    signal.signal(signal.SIGUSR1, lambda number, frame: None)       # Serf prints gauges; `serf info` has ours
-    signal.signal(signal.SIGPIPE, signal.SIG_IGN)       # clients may close their connection at any time
+    gc.disable()  # the start makes no garbage worth collecting
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # ends the program without a traceback, until the daemon runs
+    signal.signal(signal.SIGUSR1, lambda number, frame: None)  # Serf prints gauges; `serf info` has ours
+    signal.signal(signal.SIGPIPE, signal.SIG_IGN)  # clients may close their connection at any time
     console = Console(sys.stdout.fileno())
     ring = install(console, logging.INFO)
     try:
@@ -45,8 +45,8 @@ def _run(argv: list[str], console: Console, ring: LogRing) -> int:
     if settings.syslog_facility:
         logging.getLogger("gossipd").addHandler(Syslog(settings.syslog_facility))
     change_level(settings.config.log.level)
-    check(settings.config)
-    go_on_as_child()
+    validate(settings.config)
+    fork_if_pid1()
     console.say("Starting Serf agent...")
     for notice in settings.config.notices:
         log.warning("%s", notice)

@@ -13,9 +13,12 @@ from gossipd.text import to_bytes
 
 SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
 TAG = "serf"
-FACILITIES = {name: number for number, name in enumerate((
-    "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP"))} | {
-        f"LOCAL{number}": 16 + number for number in range(8)}
+FACILITIES = {
+    name: number
+    for number, name in enumerate(
+        ("KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP")
+    )
+} | {f"LOCAL{number}": 16 + number for number in range(8)}
 _SEVERITIES = {logging.DEBUG: 6, logging.INFO: 5, logging.WARNING: 4, logging.ERROR: 3, logging.CRITICAL: 2}
 _NOTICE = 5
 
@@ -39,7 +42,7 @@ class Syslog(logging.Handler):
         try:
             self._socket.send(to_bytes(line))
         except OSError:
-            pass        # syslog is gone or too slow
+            pass  # syslog is gone or too slow
 
 
 def _connect() -> socket.socket:

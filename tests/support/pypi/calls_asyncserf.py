@@ -19,18 +19,18 @@ else:
     group = lib.open_nursery
 
 
-def names(reply):       # type: ignore[no-untyped-def]
+def names(reply):  # type: ignore[no-untyped-def]
     return sorted(member[b"Name"].decode() for member in reply.body[b"Members"])
 
 
-async def answer(client, started):      # type: ignore[no-untyped-def]
+async def answer(client, started):  # type: ignore[no-untyped-def]
     async with client.stream("query:load") as queries:
         started.set()
         async for query in queries:
             await query.respond(b"0.7 " + query.payload)
 
 
-async def calls(client, nursery):       # type: ignore[no-untyped-def]
+async def calls(client, nursery):  # type: ignore[no-untyped-def]
     results = {"members": names(await client.members())}
     results["filtered"] = names(await client.members(name="a.*", status="alive", tags={"role": "web"}))
     async with client.stream("user:deploy") as stream:
@@ -48,17 +48,17 @@ async def calls(client, nursery):       # type: ignore[no-untyped-def]
             results["answers"].append([record.type, getattr(record, "from"), payload])
     results["answers"].sort()
     results["stats"] = (await client.stats()).body[b"agent"][b"name"].decode()
-    with lib.move_on_after(1.0):       # it waits for a body that no agent sends
+    with lib.move_on_after(1.0):  # it waits for a body that no agent sends
         await client.tags(dc="east")
     return results
 
 
-async def main():       # type: ignore[no-untyped-def]
+async def main():  # type: ignore[no-untyped-def]
     async with serf_client(host=host) as client:
         with lib.fail_after(20):
             async with group() as nursery:
                 print(json.dumps(await calls(client, nursery)), flush=True)
-                os._exit(0)     # its own end makes the agent leave
+                os._exit(0)  # its own end makes the agent leave
 
 
 lib.run(main)

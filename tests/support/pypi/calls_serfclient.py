@@ -16,8 +16,11 @@ results["filtered"] = [member["Name"] for member in filtered.body["Members"]]
 results["nobody"] = client.members(name="nobody").body
 stream = listener.stream("user:deploy")
 results["stream"] = stream.head
-events = [client.event("other"), client.event("deploy", b"v\xff1", coalesce=False),
-          client.event("deploy", "text", coalesce=False)]
+events = [
+    client.event("other"),
+    client.event("deploy", b"v\xff1", coalesce=False),
+    client.event("deploy", "text", coalesce=False),
+]
 results["event"] = [event.head["Error"] for event in events]
 records = [next(stream.body).body for _ in range(2)]
 results["heard"] = [[record["Event"], record["Name"], record["Payload"].decode("latin-1")] for record in records]

@@ -9,7 +9,7 @@ import sys
 from serfio.serf import Serf
 
 
-async def first(stream, ready):     # type: ignore[no-untyped-def]
+async def first(stream, ready):  # type: ignore[no-untyped-def]
     """The first record. Such streams subscribe when they are read: `ready` is called a little later."""
     reading = asyncio.ensure_future(anext(stream))
     await asyncio.sleep(0.3)
@@ -17,7 +17,7 @@ async def first(stream, ready):     # type: ignore[no-untyped-def]
     return await asyncio.wait_for(reading, 10)
 
 
-async def main(host):       # type: ignore[no-untyped-def]
+async def main(host):  # type: ignore[no-untyped-def]
     results = {}
     async with Serf(host) as client, Serf(host) as listener, Serf(host) as answering, Serf(host) as logs:
         results["members"] = sorted(member["Name"] for member in await client.members())
@@ -26,7 +26,7 @@ async def main(host):       # type: ignore[no-untyped-def]
         record = await first(listener.stream("user:deploy"), lambda: client.event("deploy", b"v\xff1"))
         results["heard"] = [record["Event"], record["Name"], record["Payload"].decode("latin-1")]
 
-        async def answer():     # type: ignore[no-untyped-def]
+        async def answer():  # type: ignore[no-untyped-def]
             async for query in answering.stream("query:load"):
                 await answering.respond(query["ID"], b"0.7 " + query["Payload"])
 
@@ -37,7 +37,7 @@ async def main(host):       # type: ignore[no-untyped-def]
         task.cancel()
         await client.tags({"dc": "east"})
         results["tags"] = (await client.stats())["tags"]
-        await client.tags({"role": "web"}, ["dc"])     # it sends the new tags as those to delete
+        await client.tags({"role": "web"}, ["dc"])  # it sends the new tags as those to delete
         results["tags after"] = (await client.stats())["tags"]
         line = await anext(logs.monitor("DEBUG"))
         results["monitor"] = list(line)

@@ -22,7 +22,11 @@ def test_members_are_typed(daemon):
     with Client(daemon.path) as client:
         alpha = client.members()[0]
     assert (alpha.address, alpha.tags, alpha.protocol, alpha.state) == (
-        "192.0.2.11:7946", {"role": "web", "dc": "east"}, (2, 5, 5), "")
+        "192.0.2.11:7946",
+        {"role": "web", "dc": "east"},
+        (2, 5, 5),
+        "",
+    )
     assert repr(alpha) == "Member('alpha', '192.0.2.11:7946', 'alive')"
 
 
@@ -50,9 +54,17 @@ def test_a_wrong_filter_is_an_error_at_once(daemon):
         client.events("bogus")
 
 
-@pytest.mark.parametrize(("raw", "host"), [
-    (b"\x7f\x00\x00\x01", "127.0.0.1"), (bytes(10) + b"\xff\xff\x7f\x00\x00\x01", "127.0.0.1"),
-    (bytes(15) + b"\x01", "::1"), (b"19", "?3139"), (None, "?"), ("\x7f\x00\x00\x01", "127.0.0.1")])
+@pytest.mark.parametrize(
+    ("raw", "host"),
+    [
+        (b"\x7f\x00\x00\x01", "127.0.0.1"),
+        (bytes(10) + b"\xff\xff\x7f\x00\x00\x01", "127.0.0.1"),
+        (bytes(15) + b"\x01", "::1"),
+        (b"19", "?3139"),
+        (None, "?"),
+        ("\x7f\x00\x00\x01", "127.0.0.1"),
+    ],
+)
 def test_addresses_are_read_in_every_form_that_agents_send(raw, host):
     assert Member({"Addr": raw}).host == host
 
@@ -81,10 +93,25 @@ def a_server(tmp_path, *answers):
     return str(tmp_path / "bad")
 
 
-@pytest.mark.parametrize("answer", [
-    b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\xc1", b"\x91" * 9000, b"\x82\xa5Error\xa0\xa3Seq\x63",
-    pack({"Error": "", "Seq": [1]}), *(GREETED + pack(body) for body in (
-        {"Members": 1}, {"Members": [1]}, {"Members": [{"Addr": 1}]}, {"Members": [{"Name": 1}, {"Name": "a"}]}))])
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b"HTTP/1.1 400 Bad Request\r\n\r\n",
+        b"\xc1",
+        b"\x91" * 9000,
+        b"\x82\xa5Error\xa0\xa3Seq\x63",
+        pack({"Error": "", "Seq": [1]}),
+        *(
+            GREETED + pack(body)
+            for body in (
+                {"Members": 1},
+                {"Members": [1]},
+                {"Members": [{"Addr": 1}]},
+                {"Members": [{"Name": 1}, {"Name": "a"}]},
+            )
+        ),
+    ],
+)
 def test_garbage_is_a_client_error(tmp_path, answer):
     with Client(a_server(tmp_path, answer)) as client, pytest.raises(ClientError, match="not"):
         client.members()
@@ -123,13 +150,15 @@ def test_a_name_that_is_not_looked_up_in_time_is_timed_out(monkeypatch):
 
 
 def test_a_daemon_is_found_by_the_name_of_its_host():
-    with socket.create_server(("127.0.0.1", 0)) as server, \
-            Client(f"localhost:{server.getsockname()[1]}", timeout_s=5.0) as client:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        Client(f"localhost:{server.getsockname()[1]}", timeout_s=5.0) as client,
+    ):
         assert client.address.startswith("localhost:")
 
 
 def test_the_longest_timeouts_are_long(tmp_path):
-    with Client(a_server(tmp_path, b""), timeout_s=2**32 / 1000 + 0.05) as client:      # in 32 bits 50 ms
+    with Client(a_server(tmp_path, b""), timeout_s=2**32 / 1000 + 0.05) as client:  # in 32 bits 50 ms
         threading.Timer(0.2, client._socket.shutdown, [socket.SHUT_RDWR]).start()
         with pytest.raises(ConnectionLost):
             client.members()
@@ -146,10 +175,25 @@ def test_after_a_call_that_timed_out_nothing_late_is_taken_for_an_answer(tmp_pat
                 client.members()
 
 
-@pytest.mark.parametrize("address", [
-    "localhost", "localhost:http", ":7373x", "127.0.0.1:\u00b2", "127.0.0.1:0", "127.0.0.1:65536",
-    "127.0.0.1:" + "9" * 5000, "\udcff:1", "\u00e9..:1", "\u00e9" * 100 + ":1", "::1", "fe80::1:7373", "/\ud800",
-    "/" + "x" * 300])
+@pytest.mark.parametrize(
+    "address",
+    [
+        "localhost",
+        "localhost:http",
+        ":7373x",
+        "127.0.0.1:\u00b2",
+        "127.0.0.1:0",
+        "127.0.0.1:65536",
+        "127.0.0.1:" + "9" * 5000,
+        "\udcff:1",
+        "\u00e9..:1",
+        "\u00e9" * 100 + ":1",
+        "::1",
+        "fe80::1:7373",
+        "/\ud800",
+        "/" + "x" * 300,
+    ],
+)
 def test_an_address_that_is_none_is_unreachable(address):
     with pytest.raises(Unreachable):
         Client(address)
@@ -185,7 +229,7 @@ def test_calls_may_be_made_while_events_are_followed(daemon):
     daemon.events, daemon.hangs_up = [DEPLOY, LOAD], False
     with Client(daemon.path) as client:
         events = client.events("user", "query")
-        assert client.stats()["agent"] == {"name": "alpha"}     # the events came before this answer
+        assert client.stats()["agent"] == {"name": "alpha"}  # the events came before this answer
         assert next(events).name == "deploy"
         query = next(events)
         assert (query.id, query.query, query.source, query.payload) == (1, 900, "beta", b"p")
@@ -201,14 +245,16 @@ def test_several_things_are_followed_at_the_same_time(daemon):
         users, queries, asked = client.events("user"), client.events("query"), client.query("load")
         assert [next(queries).name, next(users).name] == ["load", "deploy"]
         assert [(answer.node, answer.ack, answer.payload) for answer in asked] == [
-            ("alpha", True, None), ("beta", False, b"1")]
+            ("alpha", True, None),
+            ("beta", False, b"1"),
+        ]
         assert client.stats()
 
 
 def test_what_is_not_followed_any_more_disturbs_nobody(daemon):
     daemon.events, daemon.hangs_up = [DEPLOY], False
     with Client(daemon.path) as client:
-        client.events("user")       # never looked at
+        client.events("user")  # never looked at
         for _ in range(3):
             assert client.stats()
         events = client.events("user")
@@ -228,8 +274,7 @@ def test_a_query_tells_who_did_what(daemon):
         daemon.backend.refuse = "query exceeds limit"
         with pytest.raises(ClientError, match="query exceeds limit"):
             client.query("load")
-    assert daemon.backend.commands == [
-        StartQuery("load", b"x", ["alpha"], {"role": "^(?:w)$"}, True, 2, 1.5, True)]
+    assert daemon.backend.commands == [StartQuery("load", b"x", ["alpha"], {"role": "^(?:w)$"}, True, 2, 1.5, True)]
 
 
 def test_of_queries_that_are_over_nothing_is_kept(daemon):
@@ -237,7 +282,7 @@ def test_of_queries_that_are_over_nothing_is_kept(daemon):
     daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], [], []), ""
     with Client(daemon.path) as client:
         assert [[answer.node for answer in client.query("load")] for _ in range(2)] == [["alpha"], ["alpha"]]
-        client.query("load")        # and nobody looks at what is said
+        client.query("load")  # and nobody looks at what is said
         assert client.stats() and not client._session._followed
 
 
@@ -246,7 +291,10 @@ def test_records_that_nobody_takes_are_dropped_newest_first():
     for number in range(WAITING_MAX + 5):
         records.take({"number": number})
     assert [records.waiting[0], records.waiting[-1], len(records.waiting)] == [
-        {"number": 0}, {"number": WAITING_MAX - 1}, WAITING_MAX]
+        {"number": 0},
+        {"number": WAITING_MAX - 1},
+        WAITING_MAX,
+    ]
 
 
 def test_a_query_that_never_ends_times_out(tmp_path):
@@ -261,9 +309,17 @@ def test_keys_and_coordinates_are_typed(daemon):
     daemon.backend.results[ChangeKeys] = outcome, "1/2 failed"
     with Client(daemon.path) as client:
         result = client.list_keys()
-        assert (result.error, result.nodes, result.responses, result.errors, result.messages, result.keys,
-                result.primaries, result.done, result.silent) == (
-            "1/2 failed", 2, 2, 1, {"beta": "no"}, {"k": 2}, {"k": 1}, ["alpha"], [])
+        assert (
+            result.error,
+            result.nodes,
+            result.responses,
+            result.errors,
+            result.messages,
+            result.keys,
+            result.primaries,
+            result.done,
+            result.silent,
+        ) == ("1/2 failed", 2, 2, 1, {"beta": "no"}, {"k": 2}, {"k": 1}, ["alpha"], [])
         with pytest.raises(ClientError, match="illegal base64"):
             client.use_key("!")
         beta = client.coordinate("beta")

@@ -39,19 +39,25 @@ class Log(NoLog):
 def daemon(tmp_path):
     backend = FakeBackend()
     backend.parts = [QueryAnswer("alpha", ack=True), QueryAnswer("alpha", b"0.5")]
-    backend.results |= {StartQuery: (QueryOutcome(["alpha"], ["alpha"], ["gamma"]), ""),
-                        ChangeKeys: (KeyOutcome(3, 3, 0, {"beta": "has it"}, done=["alpha"]), "")}
+    backend.results |= {
+        StartQuery: (QueryOutcome(["alpha"], ["alpha"], ["gamma"]), ""),
+        ChangeKeys: (KeyOutcome(3, 3, 0, {"beta": "has it"}, done=["alpha"]), ""),
+    }
     backend.coordinates = {name: Coordinate() for name in ("web-1", "db-3")}
     with a_daemon(tmp_path / "rpc.sock", backend, log=Log()) as running:
         running.hangs_up = False
-        running.events = [MemberEvent("member-failed", [a_member("gamma", 13, "failed")]),
-                          UserEvent("deploy", b"v1", 7, True), QueryEvent(77, "load", None, 3, "beta", 9.0)]
+        running.events = [
+            MemberEvent("member-failed", [a_member("gamma", 13, "failed")]),
+            UserEvent("deploy", b"v1", 7, True),
+            QueryEvent(77, "load", None, 3, "beta", 9.0),
+        ]
         yield running
 
 
 @pytest.fixture
 def run(daemon, monkeypatch, capsys):
     """Run an example, all of whose addresses are the daemon's; what goes on for ever ends after a while."""
+
     class Client(gossipd.client.blocking.Client):
         def __init__(self, address=None, **options):
             super().__init__(daemon.path, **options | {"auth_key": ""})
@@ -66,7 +72,7 @@ def run(daemon, monkeypatch, capsys):
 
     def run(code):
         names = {}
-        exec(EXAMPLES[0].split("\n\n")[0], names)       # what it imports
+        exec(EXAMPLES[0].split("\n\n")[0], names)  # what it imports
         exec(code, names)
         return capsys.readouterr().out
 
@@ -78,22 +84,29 @@ def test_members_a_join_tags_and_events(run, daemon):
         "alpha 192.0.2.11:7946 {'role': 'web', 'dc': 'east'} None",
         "beta 192.0.2.12:7946 {'role': 'db'} None",
         "member-failed ['gamma']  None",
-        "user [] deploy b'v1'"]
+        "user [] deploy b'v1'",
+    ]
     assert daemon.backend.joins == [(["10.0.0.6", "seed.example:7946"], False)]
     assert daemon.backend.commands == [SetTags({"role": "web"}, ["old"]), Forget("db-3")]
 
 
 def test_an_event_a_query_keys_and_coordinates(run, daemon):
     assert run(EXAMPLES[1]).splitlines() == [
-        "alpha got it", "alpha b'0.5'", "['alpha'] ['alpha'] ['gamma']", "done {'beta': 'has it'}", "2e-05"]
+        "alpha got it",
+        "alpha b'0.5'",
+        "['alpha'] ['alpha'] ['gamma']",
+        "done {'beta': 'has it'}",
+        "2e-05",
+    ]
     assert daemon.backend.commands[0] == SendEvent("deploy", b"v1.2", False)
     assert daemon.backend.commands[1].tags == {"role": "^(?:web)$"}
     assert daemon.backend.commands[2] == ChangeKeys("install", bytes(range(16)))
 
 
 def test_what_is_wrong_and_an_invitation(run, daemon):
-    daemon.backend.troubles = [{"Cause": "crash", "Members": ["gamma"], "Since": 1.7e9, "Reason": "it does not run",
-                                "Advice": "start it"}]
+    daemon.backend.troubles = [
+        {"Cause": "crash", "Members": ["gamma"], "Since": 1.7e9, "Reason": "it does not run", "Advice": "start it"}
+    ]
     line = daemon.backend.invitations.made["Line"]
     assert run(EXAMPLES[2]).splitlines() == ["['gamma'] it does not run start it", line]
 
@@ -113,8 +126,13 @@ def test_the_same_with_trio(daemon, monkeypatch, capsys):
     lines = capsys.readouterr().out.splitlines()
     about_events = [line for line in lines if line.startswith(("member-failed", "user"))]
     assert [line for line in lines if line not in about_events] == [
-        "alpha 192.0.2.11:7946", "beta 192.0.2.12:7946", "gamma 192.0.2.13:7946",
-        "alpha got it", "alpha b'0.5'", "['alpha'] ['alpha']"]
+        "alpha 192.0.2.11:7946",
+        "beta 192.0.2.12:7946",
+        "gamma 192.0.2.13:7946",
+        "alpha got it",
+        "alpha b'0.5'",
+        "['alpha'] ['alpha']",
+    ]
     assert set(about_events) == {"member-failed ['gamma']  None", "user [] deploy b'v1'"}
     assert daemon.backend.commands[0] == SendEvent("deploy", b"v1.2", False)
 

@@ -24,11 +24,13 @@ from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 OK = {"Error": "", "Seq": 1}
 
 
-def run(test):      # type: ignore[no-untyped-def]
+def run(test):  # type: ignore[no-untyped-def]
     """`test` under trio, for a while: these are real sockets."""
-    async def in_time(*args):   # type: ignore[no-untyped-def]
+
+    async def in_time(*args):  # type: ignore[no-untyped-def]
         with trio.fail_after(20):
             return await test(*args)
+
     return lambda *args: trio.run(in_time, *args, strict_exception_groups=True)
 
 
@@ -42,7 +44,7 @@ def a_stranger(path, *answers):
         def serve() -> None:
             connection, _ = listener.accept()
             reader = Reader()
-            with connection, suppress(ConnectionError):     # the client has gone
+            with connection, suppress(ConnectionError):  # the client has gone
                 while data := connection.recv(65536):
                     reader.feed(data)
                     while (value := reader.next()) is not NOTHING:
@@ -60,14 +62,18 @@ def signature(function):
 
 
 def test_it_has_the_same_calls_with_the_same_arguments():
-    blocking = {name: value for name, value in inspect.getmembers(gossipd.client.blocking.Client, callable)
-                if not name.startswith("_") and name != "greet"}
+    blocking = {
+        name: value
+        for name, value in inspect.getmembers(gossipd.client.blocking.Client, callable)
+        if not name.startswith("_") and name != "greet"
+    }
     assert set(blocking) == {name for name, value in vars(Client).items() if not name.startswith("_")}
     for name, function in blocking.items():
         assert signature(getattr(Client, name)) == signature(function), name
     assert signature(Client.__init__) == signature(gossipd.client.blocking.Client.__init__)
     assert {name for name in dir(BlockingQuery) if not name.startswith("_")} == {
-        name for name in dir(Query) if not name.startswith("_")}
+        name for name in dir(Query) if not name.startswith("_")
+    }
 
 
 def test_one_connection_serves_call_after_call(daemon):
@@ -87,13 +93,19 @@ def test_one_connection_serves_call_after_call(daemon):
             assert await client.coordinate("nosuch") is None
             await client.leave()
         assert [command for command in daemon.backend.commands if isinstance(command, (SendEvent, Respond))] == [
-            SendEvent("deploy", b"\xff", False), Respond(900, b"fine")]
+            SendEvent("deploy", b"\xff", False),
+            Respond(900, b"fine"),
+        ]
+
     run(main)()
 
 
 def test_events_are_iterated_until_the_connection_ends(daemon):
-    daemon.events = [MemberEvent("member-join", [a_member("x", 1), a_member("y", 2)]), UserEvent("u", b"1", 3, True),
-                     QueryEvent(900, "load", None, 3, "beta", 9.0)]
+    daemon.events = [
+        MemberEvent("member-join", [a_member("x", 1), a_member("y", 2)]),
+        UserEvent("u", b"1", 3, True),
+        QueryEvent(900, "load", None, 3, "beta", 9.0),
+    ]
 
     async def main():
         seen = []
@@ -104,6 +116,7 @@ def test_events_are_iterated_until_the_connection_ends(daemon):
             with pytest.raises(ConnectionLost):
                 await client.stats()
         assert seen == [("member-join", "", ["x", "y"]), ("user", "u", []), ("query", "load", [])]
+
     run(main)()
 
 
@@ -118,6 +131,7 @@ def test_lines_of_the_log(tmp_path):
             lines = await client.logs("warn")
             assert isinstance(lines, Stream)
             assert [await lines.__anext__(), await lines.__anext__()] == ["level 30", "two\nlines"]
+
     with a_daemon(tmp_path / "log.sock", log=Log()) as daemon:
         run(main)(daemon.path)
 
@@ -135,6 +149,7 @@ def test_other_calls_and_streams_go_on_between_events_and_a_closed_stream_is_ove
             for _ in range(3):
                 assert await client.members() and (await first.__anext__()).name == "e"
             assert not second._records.waiting
+
     run(main)()
 
 
@@ -146,6 +161,7 @@ def test_a_query_that_never_ends_times_out_and_the_connection_goes_on(tmp_path):
                 async for _ in query:
                     pass
             assert await client.stats() and not query._records.wanted
+
     with a_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon:
         run(main)(daemon)
 
@@ -159,6 +175,7 @@ def test_nothing_is_kept_for_who_was_cancelled_before_the_reply(tmp_path):
             client.timeout_s = 10
             assert (await client.stats())["agent"]["name"] == "alpha"
             assert not any(records.waiting for records in client._session._followed.values())
+
     event = pack(OK | {"Seq": 2}) + pack({"Event": "user", "Name": "e"})
     stats = pack(OK | {"Seq": 3}) + pack({"agent": {"name": "alpha"}})
     with a_stranger(tmp_path / "s", pack(OK), b"", pack(OK | {"Seq": 2}) + 3 * event + stats) as path:
@@ -208,13 +225,14 @@ def test_many_tasks_share_a_connection_and_each_gets_its_own_answer(daemon):
             for n in range(100):
                 nursery.start_soon(ask, n)
         assert sorted(done) == list(range(100))
+
     run(main)()
 
 
 def test_who_reads_for_others_may_be_cancelled_and_a_late_answer_is_nobodys(tmp_path):
     async def main(path):
         async with Client(path, timeout_s=0.2) as client:
-            with trio.move_on_after(0.05) as scope:     # reads, and gets nothing
+            with trio.move_on_after(0.05) as scope:  # reads, and gets nothing
                 await client.stats()
             assert scope.cancelled_caught
             with pytest.raises(TimedOut):
@@ -242,8 +260,9 @@ def test_who_reads_for_others_may_be_cancelled_and_a_late_answer_is_nobodys(tmp_
         return pack({"Error": "", "Seq": seq}) + pack({"agent": {"name": name}})
 
     late = stats(2, "first") + stats(3, "second") + pack({"Error": "", "Seq": 4}) + pack({"Ok": False})
-    with a_stranger(tmp_path / "s", pack(OK), b"", b"", b"", late + stats(5, "third"),
-                    pack({"Error": "no", "Seq": 6})) as path:
+    with a_stranger(
+        tmp_path / "s", pack(OK), b"", b"", b"", late + stats(5, "third"), pack({"Error": "no", "Seq": 6})
+    ) as path:
         run(main)(path)
 
 
@@ -259,15 +278,17 @@ def test_who_is_not_let_in_hears_it_on_entering(tmp_path):
                 await client.members()
             with pytest.raises(ClientError, match="^Authentication required$"):
                 await client.list_keys()
+
     with a_daemon(tmp_path / "s", auth_key="sesame") as daemon:
         run(main)(daemon.path)
 
 
 def test_what_happens_inside_comes_out_as_it_is(daemon):
     async def main():
-        with pytest.raises(KeyError):       # no group around it
+        with pytest.raises(KeyError):  # no group around it
             async with Client(daemon.path):
                 raise KeyError
+
     run(main)()
 
 
@@ -277,18 +298,25 @@ def test_an_address_where_nobody_answers_is_unreachable(address):
         with pytest.raises(Unreachable, match=address.split(":")[0]):
             async with Client(address):
                 raise AssertionError("entered")
+
     run(main)()
 
 
-@pytest.mark.parametrize(("answer", "error"), [
-    (b"HTTP/1.1 400 Bad Request", ClientError), (pack([1]), ConnectionLost),
-    (pack({"Error": "", "Seq": 77}), ConnectionLost), (pack({"Error": "", "Seq": [1]}), ConnectionLost),
-])
+@pytest.mark.parametrize(
+    ("answer", "error"),
+    [
+        (b"HTTP/1.1 400 Bad Request", ClientError),
+        (pack([1]), ConnectionLost),
+        (pack({"Error": "", "Seq": 77}), ConnectionLost),
+        (pack({"Error": "", "Seq": [1]}), ConnectionLost),
+    ],
+)
 def test_what_is_no_daemon_is_found_out(tmp_path, answer, error):
     async def main(path):
         with pytest.raises(error, match="not gossipd or Serf"):
             async with Client(path):
                 raise AssertionError("entered")
+
     with a_stranger(tmp_path / "s", answer) as path:
         run(main)(path)
 
@@ -298,6 +326,7 @@ def test_a_silent_daemon_is_timed_out(tmp_path):
         with pytest.raises(TimedOut, match=r"within 0\.05 s"):
             async with Client(path, timeout_s=0.05):
                 raise AssertionError("entered")
+
     with a_stranger(tmp_path / "s", b"") as path:
         run(main)(path)
 
@@ -305,6 +334,7 @@ def test_a_silent_daemon_is_timed_out(tmp_path):
 def test_closing_wakes_whoever_waits(tmp_path):
     async def main(path):
         async with Client(path) as client, trio.open_nursery() as nursery:
+
             async def wait():
                 with pytest.raises(ConnectionLost, match="this connection was closed"):
                     await client.stats()
@@ -313,5 +343,6 @@ def test_closing_wakes_whoever_waits(tmp_path):
             nursery.start_soon(wait)
             await trio.testing.wait_all_tasks_blocked()
             client.close()
+
     with a_stranger(tmp_path / "s", pack(OK), b"") as path:
         run(main)(path)

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.loader import MISTAKES_MAX, Source, config_files, find_line, load, merge
+from gossipd.config.loader import MISTAKES_MAX, ConfigSource, config_files, find_line, load, merge
 from gossipd.config.schema import SECTIONS, SETTINGS, Config
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig
@@ -13,7 +13,7 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
 def errors(*sources: dict) -> list[str]:
     with pytest.raises(ConfigError) as refusal:
-        merge([Source(values) for values in sources])
+        merge([ConfigSource(values) for values in sources])
     return str(refusal.value).splitlines()
 
 
@@ -29,30 +29,41 @@ def test_nothing_at_all_is_the_lan_profile_with_serfs_defaults():
 
 
 def test_a_profile_sets_the_timing_and_swim_settings_win_over_it():
-    config = merge([Source({"network": {"profile": "wan"}, "swim": {"probe_timeout": "1s"}})])
+    config = merge([ConfigSource({"network": {"profile": "wan"}, "swim": {"probe_timeout": "1s"}})])
     assert (swim(config).probe_interval_s, swim(config).probe_timeout_s, swim(config).gossip_nodes) == (5.0, 1.0, 4)
 
 
 def test_settings_of_the_core_reach_it_whatever_their_section():
-    config = merge([Source({
-        "node": {"tags": {"role": "web"}}, "encryption": {"label": "blue"}, "network": {"packet_size": 1300},
-        "serf": {"coalesce_period": "0s"}, "snapshot": {"rejoin_after_leave": True},
-    })])
+    config = merge(
+        [
+            ConfigSource(
+                {
+                    "node": {"tags": {"role": "web"}},
+                    "encryption": {"label": "blue"},
+                    "network": {"packet_size": 1300},
+                    "serf": {"coalesce_period": "0s"},
+                    "snapshot": {"rejoin_after_leave": True},
+                }
+            )
+        ]
+    )
     assert (swim(config).label, swim(config).packet_bytes) == ("blue", 1300)
     serf = config.serf_config()
     assert (serf.tags, serf.member_period_s, serf.rejoin_after_leave) == ({"role": "web"}, 0.0, True)
 
 
 def test_the_protocol_to_speak_is_advertised_too():
-    config = merge([Source({"node": {"protocol": 4}})])
+    config = merge([ConfigSource({"node": {"protocol": 4}})])
     assert (config.serf_config().protocol, swim(config).versions[5]) == (4, 4)
 
 
 def test_a_later_source_wins_and_tags_add_up():
-    config = merge([
-        Source({"node": {"name": "a", "tags": {"role": "web", "zone": "x"}}, "join": {"seeds": ["h1"]}}),
-        Source({"node": {"name": "b", "tags": {"zone": "y"}}, "join": {"seeds": ["h2"]}}),
-    ])
+    config = merge(
+        [
+            ConfigSource({"node": {"name": "a", "tags": {"role": "web", "zone": "x"}}, "join": {"seeds": ["h1"]}}),
+            ConfigSource({"node": {"name": "b", "tags": {"zone": "y"}}, "join": {"seeds": ["h2"]}}),
+        ]
+    )
     assert (config.node.name, config.join.seeds) == ("b", ("h2",))
     assert config.serf_config().tags == {"role": "web", "zone": "y"}
 
@@ -61,8 +72,10 @@ def test_settings_that_earlier_versions_had_are_no_error_but_a_warning(tmp_path)
     (tmp_path / "a.toml").write_text('[snapshot]\nclock_interval = "2s"\ncompact_size = 9\nflush_interval = "1s"\n')
     config = load([str(tmp_path / "a.toml")])
     assert config.serf_config().snapshot_flush_s == 1.0
-    assert config.notices == (f"{tmp_path}/a.toml:2: snapshot.clock_interval: has no effect any more",
-                              f"{tmp_path}/a.toml:3: snapshot.compact_size: has no effect any more")
+    assert config.notices == (
+        f"{tmp_path}/a.toml:2: snapshot.clock_interval: has no effect any more",
+        f"{tmp_path}/a.toml:3: snapshot.compact_size: has no effect any more",
+    )
 
 
 def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
@@ -72,59 +85,80 @@ def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
         load([str(tmp_path), str(tmp_path / "missing.toml")])
     missing, *lines = str(refusal.value).splitlines()
     assert missing == f"{tmp_path}/missing.toml: No such file or directory"
-    assert [line.partition(": ")[0].removeprefix(f"{tmp_path}/") for line in lines] == \
-        ["a.toml:3", "a.toml:4", "b.toml:1", "b.toml:2"]
+    assert [line.partition(": ")[0].removeprefix(f"{tmp_path}/") for line in lines] == [
+        "a.toml:3",
+        "a.toml:4",
+        "b.toml:1",
+        "b.toml:2",
+    ]
     assert "node.nmae: unknown setting; did you mean name?" in lines[0]
     assert "node.tags: expected a table of strings" in lines[1]
     assert "swim.gossip_nodes: expected a whole number from 1 to 100, not '3'" in lines[2]
     assert "loging: unknown section; did you mean log?" in lines[3]
 
 
-@pytest.mark.parametrize(("values", "complaint"), [
-    ({"log": {"bind": "x"}}, "log.bind: unknown setting; did you mean network.bind?"),
-    ({"node": {"NAME": "x"}}, "node.NAME: unknown setting; did you mean name?"),
-    ({"profile": "wan"}, "profile: unknown section; did you mean network.profile?"),
-    ({"rpc_auth": "x"}, "rpc_auth: unknown section; did you mean rpc.auth_key?"),
-    ({"log": {"zzz": 1}}, "log.zzz: unknown setting; there are level, format"),
-    ({"log": "debug"}, "log: expected a table, [log]"),
-])
+@pytest.mark.parametrize(
+    ("values", "complaint"),
+    [
+        ({"log": {"bind": "x"}}, "log.bind: unknown setting; did you mean network.bind?"),
+        ({"node": {"NAME": "x"}}, "node.NAME: unknown setting; did you mean name?"),
+        ({"profile": "wan"}, "profile: unknown section; did you mean network.profile?"),
+        ({"rpc_auth": "x"}, "rpc_auth: unknown section; did you mean rpc.auth_key?"),
+        ({"log": {"zzz": 1}}, "log.zzz: unknown setting; there are level, format"),
+        ({"log": "debug"}, "log: expected a table, [log]"),
+    ],
+)
 def test_what_is_in_the_wrong_place_is_told_its_home(values, complaint):
     assert errors(values) == [complaint]
 
 
 def test_seeds_may_share_a_text_as_they_share_a_line_of_a_file():
-    config = merge([Source({"join": {"seeds": ["192.0.2.1, 192.0.2.2", "a b:1", "exec:/bin/x a, b", "file:/a b"]}})])
+    config = merge(
+        [ConfigSource({"join": {"seeds": ["192.0.2.1, 192.0.2.2", "a b:1", "exec:/bin/x a, b", "file:/a b"]}})]
+    )
     assert config.join.seeds == ("192.0.2.1", "192.0.2.2", "a", "b:1", "exec:/bin/x a, b", "file:/a b")
 
 
-@pytest.mark.parametrize("values", [
-    {"encryption": {"key": "secretsecret"}},
-    {"rpc": {"auth_key": 12345678}},
-])
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"encryption": {"key": "secretsecret"}},
+        {"rpc": {"auth_key": 12345678}},
+    ],
+)
 def test_a_refused_secret_is_not_repeated(values):
     (line,) = errors(values)
     assert "secret" not in line and "12345678" not in line
 
 
-@pytest.mark.parametrize(("values", "complaint"), [
-    ({"swim": {"probe_timeout": "2s"}}, "swim.probe_timeout: 2s is longer than probe_interval, 1s"),
-    ({"encryption": {"key": KEY, "keyring_file": "k"}},
-     "encryption.keyring_file: cannot be combined with encryption.key"),
-    ({"network": {"advertise": "0.0.0.0:7946"}}, "network.advertise: a wildcard address cannot be advertised"),
-    ({"network": {"advertise": "[::]"}}, "network.advertise: a wildcard address cannot be advertised"),
-    ({"discovery": {"cluster": "x", "ipv4": False, "ipv6": False}},
-     "discovery.cluster: neither ipv4 nor ipv6 is enabled"),
-    ({"node": {"tags_file": "x", "tags": {"a": "b"}}}, "node.tags_file: cannot be combined with node.tags"),
-    *(({"rpc": {"tcp": f"{host}:7373"}}, "rpc.tcp: needs rpc.auth_key, since it is not a loopback address")
-      for host in ("192.0.2.1", "", "127.example.com", "127.0.0.1.example.com", "localhost.example.com", "[::]")),
-])
+@pytest.mark.parametrize(
+    ("values", "complaint"),
+    [
+        ({"swim": {"probe_timeout": "2s"}}, "swim.probe_timeout: 2s is longer than probe_interval, 1s"),
+        (
+            {"encryption": {"key": KEY, "keyring_file": "k"}},
+            "encryption.keyring_file: cannot be combined with encryption.key",
+        ),
+        ({"network": {"advertise": "0.0.0.0:7946"}}, "network.advertise: a wildcard address cannot be advertised"),
+        ({"network": {"advertise": "[::]"}}, "network.advertise: a wildcard address cannot be advertised"),
+        (
+            {"discovery": {"cluster": "x", "ipv4": False, "ipv6": False}},
+            "discovery.cluster: neither ipv4 nor ipv6 is enabled",
+        ),
+        ({"node": {"tags_file": "x", "tags": {"a": "b"}}}, "node.tags_file: cannot be combined with node.tags"),
+        *(
+            ({"rpc": {"tcp": f"{host}:7373"}}, "rpc.tcp: needs rpc.auth_key, since it is not a loopback address")
+            for host in ("192.0.2.1", "", "127.example.com", "127.0.0.1.example.com", "localhost.example.com", "[::]")
+        ),
+    ],
+)
 def test_settings_that_contradict_each_other_are_refused(values, complaint):
     assert errors(values) == [complaint]
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:7373", "[::1]:7373", "localhost:7373"])
 def test_rpc_on_loopback_needs_no_key(address):
-    assert merge([Source({"rpc": {"tcp": address}})]).rpc.tcp == address
+    assert merge([ConfigSource({"rpc": {"tcp": address}})]).rpc.tcp == address
 
 
 def test_a_contradiction_names_the_file_that_completed_it(tmp_path):
@@ -141,9 +175,16 @@ def test_a_file_nested_too_deep_is_refused_by_name(tmp_path):
 
 
 @pytest.mark.parametrize("number", ["9" * 5000, "0x" + "9" * 5000])
-@pytest.mark.parametrize("setting", [
-    "[swim]\nprobe_interval =", "[swim]\nretransmit_mult =", "[node]\nname =", "[join]\nseeds = [",
-    "[[handler]]\ntimeout ="])
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "[swim]\nprobe_interval =",
+        "[swim]\nretransmit_mult =",
+        "[node]\nname =",
+        "[join]\nseeds = [",
+        "[[handler]]\ntimeout =",
+    ],
+)
 def test_numbers_of_any_length_are_refused_in_a_line(tmp_path, setting, number):
     (tmp_path / "x.toml").write_text(f"{setting} {number}{' ]' if setting.endswith('[') else ''}\n")
     with pytest.raises(ConfigError) as refusal:
@@ -161,13 +202,30 @@ def test_names_that_are_no_text_are_refused_as_any_other(values):
 
 def test_texts_hold_no_nul():
     assert [line.partition(": ")[0] for line in errors({"node": {"name": "a\0b"}, "snapshot": {"path": "/a\0b"}})] == [
-        "node.name", "snapshot.path"]
+        "node.name",
+        "snapshot.path",
+    ]
 
 
 LEFT_BEHIND = [
-    "#a.toml#", "a.toml~", ".a.toml.swp", ".a.toml.un~", "4913", "a.toml.save",     # Emacs, vim, nano
-    "a.toml.dpkg-new", "a.toml.dpkg-old", "a.toml.dpkg-dist", "a.toml.ucf-dist", "a.toml.rpmsave", "a.toml.rpmnew",
-    "a.toml;5f3a", "a.toml.~1~", "a.toml.orig", "a.toml.rej", "._a.toml", ".a.toml",     # rpm, cp, patch, macOS
+    "#a.toml#",
+    "a.toml~",
+    ".a.toml.swp",
+    ".a.toml.un~",
+    "4913",
+    "a.toml.save",  # Emacs, vim, nano
+    "a.toml.dpkg-new",
+    "a.toml.dpkg-old",
+    "a.toml.dpkg-dist",
+    "a.toml.ucf-dist",
+    "a.toml.rpmsave",
+    "a.toml.rpmnew",
+    "a.toml;5f3a",
+    "a.toml.~1~",
+    "a.toml.orig",
+    "a.toml.rej",
+    "._a.toml",
+    ".a.toml",  # rpm, cp, patch, macOS
 ]
 
 
@@ -175,22 +233,25 @@ def test_what_editors_and_packages_leave_in_a_directory_is_not_read(tmp_path):
     (tmp_path / "a.toml").write_text("[node]\nname = 'ann'\n")
     for name in LEFT_BEHIND:
         (tmp_path / name).write_text("half a fi")
-    (tmp_path / ".#a.toml").symlink_to("root@host.1234:1700000000")     # an open Emacs
+    (tmp_path / ".#a.toml").symlink_to("root@host.1234:1700000000")  # an open Emacs
     assert config_files(str(tmp_path)) == [str(tmp_path / "a.toml")]
     assert load([str(tmp_path)]).node.name == "ann"
 
 
-@pytest.mark.parametrize(("text", "section", "key", "line"), [
-    ("[a]\nx = 1\n[b]\nx = 2\n", "b", "x", 4),
-    ("# b.x = 1\nb.x = 2\n", "b", "x", 2),
-    ('["b"]\n"x" = 1\n', "b", "x", 2),
-    ("[b.x]\ny = 1\n", "b", "x", 1),
-    ("[ b ]\nx.y = 1\n", "b", "x", 2),
-    ("[b.x]\n", "b", "", 1),
-    ("b = { x = 1 }\n", "b", "x", 0),
-    ("[b]\nrun = '''\nx=1\n[c]\n'''\nx = 2\n", "b", "x", 6),
-    ('[b]\nrun = """x"""\nx = 2\n', "b", "x", 3),
-])
+@pytest.mark.parametrize(
+    ("text", "section", "key", "line"),
+    [
+        ("[a]\nx = 1\n[b]\nx = 2\n", "b", "x", 4),
+        ("# b.x = 1\nb.x = 2\n", "b", "x", 2),
+        ('["b"]\n"x" = 1\n', "b", "x", 2),
+        ("[b.x]\ny = 1\n", "b", "x", 1),
+        ("[ b ]\nx.y = 1\n", "b", "x", 2),
+        ("[b.x]\n", "b", "", 1),
+        ("b = { x = 1 }\n", "b", "x", 0),
+        ("[b]\nrun = '''\nx=1\n[c]\n'''\nx = 2\n", "b", "x", 6),
+        ('[b]\nrun = """x"""\nx = 2\n', "b", "x", 3),
+    ],
+)
 def test_the_line_of_a_setting_is_found_by_a_simple_look(text, section, key, line):
     assert find_line(text, section, key) == line
 
@@ -205,10 +266,11 @@ def test_of_very_many_mistakes_the_first_ones_are_reported(tmp_path):
 def test_every_field_of_the_core_can_be_set_or_is_not_a_setting():
     targets = [setting.target for settings in SETTINGS.values() for setting in settings.values() if setting.target]
     identity = {"swim.name", "swim.addr", "swim.port", "swim.bind_port", "swim.versions", "swim.keys"}
-    by_the_program = {"serf.user_first_at_once"}        # by whose name it runs
-    without_effect = {"serf.snapshot_clock_s", "serf.snapshot_compact_bytes"}       # programs may still set them
-    everything = {f"swim.{name}" for name in SwimConfig.__dataclass_fields__} \
-        | {f"serf.{name}" for name in SerfConfig.__dataclass_fields__}
+    by_the_program = {"serf.user_first_at_once"}  # by whose name it runs
+    without_effect = {"serf.snapshot_clock_s", "serf.snapshot_compact_bytes"}  # programs may still set them
+    everything = {f"swim.{name}" for name in SwimConfig.__dataclass_fields__} | {
+        f"serf.{name}" for name in SerfConfig.__dataclass_fields__
+    }
     assert len(targets) == len(set(targets))
     assert everything - set(targets) == identity | by_the_program | without_effect and set(targets) <= everything
 
@@ -218,8 +280,9 @@ def test_every_setting_can_be_given_at_its_default_and_changes_nothing():
 
     text = "".join(
         f"[{section}]\n" + "".join(f"{key} = {setting.default_text()}\n" for key, setting in settings.items())
-        for section, settings in SETTINGS.items())
-    config = merge([Source(tomllib.loads(text))])
+        for section, settings in SETTINGS.items()
+    )
+    config = merge([ConfigSource(tomllib.loads(text))])
     assert swim(config) == swim(Config()) and config.serf_config() == SerfConfig()
     for section, kind in SECTIONS.items():
         for name in kind.__dataclass_fields__:

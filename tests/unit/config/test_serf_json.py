@@ -57,27 +57,51 @@ def test_every_key_of_serf_is_known():
 
 
 def test_what_a_key_means_is_a_setting():
-    assert [setting for setting in MEANINGS.values()
-            if setting.partition(".")[2] not in SETTINGS[setting.partition(".")[0]]] == []
+    assert [
+        setting for setting in MEANINGS.values() if setting.partition(".")[2] not in SETTINGS[setting.partition(".")[0]]
+    ] == []
 
 
 def test_a_usual_file(read):
-    config = read({
-        "node_name": "web1", "bind": "192.0.2.10:7000", "advertise": "192.0.2.20", "profile": "wan", "protocol": 4,
-        "role": "web", "tags": {"zone": "north"}, "start_join": ["192.0.2.1"], "retry_join": ["192.0.2.2"],
-        "encrypt_key": KEY, "event_handlers": ["member-join,user:deploy=x.sh", "y.sh"], "log_level": "WARN",
-        "snapshot_path": "/var/lib/x", "rejoin_after_leave": True, "replay_on_join": True, "retry_interval": "1m30s",
-        "retry_max_attempts": 3, "rpc_addr": "127.0.0.1:7000", "rpc_auth": "secret", "leave_on_terminate": True,
-        "skip_leave_on_interrupt": True, "broadcast_timeout": "2s", "reconnect_timeout": "48h",
-        "disable_name_resolution": True, "query_size_limit": 2048,
-    })
+    config = read(
+        {
+            "node_name": "web1",
+            "bind": "192.0.2.10:7000",
+            "advertise": "192.0.2.20",
+            "profile": "wan",
+            "protocol": 4,
+            "role": "web",
+            "tags": {"zone": "north"},
+            "start_join": ["192.0.2.1"],
+            "retry_join": ["192.0.2.2"],
+            "encrypt_key": KEY,
+            "event_handlers": ["member-join,user:deploy=x.sh", "y.sh"],
+            "log_level": "WARN",
+            "snapshot_path": "/var/lib/x",
+            "rejoin_after_leave": True,
+            "replay_on_join": True,
+            "retry_interval": "1m30s",
+            "retry_max_attempts": 3,
+            "rpc_addr": "127.0.0.1:7000",
+            "rpc_auth": "secret",
+            "leave_on_terminate": True,
+            "skip_leave_on_interrupt": True,
+            "broadcast_timeout": "2s",
+            "reconnect_timeout": "48h",
+            "disable_name_resolution": True,
+            "query_size_limit": 2048,
+        }
+    )
     assert (config.node.name, config.network.bind, config.network.profile) == ("web1", "192.0.2.10:7000", "wan")
     assert config.network.advertise == "192.0.2.20:7946"
     assert config.join.seeds == ("192.0.2.1", "192.0.2.2")
     assert (config.join.retry_interval_s, config.join.retry_max, config.join.replay) == (90.0, 3, True)
     assert len(config.encryption.key) == 16 and config.log.level == "warning"
-    assert [(hook.filters, hook.script) for hook in config.hooks] == [
-        ((("member-join", ""),), "x.sh"), ((("user", "deploy"),), "x.sh"), ((("*", ""),), "y.sh")]
+    assert [(handler.filters, handler.script) for handler in config.handlers] == [
+        ((("member-join", ""),), "x.sh"),
+        ((("user", "deploy"),), "x.sh"),
+        ((("*", ""),), "y.sh"),
+    ]
     assert (config.rpc.tcp, config.rpc.auth_key, config.snapshot.path) == ("127.0.0.1:7000", "secret", "/var/lib/x")
     assert (config.leave.on_terminate, config.leave.on_interrupt) == (True, False)
     serf = config.serf_config()
@@ -90,7 +114,7 @@ def test_a_usual_file(read):
 def test_a_file_that_says_nothing_changes_nothing_but_where_serfs_clients_look(read, content):
     config = read(content)
     assert config.rpc.tcp == SERFS_RPC == "127.0.0.1:7373"
-    assert (config.node.name, config.core, config.hooks, config.notices) == ("", {}, (), ())
+    assert (config.node.name, config.core, config.handlers, config.notices) == ("", {}, (), ())
 
 
 def test_keys_in_any_case_are_known(read):
@@ -101,10 +125,22 @@ def test_keys_in_any_case_are_known(read):
 
 def test_nothing_that_is_empty_or_false_takes_back_what_an_earlier_file_said(read):
     config = read(
-        {"node_name": "a", "leave_on_terminate": True, "retry_max_attempts": 3, "reconnect_interval": "5s",
-         "rpc_addr": "127.0.0.1:1"},
-        {"node_name": "", "leave_on_terminate": False, "retry_max_attempts": 0, "reconnect_interval": "",
-         "protocol": 0, "rpc_addr": ""})
+        {
+            "node_name": "a",
+            "leave_on_terminate": True,
+            "retry_max_attempts": 3,
+            "reconnect_interval": "5s",
+            "rpc_addr": "127.0.0.1:1",
+        },
+        {
+            "node_name": "",
+            "leave_on_terminate": False,
+            "retry_max_attempts": 0,
+            "reconnect_interval": "",
+            "protocol": 0,
+            "rpc_addr": "",
+        },
+    )
     assert (config.node.name, config.leave.on_terminate, config.join.retry_max) == ("a", True, 3)
     assert config.serf_config().reconnect_interval_s == 5.0 and config.rpc.tcp == "127.0.0.1:1"
 
@@ -113,15 +149,22 @@ def test_lists_and_tags_of_several_files_add_up_and_other_values_are_the_last_on
     config = read(
         {"start_join": ["a"], "tags": {"x": "1", "y": "1"}, "event_handlers": ["a.sh"], "node_name": "one"},
         {"start_join": ["b"], "retry_join": ["c"], "tags": {"y": "2"}, "event_handlers": ["b.sh"], "node_name": "two"},
-        flags=["--event-handler", "c.sh", "--tag", "z=3"])
+        flags=["--event-handler", "c.sh", "--tag", "z=3"],
+    )
     assert config.join.seeds == ("a", "b", "c") and config.node.name == "two"
     assert config.serf_config().tags == {"x": "1", "y": "2", "z": "3"}
-    assert [hook.script for hook in config.hooks] == ["a.sh", "b.sh", "c.sh"]
+    assert [handler.script for handler in config.handlers] == ["a.sh", "b.sh", "c.sh"]
 
 
 def test_what_has_no_effect_in_serf_has_none_here(read):
-    config = read({"enable_compression": False, "disable_coordinates": True, "validate_node_names": True,
-                   "MsgpackUseNewTimeFormat": True})
+    config = read(
+        {
+            "enable_compression": False,
+            "disable_coordinates": True,
+            "validate_node_names": True,
+            "MsgpackUseNewTimeFormat": True,
+        }
+    )
     assert config.core == {} and config.notices == ()
 
 
@@ -129,47 +172,63 @@ def test_what_is_ignored_is_said(read, tmp_path):
     config = read({"statsd_addr": "h:8125", "enable_syslog": True, "syslog_facility": ""})
     assert config.notices == (
         f"{tmp_path}/0.json:1: enable_syslog: ignored, the log goes to standard error",
-        f"{tmp_path}/0.json:1: statsd_addr: ignored, gossipd sends nothing to statsd")
+        f"{tmp_path}/0.json:1: statsd_addr: ignored, gossipd sends nothing to statsd",
+    )
 
 
-@pytest.mark.parametrize(("content", "lines"), [
-    ({"bogus": 1, "node_nmae": "x"}, ["0.json:1: bogus: unknown key", "0.json:1: node_nmae: unknown key; did you mean "
-                                      "node_name?"]),
-    ({"mdns": {"iface": "x"}}, ["0.json:1: mdns.iface: unknown key"]),
-    ({"zzzzqqq": 1}, ["0.json:1: zzzzqqq: unknown key; see gossipd-from-serf(7)"]),
-    ({"node_name": 5}, ["0.json:1: node_name: expected a name of at most 255 bytes, not 5"]),
-    ({"leave_on_terminate": "true"}, ["0.json:1: leave_on_terminate: expected true or false"]),
-    ({"skip_leave_on_interrupt": "true"}, ["0.json:1: skip_leave_on_interrupt: expected true or false"]),
-    ({"protocol": "4"}, ["0.json:1: protocol: expected a whole number"]),
-    ('{"protocol": 1e999}', ["0.json:1: protocol: expected a whole number"]),
-    ({"event_handlers": "x.sh"}, ["0.json:1: event_handlers: expected a list of strings"]),
-    ({"start_join": [1]}, ["0.json:1: start_join: expected a list of strings"]),
-    ({"retry_join": "a"}, ["0.json:1: retry_join: expected a list of strings"]),
-    ({"tags": ["a"]}, ["0.json:1: tags: expected a table of strings"]),
-    ({"role": 1}, ["0.json:1: role: expected a string, not 1"]),
-    ({"reconnect_interval": "10"}, ["0.json:1: reconnect_interval: expected a duration"]),
-    ({"interface": "eth 0"}, ["0.json:1: interface: expected the name of a network interface"]),
-    ({"tags_file": "/x", "role": "web"}, ["0.json:1: tags_file: cannot be combined with tags"]),
-    ({"keyring_file": "/x", "encrypt_key": KEY}, ["0.json:1: keyring_file: cannot be combined with encrypt_key"]),
-    ({"auth_key": "x"}, ["0.json:1: auth_key: unknown key; did you mean rpc_auth?"]),
-    ({"seeds": ["x"], "name": "x"}, ["0.json:1: seeds: unknown key; did you mean start_join?",
-                                     "0.json:1: name: unknown key; did you mean node_name?"]),
-    ({"tags": {"a": "x", "port": 80}}, ['0.json:1: tags: expected a table of strings such as { role = "web" }; port']),
-    ('{"node_name": "x" /* why */}', ['0.json:1: {"node_name": "x" /* why */}: comments are not possible here']),
-    ({"mdns": "eth0"}, ["0.json:1: mdns: "]),
-    ({"bind": 1}, ["0.json:1: bind: expected an address"]),
-    ({"advertise": 1}, ["0.json:1: advertise: expected an address"]),
-    ({"user_event_size_limit": 10000}, ["0.json:1: user_event_size_limit: expected"]),
-    ("[1]", ["0.json: expected an object"]),
-    ("", ["0.json: is not JSON: "]),
-    ("[" * 100_000, ["0.json: is not JSON: "]),
-    ('{\n"a": 1,\n"log_level": "LOUD"}', ["0.json:2: a: unknown key"]),
-    ('{\n"event_handlers": ["bogus=x.sh"]}', [
-        "0.json:2: event_handlers: Invalid event script: Event 'bogus' invoking 'x.sh'"]),
-    ('{\n"Log_Level": "LOUD"}', ['0.json:2: log_level: expected one of "debug"']),
-    ({"rpc_addr": "192.0.2.1:7373"}, ["0.json:1: rpc_addr: needs rpc_auth, since "]),
-    ({"encrypt_key": "secret"}, ["0.json:1: encrypt_key: expected 16, 24 or 32 bytes in base64"]),
-])
+@pytest.mark.parametrize(
+    ("content", "lines"),
+    [
+        (
+            {"bogus": 1, "node_nmae": "x"},
+            ["0.json:1: bogus: unknown key", "0.json:1: node_nmae: unknown key; did you mean node_name?"],
+        ),
+        ({"mdns": {"iface": "x"}}, ["0.json:1: mdns.iface: unknown key"]),
+        ({"zzzzqqq": 1}, ["0.json:1: zzzzqqq: unknown key; see gossipd-from-serf(7)"]),
+        ({"node_name": 5}, ["0.json:1: node_name: expected a name of at most 255 bytes, not 5"]),
+        ({"leave_on_terminate": "true"}, ["0.json:1: leave_on_terminate: expected true or false"]),
+        ({"skip_leave_on_interrupt": "true"}, ["0.json:1: skip_leave_on_interrupt: expected true or false"]),
+        ({"protocol": "4"}, ["0.json:1: protocol: expected a whole number"]),
+        ('{"protocol": 1e999}', ["0.json:1: protocol: expected a whole number"]),
+        ({"event_handlers": "x.sh"}, ["0.json:1: event_handlers: expected a list of strings"]),
+        ({"start_join": [1]}, ["0.json:1: start_join: expected a list of strings"]),
+        ({"retry_join": "a"}, ["0.json:1: retry_join: expected a list of strings"]),
+        ({"tags": ["a"]}, ["0.json:1: tags: expected a table of strings"]),
+        ({"role": 1}, ["0.json:1: role: expected a string, not 1"]),
+        ({"reconnect_interval": "10"}, ["0.json:1: reconnect_interval: expected a duration"]),
+        ({"interface": "eth 0"}, ["0.json:1: interface: expected the name of a network interface"]),
+        ({"tags_file": "/x", "role": "web"}, ["0.json:1: tags_file: cannot be combined with tags"]),
+        ({"keyring_file": "/x", "encrypt_key": KEY}, ["0.json:1: keyring_file: cannot be combined with encrypt_key"]),
+        ({"auth_key": "x"}, ["0.json:1: auth_key: unknown key; did you mean rpc_auth?"]),
+        (
+            {"seeds": ["x"], "name": "x"},
+            [
+                "0.json:1: seeds: unknown key; did you mean start_join?",
+                "0.json:1: name: unknown key; did you mean node_name?",
+            ],
+        ),
+        (
+            {"tags": {"a": "x", "port": 80}},
+            ['0.json:1: tags: expected a table of strings such as { role = "web" }; port'],
+        ),
+        ('{"node_name": "x" /* why */}', ['0.json:1: {"node_name": "x" /* why */}: comments are not possible here']),
+        ({"mdns": "eth0"}, ["0.json:1: mdns: "]),
+        ({"bind": 1}, ["0.json:1: bind: expected an address"]),
+        ({"advertise": 1}, ["0.json:1: advertise: expected an address"]),
+        ({"user_event_size_limit": 10000}, ["0.json:1: user_event_size_limit: expected"]),
+        ("[1]", ["0.json: expected an object"]),
+        ("", ["0.json: is not JSON: "]),
+        ("[" * 100_000, ["0.json: is not JSON: "]),
+        ('{\n"a": 1,\n"log_level": "LOUD"}', ["0.json:2: a: unknown key"]),
+        (
+            '{\n"event_handlers": ["bogus=x.sh"]}',
+            ["0.json:2: event_handlers: Invalid event script: Event 'bogus' invoking 'x.sh'"],
+        ),
+        ('{\n"Log_Level": "LOUD"}', ['0.json:2: log_level: expected one of "debug"']),
+        ({"rpc_addr": "192.0.2.1:7373"}, ["0.json:1: rpc_addr: needs rpc_auth, since "]),
+        ({"encrypt_key": "secret"}, ["0.json:1: encrypt_key: expected 16, 24 or 32 bytes in base64"]),
+    ],
+)
 def test_what_serf_refuses_is_refused_with_file_line_and_serfs_key(complaints, content, lines):
     found = complaints(content)
     assert len(found) == len(lines), found
@@ -214,7 +273,8 @@ def test_a_directory_of_serfs_files_is_read_if_it_has_none_of_ours(tmp_path):
     (tmp_path / "a.json").write_text('{"node_name": "ann"}')
     (tmp_path / "b.json").write_text('["AAECAwQFBgcICQoLDA0ODw=="]')
     assert load([str(tmp_path)]).notices == (
-        f"{tmp_path}/a.json: not read, since there are *.toml files: convert it with gossipctl migrate",)
+        f"{tmp_path}/a.json: not read, since there are *.toml files: convert it with gossipctl migrate",
+    )
 
 
 def test_our_files_and_flags_win_over_serfs_like_over_others(read, tmp_path):
@@ -245,14 +305,26 @@ def test_addresses_that_nobody_can_reach_are_reported_and_not_used(read, tmp_pat
     config = read({"advertise": "0.0.0.0", "start_join": ["a b", "h1"], "retry_join": ["a:1,b:2", "http://x:1", None]})
     assert (config.network.advertise, config.join.seeds) == ("", ("h1",))
     assert [notice.removeprefix(f"{tmp_path}/0.json:1: ") for notice in config.notices] == [
-        "start_join: 'a b' is not an address", "retry_join: 'a:1,b:2' is not an address",
-        "retry_join: 'http://x:1' is not an address", "retry_join: '' is not an address"]
+        "start_join: 'a b' is not an address",
+        "retry_join: 'a:1,b:2' is not an address",
+        "retry_join: 'http://x:1' is not an address",
+        "retry_join: '' is not an address",
+    ]
 
 
 def test_numbers_that_make_no_sense_are_the_nearest_that_do(read):
-    config = read({"reconnect_timeout": "1ns", "tombstone_timeout": "20ms", "retry_interval": "10ms",
-                   "broadcast_timeout": "999ms", "retry_max_attempts": 10**7, "protocol": 4.0,
-                   "query_size_limit": -1, "query_response_size_limit": 1 << 40})
+    config = read(
+        {
+            "reconnect_timeout": "1ns",
+            "tombstone_timeout": "20ms",
+            "retry_interval": "10ms",
+            "broadcast_timeout": "999ms",
+            "retry_max_attempts": 10**7,
+            "protocol": 4.0,
+            "query_size_limit": -1,
+            "query_response_size_limit": 1 << 40,
+        }
+    )
     serf = config.serf_config()
     assert (serf.reconnect_timeout_s, serf.tombstone_timeout_s, serf.broadcast_timeout_s) == (0.01, 0.02, 1.0)
     assert (config.join.retry_interval_s, config.join.retry_max) == (1.0, 1_000_000)
@@ -260,15 +332,24 @@ def test_numbers_that_make_no_sense_are_the_nearest_that_do(read):
 
 
 def test_durations_and_numbers_of_no_use_leave_the_default(read):
-    config = read({"reconnect_timeout": "0s", "reconnect_interval": "-5s", "retry_interval": "0", "protocol": -1,
-                   "broadcast_timeout": "0s", "user_event_size_limit": -3, "retry_max_attempts": -1})
+    config = read(
+        {
+            "reconnect_timeout": "0s",
+            "reconnect_interval": "-5s",
+            "retry_interval": "0",
+            "protocol": -1,
+            "broadcast_timeout": "0s",
+            "user_event_size_limit": -3,
+            "retry_max_attempts": -1,
+        }
+    )
     assert (config.core, config.join.retry_interval_s, config.join.retry_max) == ({}, 30.0, 0)
 
 
 def test_null_in_lists_and_objects_is_an_empty_string(read):
     config = read({"tags": {"a": None, "": "x"}, "event_handlers": [None]})
     assert config.serf_config().tags == {"a": "", "": "x"}
-    assert [hook.script for hook in config.hooks] == [""]
+    assert [handler.script for handler in config.handlers] == [""]
 
 
 def test_halves_of_surrogate_pairs_are_replaced(read):

@@ -48,7 +48,7 @@ def one_a_little_too_large(path: Path) -> None:
 
 
 def one_with_nuls(path: Path) -> None:
-    path.write_bytes(b'\0{}\0[]\0x = 1\0')
+    path.write_bytes(b"\0{}\0[]\0x = 1\0")
 
 
 def one_in_utf16(path: Path) -> None:
@@ -59,8 +59,10 @@ def one_of_garbage(path: Path) -> None:
     path.write_bytes(b"\xff\xfe\xfd\x80")
 
 
-@pytest.mark.parametrize("make", [
-    a_device, a_pipe, a_socket, one_too_large, one_a_little_too_large, one_with_nuls, one_in_utf16, one_of_garbage])
+@pytest.mark.parametrize(
+    "make",
+    [a_device, a_pipe, a_socket, one_too_large, one_a_little_too_large, one_with_nuls, one_in_utf16, one_of_garbage],
+)
 @pytest.mark.parametrize("reader", READERS)
 def test_what_is_no_text_of_ours_is_one_line_with_its_name(tmp_path, reader, make):
     name, read = READERS[reader]
@@ -71,8 +73,12 @@ def test_what_is_no_text_of_ours_is_one_line_with_its_name(tmp_path, reader, mak
     assert str(refusal.value).startswith(f"{path}: ") and "\n" not in str(refusal.value)
 
 
-CONTENTS = {"settings": "[node]\nname = 'x'\n", "Serf's settings": '{"node_name": "x"}', "tags": '{"a": "x"}',
-            "keys": '["AAECAwQFBgcICQoLDA0ODw=="]'}
+CONTENTS = {
+    "settings": "[node]\nname = 'x'\n",
+    "Serf's settings": '{"node_name": "x"}',
+    "tags": '{"a": "x"}',
+    "keys": '["AAECAwQFBgcICQoLDA0ODw=="]',
+}
 
 
 @pytest.mark.parametrize("reader", READERS)
@@ -100,7 +106,7 @@ def test_another_encoding_is_named_with_its_line(tmp_path, reader):
 
 
 def test_what_must_not_be_read_is_said_so(tmp_path, monkeypatch):
-    def refused(path: str, flags: int) -> int:      # root may read everything
+    def refused(path: str, flags: int) -> int:  # root may read everything
         raise PermissionError(13, "Permission denied")
 
     monkeypatch.setattr("gossipd.config.source.os.open", refused)

@@ -24,9 +24,15 @@ def test_tags_that_are_not_utf8_survive(tmp_path):
     assert read_tags(str(tmp_path / "x")) == {"a": "\udcff"}
 
 
-@pytest.mark.parametrize(("text", "tags"), [    # as Serf 0.9.4 wrote it; what it takes as well
-    ('{\n  "a": "\\u003cé\\u003e\\u2028\\u0008\\u000c\x7f",\n  "b": "2"\n}', {"a": "<é>\u2028\b\f\x7f", "b": "2"}),
-    ("null", {}), ("{}", {}), ('{"a": null, "b": "x"}', {"a": "", "b": "x"})])
+@pytest.mark.parametrize(
+    ("text", "tags"),
+    [  # as Serf 0.9.4 wrote it; what it takes as well
+        ('{\n  "a": "\\u003cé\\u003e\\u2028\\u0008\\u000c\x7f",\n  "b": "2"\n}', {"a": "<é>\u2028\b\f\x7f", "b": "2"}),
+        ("null", {}),
+        ("{}", {}),
+        ('{"a": null, "b": "x"}', {"a": "", "b": "x"}),
+    ],
+)
 def test_serfs_files_are_read(tmp_path, text, tags):
     (tmp_path / "x").write_text(text)
     assert read_tags(str(tmp_path / "x")) == tags

@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 from gossipd.config.schema import SETTINGS
 from gossipd.config.value_types import (
     AddressText,
+    Boolean,
     Choice,
     Durations,
+    Integer,
     Key,
     ListOf,
     Seconds,
     SeedText,
-    Switch,
     Tags,
     Text,
-    Whole,
     read_duration,
     show_duration,
 )
@@ -28,16 +28,51 @@ CLUSTER = SETTINGS["discovery"]["cluster"].kind
 ALL = [(f"{section}.{key}", setting) for section, settings in SETTINGS.items() for key, setting in settings.items()]
 
 
-@pytest.mark.parametrize(("text", "seconds"), [
-    ("1.5s", 1.5), ("200ms", 0.2), ("1h30m", 5400), ("0", 0), ("0s", 0), ("10us", 1e-5), ("10µs", 1e-5), ("3ns", 3e-9),
-    (".5s", 0.5), ("1.s", 1), ("+2m", 120), ("-1s", -1), (3, 3), (2.5, 2.5),
-])
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("1.5s", 1.5),
+        ("200ms", 0.2),
+        ("1h30m", 5400),
+        ("0", 0),
+        ("0s", 0),
+        ("10us", 1e-5),
+        ("10µs", 1e-5),
+        ("3ns", 3e-9),
+        (".5s", 0.5),
+        ("1.s", 1),
+        ("+2m", 120),
+        ("-1s", -1),
+        (3, 3),
+        (2.5, 2.5),
+    ],
+)
 def test_a_duration_is_gos_syntax_or_a_number_of_seconds(text, seconds):
     assert read_duration(text) == seconds
 
 
-@pytest.mark.parametrize("text", ["", "5", "s", "1x", "1 s", "1s ", "١s", "1s2", "--1s", ".s", True, None, [], math.nan,
-                                  math.inf, 1e30, "99999999999999h"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "5",
+        "s",
+        "1x",
+        "1 s",
+        "1s ",
+        "١s",
+        "1s2",
+        "--1s",
+        ".s",
+        True,
+        None,
+        [],
+        math.nan,
+        math.inf,
+        1e30,
+        "99999999999999h",
+    ],
+)
 def test_anything_else_is_no_duration(text):
     assert read_duration(text) is None
 
@@ -47,76 +82,162 @@ def test_a_duration_reads_back_as_it_is_shown(seconds):
     assert read_duration(show_duration(seconds)) == pytest.approx(seconds, rel=1e-6)
 
 
-@pytest.mark.parametrize(("seconds", "text"), [
-    (0.2, "200ms"), (1.5, "1.5s"), (60, "1m"), (5400, "1h30m"), (86400, "24h"), (0, "0s"), (90, "90s"), (0.003, "3ms"),
-])
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (0.2, "200ms"),
+        (1.5, "1.5s"),
+        (60, "1m"),
+        (5400, "1h30m"),
+        (86400, "24h"),
+        (0, "0s"),
+        (90, "90s"),
+        (0.003, "3ms"),
+    ],
+)
 def test_durations_are_shown_as_people_write_them(seconds, text):
     assert show_duration(seconds) == text
 
 
-@pytest.mark.parametrize(("kind", "value", "result"), [
-    (Text(), "x", "x"),
-    (Text("short", 3), "abc", "abc"),
-    (Choice("lan", "wan"), "WAN", "wan"),
-    (Choice("info", others={"inf": "info"}), "inf", "info"),
-    (Switch(), True, True),
-    (Whole(1, 5), 5, 5),
-    (Seconds(1.0), "1s", 1.0),
-    (Seconds(1.0, off=True), "0s", 0.0),
-    (Durations(), ["0s", "10ms"], (0.0, 0.01)),
-    (Durations(2), ["2s", 5], (2.0, 5.0)),
-    (AddressText(), "", ""),
-    (AddressText(port_needed=True), "[::1]:7373", "[::1]:7373"),
-    (AddressText(port_needed=True), ":7373", "[::]:7373"), (AddressText(port_needed=True), "0.0.0.0:1", "0.0.0.0:1"),
-    (ADDRESSES, ["a", "b:1", "2001:db8::1"], ("a", "b:1", "2001:db8::1")),
-    (ADDRESSES, ["node/a:1", "a_b.example."], ("node/a:1", "a_b.example.")),
-    (AddressText(), "fe80::1%eth0", "fe80::1%eth0"),
-    *((SeedText(), seed, seed) for seed in (
-        "web1", "dns", "dns:7946", "file:1", "[::1]:7946", "::1", "dns:db.example:7", "srv:_gossip._tcp.example.com",
-        "file:/etc/seeds", "exec:/usr/bin/list --zone 'a b'")),
-    (Text("word", 8, r"[^\s/]*"), "eth0.100", "eth0.100"),
-    *((CLUSTER, name, name) for name in ("app", "a.b", "größe", "x" * 57, "under_score-1")),
-    (Tags(), {"role": "web", "empty": "", "": "x"}, {"role": "web", "empty": "", "": "x"}),
-    (Key(), "AAECAwQFBgcICQoLDA0ODw==", bytes(range(16))),
-    (Key(), "", b""),
-    (Key(), "AAECAwQFBgcI\r\nCQoLDA0ODw==\n", bytes(range(16))),
-])
+@pytest.mark.parametrize(
+    ("kind", "value", "result"),
+    [
+        (Text(), "x", "x"),
+        (Text("short", 3), "abc", "abc"),
+        (Choice("lan", "wan"), "WAN", "wan"),
+        (Choice("info", others={"inf": "info"}), "inf", "info"),
+        (Boolean(), True, True),
+        (Integer(1, 5), 5, 5),
+        (Seconds(1.0), "1s", 1.0),
+        (Seconds(1.0, off=True), "0s", 0.0),
+        (Durations(), ["0s", "10ms"], (0.0, 0.01)),
+        (Durations(2), ["2s", 5], (2.0, 5.0)),
+        (AddressText(), "", ""),
+        (AddressText(port_needed=True), "[::1]:7373", "[::1]:7373"),
+        (AddressText(port_needed=True), ":7373", "[::]:7373"),
+        (AddressText(port_needed=True), "0.0.0.0:1", "0.0.0.0:1"),
+        (ADDRESSES, ["a", "b:1", "2001:db8::1"], ("a", "b:1", "2001:db8::1")),
+        (ADDRESSES, ["node/a:1", "a_b.example."], ("node/a:1", "a_b.example.")),
+        (AddressText(), "fe80::1%eth0", "fe80::1%eth0"),
+        *(
+            (SeedText(), seed, seed)
+            for seed in (
+                "web1",
+                "dns",
+                "dns:7946",
+                "file:1",
+                "[::1]:7946",
+                "::1",
+                "dns:db.example:7",
+                "srv:_gossip._tcp.example.com",
+                "file:/etc/seeds",
+                "exec:/usr/bin/list --zone 'a b'",
+            )
+        ),
+        (Text("word", 8, r"[^\s/]*"), "eth0.100", "eth0.100"),
+        *((CLUSTER, name, name) for name in ("app", "a.b", "größe", "x" * 57, "under_score-1")),
+        (Tags(), {"role": "web", "empty": "", "": "x"}, {"role": "web", "empty": "", "": "x"}),
+        (Key(), "AAECAwQFBgcICQoLDA0ODw==", bytes(range(16))),
+        (Key(), "", b""),
+        (Key(), "AAECAwQFBgcI\r\nCQoLDA0ODw==\n", bytes(range(16))),
+    ],
+)
 def test_a_kind_reads_what_it_promises(kind, value, result):
     assert kind.read(value) == result
 
 
-@pytest.mark.parametrize(("kind", "value"), [
-    (Text(), 5), (Text("short", 3), "äö"), (Choice("lan"), "fast"), (Choice("lan"), 1),
-    (Switch(), 1), (Switch(), "true"), (Whole(1, 5), 0), (Whole(1, 5), 6), (Whole(0, 5), True), (Whole(1, 5), 2.0),
-    (Seconds(1.0), "0.5s"), (Seconds(1.0), "0s"), (Seconds(0.0), "-1s"), (Seconds(1.0, off=True), "0.5s"),
-    (Durations(), []), (Durations(2), ["1s"]), (Durations(), ["2s", "1s"]), (Durations(), ["-1s"]), (Durations(), "1s"),
-    (AddressText(), ":7373"), (AddressText(port_needed=True), ":x"), (AddressText(port_needed=True), "::1"),
-    *((SeedText(), seed) for seed in (
-        "", 5, "web1:http", "dns:", "dns:a:b", "srv:", "srv:_a._tcp.example:7", "file:seeds", "file:", "exec:list",
-        "exec:/a\0b", "http:example")),
-    (AddressText(), "a b"), (AddressText(), "300.1.1.1"), (AddressText(), "1:2:3"), (AddressText(), "١.1.1.1"),
-    (AddressText(), "a@b"), (AddressText(), "1.2.3.4.5"),
-    (AddressText(), "a;b"), (AddressText(), "-"), (AddressText(), "127.032.040.002"),
-    (ADDRESSES, ["a b"]), (ADDRESSES, ["h:99999"]), (ADDRESSES, ["a/b c"]),
-    (Text("word", 15, r"[^\s/]*"), "eth 0"), (Text("word", 15, r"[^\s/]*"), 16 * "x"),
-    (AddressText(needed=True), ""), (AddressText(port_needed=True), "127.0.0.1"), (AddressText(), "h:99999"),
-    (AddressText(), 7946), (ADDRESSES, "a"), (ADDRESSES, [""]), (ADDRESSES, [1]),
-    *((CLUSTER, name) for name in (
-        "a b", "a\tb", "x" * 58, "ü" * 29, ".a", "a.", "a..b", "a\\b", "a\x00", "a\udcff", 7)),
-    (Tags(), {"a": 1}), (Tags(), ["a=b"]),
-    (Key(), "AAEC"), (Key(), "not base64!"), (Key(), 5), (Key(), "AAECAwQFBgcICQoLDA0OD===w"),
-])
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Text(), 5),
+        (Text("short", 3), "äö"),
+        (Choice("lan"), "fast"),
+        (Choice("lan"), 1),
+        (Boolean(), 1),
+        (Boolean(), "true"),
+        (Integer(1, 5), 0),
+        (Integer(1, 5), 6),
+        (Integer(0, 5), True),
+        (Integer(1, 5), 2.0),
+        (Seconds(1.0), "0.5s"),
+        (Seconds(1.0), "0s"),
+        (Seconds(0.0), "-1s"),
+        (Seconds(1.0, off=True), "0.5s"),
+        (Durations(), []),
+        (Durations(2), ["1s"]),
+        (Durations(), ["2s", "1s"]),
+        (Durations(), ["-1s"]),
+        (Durations(), "1s"),
+        (AddressText(), ":7373"),
+        (AddressText(port_needed=True), ":x"),
+        (AddressText(port_needed=True), "::1"),
+        *(
+            (SeedText(), seed)
+            for seed in (
+                "",
+                5,
+                "web1:http",
+                "dns:",
+                "dns:a:b",
+                "srv:",
+                "srv:_a._tcp.example:7",
+                "file:seeds",
+                "file:",
+                "exec:list",
+                "exec:/a\0b",
+                "http:example",
+            )
+        ),
+        (AddressText(), "a b"),
+        (AddressText(), "300.1.1.1"),
+        (AddressText(), "1:2:3"),
+        (AddressText(), "١.1.1.1"),
+        (AddressText(), "a@b"),
+        (AddressText(), "1.2.3.4.5"),
+        (AddressText(), "a;b"),
+        (AddressText(), "-"),
+        (AddressText(), "127.032.040.002"),
+        (ADDRESSES, ["a b"]),
+        (ADDRESSES, ["h:99999"]),
+        (ADDRESSES, ["a/b c"]),
+        (Text("word", 15, r"[^\s/]*"), "eth 0"),
+        (Text("word", 15, r"[^\s/]*"), 16 * "x"),
+        (AddressText(needed=True), ""),
+        (AddressText(port_needed=True), "127.0.0.1"),
+        (AddressText(), "h:99999"),
+        (AddressText(), 7946),
+        (ADDRESSES, "a"),
+        (ADDRESSES, [""]),
+        (ADDRESSES, [1]),
+        *(
+            (CLUSTER, name)
+            for name in ("a b", "a\tb", "x" * 58, "ü" * 29, ".a", "a.", "a..b", "a\\b", "a\x00", "a\udcff", 7)
+        ),
+        (Tags(), {"a": 1}),
+        (Tags(), ["a=b"]),
+        (Key(), "AAEC"),
+        (Key(), "not base64!"),
+        (Key(), 5),
+        (Key(), "AAECAwQFBgcICQoLDA0OD===w"),
+    ],
+)
 def test_a_kind_refuses_the_rest_and_says_what_it_expected(kind, value):
     with pytest.raises(ValueError) as refusal:
         kind.read(value)
     assert str(refusal.value).startswith(kind.expected)
 
 
-@pytest.mark.parametrize(("kind", "value", "end"), [
-    (ADDRESSES, ["a", "b c"], ", not 'b c'"), (ADDRESSES, ["a", 5], ", not 5"),
-    (Durations(), ["0s", "10"], ", not '10'"), (Durations(), ["2s", "1s"], ""),
-    (Tags(), {"a": "b", "port": 80}, "; port needs quotes around 80"), (Tags(), {"a": {}}, "; a is none"),
-])
+@pytest.mark.parametrize(
+    ("kind", "value", "end"),
+    [
+        (ADDRESSES, ["a", "b c"], ", not 'b c'"),
+        (ADDRESSES, ["a", 5], ", not 5"),
+        (Durations(), ["0s", "10"], ", not '10'"),
+        (Durations(), ["2s", "1s"], ""),
+        (Tags(), {"a": "b", "port": 80}, "; port needs quotes around 80"),
+        (Tags(), {"a": {}}, "; a is none"),
+    ],
+)
 def test_the_wrong_part_of_a_value_is_named(kind, value, end):
     with pytest.raises(ValueError) as refusal:
         kind.read(value)

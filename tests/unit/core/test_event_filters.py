@@ -12,19 +12,22 @@ LOAD = QueryEvent(1, "load", None, 1, "beta", 9.0)
 ISOLATED, RECONNECTED = MemberEvent("isolated"), MemberEvent("reconnected")
 
 
-@pytest.mark.parametrize(("words", "heard"), [
-    ("*", [JOINED, DEPLOY, LOAD]),
-    ("", [JOINED, DEPLOY, LOAD]),
-    ("member-join", [JOINED]),
-    ("member-leave,user", [DEPLOY]),
-    ("user:deploy", [DEPLOY]),
-    ("user:other,query:load", [LOAD]),
-    ("user:", [DEPLOY]),
-    ("query", [LOAD]),
-    ("member-failed", []),
-    ("isolated", [ISOLATED]),
-    ("*,reconnected", [JOINED, DEPLOY, LOAD, RECONNECTED]),
-])
+@pytest.mark.parametrize(
+    ("words", "heard"),
+    [
+        ("*", [JOINED, DEPLOY, LOAD]),
+        ("", [JOINED, DEPLOY, LOAD]),
+        ("member-join", [JOINED]),
+        ("member-leave,user", [DEPLOY]),
+        ("user:deploy", [DEPLOY]),
+        ("user:other,query:load", [LOAD]),
+        ("user:", [DEPLOY]),
+        ("query", [LOAD]),
+        ("member-failed", []),
+        ("isolated", [ISOLATED]),
+        ("*,reconnected", [JOINED, DEPLOY, LOAD, RECONNECTED]),
+    ],
+)
 def test_a_filter_list_lets_through_what_it_names(words, heard):
     filters = parse_filters(words)
     assert [event for event in (JOINED, DEPLOY, LOAD, ISOLATED, RECONNECTED) if wanted(filters, event)] == heard

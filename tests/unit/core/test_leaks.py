@@ -22,7 +22,7 @@ from tests.support.require import ROOT
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 REFUSALS = 100_000
-GROWTH_KB_MAX = 8 * 1024        # a leak of the 1000 bytes in each input would be 100 MB
+GROWTH_KB_MAX = 8 * 1024  # a leak of the 1000 bytes in each input would be 100 MB
 WARM_UP = 5000
 STRING = b"\xda\x03\xe8" + b"x" * 1000
 BODIES = {
@@ -41,7 +41,7 @@ def a_node() -> Node:
 
 
 def by_datagram() -> Callable[[bytes], bool]:
-    node, kinds = a_node(), cycle((b"\x04", b"\x08\x01"))       # alive, and Serf's join intent
+    node, kinds = a_node(), cycle((b"\x04", b"\x08\x01"))  # alive, and Serf's join intent
     return lambda body: bool(node.receive_datagram(next(kinds) + body, SOURCE, 0.0))
 
 
@@ -72,7 +72,7 @@ def by_rpc() -> Callable[[bytes], bool]:
     def refuses(body: bytes) -> bool:
         client = Client(backend, handshake=False, auth_key="secret")
         client.send_bytes(body)
-        refused = client.session.closed or client.session.wants_input       # the rest never comes
+        refused = client.session.closed or client.session.wants_input  # the rest never comes
         client.session.close()
         return refused and not backend.commands
 
@@ -99,8 +99,13 @@ def growth_kb(refuses: Callable[[bytes], bool]) -> int:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_hundred_thousand_refused_inputs_leave_no_memory_behind(kind: str) -> None:
-    done = subprocess.run([sys.executable, "-m", "tests.unit.core.test_leaks", kind], cwd=ROOT, capture_output=True,
-                          text=True, timeout=120)
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.unit.core.test_leaks", kind],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
     assert done.returncode == 0, done.stderr
     assert int(done.stdout) < GROWTH_KB_MAX
 

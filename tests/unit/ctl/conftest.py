@@ -28,7 +28,7 @@ def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
         try:
             code = main(list(words))
         finally:
-            signal.setitimer(signal.ITIMER_REAL, 0.0)       # of a completion, which would end the tests
+            signal.setitimer(signal.ITIMER_REAL, 0.0)  # of a completion, which would end the tests
         out, err = capsys.readouterr()
         return code, out, err
 

@@ -17,9 +17,9 @@ from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog
 class FakeDaemon:
     def __init__(self, path: Path, backend: FakeBackend, **options: Any) -> None:
         self.path, self.backend, self._options = str(path), backend, {"log": NoLog()} | options
-        self.events: list[Event] = []       # told to every stream as soon as it is there
-        self.hangs_up = True                # after that
-        self.after_restart: list[object] | None = None      # once a command waits, this restarts and has these parts
+        self.events: list[Event] = []  # told to every stream as soon as it is there
+        self.hangs_up = True  # after that
+        self.after_restart: list[object] | None = None  # once a command waits, this restarts and has these parts
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen()
@@ -37,7 +37,7 @@ class FakeDaemon:
                 connection, _ = self._listener.accept()
             except OSError:
                 return
-            with connection, suppress(ConnectionError):     # the client has gone
+            with connection, suppress(ConnectionError):  # the client has gone
                 self._talk(connection)
 
     def _talk(self, connection: socket.socket) -> None:

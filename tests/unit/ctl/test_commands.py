@@ -29,76 +29,178 @@ SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0,
 BROKEN = "a.toml:1: node.nam: unknown setting\nb.toml:2: log.level: expected a word"
 NOT_JOINED = "2 errors occurred:\n\t* Failed to join a: x\n\t* Failed to join b: y\n\n"
 ISOLATED = "gossipctl: alpha is isolated: no member has responded for 3m12s; the list may be out of date\n"
-SETTINGS = [{"Name": "node.name", "Value": '"x"', "Source": "a.toml:2", "Waiting": False},
-            {"Name": "rpc.tcp", "Value": '""', "Source": "", "Waiting": True}]
+SETTINGS = [
+    {"Name": "node.name", "Value": '"x"', "Source": "a.toml:2", "Waiting": False},
+    {"Name": "rpc.tcp", "Value": '""', "Source": "", "Waiting": True},
+]
 OMEGA = {"member_list": [*three_members(), a_member("omega", 15, "failed")]}
 NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reported failure"
 
 
-@pytest.mark.parametrize(("backend", "line", "code", "out", "err"), [
-    # what the daemon has; what is typed; what is shown
-    ({"member_list": three_members()[::-1]}, "members", 0, (
-        "NAME   ADDRESS          STATUS  TAGS\n"
-        "alpha  192.0.2.11:7946  alive   dc=east,role=web\n"
-        "beta   192.0.2.12:7946  alive   role=db\n"
-        "gamma  192.0.2.13:7946  alive\n"), ""),
-    ({}, "members alpha typo -o name", 4, "alpha\n", "gossipctl: no member is named typo\n"),
-    ({}, "members --status alive --name (x", 1, "", "gossipctl: expression '(x': missing closing )\n"),
-    ({"numbers": {"isolated_s": "192"}}, "members --name beta -o name", 0, "beta\n", ISOLATED),
-    ({"numbers": {"isolated_s": "192"}}, "members --status failed", 3, "",
-     ISOLATED + "gossipctl: no member matches\n"),
-    ({}, "join a b", 4, "joined through 1 of 2 addresses\n", "gossipctl: 1 of 2 addresses could not be contacted\n"),
-    ({"join_outcome": (0, NOT_JOINED)}, "join a b", 1, "",
-     "gossipctl: could not join: Failed to join a: x; Failed to join b: y\n"),
-    ({"join_outcome": (0, "1 error occurred:\n\t* Failed to join a: EOF\n\n")}, "join a", 1, "",
-     "gossipctl: could not join: Failed to join a: EOF; it closed the connection: check the port, and that both have "
-     "the same encryption.label\n"),
-    ({"join_outcome": (2, "")}, "join a b", 0, "joined through 2 of 2 addresses\n", ""),
-    (OMEGA, "force-leave omgea", 3, "", "gossipctl: no member is named 'omgea'; did you mean 'omega'?\n"),
-    (OMEGA, "forget nobody", 3, "", "gossipctl: no member is named 'nobody'\n"),
-    (OMEGA | {"results": {Forget: (ForgetOutcome(["beta", "alpha"]), "")}}, "forget omega", 0,
-     "'omega' forgotten, confirmed by 2 of 2 members\n", ""),
-    (OMEGA | {"results": {Forget: (ForgetOutcome(["alpha"], ["gamma"], ["beta"]), "")}}, "forget omega", 4,
-     "'omega' forgotten, confirmed by 1 of 3 members\n",
-     "gossipctl: no confirmation, as they run Serf: gamma\n"
-     "gossipctl: no response, they forget it when they are back: beta\n"),
-    ({"refuse": "'beta' is alive: stop it first"}, "forget beta", 1, "",
-     "gossipctl: 'beta' is alive: stop it first\n"),
-    ({"refuse": "no\n\tway \x1b[2J\n"}, "event x", 1, "", "gossipctl: no way \\x1b[2J\n"),
-    ({}, "reload", 0, "nothing changed\n", ""),
-    ({"reload_outcome": (Changes(["log.level", "handler"], ["node.name", "rpc.tcp"]), "")}, "reload", 0,
-     "applied: log.level, handler\nneeds a restart: node.name, rpc.tcp\n", ""),
-    ({"reload_outcome": (None, BROKEN)}, "reload", 1, "",
-     "gossipctl: a.toml:1: node.nam: unknown setting\ngossipctl: b.toml:2: log.level: expected a word\n"),
-    ({}, "info", 0, "agent\n  name  alpha\ngossipd\nserf\n  members  3\ntags\n", ""),
-    ({"set": SETTINGS}, "info --settings", 0,
-     'SETTING    VALUE  FROM\nnode.name  "x"    a.toml:2\nrpc.tcp    ""     default, needs a restart\n', ""),
-    ({}, "status", 0, "3 members, all is well\n", ""),
-    ({}, "status --nagios --warn-failed x", 3,
-     "UNKNOWN: option --warn-failed: 'x' is not a number from 1 to 1000000\n", ""),
-    ({"results": {ChangeKeys: NO_KEYS}}, "keys list", 1, "KEY  MEMBERS  IN USE\n",
-     "gossipctl: alpha: Keyring is empty\ngossipctl: 1/1 nodes reported failure\n"),
-    ({}, "keys use not_base64!", 1, "", "gossipctl: illegal base64 data at input byte 3\n"),
-    ({}, "completion tcsh", 2, "",
-     "gossipctl: completion: 'tcsh' is not one of bash, zsh, fish (see: gossipctl completion --help)\n"),
-    ({}, "completion zsh serf", 2, "",
-     "gossipctl: completion: 'serf' is not one of gossipctl, gossipd (see: gossipctl completion --help)\n"),
-    ({}, "events --type bogus", 2, "",
-     "gossipctl: option --type: bogus: unknown kind of event (see: gossipctl events --help)\n"),
-    ({}, "query --tag=role=web --tag=role=lb deploy", 2, "", (
-        "gossipctl: option --tag: role is given twice; for either value: --tag 'role=web|lb' "
-        "(see: gossipctl query --help)\n")),
-    ({}, "query deploy --version 2.2", 2, "", (
-        "gossipctl: --version is an option of gossipctl itself; before a payload like this, write -- "
-        "(see: gossipctl query --help)\n")),
-    ({}, "--version", 0, f"gossipctl {__version__}\n", ""),
-])
+@pytest.mark.parametrize(
+    ("backend", "line", "code", "out", "err"),
+    [
+        # what the daemon has; what is typed; what is shown
+        (
+            {"member_list": three_members()[::-1]},
+            "members",
+            0,
+            (
+                "NAME   ADDRESS          STATUS  TAGS\n"
+                "alpha  192.0.2.11:7946  alive   dc=east,role=web\n"
+                "beta   192.0.2.12:7946  alive   role=db\n"
+                "gamma  192.0.2.13:7946  alive\n"
+            ),
+            "",
+        ),
+        ({}, "members alpha typo -o name", 4, "alpha\n", "gossipctl: no member is named typo\n"),
+        ({}, "members --status alive --name (x", 1, "", "gossipctl: expression '(x': missing closing )\n"),
+        ({"numbers": {"isolated_s": "192"}}, "members --name beta -o name", 0, "beta\n", ISOLATED),
+        (
+            {"numbers": {"isolated_s": "192"}},
+            "members --status failed",
+            3,
+            "",
+            ISOLATED + "gossipctl: no member matches\n",
+        ),
+        (
+            {},
+            "join a b",
+            4,
+            "joined through 1 of 2 addresses\n",
+            "gossipctl: 1 of 2 addresses could not be contacted\n",
+        ),
+        (
+            {"join_outcome": (0, NOT_JOINED)},
+            "join a b",
+            1,
+            "",
+            "gossipctl: could not join: Failed to join a: x; Failed to join b: y\n",
+        ),
+        (
+            {"join_outcome": (0, "1 error occurred:\n\t* Failed to join a: EOF\n\n")},
+            "join a",
+            1,
+            "",
+            "gossipctl: could not join: Failed to join a: EOF; it closed the connection: check the port, and that both have "
+            "the same encryption.label\n",
+        ),
+        ({"join_outcome": (2, "")}, "join a b", 0, "joined through 2 of 2 addresses\n", ""),
+        (OMEGA, "force-leave omgea", 3, "", "gossipctl: no member is named 'omgea'; did you mean 'omega'?\n"),
+        (OMEGA, "forget nobody", 3, "", "gossipctl: no member is named 'nobody'\n"),
+        (
+            OMEGA | {"results": {Forget: (ForgetOutcome(["beta", "alpha"]), "")}},
+            "forget omega",
+            0,
+            "'omega' forgotten, confirmed by 2 of 2 members\n",
+            "",
+        ),
+        (
+            OMEGA | {"results": {Forget: (ForgetOutcome(["alpha"], ["gamma"], ["beta"]), "")}},
+            "forget omega",
+            4,
+            "'omega' forgotten, confirmed by 1 of 3 members\n",
+            "gossipctl: no confirmation, as they run Serf: gamma\n"
+            "gossipctl: no response, they forget it when they are back: beta\n",
+        ),
+        (
+            {"refuse": "'beta' is alive: stop it first"},
+            "forget beta",
+            1,
+            "",
+            "gossipctl: 'beta' is alive: stop it first\n",
+        ),
+        ({"refuse": "no\n\tway \x1b[2J\n"}, "event x", 1, "", "gossipctl: no way \\x1b[2J\n"),
+        ({}, "reload", 0, "nothing changed\n", ""),
+        (
+            {"reload_outcome": (Changes(["log.level", "handler"], ["node.name", "rpc.tcp"]), "")},
+            "reload",
+            0,
+            "applied: log.level, handler\nneeds a restart: node.name, rpc.tcp\n",
+            "",
+        ),
+        (
+            {"reload_outcome": (None, BROKEN)},
+            "reload",
+            1,
+            "",
+            "gossipctl: a.toml:1: node.nam: unknown setting\ngossipctl: b.toml:2: log.level: expected a word\n",
+        ),
+        ({}, "info", 0, "agent\n  name  alpha\ngossipd\nserf\n  members  3\ntags\n", ""),
+        (
+            {"set": SETTINGS},
+            "info --settings",
+            0,
+            'SETTING    VALUE  FROM\nnode.name  "x"    a.toml:2\nrpc.tcp    ""     default, needs a restart\n',
+            "",
+        ),
+        ({}, "status", 0, "3 members, all is well\n", ""),
+        (
+            {},
+            "status --nagios --warn-failed x",
+            3,
+            "UNKNOWN: option --warn-failed: 'x' is not a number from 1 to 1000000\n",
+            "",
+        ),
+        (
+            {"results": {ChangeKeys: NO_KEYS}},
+            "keys list",
+            1,
+            "KEY  MEMBERS  IN USE\n",
+            "gossipctl: alpha: Keyring is empty\ngossipctl: 1/1 nodes reported failure\n",
+        ),
+        ({}, "keys use not_base64!", 1, "", "gossipctl: illegal base64 data at input byte 3\n"),
+        (
+            {},
+            "completion tcsh",
+            2,
+            "",
+            "gossipctl: completion: 'tcsh' is not one of bash, zsh, fish (see: gossipctl completion --help)\n",
+        ),
+        (
+            {},
+            "completion zsh serf",
+            2,
+            "",
+            "gossipctl: completion: 'serf' is not one of gossipctl, gossipd (see: gossipctl completion --help)\n",
+        ),
+        (
+            {},
+            "events --type bogus",
+            2,
+            "",
+            "gossipctl: option --type: bogus: unknown kind of event (see: gossipctl events --help)\n",
+        ),
+        (
+            {},
+            "query --tag=role=web --tag=role=lb deploy",
+            2,
+            "",
+            (
+                "gossipctl: option --tag: role is given twice; for either value: --tag 'role=web|lb' "
+                "(see: gossipctl query --help)\n"
+            ),
+        ),
+        (
+            {},
+            "query deploy --version 2.2",
+            2,
+            "",
+            (
+                "gossipctl: --version is an option of gossipctl itself; before a payload like this, write -- "
+                "(see: gossipctl query --help)\n"
+            ),
+        ),
+        ({}, "--version", 0, f"gossipctl {__version__}\n", ""),
+    ],
+)
 def test_what_is_typed_and_what_is_shown(ctl, daemon, backend, line, code, out, err):
     vars(daemon.backend).update(backend)
     assert ctl(*line.split()) == (code, out, err)
 
 
 # --- members ---
+
 
 @pytest.mark.parametrize("reason", KEY_REASONS)
 def test_a_join_that_fails_for_its_key_says_what_to_type(ctl, daemon, reason):
@@ -116,8 +218,7 @@ def test_a_suspect_is_shown_and_found_as_suspect(ctl, daemon):
 def test_wide_shows_what_only_gossipd_knows(ctl, daemon):
     daemon.backend.member_list[:] = [SUSPECT]
     heading, row = ctl("members", "-o", "wide")[1].splitlines()
-    assert heading.split() == [
-        "NAME", "ADDRESS", "STATUS", "SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
+    assert heading.split() == ["NAME", "ADDRESS", "STATUS", "SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
     assert row.split()[:3] == ["delta", "192.0.2.14:7946", "suspect"]
     assert row.split()[4:] == ["7", "0.4ms", "5", "-", "beta:", "no", "ack"]
 
@@ -138,16 +239,32 @@ def test_no_match_is_exit_3_and_still_json(ctl):
 
 def test_json_has_every_key_whoever_answers(ctl, daemon):
     daemon.backend.member_list[:] = [SUSPECT]
-    assert json.loads(ctl("members", "-o", "json")[1]) == {"members": [{
-        "name": "delta", "host": "192.0.2.14", "port": 7946, "address": "192.0.2.14:7946", "status": "alive",
-        "tags": {},
-        "protocol": {"min": 2, "max": 5, "version": 5}, "state": "suspect", "since": "2023-11-14T21:13:20.000Z",
-        "reason": "beta: no ack", "incarnation": 7, "rtt_ms": 0.42, "previous": None}]}
+    assert json.loads(ctl("members", "-o", "json")[1]) == {
+        "members": [
+            {
+                "name": "delta",
+                "host": "192.0.2.14",
+                "port": 7946,
+                "address": "192.0.2.14:7946",
+                "status": "alive",
+                "tags": {},
+                "protocol": {"min": 2, "max": 5, "version": 5},
+                "state": "suspect",
+                "since": "2023-11-14T21:13:20.000Z",
+                "reason": "beta: no ack",
+                "incarnation": 7,
+                "rtt_ms": 0.42,
+                "previous": None,
+            }
+        ]
+    }
     assert [json.loads(line)["name"] for line in ctl("members", "-o", "jsonl")[1].splitlines()] == ["delta"]
 
 
-@pytest.mark.parametrize(("environment", "colored"), [
-    ({"TERM": "xterm"}, True), ({"TERM": "xterm", "NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)])
+@pytest.mark.parametrize(
+    ("environment", "colored"),
+    [({"TERM": "xterm"}, True), ({"TERM": "xterm", "NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)],
+)
 def test_colors_are_for_terminals_that_want_them(ctl, daemon, monkeypatch, environment, colored):
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
@@ -159,6 +276,7 @@ def test_colors_are_for_terminals_that_want_them(ctl, daemon, monkeypatch, envir
 
 
 # --- join, leave, force-leave, tags ---
+
 
 def test_what_changes_the_cluster_is_what_was_typed(ctl, daemon):
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
@@ -183,14 +301,21 @@ def test_reload_finds_the_daemon_of_the_unit_wherever_its_socket_is(ctl, daemon,
     assert ctl("reload") == (0, "nothing changed\n", "")
 
 
-@pytest.mark.parametrize(("words", "text", "record"), [
-    (["join", "a", "b"], "joined through 1 of 2 addresses\n", {"addresses": 2, "contacted": 1}),
-    (["leave"], "left the cluster for good\n", {"left": True}),
-    (["force-leave", "--prune", "omega"], "'omega' pruned\n", {"name": "omega", "pruned": True}),
-    (["event", "deploy\x9b"], "event 'deploy\\x9b' sent\n", {"name": "deploy\x9b"}),
-    (["respond", "7"], "", {"query": 7}),
-    (["tags", "set", "a=b"], "tags take 11 of 512 bytes\n", {"tags": {"role": "web"}, "bytes": 11, "bytes_max": 512}),
-])
+@pytest.mark.parametrize(
+    ("words", "text", "record"),
+    [
+        (["join", "a", "b"], "joined through 1 of 2 addresses\n", {"addresses": 2, "contacted": 1}),
+        (["leave"], "left the cluster for good\n", {"left": True}),
+        (["force-leave", "--prune", "omega"], "'omega' pruned\n", {"name": "omega", "pruned": True}),
+        (["event", "deploy\x9b"], "event 'deploy\\x9b' sent\n", {"name": "deploy\x9b"}),
+        (["respond", "7"], "", {"query": 7}),
+        (
+            ["tags", "set", "a=b"],
+            "tags take 11 of 512 bytes\n",
+            {"tags": {"role": "web"}, "bytes": 11, "bytes_max": 512},
+        ),
+    ],
+)
 def test_what_changes_something_says_so_as_text_or_json(ctl, daemon, words, text, record):
     daemon.backend.tags = {"role": "web"}
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
@@ -228,21 +353,32 @@ def test_events_are_a_line_each(ctl, daemon):
     code, out, _ = ctl("events", "--count", "4")
     assert code == 0
     assert [line.split()[1:] for line in out.splitlines()] == [
-        ["member-failed", "gamma", "192.0.2.13:7946"], ["user", "deploy", "v1", "é"], ["user", "raw", "\\xff\\x00"],
-        ["query", "load"]]
+        ["member-failed", "gamma", "192.0.2.13:7946"],
+        ["user", "deploy", "v1", "é"],
+        ["user", "raw", "\\xff\\x00"],
+        ["query", "load"],
+    ]
 
 
 def test_events_say_what_was_different_before_and_why_a_member_is_gone(ctl, daemon):
     daemon.events = [
-        MemberEvent("member-failed", [a_member("gamma", 13, "failed", reason="no answer",
-                                               previous={"status": "alive"})]),
+        MemberEvent(
+            "member-failed", [a_member("gamma", 13, "failed", reason="no answer", previous={"status": "alive"})]
+        ),
         MemberEvent("member-update", [a_member("gamma", 13, reason="joined", previous={"tags": {"v": "1"}})]),
-        MemberEvent("member-update", [a_member("gamma", 13, tags={"v": "2"},
-                                              previous={"address": ("192.0.2.1", 7946), "tags": {}})]),
-        MemberEvent("member-join", [a_member("gamma", 13, reason="joined", previous={})])]
+        MemberEvent(
+            "member-update",
+            [a_member("gamma", 13, tags={"v": "2"}, previous={"address": ("192.0.2.1", 7946), "tags": {}})],
+        ),
+        MemberEvent("member-join", [a_member("gamma", 13, reason="joined", previous={})]),
+    ]
     _, out, _ = ctl("events", "--count", "4")
     assert [line.partition("7946")[2] for line in out.splitlines()] == [
-        "  was alive, no answer", "  tags were v=1", "  was at 192.0.2.1:7946, tags were none", ""]
+        "  was alive, no answer",
+        "  tags were v=1",
+        "  was at 192.0.2.1:7946, tags were none",
+        "",
+    ]
 
 
 def test_events_as_json_lines(ctl, daemon):
@@ -250,7 +386,13 @@ def test_events_as_json_lines(ctl, daemon):
     failed, deploy, raw, load = map(json.loads, ctl("events", "-o", "jsonl", "--count", "4")[1].splitlines())
     assert failed["event"] == "member-failed" and failed["members"][0]["status"] == "failed"
     assert {key: deploy[key] for key in deploy if key != "time"} == {
-        "event": "user", "name": "deploy", "payload": "v1 é", "payload_base64": None, "ltime": 7, "coalesce": True}
+        "event": "user",
+        "name": "deploy",
+        "payload": "v1 é",
+        "payload_base64": None,
+        "ltime": 7,
+        "coalesce": True,
+    }
     assert (raw["payload"], raw["payload_base64"]) == (None, "/wA=")
     assert (load["payload"], load["payload_base64"], load["id"]) == (None, None, 1)
 
@@ -291,21 +433,80 @@ def test_events_end_with_a_daemon_that_does_not_come_back(ctl, daemon, monkeypat
 DIGITS = "9" * 5000
 
 
-@pytest.mark.parametrize("line", [
-    "", "bogus", "-x", "help bogus", "members --bogus", "members -o xml", "members --name", "members --help=yes",
-    "members --timeout soon", "members --timeout 0", "members --rpc-socket /a --rpc-addr b:1", "members --tag x",
-    "members --failed --status alive", "members =x", "status --warn-failed 2", "join", "force-leave a b", "leave extra",
-    "leave --replay", "leave -", "events --count 0", f"events --count {DIGITS}", "event", "event a b c",
-    "event a --coalesce --no-coalesce", "query q --relay-factor 256", "query q --relay-factor x",
-    f"query q --relay-factor {DIGITS}", "query q --timeout 0", "query q --tag x", "respond x", "respond 0",
-    f"respond {1 << 64}", f"respond {DIGITS}", "rtt", "rtt a b c", "reachability x", "monitor --level loud",
-    "keygen --bytes 20", "keys", "keys bogus", "keys list x", "keys list ''", "keys use", "keys install",
-    "keys bogus x", "tags", "tags bogus", "tags list x", "tags set", "tags set novalue", "tags drop x",
-    "discover --wait=soon", "discover --wait=-1", "discover --wait=nan", "discover --wait=1e9", "invite --uses 0",
-    "invite --uses 1001", "invite --ttl 0s", "invite --ttl 25h", "invite --ttl 5", "invite --ttl 1d",
-    "invite --ttl -1m", f"invite --ttl {DIGITS}s", "invite revoke", "invite revoke 0", "invite revoke x", "invite web2",
-    "invite list 3",
-])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "",
+        "bogus",
+        "-x",
+        "help bogus",
+        "members --bogus",
+        "members -o xml",
+        "members --name",
+        "members --help=yes",
+        "members --timeout soon",
+        "members --timeout 0",
+        "members --rpc-socket /a --rpc-addr b:1",
+        "members --tag x",
+        "members --failed --status alive",
+        "members =x",
+        "status --warn-failed 2",
+        "join",
+        "force-leave a b",
+        "leave extra",
+        "leave --replay",
+        "leave -",
+        "events --count 0",
+        f"events --count {DIGITS}",
+        "event",
+        "event a b c",
+        "event a --coalesce --no-coalesce",
+        "query q --relay-factor 256",
+        "query q --relay-factor x",
+        f"query q --relay-factor {DIGITS}",
+        "query q --timeout 0",
+        "query q --tag x",
+        "respond x",
+        "respond 0",
+        f"respond {1 << 64}",
+        f"respond {DIGITS}",
+        "rtt",
+        "rtt a b c",
+        "reachability x",
+        "monitor --level loud",
+        "keygen --bytes 20",
+        "keys",
+        "keys bogus",
+        "keys list x",
+        "keys list ''",
+        "keys use",
+        "keys install",
+        "keys bogus x",
+        "tags",
+        "tags bogus",
+        "tags list x",
+        "tags set",
+        "tags set novalue",
+        "tags drop x",
+        "discover --wait=soon",
+        "discover --wait=-1",
+        "discover --wait=nan",
+        "discover --wait=1e9",
+        "invite --uses 0",
+        "invite --uses 1001",
+        "invite --ttl 0s",
+        "invite --ttl 25h",
+        "invite --ttl 5",
+        "invite --ttl 1d",
+        "invite --ttl -1m",
+        f"invite --ttl {DIGITS}s",
+        "invite revoke",
+        "invite revoke 0",
+        "invite revoke x",
+        "invite web2",
+        "invite list 3",
+    ],
+)
 def test_wrong_usage_is_one_line_and_exit_2_and_no_daemon_is_looked_for(ctl, monkeypatch, line):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nowhere/rpc.sock")
     code, out, err = ctl(*shlex.split(line))
@@ -336,6 +537,7 @@ def test_every_command_has_help_with_options_and_examples(ctl, name):
 
 # --- finding the daemon ---
 
+
 def test_options_for_the_daemon_stand_before_or_after_the_command(ctl, daemon, monkeypatch):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nowhere/rpc.sock")
     assert ctl("--rpc-socket", daemon.path, "members")[0] == 0
@@ -353,8 +555,9 @@ def test_a_daemon_that_is_not_there_is_exit_6_with_advice(ctl):
 NO_GROUP = 4294967294
 
 
-@pytest.mark.parametrize(("mode", "gid", "group"), [
-    (0o750, 0, "root"), (0o755, 0, ""), (0o700, 0, ""), (0o750, NO_GROUP, "")])
+@pytest.mark.parametrize(
+    ("mode", "gid", "group"), [(0o750, 0, "root"), (0o755, 0, ""), (0o700, 0, ""), (0o750, NO_GROUP, "")]
+)
 def test_who_may_not_open_the_socket_is_told_which_group_may(ctl, monkeypatch, tmp_path, mode, gid, group):
     need_root("directories of other groups")
 
@@ -387,6 +590,7 @@ def test_an_answer_that_is_nonsense_is_one_line_and_no_traceback(ctl, daemon):
 
 
 # --- keys ---
+
 
 def test_a_key_is_asked_for_and_checked(ctl, tmp_path, monkeypatch):
     with a_daemon(tmp_path / "locked.sock", auth_key="s3cret") as locked:

@@ -17,6 +17,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 @pytest.fixture
 def offered(ctl):
     """The words, without descriptions, that may replace the last one."""
+
     def offered(*words: str) -> set[str]:
         code, out, err = ctl("__complete", "fish", *words)
         assert (code, err) == (0, "")
@@ -53,15 +54,31 @@ def test_gossipds_options_are_those_of_its_parser(offered):
 MEMBERS, ANY_FILE = {"alpha", "beta"}, {""}
 
 
-@pytest.mark.parametrize(("line", "words"), [
-    ("", set(COMMANDS)), ("help ", set()), ("--timeout 5 ", set(COMMANDS)),
-    ("rtt ", MEMBERS), ("rtt alpha ", MEMBERS), ("rtt alpha beta ", set()), ("force-leave --prune ", MEMBERS),
-    ("migrate a ", ANY_FILE), ("event ", set()), ("tags ", {"list", "set", "unset"}), ("tags set ", set()),
-    ("invite ", {"list", "revoke"}), ("accept ", set()),
-    ("completion ", set(SHELLS)), ("completion zsh ", set()),
-    ("query --node ", MEMBERS), ("query --node=", {"--node=alpha", "--node=beta"}),
-    ("members --rpc-socket ", ANY_FILE), ("members --name ", set()), ("keygen --bytes ", {"16", "24", "32"}),
-])
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("", set(COMMANDS)),
+        ("help ", set()),
+        ("--timeout 5 ", set(COMMANDS)),
+        ("rtt ", MEMBERS),
+        ("rtt alpha ", MEMBERS),
+        ("rtt alpha beta ", set()),
+        ("force-leave --prune ", MEMBERS),
+        ("migrate a ", ANY_FILE),
+        ("event ", set()),
+        ("tags ", {"list", "set", "unset"}),
+        ("tags set ", set()),
+        ("invite ", {"list", "revoke"}),
+        ("accept ", set()),
+        ("completion ", set(SHELLS)),
+        ("completion zsh ", set()),
+        ("query --node ", MEMBERS),
+        ("query --node=", {"--node=alpha", "--node=beta"}),
+        ("members --rpc-socket ", ANY_FILE),
+        ("members --name ", set()),
+        ("keygen --bytes ", {"16", "24", "32"}),
+    ],
+)
 def test_words_are_offered_where_they_may_stand(offered, daemon, line, words):
     daemon.backend.member_list = [a_member(name, number) for number, name in enumerate(MEMBERS)]
     daemon.backend.members_version += 1
@@ -75,11 +92,19 @@ def test_names_that_need_more_than_quotes_are_not_offered(offered, daemon):
     assert offered("gossipctl", "rtt", "") == {"$(x)", "a b", "ü"}
 
 
-@pytest.mark.parametrize(("line", "inserted"), [
-    ("gossipctl members --output=w", "wide"), ("gossipctl rtt x", "x:y\\ \\$z"), ("gossipctl rtt x:", "y\\ \\$z"),
-    ("gossipctl rtt x\\:", "x:y\\ \\$z"), ("gossipctl rtt 'x", "x:y $z"), ('gossipctl rtt "x:', "x:y \\$z"),
-    ("gossipctl query --node='x", "x:y $z"), ("gossipctl rtt x:y\\ \\$", "y\\ \\$z"),
-])
+@pytest.mark.parametrize(
+    ("line", "inserted"),
+    [
+        ("gossipctl members --output=w", "wide"),
+        ("gossipctl rtt x", "x:y\\ \\$z"),
+        ("gossipctl rtt x:", "y\\ \\$z"),
+        ("gossipctl rtt x\\:", "x:y\\ \\$z"),
+        ("gossipctl rtt 'x", "x:y $z"),
+        ('gossipctl rtt "x:', "x:y \\$z"),
+        ("gossipctl query --node='x", "x:y $z"),
+        ("gossipctl rtt x:y\\ \\$", "y\\ \\$z"),
+    ],
+)
 def test_bash_gets_what_it_puts_behind_its_last_word_break(ctl, daemon, line, inserted):
     daemon.backend.member_list = [a_member("x:y $z", 1), a_member("beta", 2)]
     daemon.backend.members_version += 1

@@ -10,12 +10,21 @@ from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutc
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from tests.unit.daemon.rpc.fakes import a_member
 
-BYTES = "a\udc80\udcff\ud7ff\x00\x1b[2J\x9b\u202e\"\\\n\u2028"
-SHOWN = "a\\x80\\xff\ud7ff\x00\x1b[2J\x9b\u202e\"\\\n\u2028"
+BYTES = 'a\udc80\udcff\ud7ff\x00\x1b[2J\x9b\u202e"\\\n\u2028'
+SHOWN = 'a\\x80\\xff\ud7ff\x00\x1b[2J\x9b\u202e"\\\n\u2028'
 NOT_UTF8 = b"\xff\x00\xc3("
 LINK = {"Interface": BYTES, "Family": "ipv4", "Trouble": BYTES}
-SEEN = {"Name": BYTES, "Addr": b"\x7f\0\0\1", "Port": 7946, "Interfaces": [BYTES], "Source": "127.0.0.1", "Heard": 1.0,
-        "Expires": 2.0, "Status": "waiting", "Failures": 0}
+SEEN = {
+    "Name": BYTES,
+    "Addr": b"\x7f\0\0\1",
+    "Port": 7946,
+    "Interfaces": [BYTES],
+    "Source": "127.0.0.1",
+    "Heard": 1.0,
+    "Expires": 2.0,
+    "Status": "waiting",
+    "Failures": 0,
+}
 
 
 @pytest.fixture
@@ -27,14 +36,26 @@ def hostile(daemon):
     backend.results[StartQuery] = QueryOutcome([BYTES], [BYTES], [BYTES]), ""
     backend.results[ChangeKeys] = KeyOutcome(1, 1, 1, {BYTES: BYTES}, {BYTES: 1}, {BYTES: 1}, [BYTES], [BYTES]), BYTES
     backend.sightings = {"Cluster": BYTES, "Links": [LINK], "Seen": [SEEN]}
-    daemon.events = [MemberEvent("member-join", [member]), UserEvent(BYTES, NOT_UTF8, 3, True),
-                     QueryEvent(900, BYTES, NOT_UTF8, 3, BYTES, 9.0)]
+    daemon.events = [
+        MemberEvent("member-join", [member]),
+        UserEvent(BYTES, NOT_UTF8, 3, True),
+        QueryEvent(900, BYTES, NOT_UTF8, 3, BYTES, 9.0),
+    ]
     return daemon
 
 
 COMMANDS = [
-    ("members",), ("info",), ("tags", "list"), ("discover",), ("query", "q"), ("reachability",), ("keys", "list"),
-    ("keys", "use", "AAECAwQFBgcICQoLDA0ODw=="), ("events",), ("event", "e"), ("join", "x"),
+    ("members",),
+    ("info",),
+    ("tags", "list"),
+    ("discover",),
+    ("query", "q"),
+    ("reachability",),
+    ("keys", "list"),
+    ("keys", "use", "AAECAwQFBgcICQoLDA0ODw=="),
+    ("events",),
+    ("event", "e"),
+    ("join", "x"),
 ]
 MAY_FAIL = (0, 1, 4, 6)
 
@@ -51,16 +72,19 @@ def documents(words, output):
     return list(map(json.loads, output.removesuffix("\n").split("\n") if "jsonl" in words else [output]))
 
 
-@pytest.mark.parametrize("words", [(*words, "-o", "jsonl" if words == ("events",) else "json") for words in COMMANDS],
-                         ids=lambda words: " ".join(words))
+@pytest.mark.parametrize(
+    "words",
+    [(*words, "-o", "jsonl" if words == ("events",) else "json") for words in COMMANDS],
+    ids=lambda words: " ".join(words),
+)
 def test_json_says_any_bytes_as_text_and_what_people_read_obeys_nobody(ctl, hostile, words):
     code, out, err = ctl(*words)
     assert code in MAY_FAIL and "Traceback" not in err
     found = [text for document in documents(words, out) for text in strings(document)]
     assert all(text.isprintable() or SHOWN in text for text in found)
-    "".join(found).encode()     # raises if half a pair is left
+    "".join(found).encode()  # raises if half a pair is left
     assert SHOWN in found or words[0] in ("event", "join")
-    for format in ([], ["-o", "wide"], ["-o", "name"])[:3 if words[0] == "members" else 1]:
+    for format in ([], ["-o", "wide"], ["-o", "name"])[: 3 if words[0] == "members" else 1]:
         code, out, err = ctl(*words[:-2], *format)
         assert code in MAY_FAIL and (out + err).replace("\n", "").replace("\t", "").isprintable()
         assert "a\\x80\\xff" in out or words[0] != "members"

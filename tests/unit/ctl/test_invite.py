@@ -26,30 +26,64 @@ echo 'Created symlink'
 COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypted\n"
 
 
-@pytest.mark.parametrize("about, line, code, out, err", [
-    ({}, "invite", 0, COMMAND, ""),
-    ({"NewKey": True}, "invite", 0, COMMAND, "gossipctl: made an encryption key for this cluster\n"),
-    ({"Encrypted": False}, "invite", 0, COMMAND, "gossipctl: this cluster is not encrypted\n"),
-    ({"Label": True}, "invite", 0, COMMAND,
-     "gossipctl: set encryption.label on the new machine first, as it is here\n"),
-    ({"Loopback": True, "Line": "127.0.0.1/x"}, "invite", 0, "gossipctl accept 127.0.0.1/x\n", (
-        "gossipctl: 127.0.0.1 is reached from this machine only: set network.bind or network.advertise, or use "
-        "--address\n")),
-    ({"Line": "[fd00::5]:7947/x"}, "invite", 0, "gossipctl accept '[fd00::5]:7947/x'\n", ""),   # a pattern in zsh
-    ({}, f"accept {LINE}", 0, JOINED, ""),
-    ({"Encrypted": False}, f"accept {LINE}", 0, "joined shop: 3 members, NOT encrypted\n", ""),
-    ({"Already": True}, f"accept {LINE}", 0, "already a member of shop: 3 members, encrypted\n", ""),
-    ({"Cluster": ""}, f"accept {LINE}", 0, "joined: 3 members, encrypted\n", ""),
-    ({"Cluster": "", "Already": True}, f"accept {LINE}", 0, "already a member: 3 members, encrypted\n", ""),
-    ({"UnusedKey": "encryption.key in a.toml, line 12,"}, f"accept {LINE}", 0, JOINED,
-     "gossipctl: encryption.key in a.toml, line 12, is not used any more: take it out\n"),
-    ({"Kept": False}, f"accept {LINE}", 0, JOINED, (
-        "gossipctl: gossipd has no state directory here: when it is started again, it will not return to the "
-        "cluster\n")),
-    ({"Udp": False}, f"accept {LINE}", 4, JOINED, (
-        "gossipctl: no UDP packet comes back from 10.0.0.5:7946: open UDP port 7946 on both machines, or this one will "
-        "be taken for failed\n")),
-])
+@pytest.mark.parametrize(
+    "about, line, code, out, err",
+    [
+        ({}, "invite", 0, COMMAND, ""),
+        ({"NewKey": True}, "invite", 0, COMMAND, "gossipctl: made an encryption key for this cluster\n"),
+        ({"Encrypted": False}, "invite", 0, COMMAND, "gossipctl: this cluster is not encrypted\n"),
+        (
+            {"Label": True},
+            "invite",
+            0,
+            COMMAND,
+            "gossipctl: set encryption.label on the new machine first, as it is here\n",
+        ),
+        (
+            {"Loopback": True, "Line": "127.0.0.1/x"},
+            "invite",
+            0,
+            "gossipctl accept 127.0.0.1/x\n",
+            (
+                "gossipctl: 127.0.0.1 is reached from this machine only: set network.bind or network.advertise, or use "
+                "--address\n"
+            ),
+        ),
+        ({"Line": "[fd00::5]:7947/x"}, "invite", 0, "gossipctl accept '[fd00::5]:7947/x'\n", ""),  # a pattern in zsh
+        ({}, f"accept {LINE}", 0, JOINED, ""),
+        ({"Encrypted": False}, f"accept {LINE}", 0, "joined shop: 3 members, NOT encrypted\n", ""),
+        ({"Already": True}, f"accept {LINE}", 0, "already a member of shop: 3 members, encrypted\n", ""),
+        ({"Cluster": ""}, f"accept {LINE}", 0, "joined: 3 members, encrypted\n", ""),
+        ({"Cluster": "", "Already": True}, f"accept {LINE}", 0, "already a member: 3 members, encrypted\n", ""),
+        (
+            {"UnusedKey": "encryption.key in a.toml, line 12,"},
+            f"accept {LINE}",
+            0,
+            JOINED,
+            "gossipctl: encryption.key in a.toml, line 12, is not used any more: take it out\n",
+        ),
+        (
+            {"Kept": False},
+            f"accept {LINE}",
+            0,
+            JOINED,
+            (
+                "gossipctl: gossipd has no state directory here: when it is started again, it will not return to the "
+                "cluster\n"
+            ),
+        ),
+        (
+            {"Udp": False},
+            f"accept {LINE}",
+            4,
+            JOINED,
+            (
+                "gossipctl: no UDP packet comes back from 10.0.0.5:7946: open UDP port 7946 on both machines, or this one will "
+                "be taken for failed\n"
+            ),
+        ),
+    ],
+)
 def test_what_people_see(ctl, daemon, about, line, code, out, err):
     daemon.backend.invitations.made |= about
     daemon.backend.invitations.accepted |= about
@@ -58,16 +92,23 @@ def test_what_people_see(ctl, daemon, about, line, code, out, err):
 
 # invite
 
+
 def test_options_are_those_of_the_invitation(ctl, daemon):
     assert ctl("invite")[0] == 0
     assert ctl("invite", "--uses", "20", "--ttl", "1h", "--address", "example.org:7947")[0] == 0
     assert daemon.backend.invitations.asked == [(1, 600, ""), (20, 3600, "example.org:7947")]
 
 
-@pytest.mark.parametrize("words, note", [
-    ((), "it works once, for 10 minutes"), (("--uses=20", "--ttl=1h"), "it works 20 times, for 1 hour"),
-    (("--ttl=90s",), "it works once, for 90 seconds"), (("--ttl=60s",), "it works once, for 1 minute"),
-    (("--ttl=24h",), "it works once, for 24 hours")])
+@pytest.mark.parametrize(
+    "words, note",
+    [
+        ((), "it works once, for 10 minutes"),
+        (("--uses=20", "--ttl=1h"), "it works 20 times, for 1 hour"),
+        (("--ttl=90s",), "it works once, for 90 seconds"),
+        (("--ttl=60s",), "it works once, for 1 minute"),
+        (("--ttl=24h",), "it works once, for 24 hours"),
+    ],
+)
 def test_on_a_terminal_it_says_what_to_do_with_it(ctl, monkeypatch, words, note):
     monkeypatch.setattr("gossipd.ctl.commands.invite.sys.stderr.isatty", lambda: True, raising=False)
     where = "each" if "--uses=20" in words else "the"
@@ -76,8 +117,11 @@ def test_on_a_terminal_it_says_what_to_do_with_it(ctl, monkeypatch, words, note)
 
 def test_open_invitations_are_a_table(ctl, daemon, monkeypatch):
     monkeypatch.setattr("gossipd.ctl.commands.invite.time", lambda: 1_700_000_000.0)
-    assert ctl("invite", "list") == (0, ("NUMBER  USED  ENDS IN  LAST USED BY\n"
-                                         "3       1/20  52m10s   web2 (10.0.0.6)\n"), "")
+    assert ctl("invite", "list") == (
+        0,
+        ("NUMBER  USED  ENDS IN  LAST USED BY\n3       1/20  52m10s   web2 (10.0.0.6)\n"),
+        "",
+    )
     daemon.backend.invitations.made |= {"Used": 0, "Name": "", "Host": ""}
     assert ctl("invite", "list")[1].splitlines()[1] == "3       0/20  52m10s"
     daemon.backend.invitations.open = []
@@ -94,8 +138,10 @@ def test_invitations_are_revoked_by_number_or_all(ctl, daemon):
 
 # accept
 
-@pytest.mark.parametrize("words", [
-    (LINE,), ("gossipctl", "accept", LINE), (f"gossipctl accept {LINE}",), (f"gossipctl accept '{LINE}'\n",)])
+
+@pytest.mark.parametrize(
+    "words", [(LINE,), ("gossipctl", "accept", LINE), (f"gossipctl accept {LINE}",), (f"gossipctl accept '{LINE}'\n",)]
+)
 def test_accept_takes_the_line_or_the_whole_command(ctl, daemon, words):
     assert ctl("accept", *words) == (0, "joined shop: 3 members, encrypted\n", "")
     assert daemon.backend.invitations.asked == [(LINE,)]
@@ -110,6 +156,7 @@ def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, tmp
 
 
 # the daemon is started
+
 
 @pytest.fixture
 def stopped(ctl: Ctl, monkeypatch: Any, tmp_path: Path) -> Path:
@@ -127,8 +174,10 @@ def a_systemctl(called: Path, then: str) -> None:
     script.chmod(0o755)
 
 
-@pytest.mark.parametrize("words, out", [(("invite",), f"gossipctl accept {LINE}\n"),
-                                        (("accept", LINE), "joined shop: 3 members, encrypted\n")])
+@pytest.mark.parametrize(
+    "words, out",
+    [(("invite",), f"gossipctl accept {LINE}\n"), (("accept", LINE), "joined shop: 3 members, encrypted\n")],
+)
 def test_root_starts_gossipd_for_good(ctl, stopped, daemon, words, out):
     a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
     code, shown, said = ctl(*words)
@@ -165,14 +214,21 @@ def test_without_systemd_or_the_service_the_usual_error_is_shown(ctl, stopped, m
 NO_ROOT, NO_DAEMON = "gossipd is not running: type this as root, which starts it\n", "Is gossipd running?"
 
 
-@pytest.mark.parametrize("line, user, environment, why", [
-    ("invite", 1000, None, NO_ROOT), (f"accept {LINE}", 1000, None, NO_ROOT),
-    (f"accept {LINE} --rpc-socket /nowhere/rpc.sock", 0, None, NO_DAEMON),
-    (f"accept {LINE} --rpc-addr 127.0.0.1:1", 0, None, NO_DAEMON),
-    (f"accept {LINE}", 0, "/nowhere/rpc.sock", NO_DAEMON),
-    ("invite list", 0, None, NO_DAEMON), ("invite revoke all", 0, None, NO_DAEMON)])
+@pytest.mark.parametrize(
+    "line, user, environment, why",
+    [
+        ("invite", 1000, None, NO_ROOT),
+        (f"accept {LINE}", 1000, None, NO_ROOT),
+        (f"accept {LINE} --rpc-socket /nowhere/rpc.sock", 0, None, NO_DAEMON),
+        (f"accept {LINE} --rpc-addr 127.0.0.1:1", 0, None, NO_DAEMON),
+        (f"accept {LINE}", 0, "/nowhere/rpc.sock", NO_DAEMON),
+        ("invite list", 0, None, NO_DAEMON),
+        ("invite revoke all", 0, None, NO_DAEMON),
+    ],
+)
 def test_a_daemon_is_started_only_by_root_only_where_it_helps_and_not_if_one_is_named(
-        ctl, stopped, monkeypatch, line, user, environment, why):
+    ctl, stopped, monkeypatch, line, user, environment, why
+):
     a_systemctl(stopped, "")
     monkeypatch.setattr("os.geteuid", lambda: user)
     if environment:
@@ -200,13 +256,31 @@ def test_a_serf_agent_has_no_invitations(ctl, monkeypatch):
 SECRET = "kvejx0hza0cmhdcg6gzrx0teen"
 
 
-@pytest.mark.parametrize("address", [
-    "10.0.0.5", "[fd00::5]:7947", "fd00::5", "::1", "fe80::1%eth0", "ip-10-0-12-142.eu-central-1.compute.internal"])
-@pytest.mark.parametrize("message", [
-    "{}.", "`{}`", "```\n{}\n```", "\u201c{}\u201d,", "({})", "<{}>", "*{}*", "_{}_", "{}\u200b", "\ufeff{}\r\n",
-    "Please type: `sudo gossipctl accept '{}'`. Thanks!", "> gossipctl accept\u00a0{}\u3002", "http://{}",
-    "Here: {}",
-    "1. /usr/bin/gossipctl accept --timeout 5 {} (and/or ask me)", "gossipctl accept \\\n  {}"])
+@pytest.mark.parametrize(
+    "address",
+    ["10.0.0.5", "[fd00::5]:7947", "fd00::5", "::1", "fe80::1%eth0", "ip-10-0-12-142.eu-central-1.compute.internal"],
+)
+@pytest.mark.parametrize(
+    "message",
+    [
+        "{}.",
+        "`{}`",
+        "```\n{}\n```",
+        "\u201c{}\u201d,",
+        "({})",
+        "<{}>",
+        "*{}*",
+        "_{}_",
+        "{}\u200b",
+        "\ufeff{}\r\n",
+        "Please type: `sudo gossipctl accept '{}'`. Thanks!",
+        "> gossipctl accept\u00a0{}\u3002",
+        "http://{}",
+        "Here: {}",
+        "1. /usr/bin/gossipctl accept --timeout 5 {} (and/or ask me)",
+        "gossipctl accept \\\n  {}",
+    ],
+)
 def test_an_invitation_is_found_in_a_chat_message(ctl, daemon, monkeypatch, address, message):
     stdin(monkeypatch, message.format(f"{address}/{SECRET}").encode())
     assert ctl("accept", "-")[0] == 0
@@ -214,16 +288,29 @@ def test_an_invitation_is_found_in_a_chat_message(ctl, daemon, monkeypatch, addr
 
 
 @pytest.mark.parametrize("wrap", ["\n", "\r\n> ", " ", "\u00ad", " \\\n"])
-@pytest.mark.parametrize(("command", "address"), [
-    ("gossipctl accept ", "10.0.0.5:7947"), ("gossipctl accept ", "web-1.example"),
-    ("", "10.0.0.5"), ("", "[fd00::5]"), ("", "2001:db8::5")])
+@pytest.mark.parametrize(
+    ("command", "address"),
+    [
+        ("gossipctl accept ", "10.0.0.5:7947"),
+        ("gossipctl accept ", "web-1.example"),
+        ("", "10.0.0.5"),
+        ("", "[fd00::5]"),
+        ("", "2001:db8::5"),
+    ],
+)
 def test_an_invitation_may_be_wrapped_anywhere(command, address, wrap):
     line = f"{address}/{SECRET}"
     assert {invitation_in(command + line[:at] + wrap + line[at:]) for at in range(len(line))} == {line}
 
 
-@pytest.mark.parametrize("text", [
-    "gossipctl accept -o json 10.0.0.5", "run gossipctl accept with 10.0.0.5", "please use 10.0.\n0.5",
-    "in step 1 10.0.0.5"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "gossipctl accept -o json 10.0.0.5",
+        "run gossipctl accept with 10.0.0.5",
+        "please use 10.0.\n0.5",
+        "in step 1 10.0.0.5",
+    ],
+)
 def test_words_before_a_numeric_address_are_no_part_of_it(text):
     assert invitation_in(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"

@@ -34,8 +34,10 @@ def test_they_are_named_without_batches_too(deploy, status):
     assert deploy(status, 1) == (0, ["delta"], False)
 
 
-@pytest.mark.parametrize(("status", "for_s", "code"), [
-    ("left", 1, 4), ("left", 899, 4), ("left", 901, 0), ("leaving", 1, 4), ("failed", 9999, 4)])
+@pytest.mark.parametrize(
+    ("status", "for_s", "code"),
+    [("left", 1, 4), ("left", 899, 4), ("left", 901, 0), ("leaving", 1, 4), ("failed", 9999, 4)],
+)
 def test_with_batches_one_that_left_lately_counts_like_a_failed_one(deploy, status, for_s, code):
     assert deploy(status, for_s, "--batch=1") == (code, ["delta"], code == 4)
 

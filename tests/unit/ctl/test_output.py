@@ -10,7 +10,8 @@ from gossipd.ctl.output import age, json_line, json_text, printable, rfc3339, ta
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=5), inner, max_size=4))
+    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=5), inner, max_size=4),
+)
 
 
 @given(VALUES)
@@ -46,9 +47,19 @@ def test_columns_are_as_wide_as_what_a_terminal_shows():
     assert table(["A", "B"], [["日本", "x"], ["n", "y"]]) == "A     B\n日本  x\nn     y\n"
 
 
-@pytest.mark.parametrize(("seconds", "text"), [
-    (0.4, "0s"), (-5, "0s"), (59.9, "59s"), (60, "1m"), (190, "3m10s"), (3600, "1h"), (18_120, "5h2m"),
-    (86_400 * 12 + 3600 * 4 + 59, "12d4h")])
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (0.4, "0s"),
+        (-5, "0s"),
+        (59.9, "59s"),
+        (60, "1m"),
+        (190, "3m10s"),
+        (3600, "1h"),
+        (18_120, "5h2m"),
+        (86_400 * 12 + 3600 * 4 + 59, "12d4h"),
+    ],
+)
 def test_ages_have_two_units_at_most(seconds, text):
     assert age(seconds) == text
 

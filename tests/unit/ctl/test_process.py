@@ -30,10 +30,16 @@ def test_an_interrupt_ends_events_cleanly(daemon):
     assert process.wait(10) == 0 and process.stderr.read() == ""
 
 
-@pytest.mark.parametrize(("line", "read"), [
-    ("events", 20), ("members --watch", 20),
-    ("events --count 9", 0), ("events --json", 0), ("monitor", 0),      # nothing more happens
-])
+@pytest.mark.parametrize(
+    ("line", "read"),
+    [
+        ("events", 20),
+        ("members --watch", 20),
+        ("events --count 9", 0),
+        ("events --json", 0),
+        ("monitor", 0),  # nothing more happens
+    ],
+)
 def test_a_reader_that_goes_away_ends_what_would_not_end(daemon, line, read):
     daemon.events, daemon.hangs_up = [EVENT] * 500 if read else [], False
     read_end, write_end = os.pipe()
@@ -45,14 +51,19 @@ def test_a_reader_that_goes_away_ends_what_would_not_end(daemon, line, read):
     assert process.wait(10) == 0 and process.stderr.read() == ""
 
 
-@pytest.mark.parametrize(("line", "code", "said"), [
-    ("event x - <&-", 2, "gossipctl: standard input is closed (see: gossipctl event --help)\n"),
-    ("members <&-", 0, ""),
-    ("members >/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
-    ("members >&-", 1, "gossipctl: cannot write: Bad file descriptor\n"),
-    ("bogus 2>&-", 2, ""), ("bogus 2>/dev/full", 2, ""), ("members 2>&-", 0, ""),
-    ("members -o json >/dev/full", 1, '{"error": "cannot write: No space left on device", "exit_status": 1}\n'),
-])
+@pytest.mark.parametrize(
+    ("line", "code", "said"),
+    [
+        ("event x - <&-", 2, "gossipctl: standard input is closed (see: gossipctl event --help)\n"),
+        ("members <&-", 0, ""),
+        ("members >/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
+        ("members >&-", 1, "gossipctl: cannot write: Bad file descriptor\n"),
+        ("bogus 2>&-", 2, ""),
+        ("bogus 2>/dev/full", 2, ""),
+        ("members 2>&-", 0, ""),
+        ("members -o json >/dev/full", 1, '{"error": "cannot write: No space left on device", "exit_status": 1}\n'),
+    ],
+)
 def test_closed_and_full_standard_files_are_no_traceback(daemon, line, code, said):
     command = f"exec {sys.executable} -I {LAUNCHER} --rpc-socket {daemon.path} {line}"
     done = subprocess.run(["/bin/sh", "-c", command], capture_output=True, text=True, timeout=10)
@@ -79,15 +90,26 @@ def test_an_interrupt_while_it_starts_is_no_traceback(launcher):
 
 @pytest.mark.parametrize("closed", [">&-", "2>&-", "<&-", ">&- 2>&- <&-"])
 def test_serf_does_not_mind_closed_standard_files(closed):
-    done = subprocess.run(["/bin/sh", "-c", f"exec {sys.executable} -I {SERF} keygen {closed}"], capture_output=True,
-                          text=True, timeout=10)
+    done = subprocess.run(
+        ["/bin/sh", "-c", f"exec {sys.executable} -I {SERF} keygen {closed}"],
+        capture_output=True,
+        text=True,
+        timeout=10,
+    )
     assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_an_interrupt_that_is_ignored_from_the_beginning_stays_so(daemon):
     daemon.events, daemon.hangs_up = [EVENT], False
-    process = subprocess.Popen(["/bin/sh", "-c", f"trap '' INT; exec {sys.executable} -I {LAUNCHER} events --count 2 "
-                                f"--rpc-socket {daemon.path}"], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    process = subprocess.Popen(
+        [
+            "/bin/sh",
+            "-c",
+            f"trap '' INT; exec {sys.executable} -I {LAUNCHER} events --count 2 --rpc-socket {daemon.path}",
+        ],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     assert b"deploy" in process.stdout.readline()
     process.send_signal(signal.SIGINT)
     with pytest.raises(subprocess.TimeoutExpired):

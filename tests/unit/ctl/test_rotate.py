@@ -24,9 +24,9 @@ from tests.unit.daemon.rpc.fakes import FakeBackend
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))
 REPLY_S = 60.0
-BACK_S = 60.0           # until a node that was killed is a member again
+BACK_S = 60.0  # until a node that was killed is a member again
 FAILED_S = 20.0
-STEPS = 6               # commands that a rotation sends before the last one: "list"
+STEPS = 6  # commands that a rotation sends before the last one: "list"
 
 
 class Cluster(FakeBackend):
@@ -39,7 +39,7 @@ class Cluster(FakeBackend):
         self.before_submit = self.after_submit = lambda: None
 
     def members(self):
-        self.members_version += 1       # the session asks each time
+        self.members_version += 1  # the session asks each time
         return self.world.hosts[self.through].core.members()
 
     def stats(self):
@@ -53,13 +53,16 @@ class Cluster(FakeBackend):
         id = self.world.command(self.through, command)
         self.world.wait_for(lambda: id in host.replies or host.state is not HostState.RUNNING, REPLY_S)
         if id not in host.replies:
-            raise ConnectionResetError      # the daemon was killed
+            raise ConnectionResetError  # the daemon was killed
         self.after_submit()
         done(host.replies[id].result, host.replies[id].error)
 
     def rings(self) -> dict[str, list[bytes]]:
-        return {name: host.core.keyring.keys for name, host in self.world.hosts.items()
-                if isinstance(host.core, Node) and host.core.keyring is not None}
+        return {
+            name: host.core.keyring.keys
+            for name, host in self.world.hosts.items()
+            if isinstance(host.core, Node) and host.core.keyring is not None
+        }
 
     def restart(self, name: str) -> None:
         """With the files that it had: snapshot and keyring."""
@@ -91,7 +94,14 @@ def test_all_members_have_one_new_key(ctl, cluster):
     assert (code, err) == (0, "") and the_key(cluster) != OLD
     assert out == f"the key of the cluster is {fingerprint(the_key(cluster))} now, and all others are removed\n"
     assert [command.action for command in cluster.commands] == [
-        "list", "install", "list", "use", "list", "remove", "list"]
+        "list",
+        "install",
+        "list",
+        "use",
+        "list",
+        "remove",
+        "list",
+    ]
 
 
 TEXT = b64encode(NEW)
@@ -109,12 +119,20 @@ def test_a_key_comes_only_from_standard_input_as_editors_save_it(ctl, cluster, m
 
 
 @pytest.mark.parametrize("action", ["rotate", "install", "use", "remove"])
-@pytest.mark.parametrize(("written", "why"), [
-    *((b64encode(bytes(size)) + b"\n" + b64encode(bytes(range(size))),
-       "expected a key of 16, 24 or 32 bytes in base64, not 2 parts") for size in (16, 24, 32)),
-    (TEXT.decode().encode("utf-16"), "standard input: is UTF-16 text: save it as UTF-8"),
-    (b"K\xf6", "standard input:1: is not UTF-8 text: save it as UTF-8"),
-])
+@pytest.mark.parametrize(
+    ("written", "why"),
+    [
+        *(
+            (
+                b64encode(bytes(size)) + b"\n" + b64encode(bytes(range(size))),
+                "expected a key of 16, 24 or 32 bytes in base64, not 2 parts",
+            )
+            for size in (16, 24, 32)
+        ),
+        (TEXT.decode().encode("utf-16"), "standard input: is UTF-16 text: save it as UTF-8"),
+        (b"K\xf6", "standard input:1: is not UTF-8 text: save it as UTF-8"),
+    ],
+)
 def test_several_keys_and_other_encodings_are_refused(ctl, cluster, monkeypatch, action, written, why):
     stdin(monkeypatch, written)
     code, _, err = ctl("keys", action, "-")
@@ -158,7 +176,7 @@ def test_a_failed_member_is_named_and_nothing_changes_unless_forced(ctl, cluster
 
 def test_a_member_that_joins_meanwhile_is_not_cut_off(ctl, cluster):
     def meanwhile():
-        if len(cluster.commands) == 4:      # before all change to the new key
+        if len(cluster.commands) == 4:  # before all change to the new key
             cluster.world.hosts["n3"].core.keyring.replace([OLD])
 
     cluster.before_submit = meanwhile
@@ -265,7 +283,7 @@ def test_serfs_agent_does_not_tell_enough(ctl, cluster, monkeypatch):
 def test_a_key_is_changed_by_its_fingerprint(ctl, cluster):
     cluster.world.command("n0", ChangeKeys("install", NEW))
     cluster.world.run_for(5.0)
-    for action in ("install", "use"):       # whoever lacks it gets it
+    for action in ("install", "use"):  # whoever lacks it gets it
         assert ctl("keys", action, fingerprint(NEW))[0] == 0
     assert ctl("keys", "remove", fingerprint(OLD).upper())[0] == 0
     assert the_key(cluster) == NEW

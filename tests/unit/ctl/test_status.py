@@ -16,8 +16,13 @@ from gossipd.ctl.commands import web
 from gossipd.ctl.journal import since
 from tests.unit.daemon.rpc.fakes import a_member
 
-CRASHED = {"Cause": "crash", "Members": ["web2"], "Since": 1.7e9, "Reason": "gossipd does not run there",
-           "Advice": "on web2: systemctl start gossipd"}
+CRASHED = {
+    "Cause": "crash",
+    "Members": ["web2"],
+    "Since": 1.7e9,
+    "Reason": "gossipd does not run there",
+    "Advice": "on web2: systemctl start gossipd",
+}
 OVERLOADED = CRASHED | {"Cause": "overload", "Members": ["alpha"], "Reason": "responds late", "Advice": "uptime"}
 MISSING = CRASHED | {"Cause": "missing", "Members": ["old1"], "Reason": "failed long ago"}
 ISOLATED = CRASHED | {"Cause": "isolated", "Members": [], "Reason": "no member responds"}
@@ -52,17 +57,20 @@ def test_hosts_that_anybody_could_imitate_do_not_alarm(ctl, daemon):
     assert ctl("status")[0] == ctl("status", "--nagios")[0] == 0
 
 
-@pytest.mark.parametrize(("troubles", "failed", "options", "level", "limits"), [
-    ([], 0, [], 0, "0;0"),
-    ([CRASHED], 1, [], 2, "0;0"),
-    ([CRASHED], 1, ["--warn-failed", "1"], 1, "0;"),
-    ([CRASHED], 1, ["--crit-failed", "2"], 1, "0;1"),
-    ([CRASHED], 1, ["--warn-failed", "2", "--crit-failed", "3"], 0, "1;2"),
-    ([CRASHED, MISSING], 1, ["--warn-failed", "2", "--crit-failed", "3"], 1, "1;2"),
-    ([MISSING], 0, [], 2, "0;0"),
-    ([OVERLOADED], 0, ["--warn-failed", "2", "--crit-failed", "3"], 1, "1;2"),
-    ([ISOLATED], 0, ["--crit-failed", "9"], 2, "0;8"),
-])
+@pytest.mark.parametrize(
+    ("troubles", "failed", "options", "level", "limits"),
+    [
+        ([], 0, [], 0, "0;0"),
+        ([CRASHED], 1, [], 2, "0;0"),
+        ([CRASHED], 1, ["--warn-failed", "1"], 1, "0;"),
+        ([CRASHED], 1, ["--crit-failed", "2"], 1, "0;1"),
+        ([CRASHED], 1, ["--warn-failed", "2", "--crit-failed", "3"], 0, "1;2"),
+        ([CRASHED, MISSING], 1, ["--warn-failed", "2", "--crit-failed", "3"], 1, "1;2"),
+        ([MISSING], 0, [], 2, "0;0"),
+        ([OVERLOADED], 0, ["--warn-failed", "2", "--crit-failed", "3"], 1, "1;2"),
+        ([ISOLATED], 0, ["--crit-failed", "9"], 2, "0;8"),
+    ],
+)
 def test_monitoring_plug_in(ctl, daemon, troubles, failed, options, level, limits):
     daemon.backend.member_list += [FAILED] * failed
     daemon.backend.troubles = troubles
@@ -94,7 +102,8 @@ def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_pat
     line = """'{"MESSAGE": "%s", "__MONOTONIC_TIMESTAMP": "%s000000"}\\n'"""
     a_journal(tmp_path, monkeypatch, f"printf {line} 'gossipd: the cause' 99 'an old error' 20")
     assert ctl("status", "--nagios", "--rpc-socket", "/nowhere/rpc.sock")[1] == (
-        "CRITICAL: gossipd has failed: the cause\n")
+        "CRITICAL: gossipd has failed: the cause\n"
+    )
     with socket() as closed:
         closed.bind(("127.0.0.1", 0))
         monkeypatch.setenv("GOSSIPCTL_RPC", f"127.0.0.1:{closed.getsockname()[1]}")
@@ -104,24 +113,27 @@ def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_pat
         assert ctl("events", "--since", "1h")[0] == 2
 
 
-@pytest.mark.parametrize(("typed", "code", "said"), [
-    # what people type before they read: it works, or one line says what to type instead
-    ("status", 0, "4 members"),
-    ("members alpha", 0, "\nalive"),
-    ("members role=web", 0, "alpha"),
-    ("members --json", 0, '{\n  "members": ['),
-    ("members --failed", 0, "web2"),
-    ("tag role=web", 2, "type: gossipctl tags set role=web"),
-    ("list", 2, "type: gossipctl members"),
-    ("remove 'a b'", 2, "type: gossipctl forget 'a b'"),
-    ("show web1", 2, "type: gossipctl members web1"),
-    ("logs", 2, "type: journalctl -u gossipd"),
-    ("exec uptime", 2, "man gossipd-handlers"),
-    ("send deploy v2", 2, "type: gossipctl event deploy v2"),
-    ("metrics", 0, "gossipd_members_failed 1"),
-    ("help members", 0, "Usage: gossipctl members"),
-    ("help list", 2, "type: gossipctl members"),
-])
+@pytest.mark.parametrize(
+    ("typed", "code", "said"),
+    [
+        # what people type before they read: it works, or one line says what to type instead
+        ("status", 0, "4 members"),
+        ("members alpha", 0, "\nalive"),
+        ("members role=web", 0, "alpha"),
+        ("members --json", 0, '{\n  "members": ['),
+        ("members --failed", 0, "web2"),
+        ("tag role=web", 2, "type: gossipctl tags set role=web"),
+        ("list", 2, "type: gossipctl members"),
+        ("remove 'a b'", 2, "type: gossipctl forget 'a b'"),
+        ("show web1", 2, "type: gossipctl members web1"),
+        ("logs", 2, "type: journalctl -u gossipd"),
+        ("exec uptime", 2, "man gossipd-handlers"),
+        ("send deploy v2", 2, "type: gossipctl event deploy v2"),
+        ("metrics", 0, "gossipd_members_failed 1"),
+        ("help members", 0, "Usage: gossipctl members"),
+        ("help list", 2, "type: gossipctl members"),
+    ],
+)
 def test_first_guesses(ctl, daemon, typed, code, said):
     daemon.backend.member_list.append(FAILED)
     daemon.backend.numbers = {"health_score": "0"}
@@ -152,11 +164,15 @@ def test_a_watched_list_is_shown_again_when_it_changes_but_not_because_time_pass
 
 def test_of_many_changes_the_page_has_the_last_ones(ctl, tmp_path, monkeypatch):
     line = """'{"__REALTIME_TIMESTAMP": "%s000000", "GOSSIPD_EVENT": "member-join", "GOSSIPD_MEMBER": "n%s"}\\n'"""
-    a_journal(tmp_path, monkeypatch, f"""
+    a_journal(
+        tmp_path,
+        monkeypatch,
+        f"""
         case "$*" in        # as of systemd 252, of three lines
             *--reverse*--lines=2*) printf {line} 3 3 2 2;;
             *--lines=2*) printf {line} 1 1 2 2;;
-        esac""")
+        esac""",
+    )
     monkeypatch.setattr("gossipd.ctl.commands.web.CHANGES_MAX", 2)
     assert ctl("web", "--write", str(tmp_path / "page.html"))[0] == 0
     data = (tmp_path / "page.html").read_text().partition('id="data">')[2].partition("</script>")[0]
@@ -183,10 +199,17 @@ def test_metrics_by_http(ctl, monkeypatch):
     assert (code, head.splitlines()[0]) == (0, "HTTP/1.0 200 OK") and body.startswith("# HELP gossipd_members ")
 
 
-@pytest.mark.parametrize(("typed", "option"), [
-    ("2h", "--since=-2h"), ("1h 30m", "--since=-1h 30m"), ("yesterday", "--since=yesterday"),
-    ("10:30", "--since=10:30"), ("2026-12-22 10:30", "--since=2026-12-22 10:30"),
-    ("2023-11-14T22:13:20.123Z", "--since=@1700000000.123000"),
-    ("2023-11-14 23:13:20+01:00", "--since=@1700000000.000000")])
+@pytest.mark.parametrize(
+    ("typed", "option"),
+    [
+        ("2h", "--since=-2h"),
+        ("1h 30m", "--since=-1h 30m"),
+        ("yesterday", "--since=yesterday"),
+        ("10:30", "--since=10:30"),
+        ("2026-12-22 10:30", "--since=2026-12-22 10:30"),
+        ("2023-11-14T22:13:20.123Z", "--since=@1700000000.123000"),
+        ("2023-11-14 23:13:20+01:00", "--since=@1700000000.000000"),
+    ],
+)
 def test_times_are_those_of_journalctl_and_also_a_while_ago(typed, option):
     assert since(typed) == option

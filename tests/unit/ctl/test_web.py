@@ -16,6 +16,7 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeyp
     monkeypatch.setattr(web, "past", lambda *options, silent: looks.append(now[0]) or [])
     arguments = parse(["web"])
     with web.Server(arguments) as server:
+
         def stay_open(seconds: int) -> list[float]:
             looks.clear()
             for _ in range(seconds // 2):
@@ -24,7 +25,7 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeyp
                 now[0] += 2
             return looks
 
-        assert stay_open(60) == [100.0, 106.0]      # again, for lines that came late
+        assert stay_open(60) == [100.0, 106.0]  # again, for lines that came late
         daemon.backend.member_list.pop()
         assert stay_open(10) == [160.0, 166.0]
         assert len(stay_open(300)) <= 5

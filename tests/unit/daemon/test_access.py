@@ -11,7 +11,7 @@ import trio
 from gossipd.client.blocking import Client, ClientError
 from gossipd.config.schema import Config
 from gossipd.core.effects import Reply
-from gossipd.daemon.access import Peer, Right, Rights, peer_of, read_rights
+from gossipd.daemon.access import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
 from gossipd.errors import GossipdError
 from tests.support.require import need_root
 from tests.support.virtual import in_real_time
@@ -20,64 +20,73 @@ from tests.unit.daemon.rpc.test_server import a_daemon
 OWN, ANN, BEA, STAFF, OPS = 990, 1001, 1002, 50, 60
 
 
-def a_peer(uid: int, *gids: int) -> Peer:
-    return Peer(1, uid, frozenset(gids))
+def a_peer(uid: int, *gids: int) -> PeerCredentials:
+    return PeerCredentials(1, uid, frozenset(gids))
 
 
 def test_root_and_the_daemons_own_user_may_do_anything_and_others_nothing():
-    rights = Rights(OWN)
-    assert rights.of(a_peer(0, 0)) is rights.of(a_peer(OWN, 5)) is Right.ADMIN
-    assert rights.of(a_peer(ANN, 0, OWN)) is Right.NONE
-    assert not rights.others
+    permissions = Permissions(OWN)
+    assert permissions.of(a_peer(0, 0)) is permissions.of(a_peer(OWN, 5)) is Permission.ADMIN
+    assert permissions.of(a_peer(ANN, 0, OWN)) is Permission.NONE
+    assert not permissions.others
 
 
 def test_users_and_groups_get_the_highest_right_that_is_given_to_them():
-    rights = read_rights(OWN, ["1001", "@50"], ["1001", "1002"], ["@60"])
-    assert rights.others
-    assert rights.of(a_peer(ANN, ANN)) is Right.EVENT
-    assert rights.of(a_peer(1003, 1003, STAFF)) is Right.READ
-    assert rights.of(a_peer(BEA, BEA, STAFF)) is Right.EVENT
-    assert rights.of(a_peer(ANN, ANN, OPS, STAFF)) is Right.ADMIN
-    assert rights.of(a_peer(STAFF, ANN)) is Right.NONE, "a user is no group"
+    permissions = read_permissions(OWN, ["1001", "@50"], ["1001", "1002"], ["@60"])
+    assert permissions.others
+    assert permissions.of(a_peer(ANN, ANN)) is Permission.EVENT
+    assert permissions.of(a_peer(1003, 1003, STAFF)) is Permission.READ
+    assert permissions.of(a_peer(BEA, BEA, STAFF)) is Permission.EVENT
+    assert permissions.of(a_peer(ANN, ANN, OPS, STAFF)) is Permission.ADMIN
+    assert permissions.of(a_peer(STAFF, ANN)) is Permission.NONE, "a user is no group"
 
 
 def test_a_group_to_join_has_the_right_that_is_missing_and_no_higher_one():
-    rights = read_rights(OWN, ["1001", "@daemon"], ["1002"], ["@50", "@root"])
-    assert [rights.group_with(right) for right in (Right.READ, Right.EVENT, Right.ADMIN)] == ["daemon", "", "50"]
-    assert read_rights(OWN, ["1001"], [], []).group_with(Right.READ) == ""
-    assert read_rights(OWN, ["@50"], [], []).group_with(Right.EVENT) == ""
+    permissions = read_permissions(OWN, ["1001", "@daemon"], ["1002"], ["@50", "@root"])
+    assert [permissions.group_with(right) for right in (Permission.READ, Permission.EVENT, Permission.ADMIN)] == [
+        "daemon",
+        "",
+        "50",
+    ]
+    assert read_permissions(OWN, ["1001"], [], []).group_with(Permission.READ) == ""
+    assert read_permissions(OWN, ["@50"], [], []).group_with(Permission.EVENT) == ""
 
 
 def test_names_are_looked_up():
-    assert read_rights(OWN, ["daemon", "@daemon"], [], []) == Rights(OWN, {1: Right.READ}, {1: Right.READ})
+    assert read_permissions(OWN, ["daemon", "@daemon"], [], []) == Permissions(
+        OWN, {1: Permission.READ}, {1: Permission.READ}
+    )
 
 
-@pytest.mark.parametrize(("name", "message"), [
-    ("nobody-like-that", "rpc.event: there is no user nobody-like-that"),
-    ("@no-such-group", "rpc.event: there is no group no-such-group"),
-])
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("nobody-like-that", "rpc.event: there is no user nobody-like-that"),
+        ("@no-such-group", "rpc.event: there is no group no-such-group"),
+    ],
+)
 def test_a_name_that_nobody_has_is_refused(name, message):
     with pytest.raises(GossipdError, match=message):
-        read_rights(OWN, [], [name], [])
+        read_permissions(OWN, [], [name], [])
 
 
 def test_without_settings_a_group_of_gossipctl_may_do_anything_if_there_is_one(monkeypatch):
     defaults = Config().rpc
     assert (defaults.read, defaults.event, defaults.admin) == ((), (), ("@gossipctl",))
     monkeypatch.setattr("gossipd.daemon.access.number_of", {"@gossipctl": 77}.get)
-    assert read_rights(OWN, *lists(defaults)) == Rights(OWN, {}, {77: Right.ADMIN})
+    assert read_permissions(OWN, *lists(defaults)) == Permissions(OWN, {}, {77: Permission.ADMIN})
     monkeypatch.setattr("gossipd.daemon.access.number_of", {}.get)
-    assert not read_rights(OWN, *lists(defaults)).others
+    assert not read_permissions(OWN, *lists(defaults)).others
 
 
-def lists(section):     # type: ignore[no-untyped-def]
+def lists(section):  # type: ignore[no-untyped-def]
     return section.read, section.event, section.admin
 
 
 def test_the_kernel_knows_process_user_and_groups():
     ours, theirs = socket.socketpair(socket.AF_UNIX)
     with ours, theirs:
-        peer = peer_of(ours)
+        peer = peer_credentials(ours)
     assert (peer.pid, peer.uid) == (os.getpid(), os.getuid())
     assert peer.gids >= {os.getgid(), *os.getgroups()}
 
@@ -121,16 +130,18 @@ async def test_other_users_may_do_what_the_settings_say_and_hear_which_right_the
     need_root("rights of other users on the unix socket")
     for directory in (tmp_path, *tmp_path.parents):
         directory.chmod(directory.stat().st_mode | 0o111)
-    rights = Rights(0, {ANN: Right.READ}, {OPS: Right.EVENT}, {Right.EVENT: "ops"})
-    async with a_daemon(tmp_path, rights=rights) as daemon:
+    permissions = Permissions(0, {ANN: Permission.READ}, {OPS: Permission.EVENT}, {Permission.EVENT: "ops"})
+    async with a_daemon(tmp_path, permissions=permissions) as daemon:
         daemon.node.on_command = lambda command, id: [Reply(id)]
 
         async def hears(uid: int, *groups: int) -> str:
             return await trio.to_thread.run_sync(as_user, uid, list(groups), daemon.path)
 
         def to_get(right: str) -> str:
-            return (f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, then '
-                    "type: gossipctl reload")
+            return (
+                f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, then '
+                "type: gossipctl reload"
+            )
 
         join = "run it as root, or add the user to the group ops (usermod -aG ops USER), then log in again"
         lacks_admin = f"Permission denied: force-leave is not allowed without the right admin: {to_get('admin')}"

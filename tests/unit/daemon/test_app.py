@@ -40,8 +40,13 @@ FAST = {"serf.leave_propagate_delay_s": 0.01}
 
 
 def a_config(tmp_path: Path, name: str = "ann", **sections: Any) -> Config:
-    return Config(node=NodeSection(name=name), network=NetworkSection(bind="127.0.0.1:0", profile="local"),
-                  rpc=RpcSection(socket=str(tmp_path / f"{name}.sock")), core=FAST, **sections)
+    return Config(
+        node=NodeSection(name=name),
+        network=NetworkSection(bind="127.0.0.1:0", profile="local"),
+        rpc=RpcSection(socket=str(tmp_path / f"{name}.sock")),
+        core=FAST,
+        **sections,
+    )
 
 
 class Outcome:
@@ -65,9 +70,10 @@ async def running(config: Config) -> AsyncIterator[Outcome]:
 @in_real_time
 async def test_handlers_hear_of_what_was_held_back_when_a_daemon_stops(tmp_path):
     out = tmp_path / "out"
-    hook = parse_spec(f"user=cat >>{out}; echo >>{out}")
-    config = replace(a_config(tmp_path, hooks=tuple(hook)),
-                     core={"serf.user_period_s": 60.0, "serf.user_quiescent_s": 60.0})
+    handler = parse_spec(f"user=cat >>{out}; echo >>{out}")
+    config = replace(
+        a_config(tmp_path, handlers=tuple(handler)), core={"serf.user_period_s": 60.0, "serf.user_quiescent_s": 60.0}
+    )
     async with running(config):
         async with Client(config.rpc.socket) as client:
             for payload in (b"first", b"held"):
@@ -89,11 +95,11 @@ async def test_a_leave_that_takes_too_long_is_cut_off(tmp_path, caplog):
 async def test_who_joins_while_handlers_hold_up_the_end_is_refused_and_the_end_is_the_same(tmp_path):
     go, done = tmp_path / "go", tmp_path / "done"
     script = f"until test -e {go}; do sleep 0.02; done; touch {done}"
-    async with running(a_config(tmp_path, hooks=tuple(parse_spec(f"user={script}")))) as outcome:
+    async with running(a_config(tmp_path, handlers=tuple(parse_spec(f"user={script}")))) as outcome:
         caller = await Caller(await trio.open_unix_socket(str(tmp_path / "ann.sock"))).hello()
         await caller.ask("event", {"Name": "deploy", "Payload": b"", "Coalesce": False})
         os.kill(os.getpid(), signal.SIGINT)
-        await trio.sleep(0.1)       # all but the handlers and clients has ended
+        await trio.sleep(0.1)  # all but the handlers and clients has ended
         answer = await caller.ask("join", {"Existing": ["127.0.0.1:1"], "Replay": False})
         go.touch()
     assert answer["Error"] == "Serf can't Join after Leave or Shutdown"
@@ -113,7 +119,7 @@ async def test_a_daemon_that_leaves_lets_no_new_client_in(tmp_path, caplog):
             await late.send_all(msgpack.packb({"Command": "members", "Seq": 1}))
             await trio.testing.wait_all_tasks_blocked()
             os.kill(os.getpid(), signal.SIGTERM)
-            with pytest.raises(trio.BrokenResourceError):   # reset: nobody took the connection
+            with pytest.raises(trio.BrokenResourceError):  # reset: nobody took the connection
                 await late.receive_some(100)
     assert outcome.code == EXIT_ENDED
 
@@ -122,8 +128,7 @@ async def test_a_daemon_that_leaves_lets_no_new_client_in(tmp_path, caplog):
 async def test_two_daemons_join_by_rpc_and_log_what_they_see(tmp_path, caplog):
     caplog.set_level(logging.INFO, "gossipd")
     ann, bea = a_config(tmp_path), a_config(tmp_path, "bea")
-    async with running(ann) as outcome, running(bea), \
-            Client(ann.rpc.socket) as first, Client(bea.rpc.socket) as second:
+    async with running(ann) as outcome, running(bea), Client(ann.rpc.socket) as first, Client(bea.rpc.socket) as second:
         (member,) = await first.members()
         assert await second.join([f"127.0.0.1:{member.port}"]) == 1
         for client in (first, second):
@@ -156,13 +161,16 @@ async def test_a_start_that_fails_halfway_leaves_nothing_bound(tmp_path):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))
         address = free.getsockname()
-    config = replace(a_config(tmp_path), network=NetworkSection(bind=f"127.0.0.1:{address[1]}"),
-                     rpc=RpcSection(socket=str(tmp_path / "file" / "s")))
+    config = replace(
+        a_config(tmp_path),
+        network=NetworkSection(bind=f"127.0.0.1:{address[1]}"),
+        rpc=RpcSection(socket=str(tmp_path / "file" / "s")),
+    )
     with pytest.raises(GossipdError, match="cannot create the directory") as held:
         Sockets(config)
     for one in bind_gossip(address):
         one.close()
-    assert held.value.__traceback__ is not None     # what failed is not closed by being forgotten
+    assert held.value.__traceback__ is not None  # what failed is not closed by being forgotten
 
 
 @in_real_time

@@ -15,7 +15,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MemberEvent
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.exchange import run_timer_loops
 from gossipd.daemon.gossip.join import Joiner
@@ -31,8 +31,15 @@ from tests.support.virtual import in_virtual_time
 class Daemon:
     """A node with everything of a daemon but sockets and RPC."""
 
-    def __init__(self, network: MemoryNetwork, number: int, seeds: tuple[str, ...], serf: SerfConfig | None = None,
-                 restored: Restored | None = None, **changes: Any) -> None:
+    def __init__(
+        self,
+        network: MemoryNetwork,
+        number: int,
+        seeds: tuple[str, ...],
+        serf: SerfConfig | None = None,
+        restored: RestoredState | None = None,
+        **changes: Any,
+    ) -> None:
         self.address: Address = (f"127.0.0.{number}", 7946)
         self.network, self.seeds = network, seeds
         config = NodeConfig(a_swim_config(f"n{number}", self.address, **changes), serf or SerfConfig())

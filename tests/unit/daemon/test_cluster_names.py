@@ -22,9 +22,15 @@ async def a_network() -> AsyncIterator[Start]:
     """Yields a function that starts node `number`, which joins others by their numbers."""
     network = MemoryNetwork()
     async with trio.open_nursery() as nursery:
+
         def start(number: int, cluster: str, *seeds: int, admit_unnamed: bool = True) -> Daemon:
-            daemon = Daemon(network, number, tuple(f"127.0.0.{seed}" for seed in seeds), cluster=cluster,
-                            admit_unnamed=admit_unnamed)
+            daemon = Daemon(
+                network,
+                number,
+                tuple(f"127.0.0.{seed}" for seed in seeds),
+                cluster=cluster,
+                admit_unnamed=admit_unnamed,
+            )
             nursery.start_soon(daemon.run)
             return daemon
 
@@ -63,7 +69,8 @@ async def test_a_crashed_members_name_and_address_may_go_to_a_node_of_another_cl
             bakery = [start(3, "bakery"), start(4, "bakery", 3)]
             received: list[str] = []
             bakery[0].engine.listeners.append(
-                lambda event, received=received: received.append(event.name) if isinstance(event, UserEvent) else None)
+                lambda event, received=received: received.append(event.name) if isinstance(event, UserEvent) else None
+            )
             await trio.sleep(5)
             shop[0].engine.submit(SendEvent("deploy"), lambda result, error: None)
             await trio.sleep(300)

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from gossipd.core.commands import Decline, Leave, Respond, SetTags, StartQuery
-from gossipd.core.effects import INFO, Effect, Emit, Notice, OpenExchange, Part, Rejected, Reply, SendDatagram
+from gossipd.core.effects import INFO, Effect, Emit, Notice, OpenExchange, PartialResult, Rejected, Reply, SendDatagram
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
 from gossipd.core.troubles import Trouble
 from gossipd.core.wire.secure import Keyring
@@ -83,7 +83,13 @@ def test_a_command_is_answered_once_by_its_reply():
 
 def test_what_a_command_tells_goes_to_who_gave_it_until_the_reply():
     engine = an_engine()
-    effects = [Part(1, "a"), Part(2, "not ours"), Part(1, "b"), Reply(1), Part(1, "late")]
+    effects = [
+        PartialResult(1, "a"),
+        PartialResult(2, "not ours"),
+        PartialResult(1, "b"),
+        Reply(1),
+        PartialResult(1, "late"),
+    ]
     engine.node.on_command = lambda command, id: effects
     told: list[Any] = []
     engine.submit(Leave(), lambda result, error: told.append("done"), told.append)
@@ -138,7 +144,7 @@ def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(mon
     does(engine, Reply(1))
     engine.node.on_command = refusing("no")
     with pytest.raises(CommandError, match="no"):
-        asks()      # which does not count then
+        asks()  # which does not count then
     engine.node.on_command = lambda command, id: []
     asks()
     with pytest.raises(CommandError, match="more than 3 queries"):
@@ -221,9 +227,13 @@ def test_stats_are_text_in_serfs_sections_and_show_what_was_refused():
     stats = Backend(engine, None).stats()
     assert {"agent", "runtime", "serf", "tags", "event_handlers"} <= set(stats)
     assert stats["agent"] == {"name": "ann"} and stats["tags"] == {"role": "web"}
-    assert stats["gossipd"] == {"flaps": "0", "send ENOBUFS": "1", "status": "alone, no encryption key",
-                                "query_timeout_s": "3.2",
-                                "wrong label": "1"}
+    assert stats["gossipd"] == {
+        "flaps": "0",
+        "send ENOBUFS": "1",
+        "status": "alone, no encryption key",
+        "query_timeout_s": "3.2",
+        "wrong label": "1",
+    }
     assert all(isinstance(value, str) for section in stats.values() for value in section.values())
 
 
@@ -250,8 +260,11 @@ def test_the_status_fits_systemds_4096_bytes_although_many_members_failed():
     engine = an_engine()
     engine.node.failed_names = [f"web{i}.example.org" for i in range(500)]
     engine.node.found = [Trouble("split", tuple(engine.node.failed_names), 90.0, "stopped responding together", "")]
-    assert Backend(engine, None).status().endswith(
-        "; web0.example.org, web1.example.org, web2.example.org and 497 more: stopped responding together")
+    assert (
+        Backend(engine, None)
+        .status()
+        .endswith("; web0.example.org, web1.example.org, web2.example.org and 497 more: stopped responding together")
+    )
 
 
 def test_a_defect_in_the_search_for_troubles_does_not_end_the_daemon():
@@ -262,6 +275,7 @@ def test_a_defect_in_the_search_for_troubles_does_not_end_the_daemon():
 
 
 # --- log lines -------------------------------------------------------------------------------------------------------
+
 
 def test_a_refusal_is_logged_with_reason_source_and_detail_at_most_once_a_second(caplog):
     engine = an_engine()
@@ -294,14 +308,15 @@ def test_peers_with_other_settings_of_any_number_take_no_memory():
     assert len(engine.log._mismatches._held) + len(engine.log._mismatches._last) <= 2 * KINDS_MAX + 2
 
 
-
 def test_a_notice_is_logged_at_its_level_and_found_by_the_name_of_its_member(caplog):
     engine = an_engine()
     engine.node.on_datagram = lambda data: [Notice(INFO, "member suspected", "bea"), Notice(INFO, "100% sure")]
     with caplog.at_level(INFO, "gossipd"):
         engine.receive(b"x", BEA)
     assert [(record.levelname, record.getMessage(), record.fields) for record in caplog.records] == [
-        ("INFO", "member suspected", [("GOSSIPD_MEMBER", "bea")]), ("INFO", "100% sure", [])]
+        ("INFO", "member suspected", [("GOSSIPD_MEMBER", "bea")]),
+        ("INFO", "100% sure", []),
+    ]
 
 
 def test_a_flood_of_notices_is_no_flood_of_lines(caplog):
@@ -317,6 +332,7 @@ def test_a_flood_of_notices_is_no_flood_of_lines(caplog):
 
 
 # --- timers ----------------------------------------------------------------------------------------------------------
+
 
 @in_virtual_time
 async def test_a_machine_runs_when_it_is_due():

@@ -18,9 +18,9 @@ from gossipd.core.mdns.discovery import Discovery
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.gossiper import PUSH_PULL
 from gossipd.core.swim.prober import TICK
-from gossipd.daemon.access import Right
+from gossipd.daemon.access import Permission
 from gossipd.daemon.gossip import join
-from gossipd.daemon.handlers.dispatcher import Scripts
+from gossipd.daemon.handlers.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
 from gossipd.daemon.log.output import text_of
 from gossipd.daemon.rpc.backend import Backend
@@ -36,8 +36,8 @@ from tests.unit.daemon.rpc.test_server import a_daemon
 from tests.unit.daemon.test_cluster import Daemon, a_cluster, seconds_until
 from tests.unit.daemon.test_engine import BEA, an_engine
 
-BROKEN_S = 55.0         # every periodic timer runs out once
-HEALED_S = 180.0        # a member that was declared dead meanwhile is found again by push/pull or a reconnect
+BROKEN_S = 55.0  # every periodic timer runs out once
+HEALED_S = 180.0  # a member that was declared dead meanwhile is found again by push/pull or a reconnect
 
 ENTRANCES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "packet": (lambda daemon: daemon.engine.node, "_envelope"),
@@ -85,9 +85,15 @@ def broken(*arguments: Any, **more: Any) -> Any:
 
 def is_idle(node: Any) -> list[bool]:
     """Of each periodic timer of a node that knows a failed member: is it not set any more?"""
-    return [timers.deadline(key) == inf for timers, key in (
-        (node.prober._timers, (TICK, 0)), (node.gossiper._timers, PUSH_PULL),
-        (node.serf._timers, node.serf.roster.reap), (node.serf._timers, node.serf.roster.reconnect))]
+    return [
+        timers.deadline(key) == inf
+        for timers, key in (
+            (node.prober._timers, (TICK, 0)),
+            (node.gossiper._timers, PUSH_PULL),
+            (node.serf._timers, node.serf.roster.reap),
+            (node.serf._timers, node.serf.roster.reconnect),
+        )
+    ]
 
 
 def hear_events(daemon: Daemon) -> list[str]:
@@ -132,7 +138,7 @@ async def test_whatever_raises_in_one_daemon_its_cluster_works_afterwards(entran
         else:
             setattr(machine, name, before)
         errors = one.engine.counters["internal error"]
-        assert 0 < errors < 100 * BROKEN_S      # it does not spin
+        assert 0 < errors < 100 * BROKEN_S  # it does not spin
         assert Backend(one.engine, one.joiner.join).stats()["gossipd"]["internal error"] == str(errors)
 
         alive = {"n1": "alive", "n2": "alive", "n3": "alive", "n4": "failed"}
@@ -160,6 +166,7 @@ async def test_a_join_whose_answer_cannot_be_merged_is_told_once(monkeypatch):
 
 
 # --- the shells, around a node that is a fake ------------------------------------------------------------------------
+
 
 def test_an_effect_that_cannot_be_carried_out_keeps_nothing_from_the_others(caplog):
     engine, heard = an_engine(), []
@@ -214,7 +221,7 @@ async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_pat
         victim, other = await daemon.caller(), await daemon.caller()
         await victim.ask("stream", {"Type": "*"})
         with monkeypatch.context() as patch:
-            patch.setitem(COMMANDS, "members", (Right.READ, None, broken))
+            patch.setitem(COMMANDS, "members", (Permission.READ, None, broken))
             patch.setattr(Session, "_send_event", broken)
             if place == "_members":
                 await victim.send("members")
@@ -227,7 +234,7 @@ async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_pat
 
 @in_real_time
 async def test_a_handler_whose_result_raises_goes_on_with_the_next_event(tmp_path, monkeypatch):
-    monkeypatch.setattr(Scripts, "_conclude", broken)
+    monkeypatch.setattr(Executor, "_conclude", broken)
     engine, output = handlers_engine(), tmp_path / "ran"
     async with running(engine, f"user=echo $SERF_USER_EVENT >>{output}"):
         emit(engine, user("a"), user("b"))
@@ -267,10 +274,11 @@ async def test_discovery_goes_on_after_a_packet_and_a_timer_that_raise(tmp_path,
         fail_at_first(name)
     ann, bea = a_config(tmp_path, "ann"), a_config(tmp_path, "bea")
     async with discovering(ann, bea):
+
         async def together():
             return len(await call(ann, Client.members)) == 2
 
-        while any(failures.values()) or not await together():       # they may be together before the first query
+        while any(failures.values()) or not await together():  # they may be together before the first query
             await discovered(ann, ask=True)
             await trio.sleep(0.02)
         stats = [await call(config, Client.stats) for config in (ann, bea)]

@@ -12,15 +12,15 @@ import trio
 import trio.testing
 
 from gossipd.config.schema import Config, EncryptionSection, Given, JoinSection
-from gossipd.config.source import Beside
+from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
 from gossipd.core.commands import Join
 from gossipd.core.effects import Effect
 from gossipd.core.invitations import SAME_NAME_S
-from gossipd.core.serf.change_queue import Kept
-from gossipd.core.wire.invitation import Newcomer, read_secret, secret_text
+from gossipd.core.serf.change_queue import OnSaved
+from gossipd.core.wire.invitation import Invitee, read_secret, secret_text
 from gossipd.daemon.invitations import ANSWER_S, RESPONSE_BYTES_MAX, TRIES_MAX, UDP_S, InvitationCommands, reachable
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings import ConfigReloader
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
@@ -48,7 +48,11 @@ class Machine(Daemon):
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             self.commands = InvitationCommands(
-                self.engine, lambda to: self.connect(to), Tasks(nursery, self.engine.guard), Settings(self.settings))
+                self.engine,
+                lambda to: self.connect(to),
+                Tasks(nursery, self.engine.guard),
+                ConfigReloader(self.settings),
+            )
             await super().run()
             nursery.cancel_scope.cancel()
 
@@ -79,6 +83,7 @@ Start = Callable[..., Machine]
 async def machines() -> AsyncIterator[Start]:
     network = MemoryNetwork()
     async with trio.open_nursery() as nursery:
+
         def start(number: int, settings: Config | None = None, **changes: Any) -> Machine:
             machine = Machine(network, number, settings, **changes)
             nursery.start_soon(machine.run)
@@ -107,8 +112,16 @@ async def test_two_pasted_lines_make_three_machines_an_encrypted_cluster():
         made = await one.invite(2)
         assert made["Line"].startswith("127.0.0.1/") and made["Loopback"] and made["NewKey"] and made["Encrypted"]
         accepted = await two.accept(made["Line"])
-        assert accepted == {"Already": False, "Cluster": "", "Members": 2, "Encrypted": True, "Peer": "127.0.0.1:7946",
-                            "Udp": True, "Kept": False, "UnusedKey": ""}
+        assert accepted == {
+            "Already": False,
+            "Cluster": "",
+            "Members": 2,
+            "Encrypted": True,
+            "Peer": "127.0.0.1:7946",
+            "Udp": True,
+            "Kept": False,
+            "UnusedKey": "",
+        }
         assert (await three.accept(f" {made['Line'].upper()}\n"))["Members"] == 3
         await trio.sleep(5)
         assert [machine.sees() for machine in (one, two, three)] == [alive(1, 2, 3)] * 3
@@ -136,21 +149,25 @@ async def test_three_machines_at_once_and_one_use():
                 nursery.start_soon(accept, machine)
         refused = [answer for answer in answers if isinstance(answer, str)]
         winner = next(name for name in one.sees() if name != "n1")
-        assert refused == [f"127.0.0.1:7946 says: this invitation was used already, by {winner} from 127.0.0.1, "
-                           f"0 s ago"] * 2
+        assert (
+            refused
+            == [f"127.0.0.1:7946 says: this invitation was used already, by {winner} from 127.0.0.1, 0 s ago"] * 2
+        )
 
 
-@pytest.mark.parametrize("line, error", [
-    ("10.0.0.5", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
-    ("", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
-    (f"/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
-    (f"[x/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
-    (f"10.0.0.5/{secret_text(bytes(15))[3:]}",
-     "the line has 23 characters behind the /, not 26: is it complete?"),
-    (f"10.0.0.5/1{secret_text(bytes(15))[1:]}", "the line is mistyped"),
-    (f"127.0.0.9/{secret_text(bytes(15))}", "127.0.0.9:7946: connection refused"),
-    (f"127.0.0.9:1/{secret_text(bytes(15))}", "127.0.0.9:1: connection refused"),
-])
+@pytest.mark.parametrize(
+    "line, error",
+    [
+        ("10.0.0.5", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+        ("", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+        (f"/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+        (f"[x/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
+        (f"10.0.0.5/{secret_text(bytes(15))[3:]}", "the line has 23 characters behind the /, not 26: is it complete?"),
+        (f"10.0.0.5/1{secret_text(bytes(15))[1:]}", "the line is mistyped"),
+        (f"127.0.0.9/{secret_text(bytes(15))}", "127.0.0.9:7946: connection refused"),
+        (f"127.0.0.9:1/{secret_text(bytes(15))}", "127.0.0.9:1: connection refused"),
+    ],
+)
 @in_virtual_time
 async def test_a_line_that_leads_nowhere_says_what_is_wrong(line, error):
     async with machines() as start:
@@ -175,8 +192,7 @@ async def test_a_host_that_cannot_be_reached_or_does_not_answer():
         machine.connect = no_route
         assert await machine.accept(line) == "10.0.0.5:7946: no route to host"
         machine.connect, began = silent, trio.current_time()
-        assert await machine.accept(line) == (
-            "10.0.0.5:7946 does not answer within 5 s: is TCP port 7946 open there?")
+        assert await machine.accept(line) == ("10.0.0.5:7946 does not answer within 5 s: is TCP port 7946 open there?")
         assert trio.current_time() - began == pytest.approx(TRIES_MAX * ANSWER_S, abs=0.1)
 
 
@@ -189,7 +205,8 @@ async def test_who_does_not_know_the_line():
         secret = secret_text(bytes(15))
         for peer in plain, encrypted:
             assert await machine.accept(f"127.0.0.{peer.engine.node.name[1]}/{secret}") == (
-                f"127.0.0.{peer.engine.node.name[1]}:7946 {AGAIN}")
+                f"127.0.0.{peer.engine.node.name[1]}:7946 {AGAIN}"
+            )
         sent = 0
 
         async def endless(to: Address) -> Any:
@@ -263,7 +280,7 @@ async def test_a_lost_response_costs_one_use_and_the_second_attempt_succeeds():
             stream = await two.network.connect(to)
             attempts.append(to)
             if len(attempts) == 1:
-                await stream.send_all(two.commands._asked[1].request)       # type: ignore[index]
+                await stream.send_all(two.commands._asked[1].request)  # type: ignore[index]
                 await trio.sleep(0.1)
                 raise OSError(104, "Connection reset by peer")
             return stream
@@ -282,7 +299,7 @@ async def test_a_keyring_that_cannot_be_written_stops_it_and_the_same_line_works
         changes = two.engine.node.serf.keys._changes
         save = changes._save
 
-        def full(keys: Any, kept: Kept, now: float, out: list[Effect]) -> None:
+        def full(keys: Any, kept: OnSaved, now: float, out: list[Effect]) -> None:
             kept(error, now, out)
 
         changes._save = full
@@ -310,9 +327,9 @@ async def test_a_join_that_fails_is_tried_again():
             else:
                 submit(command, done, part)
 
-        two.engine.submit = broken      # type: ignore[method-assign]
+        two.engine.submit = broken  # type: ignore[method-assign]
         assert await two.accept(line) == "let in by 127.0.0.1:7946, but cannot join: no response; trying on"
-        two.engine.submit = submit      # type: ignore[method-assign]
+        two.engine.submit = submit  # type: ignore[method-assign]
         await trio.sleep(5)
         assert one.sees() == two.sees() == alive(1, 2)
         assert (await two.accept(line))["Already"]
@@ -322,7 +339,7 @@ async def test_a_join_that_fails_is_tried_again():
 async def test_a_closed_udp_port_is_noticed_within_two_seconds():
     async with started(2) as (one, two):
         line = (await one.invite())["Line"]
-        two.port.send = lambda data, to: ""     # type: ignore[method-assign]
+        two.port.send = lambda data, to: ""  # type: ignore[method-assign]
         began = trio.current_time()
         accepted = await two.accept(line)
         assert (accepted["Udp"], accepted["Peer"], accepted["Members"]) == (False, "127.0.0.1:7946", 2)
@@ -337,7 +354,7 @@ async def test_any_other_address_of_the_inviter_works_as_well_also_again():
         one.network.ports["203.0.113.5", 7946] = one.port
         line = (await one.invite(address="203.0.113.5"))["Line"]
         assert line.startswith("203.0.113.5/") and (await two.accept(line))["Members"] == 2
-        for entrance in two.commands._entrance, None:       # None: as after a restart
+        for entrance in two.commands._entrance, None:  # None: as after a restart
             two.commands._entrance = entrance
             assert (await two.accept(line))["Already"]
             await trio.sleep(5)
@@ -345,6 +362,7 @@ async def test_any_other_address_of_the_inviter_works_as_well_also_again():
 
 
 # names and keys
+
 
 @in_virtual_time
 async def test_the_cluster_name_comes_with_the_invitation(caplog):
@@ -357,14 +375,16 @@ async def test_the_cluster_name_comes_with_the_invitation(caplog):
         line = (await one.invite(20, 3600))["Line"]
         accepted = await two.accept(line)
         assert (accepted["Cluster"], accepted["Members"]) == ("shop", 2)
-        assert {"invitation made id=1 uses=20 ttl_s=3600",
-                "accepted by=n1 cluster=shop keys=1 members=2"} <= {*caplog.messages}
+        assert {"invitation made id=1 uses=20 ttl_s=3600", "accepted by=n1 cluster=shop keys=1 members=2"} <= {
+            *caplog.messages
+        }
         assert line.rpartition("/")[2] not in caplog.text
         await trio.sleep(60)
         assert one.sees() == two.sees() == alive(1, 2)
         assert (await two.accept((await one.invite())["Line"]))["Cluster"] == "shop"
         assert await lab.accept((await one.invite())["Line"]) == (
-            "127.0.0.1:7946 says: this is cluster 'shop', and the settings of this machine say 'lab'")
+            "127.0.0.1:7946 says: this is cluster 'shop', and the settings of this machine say 'lab'"
+        )
 
 
 @in_virtual_time
@@ -410,9 +430,17 @@ async def test_a_key_in_the_settings_that_the_cluster_does_not_use_is_named():
         assert two.commands._unused_key() == ""
 
 
-@pytest.mark.parametrize("address, where", [
-    ("", "127.0.0.1/"), ("web1.example.org", "web1.example.org/"), ("10.0.0.5:7947", "10.0.0.5:7947/"),
-    ("fd00::5", "fd00::5/"), ("[fd00::5]:7947", "[fd00::5]:7947/"), ("[fd00::5]", "fd00::5/")])
+@pytest.mark.parametrize(
+    "address, where",
+    [
+        ("", "127.0.0.1/"),
+        ("web1.example.org", "web1.example.org/"),
+        ("10.0.0.5:7947", "10.0.0.5:7947/"),
+        ("fd00::5", "fd00::5/"),
+        ("[fd00::5]:7947", "[fd00::5]:7947/"),
+        ("[fd00::5]", "fd00::5/"),
+    ],
+)
 @in_virtual_time
 async def test_the_address_in_the_line(address, where):
     async with started(1) as [one]:
@@ -435,9 +463,15 @@ async def test_open_invitations_are_listed_and_revoked():
         await trio.sleep(1)
         line = (await one.invite(20, 3600))["Line"]
         await two.accept(line)
-        listed, = one.commands.all_open()["Invitations"]
-        assert listed == {"Id": 1, "Uses": 20, "Used": 1, "Expires": pytest.approx(3600, abs=5), "Name": "n2",
-                          "Host": "127.0.0.1"}
+        (listed,) = one.commands.all_open()["Invitations"]
+        assert listed == {
+            "Id": 1,
+            "Uses": 20,
+            "Used": 1,
+            "Expires": pytest.approx(3600, abs=5),
+            "Name": "n2",
+            "Host": "127.0.0.1",
+        }
         assert [one.commands.revoke(id) for id in (7, 1, 0)] == [{"Revoked": count} for count in (0, 1, 0)]
         three = start(3)
         await trio.sleep(1)
@@ -447,19 +481,19 @@ async def test_open_invitations_are_listed_and_revoked():
 @in_virtual_time
 async def test_keys_that_are_being_changed_reach_a_machine_that_is_accepted_meanwhile():
     async with machines() as start:
-        one, two = start(1, keys=(OLD, NEW)), start(2)      # a rotation has installed the new key
+        one, two = start(1, keys=(OLD, NEW)), start(2)  # a rotation has installed the new key
         await trio.sleep(1)
         ring, invitations = one.engine.node.keyring, one.engine.node.invitations
         line, answer = (await one.invite())["Line"], invitations.answer
 
         def then_use(*arguments: Any) -> bytes:
             response = answer(*arguments)
-            ring.replace([NEW, OLD])    # its next step comes before the join
+            ring.replace([NEW, OLD])  # its next step comes before the join
             return response
 
-        invitations.answer = then_use       # type: ignore[method-assign]
+        invitations.answer = then_use  # type: ignore[method-assign]
         assert (await two.accept(line))["Members"] == 2
-        ring.replace([NEW])         # its last step
+        ring.replace([NEW])  # its last step
         await trio.sleep(300)
         assert one.sees() == two.sees() == alive(1, 2) and two.keys[0] == NEW
 
@@ -492,7 +526,8 @@ async def test_a_line_that_was_made_before_its_machine_moved_lets_nobody_into_th
         await two.accept((await shop.invite())["Line"])
         assert two.commands.all_open() == {"Invitations": []}
         assert await stranger.accept(line) == (
-            "127.0.0.2:7946 says: the keys of the cluster have changed since: this needs a new invitation")
+            "127.0.0.2:7946 says: the keys of the cluster have changed since: this needs a new invitation"
+        )
 
 
 @in_virtual_time
@@ -501,10 +536,11 @@ async def test_a_cluster_that_the_settings_exclude_changes_nothing():
     async with machines() as start:
         one, two = start(1), start(2, cluster="lab", admit_unnamed=False)
         shop = start(3, cluster="shop", admit_unnamed=False)
-        unnamed = start(4, Config(given={("network", "cluster"): Given("", Beside("x.toml"))}))
+        unnamed = start(4, Config(given={("network", "cluster"): Given("", SideFileSource("x.toml"))}))
         await trio.sleep(1)
         assert await two.accept((await one.invite())["Line"]) == (
-            "cannot join 127.0.0.1:7946: node n2 is in cluster lab, which admits no nodes without a cluster name")
+            "cannot join 127.0.0.1:7946: node n2 is in cluster lab, which admits no nodes without a cluster name"
+        )
         assert two.keys == []
         assert "cannot join" in await unnamed.accept((await shop.invite())["Line"])
 
@@ -534,15 +570,16 @@ async def test_a_host_name_may_have_several_addresses(monkeypatch):
         line = (await one.invite(address="cluster.example"))["Line"]
         assert line.startswith("cluster.example/") and (await other.invite())["NewKey"]
 
-        async def look_up_all(texts: list[str], *others: Any) -> list[list[Address]]:
+        async def resolve_all(texts: list[str], *others: Any) -> list[list[Address]]:
             return [[("127.0.0.9", 7946), other.address, one.address]]
 
-        monkeypatch.setattr("gossipd.daemon.invitations.look_up_all", look_up_all)
+        monkeypatch.setattr("gossipd.daemon.invitations.resolve_all", resolve_all)
         assert (await new.accept(line))["Peer"] == "127.0.0.1:7946"
 
 
-@pytest.mark.parametrize("address", [
-    "10.0.0.5/24", "0.0.0.0", "::", "10.0.0.5:0", "10.0.0.5,", "my host", "x;id", "$(id)", "x\x1b[2J", ""])
+@pytest.mark.parametrize(
+    "address", ["10.0.0.5/24", "0.0.0.0", "::", "10.0.0.5:0", "10.0.0.5,", "my host", "x;id", "$(id)", "x\x1b[2J", ""]
+)
 def test_only_an_address_can_be_in_a_line_that_is_pasted_into_a_shell(address):
     with pytest.raises(CommandError):
         reachable(address, 7946)
@@ -552,12 +589,13 @@ def test_only_an_address_can_be_in_a_line_that_is_pasted_into_a_shell(address):
 async def test_who_leaves_first_is_told_of_seeds_that_would_bring_it_back():
     async with machines() as start:
         one, old = start(1), start(2)
-        settings = Config(given={("join", "seeds"): Given(("127.0.0.2",), Beside("/etc/gossipd/x.toml"))})
+        settings = Config(given={("join", "seeds"): Given(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml"))})
         new = start(3, settings)
         await trio.sleep(1)
         assert (await new.accept((await old.invite())["Line"]))["Members"] == 2
         assert (await new.accept((await one.invite())["Line"])).endswith(
-            "with n2: gossipctl leave first, and take join.seeds out of /etc/gossipd/x.toml")
+            "with n2: gossipctl leave first, and take join.seeds out of /etc/gossipd/x.toml"
+        )
 
 
 @in_virtual_time
@@ -581,14 +619,15 @@ async def test_a_healthy_member_does_not_follow_one_that_lost_its_state():
         one.engine.node.keyring.replace([NEW])
         assert last.sees()["n1"] == "alive"
         assert await last.accept((await one.invite())["Line"]) == (
-            "n4 is a member of another cluster, with n2: gossipctl leave first")
+            "n4 is a member of another cluster, with n2: gossipctl leave first"
+        )
 
 
 @in_virtual_time
 async def test_a_machine_waits_with_its_own_move_until_its_newcomer_has_joined():
     async with started(2) as (one, two):
         line = (await two.invite())["Line"]
-        request = Newcomer(read_secret(line.rpartition("/")[2]), "n3", "", bytes).request
+        request = Invitee(read_secret(line.rpartition("/")[2]), "n3", "", bytes).request
         two.engine.node.invitations.answer(request, ("127.0.0.3", 1), trio.current_time(), [])
         to_one = (await one.invite())["Line"]
         assert await two.accept(to_one) == "n3 is joining this machine: try again in a few seconds"

@@ -24,7 +24,7 @@ from gossipd.daemon.rpc.server import CLIENTS_MAX
 from tests.support.require import ROOT, need_root
 
 COMMAND = [sys.executable, "-m", "gossipd"]
-READ_S = 10.0           # from exec to the end, on a machine that has other things to do
+READ_S = 10.0  # from exec to the end, on a machine that has other things to do
 NOBODY = 65534
 
 
@@ -76,8 +76,9 @@ sys.exit(__main__.main())
 """
 
 
-@pytest.mark.parametrize(("number", "code"), [
-    (signal.SIGINT, -signal.SIGINT), (signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, 0)])
+@pytest.mark.parametrize(
+    ("number", "code"), [(signal.SIGINT, -signal.SIGINT), (signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, 0)]
+)
 def test_a_signal_while_the_program_loads_ends_it_without_a_traceback_but_a_request_to_reload_does_not(number, code):
     program = KILLED_WHILE_LOADING.format(number=int(number))
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, timeout=20)
@@ -93,10 +94,13 @@ def test_a_bind_error_is_one_clear_line(gossipd):
     assert done.stderr.decode() == f"gossipd: cannot bind 127.0.0.1:{port} (UDP): Address already in use\n"
 
 
-@pytest.mark.parametrize("text, complaint", [
-    ("[node.tags]\nrole = '" + 600 * "x" + "'\n", "limit of 512 bytes"),
-    ("[encryption]\nkeyring_file = '/nonexistent/keyring'\n", "/nonexistent/keyring"),
-])
+@pytest.mark.parametrize(
+    "text, complaint",
+    [
+        ("[node.tags]\nrole = '" + 600 * "x" + "'\n", "limit of 512 bytes"),
+        ("[encryption]\nkeyring_file = '/nonexistent/keyring'\n", "/nonexistent/keyring"),
+    ],
+)
 def test_checking_goes_beyond_the_shape_of_the_file(tmp_path, capsys, text, complaint):
     path = tmp_path / "gossipd.toml"
     path.write_text(text)
@@ -122,19 +126,32 @@ def test_without_other_options_the_settings_of_the_service_are_checked(tmp_path,
     monkeypatch.setattr(checks, "SERVICE_SETTINGS", str(tmp_path))
     assert main(["--check"]) == 0
     out, err = capsys.readouterr()
-    assert (out, err) == ("no settings files read: no errors, 1 warning\n",
-                          f"gossipd: warning: {tmp_path}: no settings files, *.toml or Serf's *.json\n")
+    assert (out, err) == (
+        "no settings files read: no errors, 1 warning\n",
+        f"gossipd: warning: {tmp_path}: no settings files, *.toml or Serf's *.json\n",
+    )
     (tmp_path / "a.toml").write_text("")
     (tmp_path / "b.toml").write_text("nmae = 1")
     assert main(["--check"]) == EXIT_CONFIG
     assert "b.toml:1: nmae" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("run", "why"), [
-    ("{}/missing", "No such file or directory"), (" {}/missing --fast | cat", "No such file or directory"),
-    ("{}/plain", "cannot be executed"), ("{}", "cannot be executed"), ("{}/plain/x", "Not a directory"),
-    ("{}/good; exit", ""), ("{}/good", ""), ("missing", ""), ("$HOME/missing", ""), ("{}/$x", ""),
-    ("cat {}/missing", "")])
+@pytest.mark.parametrize(
+    ("run", "why"),
+    [
+        ("{}/missing", "No such file or directory"),
+        (" {}/missing --fast | cat", "No such file or directory"),
+        ("{}/plain", "cannot be executed"),
+        ("{}", "cannot be executed"),
+        ("{}/plain/x", "Not a directory"),
+        ("{}/good; exit", ""),
+        ("{}/good", ""),
+        ("missing", ""),
+        ("$HOME/missing", ""),
+        ("{}/$x", ""),
+        ("cat {}/missing", ""),
+    ],
+)
 def test_a_handler_that_cannot_run_is_a_warning(tmp_path, capsys, run, why):
     for name, mode in (("plain", 0o644), ("good", 0o755)):
         (tmp_path / name).touch(mode)
@@ -154,22 +171,36 @@ def test_a_handler_that_was_saved_as_on_windows_is_a_warning(tmp_path, capsys, l
     script.chmod(0o755)
     (tmp_path / "x.toml").write_text(SCRIPT.format(script))
     assert main(["--check", "--config", str(tmp_path)]) == 0
-    assert capsys.readouterr().err == \
-        f"gossipd: warning: handler {script}: its first line needs a Unix line end, and no byte order mark\n"
+    assert (
+        capsys.readouterr().err
+        == f"gossipd: warning: handler {script}: its first line needs a Unix line end, and no byte order mark\n"
+    )
 
 
 SEEDS = '[join]\nseeds = ["{}:{}"]\n'
 
 
-@pytest.mark.parametrize(("content", "said"), [
-    ("# ours, K\xf6ln\n192.0.2.1, db1.example:7946 [2001:db8::1]\n", []), (None, [": No such file or directory"]),
-    ("# none\n", [": no addresses"]), ("- 192.0.2.1\n", [":1: '-' is not an address"]),
-    ("192.0.2.1\n127.032.040.002\n", [":2: '127.032.040.002' is not an address"]),
-    ("a\n<b>\n<c>\n<d>\n<e>\n<f>", [":2: '<b>' is not an address", ":3: '<c>' is not an address",
-                                   ":4: '<d>' is not an address", ": 2 more are not addresses"]),
-    ("192.0.2.1\n\x1a", [":2: '\\x1a' is not an address"]),
-    ("\xff\xfea\0", [": is UTF-16 text: save it as UTF-8"]),
-])
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        ("# ours, K\xf6ln\n192.0.2.1, db1.example:7946 [2001:db8::1]\n", []),
+        (None, [": No such file or directory"]),
+        ("# none\n", [": no addresses"]),
+        ("- 192.0.2.1\n", [":1: '-' is not an address"]),
+        ("192.0.2.1\n127.032.040.002\n", [":2: '127.032.040.002' is not an address"]),
+        (
+            "a\n<b>\n<c>\n<d>\n<e>\n<f>",
+            [
+                ":2: '<b>' is not an address",
+                ":3: '<c>' is not an address",
+                ":4: '<d>' is not an address",
+                ": 2 more are not addresses",
+            ],
+        ),
+        ("192.0.2.1\n\x1a", [":2: '\\x1a' is not an address"]),
+        ("\xff\xfea\0", [": is UTF-16 text: save it as UTF-8"]),
+    ],
+)
 def test_a_file_of_seeds_is_checked_and_what_is_wrong_named_with_its_line(tmp_path, capsys, content, said):
     seeds = tmp_path / "seeds"
     if content is not None:
@@ -201,7 +232,7 @@ def test_root_checks_as_the_services_user_and_finds_what_that_one_cannot_read(tm
     keys.chmod(0o600)
     (tmp_path / "x.toml").write_text(f"[encryption]\nkeyring_file = '{keys}'\n")
     command = ["--check", "--config", str(tmp_path / "x.toml")]
-    assert main(command) == 0       # there is no such user; and now everything is imported
+    assert main(command) == 0  # there is no such user; and now everything is imported
     capfd.readouterr()
     monkeypatch.setattr(checks, "SERVICE_USER", "nobody")
     said = "checking as nobody, the user of the service, who must be able to read the files\n"
@@ -220,11 +251,16 @@ def test_root_checks_as_the_services_user_and_finds_what_that_one_cannot_read(tm
 def test_handlers_of_other_users_are_checked_only_for_what_everybody_sees(tmp_path, capsys):
     (tmp_path / "a.sh").touch(0o100)
     script = "[[handler]]\nrun = '{}'\nuser = '{}'\n"
-    (tmp_path / "x.toml").write_text(script.format(tmp_path / "a.sh", "root") + script.format("x.sh", "no-such-user")
-                                     + script.format("/missing", "root"))
+    (tmp_path / "x.toml").write_text(
+        script.format(tmp_path / "a.sh", "root")
+        + script.format("x.sh", "no-such-user")
+        + script.format("/missing", "root")
+    )
     assert main(["--check", "--config", str(tmp_path)]) == 0
-    assert capsys.readouterr().err == ("gossipd: warning: handler x.sh: there is no user no-such-user\n"
-                                       "gossipd: warning: handler /missing: No such file or directory\n")
+    assert capsys.readouterr().err == (
+        "gossipd: warning: handler x.sh: there is no user no-such-user\n"
+        "gossipd: warning: handler /missing: No such file or directory\n"
+    )
 
 
 def test_a_credential_that_the_service_would_refuse_is_an_error(tmp_path, capsys, monkeypatch):
@@ -284,11 +320,15 @@ def test_a_pipe_for_a_file_is_one_line_with_its_name_and_the_exit_code_of_bad_se
     assert done.stderr == f"gossipd: {pipe}: is not a regular file\n"
 
 
-@pytest.mark.parametrize(("text", "right"), [
-    ('[node]\ntags = { a = "1,b=2" }', '{ "a" = "1", "b" = "2" }'),
-    ('[discovery]\ninterfaces = ["eth0, eth1"]', '["eth0", "eth1"]'),
-    ('[[handler]]\nrun = "true"\non = ["user:a,b"]', '["user:a", "user:b"]'),
-    ('[[handler]]\nrun = "true"\non = ["query:a, user:b,member-join"]', '["query:a", "user:b", "member-join"]')])
+@pytest.mark.parametrize(
+    ("text", "right"),
+    [
+        ('[node]\ntags = { a = "1,b=2" }', '{ "a" = "1", "b" = "2" }'),
+        ('[discovery]\ninterfaces = ["eth0, eth1"]', '["eth0", "eth1"]'),
+        ('[[handler]]\nrun = "true"\non = ["user:a,b"]', '["user:a", "user:b"]'),
+        ('[[handler]]\nrun = "true"\non = ["query:a, user:b,member-join"]', '["query:a", "user:b", "member-join"]'),
+    ],
+)
 def test_a_list_with_commas_is_a_warning_with_the_right_form(tmp_path, capsys, text, right):
     (tmp_path / "a.toml").write_text(text)
     assert main(["--check", "--config", str(tmp_path)]) == 0

@@ -28,7 +28,7 @@ def test_it_says_why_and_ends_at_once_with_a_code_of_its_own(caplog):
     loses_its_name(engine)
     assert engine.life.may_stop.is_set() and engine.life.exit_code == EXIT_NAME_LOST
     assert EXIT_NAME_LOST not in (0, 1, 2, 78)
-    record, = caplog.records
+    (record,) = caplog.records
     assert record.levelno == logging.ERROR
     assert record.getMessage().startswith(f"name conflict: {WHY}: stopping. Give this machine another name: ")
 

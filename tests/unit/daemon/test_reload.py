@@ -17,10 +17,10 @@ import trio
 
 from gossipd.client.trio import Client, ClientError, ConnectionLost
 from gossipd.config.schema import NEEDS_RESTART, SETTINGS
-from gossipd.config.source import Source
+from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost
 from gossipd.daemon import app
-from gossipd.daemon.access import Peer
+from gossipd.daemon.access import PeerCredentials
 from gossipd.daemon.check import read_settings
 from gossipd.daemon.frontend import Frontend, Running
 from gossipd.daemon.rpc import server
@@ -36,9 +36,11 @@ class Daemon(Frontend):
 
     def __init__(self, directory: Path, name: str = "ann") -> None:
         self.file, self.socket = directory / f"{name}.toml", directory / f"{name}.sock"
-        self._base = (f'node.name = "{name}"\nnetwork.bind = "127.0.0.1:0"\nnetwork.profile = "local"\n'
-                      f'rpc.socket = "{self.socket}"\nserf.leave_propagate_delay = "10ms"\n')
-        super().__init__(partial(read_settings, [str(self.file)], Source({})))
+        self._base = (
+            f'node.name = "{name}"\nnetwork.bind = "127.0.0.1:0"\nnetwork.profile = "local"\n'
+            f'rpc.socket = "{self.socket}"\nserf.leave_propagate_delay = "10ms"\n'
+        )
+        super().__init__(partial(read_settings, [str(self.file)], ConfigSource({})))
         self.running: Running
         self.code = -1
 
@@ -97,7 +99,8 @@ async def test_one_mistake_among_40_changes_is_named_and_nothing_changes(tmp_pat
         with pytest.raises(ClientError) as refused:
             await daemon.reload("\n".join([*lines[:20], "swim.gossip_nodse = 4", *lines[20:]]))
         assert str(refused.value) == (
-            f"{daemon.file}:26: swim.gossip_nodse: unknown setting; did you mean gossip_nodes?")
+            f"{daemon.file}:26: swim.gossip_nodse: unknown setting; did you mean gossip_nodes?"
+        )
         now = await client.stats()
         assert (now["tags"], now["event_handlers"]) == (before["tags"], before["event_handlers"]) == ({}, {})
         assert len(await client.settings()) == 5
@@ -113,8 +116,10 @@ async def test_what_needs_a_restart_is_listed_until_the_file_is_as_it_was(tmp_pa
         found = await daemon.reload('network.cluster = "shop"\nlog.level = "debug"\nrpc.auth_key = "deep"\n')
         assert (found.applied, found.needs_restart) == (["log.level"], ["network.cluster", "rpc.auth_key"])
         waiting = {one.name: (one.value, one.source) for one in await client.settings() if one.needs_restart}
-        assert waiting == {"network.cluster": ('"shop"', f"{daemon.file}:6"),
-                           "rpc.auth_key": ("(secret)", f"{daemon.file}:8")}
+        assert waiting == {
+            "network.cluster": ('"shop"', f"{daemon.file}:6"),
+            "rpc.auth_key": ("(secret)", f"{daemon.file}:8"),
+        }
         assert "cluster" not in (await client.stats())["serf"]
         found = await daemon.reload('log.level = "info"\n')
         assert (found.applied, found.needs_restart) == (["log.level"], [])
@@ -178,8 +183,9 @@ async def test_signals_do_what_the_settings_say_now_and_hup_reloads(tmp_path, ca
         async with running(tmp_path) as daemon:
             daemon.write("leave.on_terminate = true\nlog.format = 'json'")
             os.kill(os.getpid(), signal.SIGHUP)
-            await until(lambda: "settings reloaded, applied: leave.on_terminate; needs a restart: log.format"
-                        in caplog.text)
+            await until(
+                lambda: "settings reloaded, applied: leave.on_terminate; needs a restart: log.format" in caplog.text
+            )
             daemon.write("leave.on_terminat = false")
             os.kill(os.getpid(), signal.SIGHUP)
             await until(lambda: f"settings not reloaded: {daemon.file}:6: " in caplog.text)
@@ -199,7 +205,7 @@ async def test_a_lost_name_ends_the_daemon_or_not_as_the_settings_say_now(tmp_pa
 
 @in_real_time
 async def test_users_who_lose_a_right_are_disconnected_and_others_stay(tmp_path, monkeypatch):
-    monkeypatch.setattr(server, "peer_of", lambda sock: Peer(1, ANN, frozenset()))
+    monkeypatch.setattr(server, "peer_credentials", lambda sock: PeerCredentials(1, ANN, frozenset()))
     async with running(tmp_path, f'rpc.event = ["{ANN}"]') as daemon, daemon.client() as client:
         await client.send_event("x")
         settings = daemon.running.settings
@@ -275,9 +281,9 @@ async def test_tags_from_a_file_wait_for_a_restart_with_its_name(tmp_path):
 
 @in_real_time
 async def test_who_loses_rights_by_his_own_reload_is_told_before_he_is_disconnected(tmp_path, monkeypatch):
-    monkeypatch.setattr(server, "peer_of", lambda sock: Peer(1, ANN, frozenset()))
+    monkeypatch.setattr(server, "peer_credentials", lambda sock: PeerCredentials(1, ANN, frozenset()))
     async with running(tmp_path, f'rpc.admin = ["{ANN}"]') as daemon, daemon.client() as client:
-        daemon.socket.unlink()      # nobody else can connect any more, but rights are changed all the same
+        daemon.socket.unlink()  # nobody else can connect any more, but rights are changed all the same
         daemon.write(f'rpc.read = ["{ANN}"]')
         assert (await client.reload()).applied == ["rpc.read", "rpc.admin"]
         with pytest.raises(ConnectionLost):
@@ -302,7 +308,8 @@ async def reload_often(daemon: Daemon, times: int) -> None:
         found = await daemon.reload(
             f'swim.probe_interval = "{1 + number % 2}s"\nrpc.read = ["{number}"]\n'
             f'join.seeds = ["127.0.0.1:{number + 1}"]\n'
-            f'handler = [{{ run = "true #{number}" }}]\nnode.tags = {{ number = "{number}" }}')
+            f'handler = [{{ run = "true #{number}" }}]\nnode.tags = {{ number = "{number}" }}'
+        )
         assert {"rpc.read", "join.seeds", "handler", "node.tags"} <= {*found.applied} and not found.needs_restart
 
 

@@ -9,9 +9,9 @@ import trio
 
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
-from gossipd.config.source import Source
+from gossipd.config.source import ConfigSource
 from gossipd.daemon.check import read_settings
-from gossipd.daemon.settings import READ_TIMEOUT_S, WAITING_MAX, Settings
+from gossipd.daemon.settings import READ_TIMEOUT_S, WAITING_MAX, ConfigReloader
 from gossipd.errors import ConfigError
 from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
 
@@ -21,7 +21,7 @@ class Files:
 
     def __init__(self) -> None:
         self.there, self.reads = threading.Event(), 0
-        self.settings = Settings(Config(), read=self.read)
+        self.settings = ConfigReloader(Config(), read=self.read)
         self.settings.started.set()
 
     def read(self) -> Config:
@@ -79,7 +79,7 @@ async def test_reloads_follow_each_other_and_only_so_many_wait():
 
 @in_real_time
 async def test_a_defect_while_reading_ends_only_that_reload():
-    settings, defects, outcomes = Settings(Config(), read=lambda: Config().value("no", "such")), [], []
+    settings, defects, outcomes = ConfigReloader(Config(), read=lambda: Config().value("no", "such")), [], []
     settings.guard.report = defects.append
     settings.started.set()
     await settings.serve(lambda result, error: outcomes.append(error))
@@ -103,11 +103,13 @@ async def test_a_reload_tells_warnings_and_tags_that_a_client_has_changed(tmp_pa
     monkeypatch.setattr("gossipd.daemon.settings.in_thread", at_once)
     path = tmp_path / "x.toml"
     path.write_text('node.tags = {role = "web", dc = "eu"}\n[[handler]]\non = ["user:x"]\nrun = "/nowhere/x.sh"\n')
-    settings = Settings(Config(), read=lambda: read_settings([str(path)], Source({})))
+    settings = ConfigReloader(Config(), read=lambda: read_settings([str(path)], ConfigSource({})))
     settings.started.set()
     settings.tags = lambda: {"role": "db", "more": "1"}
     changes = await settings.reload()
-    assert changes.warnings == ["handler /nowhere/x.sh: No such file or directory",
-                                f"{path}:1: node.tags: a client has set role=db, no dc"]
+    assert changes.warnings == [
+        "handler /nowhere/x.sh: No such file or directory",
+        f"{path}:1: node.tags: a client has set role=db, no dc",
+    ]
     changed = {row["Name"]: row["Changed"] for row in settings.report()}
     assert changed["node.tags"] == "a client has set role=db, no dc"

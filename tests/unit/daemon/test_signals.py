@@ -12,7 +12,7 @@ from gossipd.config.schema import Config, LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.core.effects import Reply
 from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings import ConfigReloader
 from gossipd.daemon.signals import SIGNALS, on_signal, run_signals
 from tests.support.fakenode import refusing
 from tests.support.virtual import in_real_time
@@ -37,8 +37,9 @@ def state(life: Lifecycle) -> str:
     return LEFT if life.has_left else STOPS
 
 
-@pytest.mark.parametrize("number, setting, outcome", [
-    (INT, True, LEAVES), (INT, False, STOPS), (TERM, True, LEAVES), (TERM, False, STOPS)])
+@pytest.mark.parametrize(
+    "number, setting, outcome", [(INT, True, LEAVES), (INT, False, STOPS), (TERM, True, LEAVES), (TERM, False, STOPS)]
+)
 def test_int_and_term_leave_or_stop_as_configured(number, setting, outcome):
     assert send(an_engine(), number, on_interrupt=setting, on_terminate=setting) == outcome
 
@@ -91,10 +92,10 @@ def test_a_signal_during_a_leave_by_rpc_stops_at_once():
 async def test_real_signals_arrive():
     engine = an_engine()
     with trio.open_signal_receiver(*SIGNALS) as signals:
-        os.kill(os.getpid(), HUP)       # before anybody listens: they wait
+        os.kill(os.getpid(), HUP)  # before anybody listens: they wait
         os.kill(os.getpid(), TERM)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_signals, engine, signals, Settings(Config()))
+            nursery.start_soon(run_signals, engine, signals, ConfigReloader(Config()))
             await engine.life.may_stop.wait()
             nursery.cancel_scope.cancel()
     assert state(engine.life) == STOPS

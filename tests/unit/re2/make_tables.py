@@ -38,8 +38,9 @@ begin at the target.
 def values(database: dict[str, Any], name: str) -> Iterator[tuple[int, Any, int]]:
     """Each code point of Unicode 13, the value of the property for its range, and its offset in that range."""
     edges = list(map(int, database["present"]))
-    present = {point for low, end in zip(edges[::2], edges[1::2] + [0x110000], strict=False)
-               for point in range(low, end)}
+    present = {
+        point for low, end in zip(edges[::2], edges[1::2] + [0x110000], strict=False) for point in range(low, end)
+    }
     starts, found = database[name][:2]
     changed = CHANGED_SINCE[database["version"]].get(name, {})
     for (low, end), value in zip(pairwise([*map(int, starts), 0x110000]), found, strict=True):
@@ -54,7 +55,7 @@ def classes(database: dict[str, Any], name: str) -> Iterator[str]:
             own[-1] += 1
         else:
             own += point, point + 1
-    for value in sorted(edges.keys() - {"Cn", "Unknown"}):      # Go has no class for what is unassigned
+    for value in sorted(edges.keys() - {"Cn", "Unknown"}):  # Go has no class for what is unassigned
         yield literal(f'    "{value}": ', [f"{end - low:x}" for low, end in pairwise(edges[value])]) + ","
 
 

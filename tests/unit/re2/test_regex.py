@@ -16,8 +16,11 @@ from gossipd.re2.parser import RegexError
 from tests.support.paths import ROOT
 
 FILTERS = ROOT / "tests/vectors" / "serf" / "filters.json"
-TAG_CASES = [case for case in json.loads(FILTERS.read_text())["cases"]
-             if len(case["decoded"]) == 1 and isinstance(case["decoded"][0], dict) and "Tag" in case["decoded"][0]]
+TAG_CASES = [
+    case
+    for case in json.loads(FILTERS.read_text())["cases"]
+    if len(case["decoded"]) == 1 and isinstance(case["decoded"][0], dict) and "Tag" in case["decoded"][0]
+]
 
 
 def cpu_now() -> float:
@@ -36,22 +39,64 @@ def test_tag_filters_match_as_the_serf_library_matches_them(case):
     try:
         result = matches(wanted.get("Expr", ""), case["node_tags"].get(wanted["Tag"], ""))
     except RegexError:
-        result = False      # Serf: an expression that does not compile matches nothing
+        result = False  # Serf: an expression that does not compile matches nothing
     assert result == case["match"]
 
 
 # --- against Python's re: pairs of the same expression in both dialects ---
+
 
 def both(*same: str) -> st.SearchStrategy[tuple[str, str]]:
     return st.sampled_from(same).map(lambda text: (text, text))
 
 
 ATOMS = st.one_of(
-    both("a", "b", "0", "_", "-", " ", r"\n", ".", r"\.", r"\d", r"\D", r"\w", r"\W", r"\S", "[ab]", "[^ab]", "[a-c0]",
-         r"[\d_]", r"[^\w-]", "[]a]", "[a-]", "^", r"\b", r"\x61", r"\A", "()", "(?i:A)", "(?i:[A-B])", "(?s:.)",
-         "(?m:^)", "(?m:$)", "(?:)"),
-    st.sampled_from([("$", r"\Z"), (r"\z", r"\Z"), ("[[:alpha:]]", "[a-zA-Z]"), ("[[:^digit:]]", "[^0-9]"),
-                     (r"\Qa.\E", r"a\."), (r"\pL", "[A-Za-z]"), (r"\PL", "[^A-Za-z]"), (r"[\pN-]", r"[\d-]")]),
+    both(
+        "a",
+        "b",
+        "0",
+        "_",
+        "-",
+        " ",
+        r"\n",
+        ".",
+        r"\.",
+        r"\d",
+        r"\D",
+        r"\w",
+        r"\W",
+        r"\S",
+        "[ab]",
+        "[^ab]",
+        "[a-c0]",
+        r"[\d_]",
+        r"[^\w-]",
+        "[]a]",
+        "[a-]",
+        "^",
+        r"\b",
+        r"\x61",
+        r"\A",
+        "()",
+        "(?i:A)",
+        "(?i:[A-B])",
+        "(?s:.)",
+        "(?m:^)",
+        "(?m:$)",
+        "(?:)",
+    ),
+    st.sampled_from(
+        [
+            ("$", r"\Z"),
+            (r"\z", r"\Z"),
+            ("[[:alpha:]]", "[a-zA-Z]"),
+            ("[[:^digit:]]", "[^0-9]"),
+            (r"\Qa.\E", r"a\."),
+            (r"\pL", "[A-Za-z]"),
+            (r"\PL", "[^A-Za-z]"),
+            (r"[\pN-]", r"[\d-]"),
+        ]
+    ),
 )
 EMPTY_WIDTH = {"^", r"\b", r"\A", "(?m:^)", "(?m:$)", r"\Z"}
 REPEATS = ("*", "+", "?", "{2}", "{0,2}", "{1,}", "*?", "+?", "??", "{1,2}?", "{0}")
@@ -63,8 +108,7 @@ def larger(inner: st.SearchStrategy[tuple[str, str]]) -> st.SearchStrategy[tuple
         pairs.map(lambda p: (p[0][0] + p[1][0], p[0][1] + p[1][1])),
         pairs.map(lambda p: (f"(?:{p[0][0]}|{p[1][0]})", f"(?:{p[0][1]}|{p[1][1]})")),
         pairs.map(lambda p: (f"{p[0][0]}|{p[1][0]}", f"{p[0][1]}|{p[1][1]}")),
-        st.tuples(inner, st.sampled_from(REPEATS)).map(
-            lambda p: (f"(?:{p[0][0]}){p[1]}", f"(?:{p[0][1]}){p[1]}")),
+        st.tuples(inner, st.sampled_from(REPEATS)).map(lambda p: (f"(?:{p[0][0]}){p[1]}", f"(?:{p[0][1]}){p[1]}")),
         st.tuples(inner, st.sampled_from(REPEATS)).map(lambda p: (f"({p[0][0]}){p[1]}", f"({p[0][1]}){p[1]}")),
     )
 
@@ -87,30 +131,98 @@ def test_any_text_is_an_expression_or_a_regex_error(pattern, text):
 
 # --- single facts ---
 
-@pytest.mark.parametrize("pattern", [
-    "(", ")", "a)", "[", "[a", "[b-a]", "*", "a**", "a+*", "a{2}{3}", "(*)", "a|*", "{2}", "(?=a)", "(?!a)", "(?<=a)",
-    r"(a)\1", r"\Z", r"\8", r"\y", "\\", "a{1001}", "a{3,2}", "(?:a{100}){100}", "[[:nope:]]", r"\p{Nope}",
-    r"\pX", "(?P<>a)", "(?z)a", "(?", "(?i", r"\x{110000}", r"\xg0", "a\udc80",
-])
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "(",
+        ")",
+        "a)",
+        "[",
+        "[a",
+        "[b-a]",
+        "*",
+        "a**",
+        "a+*",
+        "a{2}{3}",
+        "(*)",
+        "a|*",
+        "{2}",
+        "(?=a)",
+        "(?!a)",
+        "(?<=a)",
+        r"(a)\1",
+        r"\Z",
+        r"\8",
+        r"\y",
+        "\\",
+        "a{1001}",
+        "a{3,2}",
+        "(?:a{100}){100}",
+        "[[:nope:]]",
+        r"\p{Nope}",
+        r"\pX",
+        "(?P<>a)",
+        "(?z)a",
+        "(?",
+        "(?i",
+        r"\x{110000}",
+        r"\xg0",
+        "a\udc80",
+    ],
+)
 def test_what_go_refuses_is_refused(pattern):
     with pytest.raises(RegexError):
         Regex(pattern)
 
 
-@pytest.mark.parametrize(("pattern", "text", "expected"), [
-    ("^web$", "web", True), ("^web$", "web\n", False), ("web", "my web", True), ("^web", "webs", True),
-    ("web$", "cobweb", True), ("web$", "webs", False), ("", "", True), ("^$", "", True), ("^$", "a", False),
-    ("^alive|failed$", "alive and well", True), ("^alive|failed$", "it failed", True),
-    ("^alive|failed$", "left", False), ("(?i)WEB", "web", True),
-    ("a(?i)b", "AB", False), ("a(?i)b|c", "C", True), ("(?i-i:A)", "a", False),
-    ("(?i)é", "É", True), ("(?i)k", "\u212a", True), ("a{,2}", "a{,2}", True), ("a{", "a{", True),
-    ("a{1,b}", "a{1,b}", True), (r"\Q*a", "*a", True),
-    (r"\Qa\E+b", "aab", True), (r"^\x{1F600}$", "😀", True), (r"\101", "A", True),
-    (r"\pL", "é", True), (r"^\p{Lu}\P{Lu}$", "Éa", True), (r"^\p{^Lu}$", "A", False), ("[[:^alpha:]]", "a", False),
-    ("[[:word:]-]", "-", True), ("[^a]", "\n", True), (".", "\n", False), ("(?s).", "\n", True), (r"\s", "\v", False),
-    ("(?P<role>web)", "web", True), ("[[a]", "[", True), (r"\B", "", True), (r"(|a)+$", "aa", True),
-    ("w{0}$", "", True), ("(?m)^b$", "a\nb\nc", True), ("(?m)^b", "ab", False), ("(?m)a$", "ab", False),
-])
+@pytest.mark.parametrize(
+    ("pattern", "text", "expected"),
+    [
+        ("^web$", "web", True),
+        ("^web$", "web\n", False),
+        ("web", "my web", True),
+        ("^web", "webs", True),
+        ("web$", "cobweb", True),
+        ("web$", "webs", False),
+        ("", "", True),
+        ("^$", "", True),
+        ("^$", "a", False),
+        ("^alive|failed$", "alive and well", True),
+        ("^alive|failed$", "it failed", True),
+        ("^alive|failed$", "left", False),
+        ("(?i)WEB", "web", True),
+        ("a(?i)b", "AB", False),
+        ("a(?i)b|c", "C", True),
+        ("(?i-i:A)", "a", False),
+        ("(?i)é", "É", True),
+        ("(?i)k", "\u212a", True),
+        ("a{,2}", "a{,2}", True),
+        ("a{", "a{", True),
+        ("a{1,b}", "a{1,b}", True),
+        (r"\Q*a", "*a", True),
+        (r"\Qa\E+b", "aab", True),
+        (r"^\x{1F600}$", "😀", True),
+        (r"\101", "A", True),
+        (r"\pL", "é", True),
+        (r"^\p{Lu}\P{Lu}$", "Éa", True),
+        (r"^\p{^Lu}$", "A", False),
+        ("[[:^alpha:]]", "a", False),
+        ("[[:word:]-]", "-", True),
+        ("[^a]", "\n", True),
+        (".", "\n", False),
+        ("(?s).", "\n", True),
+        (r"\s", "\v", False),
+        ("(?P<role>web)", "web", True),
+        ("[[a]", "[", True),
+        (r"\B", "", True),
+        (r"(|a)+$", "aa", True),
+        ("w{0}$", "", True),
+        ("(?m)^b$", "a\nb\nc", True),
+        ("(?m)^b", "ab", False),
+        ("(?m)a$", "ab", False),
+    ],
+)
 def test_one_expression_at_a_time(pattern, text, expected):
     assert matches(pattern, text) is expected
 
@@ -135,8 +247,11 @@ def test_work_is_bounded_and_then_refused():
     assert process_time() - began < 2.0
 
 
-@pytest.mark.parametrize("some_class", ["[" + "!#%&*,;<=>@_`~" * 270 + "]", "[" + r"\w" * 1900 + "]",
-                                        "[" + "[:^alpha:]" * 300 + "]"], ids=len)
+@pytest.mark.parametrize(
+    "some_class",
+    ["[" + "!#%&*,;<=>@_`~" * 270 + "]", "[" + r"\w" * 1900 + "]", "[" + "[:^alpha:]" * 300 + "]"],
+    ids=len,
+)
 def test_large_classes_count_as_the_work_that_they_are(some_class):
     pattern = f"(?i)(?:{some_class}?){{1000}}Q"
     began = cpu_now()
@@ -147,8 +262,10 @@ def test_large_classes_count_as_the_work_that_they_are(some_class):
     assert process_time() - began < 0.2
 
 
-@given(st.lists(st.tuples(st.characters(max_codepoint=300), st.characters(max_codepoint=300)), min_size=1),
-       st.characters(max_codepoint=300))
+@given(
+    st.lists(st.tuples(st.characters(max_codepoint=300), st.characters(max_codepoint=300)), min_size=1),
+    st.characters(max_codepoint=300),
+)
 def test_a_class_of_any_spans_has_what_one_of_them_has(pairs, c):
     spans = [(min(pair), max(pair)) for pair in pairs]
     written = "".join(f"\\x{{{ord(low):x}}}-\\x{{{ord(high):x}}}" for low, high in spans)
@@ -170,11 +287,25 @@ def test_size_and_depth_are_bounded():
             Regex(pattern)
 
 
-@pytest.mark.parametrize("pattern", [
-    "(" * 98 + "a{1000}" * 95 + ")" * 98, "(|" * 490 + "a{1000}" * 8 + ")" * 490,
-    "(?:" * 800 + "a{1000}" * 8 + ")*" * 800, "(?:a{1000}){0}" * 290, "a{" + "1" * 4000, "[" + "[:" * 2000,
-], ids=["a large part in many groups", "in many alternatives", "in many repetitions", "large parts that are dropped",
-        "a count that never ends", "names of classes that never end"])
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "(" * 98 + "a{1000}" * 95 + ")" * 98,
+        "(|" * 490 + "a{1000}" * 8 + ")" * 490,
+        "(?:" * 800 + "a{1000}" * 8 + ")*" * 800,
+        "(?:a{1000}){0}" * 290,
+        "a{" + "1" * 4000,
+        "[" + "[:" * 2000,
+    ],
+    ids=[
+        "a large part in many groups",
+        "in many alternatives",
+        "in many repetitions",
+        "large parts that are dropped",
+        "a count that never ends",
+        "names of classes that never end",
+    ],
+)
 def test_reading_an_expression_takes_no_longer_than_its_work_allows(pattern):
     began = cpu_now()
     try:

@@ -62,6 +62,7 @@ def test_the_log_waits_until_it_may_be_seen_and_output_does_not(console):
 
 # syslog
 
+
 @pytest.fixture
 def devlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
     path = str(tmp_path / "log")
@@ -72,15 +73,25 @@ def devlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.s
         yield listener
 
 
-@pytest.mark.parametrize("facility, level, priority", [
-    ("LOCAL0", logging.INFO, 133), ("LOCAL0", logging.ERROR, 131), ("LOCAL7", logging.WARNING, 188),
-    ("daemon", logging.INFO, 29), ("KERN", logging.DEBUG, 6)])
+@pytest.mark.parametrize(
+    "facility, level, priority",
+    [
+        ("LOCAL0", logging.INFO, 133),
+        ("LOCAL0", logging.ERROR, 131),
+        ("LOCAL7", logging.WARNING, 188),
+        ("daemon", logging.INFO, 29),
+        ("KERN", logging.DEBUG, 6),
+    ],
+)
 def test_syslog_gets_datagrams_without_time_and_level(logger, devlog, facility, level, priority):
     logger.addHandler(Syslog(facility))
     agent.log(level, "Received event: member-join")
     line = devlog.recv(1000).decode()
-    assert re.fullmatch(rf"<{priority}>\w{{3}} [ \d]\d \d\d:\d\d:\d\d serf\[{os.getpid()}\]: "
-                        r"agent: Received event: member-join\n", line)
+    assert re.fullmatch(
+        rf"<{priority}>\w{{3}} [ \d]\d \d\d:\d\d:\d\d serf\[{os.getpid()}\]: "
+        r"agent: Received event: member-join\n",
+        line,
+    )
 
 
 def test_syslog_that_goes_away_is_no_harm(logger, devlog):

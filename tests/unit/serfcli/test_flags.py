@@ -10,41 +10,47 @@ from gossipd.serfcli.output import Failed
 KINDS = {"text": TEXT, "on": SWITCH, "list": LIST, "more": f"{LIST}:list", "whole": WHOLE, "time": DURATION}
 
 
-@pytest.mark.parametrize("argv, given, words", [
-    (["-text=a", "x"], {"text": "a"}, ["x"]),
-    (["--text", "a"], {"text": "a"}, []),
-    (["-text", "-on"], {"text": "-on"}, []),
-    (["-text="], {"text": ""}, []),
-    (["-text=a=b"], {"text": "a=b"}, []),
-    (["-text=a", "-text=b"], {"text": "b"}, []),
-    (["-on", "true"], {"on": True}, ["true"]),
-    (["-on=f", "-on=T"], {"on": True}, []),
-    (["-list=a", "-more", "b", "-list=c"], {"list": ["a", "b", "c"]}, []),
-    (["x", "-on"], {}, ["x", "-on"]),
-    (["--", "-on"], {}, ["-on"]),
-    (["-", "-on"], {}, ["-", "-on"]),
-    (["", "-on"], {}, ["", "-on"]),
-    (["-whole=-10"], {"whole": -10}, []),
-    (["-time=1m30s"], {"time": 90.0}, []),
-])
+@pytest.mark.parametrize(
+    "argv, given, words",
+    [
+        (["-text=a", "x"], {"text": "a"}, ["x"]),
+        (["--text", "a"], {"text": "a"}, []),
+        (["-text", "-on"], {"text": "-on"}, []),
+        (["-text="], {"text": ""}, []),
+        (["-text=a=b"], {"text": "a=b"}, []),
+        (["-text=a", "-text=b"], {"text": "b"}, []),
+        (["-on", "true"], {"on": True}, ["true"]),
+        (["-on=f", "-on=T"], {"on": True}, []),
+        (["-list=a", "-more", "b", "-list=c"], {"list": ["a", "b", "c"]}, []),
+        (["x", "-on"], {}, ["x", "-on"]),
+        (["--", "-on"], {}, ["-on"]),
+        (["-", "-on"], {}, ["-", "-on"]),
+        (["", "-on"], {}, ["", "-on"]),
+        (["-whole=-10"], {"whole": -10}, []),
+        (["-time=1m30s"], {"time": 90.0}, []),
+    ],
+)
 def test_flags_are_read_as_go_reads_them(argv, given, words):
     flags = parse_flags(KINDS, argv)
     assert (flags.given, flags.words) == (given, words)
 
 
-@pytest.mark.parametrize("argv, text", [
-    (["-bogus"], "flag provided but not defined: -bogus"),
-    (["---text"], "bad flag syntax: ---text"),
-    (["-=x"], "bad flag syntax: -=x"),
-    (["-text"], "flag needs an argument: -text"),
-    (["-on="], 'invalid boolean value "" for -on: parse error'),
-    (["-on=yes"], 'invalid boolean value "yes" for -on: parse error'),
-    (["-whole=x"], 'invalid value "x" for flag -whole: parse error'),
-    (["-whole=99999999999999999999"], 'invalid value "99999999999999999999" for flag -whole: parse error'),
-    (["-time=5"], 'invalid value "5" for flag -time: parse error'),
-    (["-h=false"], ""),
-    (["-help"], ""),
-])
+@pytest.mark.parametrize(
+    "argv, text",
+    [
+        (["-bogus"], "flag provided but not defined: -bogus"),
+        (["---text"], "bad flag syntax: ---text"),
+        (["-=x"], "bad flag syntax: -=x"),
+        (["-text"], "flag needs an argument: -text"),
+        (["-on="], 'invalid boolean value "" for -on: parse error'),
+        (["-on=yes"], 'invalid boolean value "yes" for -on: parse error'),
+        (["-whole=x"], 'invalid value "x" for flag -whole: parse error'),
+        (["-whole=99999999999999999999"], 'invalid value "99999999999999999999" for flag -whole: parse error'),
+        (["-time=5"], 'invalid value "5" for flag -time: parse error'),
+        (["-h=false"], ""),
+        (["-help"], ""),
+    ],
+)
 def test_what_cannot_be_read_is_told_in_gos_words(argv, text):
     with pytest.raises(FlagError) as caught:
         parse_flags(KINDS, argv)

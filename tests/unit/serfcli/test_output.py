@@ -9,9 +9,8 @@ from gossipd.serfcli.output import columns, say_json
 
 def test_columns_leave_blanks_behind_the_last_cell_but_not_at_the_very_end():
     assert columns(["a|1.2.3.4:5|alive|", "bcd|1.2.3.4:55|alive|x=y", "c|1|failed|"]) == (
-        "a    1.2.3.4:5   alive   \n"
-        "bcd  1.2.3.4:55  alive   x=y\n"
-        "c    1           failed")
+        "a    1.2.3.4:5   alive   \nbcd  1.2.3.4:55  alive   x=y\nc    1           failed"
+    )
 
 
 def test_a_bar_in_a_name_makes_a_column_and_widths_count_characters():

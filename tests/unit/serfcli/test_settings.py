@@ -31,13 +31,34 @@ def a_file(path: Path, **values: object) -> str:
 
 
 def test_flags_alone():
-    made = config("-node=a", "-bind=127.0.0.1", "-tag", "a=1", "-tag=b=x=y", "-role=web", "-profile=wan",
-                  "-snapshot=/x", "-rejoin", "-disable-compression", "-protocol=4", "-broadcast-timeout=7s",
-                  f"-encrypt={KEY}", "-discover=c", "-replay", "ignored", "-node=b")
+    made = config(
+        "-node=a",
+        "-bind=127.0.0.1",
+        "-tag",
+        "a=1",
+        "-tag=b=x=y",
+        "-role=web",
+        "-profile=wan",
+        "-snapshot=/x",
+        "-rejoin",
+        "-disable-compression",
+        "-protocol=4",
+        "-broadcast-timeout=7s",
+        f"-encrypt={KEY}",
+        "-discover=c",
+        "-replay",
+        "ignored",
+        "-node=b",
+    )
     assert (made.node.name, made.network.bind, made.network.profile) == ("a", "127.0.0.1", "wan")
     assert made.core == {
-        "serf.tags": {"a": "1", "b": "x=y", "role": "web"}, "swim.compress": False, "serf.protocol": 4,
-        "serf.rejoin_after_leave": True, "serf.broadcast_timeout_s": 7.0, "serf.user_first_at_once": False}
+        "serf.tags": {"a": "1", "b": "x=y", "role": "web"},
+        "swim.compress": False,
+        "serf.protocol": 4,
+        "serf.rejoin_after_leave": True,
+        "serf.broadcast_timeout_s": 7.0,
+        "serf.user_first_at_once": False,
+    }
     assert (made.snapshot.path, made.encryption.key, made.discovery.cluster) == ("/x", KEY_BYTES, "c")
     assert made.join.replay and made.join.seeds == ()
 
@@ -49,17 +70,31 @@ def test_without_flags_an_agent_is_where_serfs_is_found():
 
 
 def test_later_files_and_flags_win_but_nothing_is_taken_back(tmp_path):
-    a_file(tmp_path / "1.json", node_name="one", leave_on_terminate=True, tags={"a": "1", "b": "1"}, start_join=["x"],
-           retry_max_attempts=3)
-    a_file(tmp_path / "2.json", NODE_NAME="two", leave_on_terminate=False, tags={"b": "2"}, start_join=["y"],
-           retry_max_attempts=0, event_handlers=["a.sh"], retry_join=["r"])
+    a_file(
+        tmp_path / "1.json",
+        node_name="one",
+        leave_on_terminate=True,
+        tags={"a": "1", "b": "1"},
+        start_join=["x"],
+        retry_max_attempts=3,
+    )
+    a_file(
+        tmp_path / "2.json",
+        NODE_NAME="two",
+        leave_on_terminate=False,
+        tags={"b": "2"},
+        start_join=["y"],
+        retry_max_attempts=0,
+        event_handlers=["a.sh"],
+        retry_join=["r"],
+    )
     (tmp_path / "3.txt").write_text("not read")
     chosen = read([f"-config-dir={tmp_path}", "-join=z", "-tag=c=3", "-event-handler=user=b.sh"])
     made = chosen.config
     assert (made.node.name, made.leave.on_terminate, made.join.retry_max) == ("two", True, 3)
     assert made.serf_config().tags == {"a": "1", "b": "2", "c": "3"}
     assert (chosen.start_join, made.join.seeds) == (["x", "y", "z"], ("r",))
-    assert [hook.script for hook in made.hooks] == ["a.sh", "b.sh"]
+    assert [handler.script for handler in made.handlers] == ["a.sh", "b.sh"]
 
 
 def test_the_order_on_the_command_line_is_the_order_of_files_and_directories(tmp_path):
@@ -76,17 +111,20 @@ def test_compression_is_only_switched_off_by_the_flag(tmp_path):
     assert not config("-disable-compression").core["swim.compress"]
 
 
-@pytest.mark.parametrize("flags, text", [
-    (["-tag", "x"], "Error: Invalid tag: 'x'"),
-    (["-retry-interval=10"], "-retry-interval: expected a duration"),
-    (["-event-handler=bogus=x.sh"], "-event-handler: Invalid event script: Event 'bogus' invoking 'x.sh'"),
-    (["-bind=127.0.0.1:99999"], "-bind: expected an address"),
-    (["-encrypt=zzz!"], "-encrypt: expected 16, 24 or 32 bytes in base64"),
-    (["-profile=fast"], "-profile: expected one of"),
-    (["-tags-file=x", "-tag", "a=b"], "-tags-file: cannot be combined with tags"),
-    (["-keyring-file=x", f"-encrypt={KEY}"], "-keyring-file: cannot be combined with encrypt_key"),
-    (["-config-file=/dev/zero"], "/dev/zero: is not a regular file"),
-])
+@pytest.mark.parametrize(
+    "flags, text",
+    [
+        (["-tag", "x"], "Error: Invalid tag: 'x'"),
+        (["-retry-interval=10"], "-retry-interval: expected a duration"),
+        (["-event-handler=bogus=x.sh"], "-event-handler: Invalid event script: Event 'bogus' invoking 'x.sh'"),
+        (["-bind=127.0.0.1:99999"], "-bind: expected an address"),
+        (["-encrypt=zzz!"], "-encrypt: expected 16, 24 or 32 bytes in base64"),
+        (["-profile=fast"], "-profile: expected one of"),
+        (["-tags-file=x", "-tag", "a=b"], "-tags-file: cannot be combined with tags"),
+        (["-keyring-file=x", f"-encrypt={KEY}"], "-keyring-file: cannot be combined with encrypt_key"),
+        (["-config-file=/dev/zero"], "/dev/zero: is not a regular file"),
+    ],
+)
 def test_what_is_wrong_is_told_with_the_flag(flags, text):
     assert refusal(*flags).startswith(text)
 

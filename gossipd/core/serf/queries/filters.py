@@ -12,10 +12,10 @@ from gossipd.text import to_text
 
 NODES = b"\x00"
 TAG = b"\x01"
-NAMES_MAX = 4096                # in one node filter
-TAG_FILTERS_MAX = 8             # in a received query: more never match
-PATTERN_CHARS_MAX = 1024        # of each of these: by default a whole query has at most 1024 bytes
-PROGRAM_MAX = 2100              # instructions of each: a dozen is usual, `x{0,1000}` needs 2001
+NAMES_MAX = 4096  # in one node filter
+TAG_FILTERS_MAX = 8  # in a received query: more never match
+PATTERN_CHARS_MAX = 1024  # of each of these: by default a whole query has at most 1024 bytes
+PROGRAM_MAX = 2100  # instructions of each: a dozen is usual, `x{0,1000}` needs 2001
 WORK_MAX = 20_000
 """Steps (see re2/machine.py) for all expressions of a query: 5 to 20 ms."""
 
@@ -37,10 +37,10 @@ class Filters:
     def __init__(self, filters: Iterable[bytes] | None, work_max: int = WORK_MAX) -> None:
         """`work_max`: steps for all expressions and all calls of `match`."""
         self._work_max, self._work = work_max, Work(work_max)
-        self.uncertain = False      # a filter was refused that other nodes may accept: nobody matches
+        self.uncertain = False  # a filter was refused that other nodes may accept: nobody matches
         self._names: list[dict[str, None]] = []
-        self._tags: list[tuple[str, str]] = []      # tag, expression
-        self._compiled: list[Regex] = []            # the first of these expressions
+        self._tags: list[tuple[str, str]] = []  # tag, expression
+        self._compiled: list[Regex] = []  # the first of these expressions
         for one in filters or ():
             try:
                 self._add(one)

@@ -19,16 +19,16 @@ from gossipd.core.serf.local_node import LocalNode, still_alive
 from gossipd.core.serf.messages import LeaveIntent, decode
 from gossipd.core.serf.queries.responder import PING, ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.serf.rejoin import Search
+from gossipd.core.serf.rejoin import Rejoiner
 from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 
-FORGOTTEN = b"\x01"                 # the response; an empty one: the member is still listed
-REQUESTS_MAX = 10                   # for one command: a leaving member has 6 s to refute the prune
+FORGOTTEN = b"\x01"  # the response; an empty one: the member is still listed
+REQUESTS_MAX = 10  # for one command: a leaving member has 6 s to refute the prune
 REQUEST_PAUSE_S = 1.0
-AGAIN_MAX = 32                      # members pruned again at once; others follow after later push/pulls
+AGAIN_MAX = 32  # members pruned again at once; others follow after later push/pulls
 AGAIN_S = 2.0
 """Before a prune is broadcast again, 1 to 2 times this: a member that is alive after all joins first, and one of the
 nodes that noticed the same is first."""
@@ -37,12 +37,20 @@ nodes that noticed the same is first."""
 class Forgetter:
     """`receive` handles a prune like one that this source broadcast."""
 
-    def __init__(self, roster: Roster, local: LocalNode, queries: Queries, responder: Responder,
-                 timers: TimerQueue[Hashable], rng: Random,
-                 search: Search, receive: Callable[[bytes, Address, float, list[Effect]], None]) -> None:
+    def __init__(
+        self,
+        roster: Roster,
+        local: LocalNode,
+        queries: Queries,
+        responder: Responder,
+        timers: TimerQueue[Hashable],
+        rng: Random,
+        search: Rejoiner,
+        receive: Callable[[bytes, Address, float, list[Effect]], None],
+    ) -> None:
         self._roster, self._local, self._queries, self._responder = roster, local, queries, responder
         self._timers, self._rng, self._search, self._receive = timers, rng, search, receive
-        self._again: dict[str, int] = {}        # names to prune again, and the time of the last prune
+        self._again: dict[str, int] = {}  # names to prune again, and the time of the last prune
         responder.internal[PING] = self.on_ping
 
     # for users
@@ -59,7 +67,7 @@ class Forgetter:
     def _request(self, name: str, id: int, number: int, now: float, out: list[Effect]) -> None:
         member = self._roster.table.get(name)
         if member is not None and member.status is ALIVE:
-            out.append(Reply(id, error=still_alive(name)))       # it has returned before a further request
+            out.append(Reply(id, error=still_alive(name)))  # it has returned before a further request
             return
         outcome, listed = ForgetOutcome(), []
 
@@ -71,14 +79,14 @@ class Forgetter:
         def over(result: QueryOutcome, now: float, out: list[Effect]) -> None:
             member = self._roster.table.get(name)
             if member is not None and member.status is ALIVE:
-                out.append(Reply(id, error=still_alive(name)))       # it has refuted the prune
+                out.append(Reply(id, error=still_alive(name)))  # it has refuted the prune
             elif listed and number < REQUESTS_MAX:
                 self._timers.set((self._request, name, id, number + 1), now + REQUEST_PAUSE_S)
             else:
                 outcome.silent = result.silent or []
                 out.append(Reply(id, outcome))
 
-        self._search.forget(name)       # this node ignores its own prune when it receives it
+        self._search.forget(name)  # this node ignores its own prune when it receives it
         request = StartQuery(PING, self._local.end(name, now, out), ack=True, early=True)
         try:
             self._queries.send(request, responded, over, now, out)
@@ -113,6 +121,6 @@ class Forgetter:
         names, self._again = self._again, {}
         for name, ltime in names.items():
             pruned = self._roster.pruned.get(name)
-            if pruned is not None and pruned.ltime == ltime:    # else it has joined, or another node was first
+            if pruned is not None and pruned.ltime == ltime:  # else it has joined, or another node was first
                 out.append(Notice(INFO, f"a node that was cut off still listed a pruned member, pruning again {name=}"))
                 self._local.end(name, now, out)

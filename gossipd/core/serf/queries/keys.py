@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import ERROR, INFO, Effect, Notice, Reply
-from gossipd.core.serf.change_queue import ChangeQueue, Kept, Save
+from gossipd.core.serf.change_queue import ChangeQueue, OnSaved, Save
 from gossipd.core.serf.messages import (
     KeyResponse,
     QueryResponse,
@@ -18,7 +18,7 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.queries.responder import INTERNAL, ReceivedQuery, Responder, sends_plaintext
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.wire.secure import KEY_SIZES, Keyring
 from gossipd.errors import CommandError, WireError
 
@@ -26,7 +26,7 @@ INSTALL, USE, REMOVE, LIST = "install", "use", "remove", "list"
 QUERY_OF = {INSTALL: "_serf_install-key", USE: "_serf_use-key", REMOVE: "_serf_remove-key", LIST: "_serf_list-keys"}
 ACTION_OF = {query: action for action, query in QUERY_OF.items()}
 FAILED_TO = {INSTALL: "install key", USE: "change primary key", REMOVE: "remove key"}
-LISTED_BYTES_MIN = 25               # a listed key is no shorter than this
+LISTED_BYTES_MIN = 25  # a listed key is no shorter than this
 NOT_IN_PLAINTEXT = "keys are not sent in plaintext: this node has verify_outgoing = false"
 
 
@@ -53,9 +53,10 @@ class Keys:
     """Handles the key queries of all nodes: changes this node's keyring, in order, or lists it. Sends such queries for
     users."""
 
-    def __init__(self, keyring: Keyring, save: SaveKeys, lower: Membership, responder: Responder,
-                 queries: Queries) -> None:
-        self._keyring, self._lower, self._responder, self._queries = keyring, lower, responder, queries
+    def __init__(
+        self, keyring: Keyring, save: SaveKeys, lower: Memberlist, responder: Responder, queries: Queries
+    ) -> None:
+        self._keyring, self._memberlist, self._responder, self._queries = keyring, lower, responder, queries
         self._changes = ChangeQueue("keys", save)
         responder.internal |= dict.fromkeys(ACTION_OF, self.handle)
 
@@ -70,18 +71,19 @@ class Keys:
         """Whether these are the keys in use, in any order."""
         return set(keys) == set(self._keyring.keys)
 
-    def replace(self, after: Callable[[], list[bytes] | None], done: Kept, now: float, out: list[Effect]) -> None:
+    def replace(self, after: Callable[[], list[bytes] | None], done: OnSaved, now: float, out: list[Effect]) -> None:
         """Use the keys that `after` returns, once they are written; None: no change. No other node changes its own.
         Raises CommandError."""
+
         def over(failure: str, now: float, out: list[Effect]) -> None:
             if not failure and (keys := after()) is not None:
                 self._keyring.replace(keys)
-                self._lower.config.keys = tuple(keys)
+                self._memberlist.config.keys = tuple(keys)
             done(failure, now, out)
 
         self._changes.change(after, over, now, out)
 
-    def adopt(self, key: bytes, done: Kept, now: float, out: list[Effect]) -> None:
+    def adopt(self, key: bytes, done: OnSaved, now: float, out: list[Effect]) -> None:
         """Encrypt with this key from now on, and keep the others. Raises CommandError."""
         self.replace(lambda: keys_after(USE, key, keys_after(INSTALL, key, self._keyring.keys)), done, now, out)
 
@@ -92,7 +94,7 @@ class Keys:
         except WireError:
             return KeyResponse(False)
         if not self._keyring:
-            return _refused("No keyring to modify (encryption not enabled)", out)    # a query never creates one
+            return _refused("No keyring to modify (encryption not enabled)", out)  # a query never creates one
         _received(received, out)
         try:
             self._change(received, action, key, now, out)
@@ -102,6 +104,7 @@ class Keys:
 
     def _change(self, received: ReceivedQuery, action: str, key: bytes, now: float, out: list[Effect]) -> None:
         """Raises CommandError if the change is not allowed."""
+
         def after() -> list[bytes] | None:
             keys = keys_after(action, key, self._keyring.keys)
             return None if keys == self._keyring.keys else keys
@@ -116,7 +119,7 @@ class Keys:
         """All keys, or as many as fit a response."""
         if not self._keyring:
             return _refused("Keyring is empty (encryption not enabled)", out)
-        if sends_plaintext(self._lower.config):
+        if sends_plaintext(self._memberlist.config):
             return _refused(NOT_IN_PLAINTEXT, out)
         _received(received, out)
         keys = [b2a_base64(key, newline=False).decode() for key in self._keyring.keys]
@@ -130,7 +133,7 @@ class Keys:
 
     def _fits(self, received: ReceivedQuery, response: KeyResponse) -> bool:
         query, payload = received.query, encode_key_response(response)
-        return self._responder.fits(QueryResponse(query.ltime, query.id, self._lower.config.name, 0, payload))
+        return self._responder.fits(QueryResponse(query.ltime, query.id, self._memberlist.config.name, 0, payload))
 
     # for users
 
@@ -139,9 +142,9 @@ class Keys:
         itself, so an invalid one fails in the responses."""
         if command.action not in QUERY_OF:
             raise CommandError(f"unknown key action {command.action!r}")
-        if sends_plaintext(self._lower.config):
+        if sends_plaintext(self._memberlist.config):
             raise CommandError(NOT_IN_PLAINTEXT)
-        outcome = KeyOutcome(self._lower.up_count())
+        outcome = KeyOutcome(self._memberlist.up_count())
 
         def responded(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
             _count(answer, outcome)
@@ -150,12 +153,14 @@ class Keys:
             outcome.silent = result.silent or []
             out.append(Reply(id, outcome, _failure(outcome)))
 
-        request = StartQuery(QUERY_OF[command.action], encode_key_request(command.key),
-                               relay_factor=command.relay_factor, early=True)
+        request = StartQuery(
+            QUERY_OF[command.action], encode_key_request(command.key), relay_factor=command.relay_factor, early=True
+        )
         self._queries.send(request, responded, over, now, out)
 
 
 # Changes of keys are in the log of every member.
+
 
 def _received(received: ReceivedQuery, out: list[Effect]) -> None:
     out.append(Notice(INFO, f"Received {received.query.name.removeprefix(INTERNAL)} query"))

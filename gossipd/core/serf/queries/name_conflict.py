@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from gossipd.core.addresses import Address, format_address, plain_ip, unpack_ip
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import ERROR, INFO, WARNING, Effect, NameLost, Notice
-from gossipd.core.serf.address_change import Move
+from gossipd.core.serf.address_change import AddressChange
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import decode_conflict_response, encode_conflict_response
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.roster import Roster
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.messages import Alive
@@ -22,7 +22,7 @@ from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes, to_text
 
 QUERY = "_serf_conflict"
-RIVAL_S, RIVALS_MAX = 60.0, 16      # how long, and how many, are known
+RIVAL_S, RIVALS_MAX = 60.0, 16  # how long, and how many, are known
 PAUSE_S = 2.0
 """Between pinging a rival and the next vote, and after a vote without responses. A rival that runs Serf has stopped by
 then, so that this node can stay."""
@@ -37,21 +37,29 @@ class _Vote:
     matching: int = 0
 
 
-class Conflict:
+class NameConflict:
     """One vote at a time. `lost` is why this node has lost its name, or "". The daemon decides whether it stops; if it
     goes on, the next alive message of the rival starts another vote, and without a rival `lost` is cleared.
     """
 
-    def __init__(self, config: SerfConfig, lower: Membership, roster: Roster, queries: Queries, responder: Responder,
-                 timers: TimerQueue[Hashable], move: Move) -> None:
-        self._config, self._lower, self._roster, self._move = config, lower, roster, move
+    def __init__(
+        self,
+        config: SerfConfig,
+        lower: Memberlist,
+        roster: Roster,
+        queries: Queries,
+        responder: Responder,
+        timers: TimerQueue[Hashable],
+        move: AddressChange,
+    ) -> None:
+        self._config, self._memberlist, self._roster, self._move = config, lower, roster, move
         self._queries, self._responder, self._timers = queries, responder, timers
         self._vote: _Vote | None = None
-        self._empty_votes = 0           # votes in a row without responses, each within LOST_PAUSE_S of the last
-        self._empty_votes_at = 0.0      # the last of them: seconds, monotonic
-        self._rival_seen = False        # since the last vote was lost
+        self._empty_votes = 0  # votes in a row without responses, each within LOST_PAUSE_S of the last
+        self._empty_votes_at = 0.0  # the last of them: seconds, monotonic
+        self._rival_seen = False  # since the last vote was lost
         self.lost = ""
-        self._rivals: dict[str, tuple[str, float, float]] = {}      # by host: name, and when it was first and last seen
+        self._rivals: dict[str, tuple[str, float, float]] = {}  # by host: name, and when it was first and last seen
         responder.internal[QUERY] = self.vote
 
     def rivals(self, now: float) -> dict[str, tuple[str, float]]:
@@ -65,15 +73,22 @@ class Conflict:
         where = "an unusable address" if rival is None else format_address(rival)
         if rival is not None and (rival[0] in self._rivals or len(self._rivals) < RIVALS_MAX):
             self._rivals[rival[0]] = existing.name, self._rivals.get(rival[0], ("", now))[1], now
-        if existing.name != self._lower.config.name:
-            out.append(Notice(INFO, f"name conflict name={existing.name!r}"
-                                    f" known={format_address(existing.address)} other={where}"))
+        if existing.name != self._memberlist.config.name:
+            out.append(
+                Notice(
+                    INFO, f"name conflict name={existing.name!r} known={format_address(existing.address)} other={where}"
+                )
+            )
             return
         if rival is not None and self._move.was_at(rival):
-            return          # our own old record
+            return  # our own old record
         self._rival_seen = True
-        if (rival is None or not self._config.resolve_name_conflicts or self._vote is not None
-                or self.pause_over in self._timers):
+        if (
+            rival is None
+            or not self._config.resolve_name_conflicts
+            or self._vote is not None
+            or self.pause_over in self._timers
+        ):
             return
 
         def pinged(answered: bool, now: float, out: list[Effect]) -> None:
@@ -82,7 +97,7 @@ class Conflict:
                 self._begin(_Vote(rival), now, out)
 
         self._timers.set(self.pause_over, now + PAUSE_S)
-        self._lower.ping(existing.name, rival, pinged, now, out)
+        self._memberlist.ping(existing.name, rival, pinged, now, out)
 
     def _begin(self, vote: _Vote, now: float, out: list[Effect]) -> None:
         def responded(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
@@ -94,20 +109,20 @@ class Conflict:
 
         self._vote = vote
         try:
-            name = to_bytes(self._lower.config.name)
+            name = to_bytes(self._memberlist.config.name)
             self._queries.send(StartQuery(QUERY, name), responded, over, now, out)
-        except CommandError as error:       # an old protocol version, or a very long name
+        except CommandError as error:  # an old protocol version, or a very long name
             self._vote = None
             out.append(Notice(ERROR, f"name conflict cannot be resolved: {error.full}"))
 
     def _count(self, answer: QueryAnswer, vote: _Vote) -> None:
         if answer.source not in self._roster.table:
-            return          # responses in invented names do not count
+            return  # responses in invented names do not count
         try:
             known = decode_conflict_response(answer.payload or b"")
         except WireError:
             return
-        local = self._lower.local
+        local = self._memberlist.local
         vote.responses += 1
         if known is not None and (plain_ip(known[0]), known[1]) == (plain_ip(local.addr), local.port):
             vote.matching += 1
@@ -124,7 +139,7 @@ class Conflict:
             self._lose(vote, votes, now, out)
 
     def _lose(self, vote: _Vote, votes: str, now: float, out: list[Effect]) -> None:
-        self.lost = f"lost the name {self._lower.config.name!r} to {format_address(vote.rival)}: {votes}"
+        self.lost = f"lost the name {self._memberlist.config.name!r} to {format_address(vote.rival)}: {votes}"
         self._rival_seen = False
         self._timers.set(self.pause_over, now + LOST_PAUSE_S)
         out.append(NameLost(self.lost))
@@ -138,10 +153,10 @@ class Conflict:
     def _stays_without_votes(self, vote: _Vote, now: float) -> bool:
         """Without other members the two rivals must not both stop. The one with the lower address stays; the other
         stops only if the conflict persists, as a rival that runs Serf stops by itself."""
-        if self._lower.local.address < vote.rival:
+        if self._memberlist.local.address < vote.rival:
             return True
         if now - self._empty_votes_at > LOST_PAUSE_S:
-            self._empty_votes = 0       # that rival has stopped
+            self._empty_votes = 0  # that rival has stopped
         self._empty_votes += 1
         self._empty_votes_at = now
         self._timers.set(self.pause_over, now + PAUSE_S)
@@ -152,7 +167,7 @@ class Conflict:
     def vote(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
         """Respond with the address that this node knows for a disputed name. The two rivals do not vote."""
         name = to_text(received.query.payload or b"")
-        if name == self._lower.config.name:
+        if name == self._memberlist.config.name:
             return
         self._responder.respond_internal(received, encode_conflict_response(self._roster.table.get(name)), now, out)
 

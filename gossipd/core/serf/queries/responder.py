@@ -11,7 +11,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, WARNING, Effect, Emit, Notice
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.lamport import LamportClock, Recent
+from gossipd.core.serf.lamport import DedupBuffer, LamportClock
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import (
     ACK_FLAG,
@@ -28,17 +28,17 @@ from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.swim.config import SwimConfig
-from gossipd.core.swim.memberlist import Membership
+from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member, address_of
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 
-INTERNAL = "_serf_"                 # prefix of the library's own queries, which users never see
-PING = "_serf_ping"                 # its ack is the response
-PENDING_MAX = 4096                  # received queries kept; beyond, those with a response are dropped first
-TIMEOUT_MAX_S = 3600.0              # upper limit of a query's own timeout
-RELAY_PROTOCOL = 5                  # lowest memberlist ProtocolMax of members that relay
+INTERNAL = "_serf_"  # prefix of the library's own queries, which users never see
+PING = "_serf_ping"  # its ack is the response
+PENDING_MAX = 4096  # received queries kept; beyond, those with a response are dropped first
+TIMEOUT_MAX_S = 3600.0  # upper limit of a query's own timeout
+RELAY_PROTOCOL = 5  # lowest memberlist ProtocolMax of members that relay
 STRANGERS_PER_S, STRANGERS_MOST = 10.0, 50.0
 """Acks and responses to addresses that belong to no known member: a few are normal right after a join."""
 RELAYS_PER_S, RELAYS_MOST = 500.0, 2000.0
@@ -56,27 +56,36 @@ def token_of(query: QueryMessage) -> bytes:
 class ReceivedQuery:
     """A query to this node, until its deadline."""
 
-    id: int                         # local, for `Respond`
+    id: int  # local, for `Respond`
     query: QueryMessage
-    to: Address | None              # of the node that sent the query; None if its address is unusable
-    deadline: float                 # seconds, monotonic
-    responded: bool = False         # by a user
+    to: Address | None  # of the node that sent the query; None if its address is unusable
+    deadline: float  # seconds, monotonic
+    responded: bool = False  # by a user
 
 
 class Responder:
-    """Responds to queries. `may_answer`: can any handler or client here respond to this query? If not, the ack says so.
+    """Responds to queries. `may_respond`: can any handler or client here respond to this query? If not, the ack says so.
     `internal` has the handlers of the library's own queries, by name; they register there themselves."""
 
-    def __init__(self, config: SerfConfig, lower: Membership, roster: Roster, clock: LamportClock, rng: Random,
-                 timers: TimerQueue[Hashable], local: LocalNode, snapshot: Snapshot) -> None:
-        self._config, self._lower, self._roster = config, lower, roster
+    def __init__(
+        self,
+        config: SerfConfig,
+        lower: Memberlist,
+        roster: Roster,
+        clock: LamportClock,
+        rng: Random,
+        timers: TimerQueue[Hashable],
+        local: LocalNode,
+        snapshot: Snapshot,
+    ) -> None:
+        self._config, self._memberlist, self._roster = config, lower, roster
         self._rng, self._timers, self._local, self._snapshot = rng, timers, local, snapshot
-        self.on_own: Callable[[QueryResponse, float, list[Effect]], None]      # responses to queries of this node
+        self.on_own: Callable[[QueryResponse, float, list[Effect]], None]  # responses to queries of this node
         self.internal: dict[str, Callable[[ReceivedQuery, float, list[Effect]], None]] = {}
-        self.may_answer: Callable[[QueryEvent], bool] = lambda query: True
-        self.scripts_run: Callable[[QueryMessage], bool] = lambda query: False      # a result will follow a response
-        self.recent: Recent[int] = Recent(clock)                    # ids of queries
-        self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()      # users may respond; next to drop first
+        self.may_respond: Callable[[QueryEvent], bool] = lambda query: True
+        self.scripts_run: Callable[[QueryMessage], bool] = lambda query: False  # a result will follow a response
+        self.recent: DedupBuffer[int] = DedupBuffer(clock)  # ids of queries
+        self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()  # users may respond; next to drop first
         self._ids = 0
         self._strangers = TokenBucket(STRANGERS_PER_S, STRANGERS_MOST)
         self._relayed = TokenBucket(RELAYS_PER_S, RELAYS_MOST)
@@ -97,14 +106,14 @@ class Responder:
         if filters.has_expressions and not self._filter_steps.take(now):
             out.append(Notice(DEBUG, f"limit for expressions reached, query ignored name={query.name!r}"))
             return False
-        matches = filters.match(self._lower.config.name, self._local.tags)
+        matches = filters.match(self._memberlist.config.name, self._local.tags)
         self._filter_steps.spend(filters.work_done)
         return matches
 
     def _handle(self, query: QueryMessage, now: float, out: list[Effect]) -> None:
         received = self.received(query, now)
         if query.name.startswith(INTERNAL):
-            if query.name != PING or not query.payload:     # else the response counts (forget.py)
+            if query.name != PING or not query.payload:  # else the response counts (forget.py)
                 self._ack(received, False, now, out)
             if query.name in self.internal:
                 self.internal[query.name](received, now, out)
@@ -112,15 +121,16 @@ class Responder:
                 out.append(Notice(WARNING, f"unknown internal query name={query.name!r}"))
             return
         self._remember(received, now, out)
-        event = QueryEvent(received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline,
-                           token_of(query))
-        self._ack(received, bool(query.flags & ACK_FLAG) and not self.may_answer(event), now, out)
+        event = QueryEvent(
+            received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token_of(query)
+        )
+        self._ack(received, bool(query.flags & ACK_FLAG) and not self.may_respond(event), now, out)
         out.append(Emit(event))
 
     def _ack(self, received: ReceivedQuery, no_answer: bool, now: float, out: list[Effect]) -> None:
         query = received.query
         if query.flags & ACK_FLAG:
-            local = self._lower.config.name
+            local = self._memberlist.config.name
             self.send(received, QueryResponse(query.ltime, query.id, local, ACK_FLAG, None, no_answer), now, out)
 
     def received(self, query: QueryMessage, now: float) -> ReceivedQuery:
@@ -164,11 +174,12 @@ class Responder:
 
     def _respond(self, received: ReceivedQuery, payload: bytes | None, now: float, out: list[Effect]) -> None:
         query = received.query
-        response = QueryResponse(query.ltime, query.id, self._lower.config.name, 0, payload or None)
+        response = QueryResponse(query.ltime, query.id, self._memberlist.config.name, 0, payload or None)
         response.running = query.results and self.scripts_run(query)
         if not self.fits(response):
-            raise CommandError(f"response exceeds limit of {self.response_bytes} bytes",
-                               f"{len(encode_response(response))} bytes")
+            raise CommandError(
+                f"response exceeds limit of {self.response_bytes} bytes", f"{len(encode_response(response))} bytes"
+            )
         if received.responded:
             raise CommandError("response already sent")
         if now > received.deadline:
@@ -191,7 +202,7 @@ class Responder:
     def send(self, received: ReceivedQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
         """Send a response to the source of the query, and through relays if the query asks for them."""
         query, to = received.query, received.to
-        local = self._lower.local
+        local = self._memberlist.local
         if query.source_node == local.name and query.addr == local.addr and query.port == local.port:
             self.on_own(response, now, out)
             return
@@ -199,7 +210,7 @@ class Responder:
             out.append(Notice(DEBUG, f"no response to query={query.name!r} of={query.source_node!r} to={to}"))
             return
         message = encode_response(response)
-        self._lower.send_user(to, message, out)
+        self._memberlist.send_user(to, message, out)
         if query.relay_factor:
             self._send_relays(query, message, out)
 
@@ -221,21 +232,21 @@ class Responder:
             return
         able = [member for member in table.values() if self._can_relay(member)]
         for member in self._rng.sample(able, min(count, len(able))):
-            self._lower.send_user(member.address, relay, out)
+            self._memberlist.send_user(member.address, relay, out)
 
     def _can_relay(self, member: Member) -> bool:
-        return member.status is ALIVE and member.protocol_max >= RELAY_PROTOCOL and member is not self._lower.local
+        return member.status is ALIVE and member.protocol_max >= RELAY_PROTOCOL and member is not self._memberlist.local
 
     def relay(self, relay: Relay, now: float, out: list[Effect]) -> None:
         """Forward a response to the member that it is for. Raises WireError if there is none, or it is no response."""
         if not relay.message or relay.message[0] != QUERY_RESPONSE:
             raise WireError(BAD_TYPE, "relay of a message that is no response")
-        if sends_plaintext(self._lower.config):     # it may hold keys
+        if sends_plaintext(self._memberlist.config):  # it may hold keys
             raise WireError(REFUSED, "this node does not encrypt what it sends")
         to = address_of(relay.addr, relay.port)
         if not self._is_member(relay.node, to) or not self._relayed.take(now):
             raise WireError(REFUSED, f"for {relay.node!r}")
-        self._lower.send_user(to, relay.message, out)
+        self._memberlist.send_user(to, relay.message, out)
 
 
 def sends_plaintext(config: SwimConfig) -> bool:

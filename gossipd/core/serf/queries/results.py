@@ -21,21 +21,21 @@ RUNNING_S, RUNNING_EVERY_S = (0.5, 1.0, 2.0, 4.0), 5.0
 """Pauses before reports of scripts that run: quick ones send none."""
 COPIES_S = (1.0, 2.0, 4.0)
 """Pauses between copies of the last message: packets get lost, and then a success would look like a failure."""
-SURROUNDINGS_BYTES = 192        # of an output that has to be cut, with a relay around it, but without both nodes' names
+SURROUNDINGS_BYTES = 192  # of an output that has to be cut, with a relay around it, but without both nodes' names
 
 
 @dataclass(slots=True)
 class _Latest:
     received: ReceivedQuery
     response: QueryResponse
-    pauses_s: Iterator[float]       # until the next copies
+    pauses_s: Iterator[float]  # until the next copies
 
 
 class ScriptReports:
     def __init__(self, name: str, responder: Responder, timers: TimerQueue[Hashable]) -> None:
         """`name`: of this node."""
         self._name, self._responder, self._timers = name, responder, timers
-        self._latest: dict[bytes, _Latest] = {}     # by token
+        self._latest: dict[bytes, _Latest] = {}  # by token
         responder.scripts_run = lambda query: token_of(query) in self._latest
 
     def report(self, report: Report, now: float, out: list[Effect]) -> None:
@@ -49,7 +49,7 @@ class ScriptReports:
         response, received = QueryResponse(query.ltime, query.id, self._name), self._responder.received(query, now)
         if report.result is None:
             response.flags, response.running = ACK_FLAG, True
-            is_short = query.timeout_ns / 1e9 < 2 * RUNNING_S[0]        # it would end before the first report
+            is_short = query.timeout_ns / 1e9 < 2 * RUNNING_S[0]  # it would end before the first report
             pauses_s = chain([0.0] if is_short else [], RUNNING_S, repeat(RUNNING_EVERY_S))
             self._latest[report.token] = _Latest(received, response, pauses_s)
             self._timers.set((self._send, report.token), now + next(pauses_s))
@@ -60,6 +60,7 @@ class ScriptReports:
 
     def _fill(self, response: QueryResponse, report: Report, result: ScriptResult, names: int) -> None:
         """What fits into a response is sent whole. Of a longer output the end is sent, so short that relays take it."""
+
         def fits(output: bytes) -> bool:
             return self._responder.fits(replace(response, payload=output or None))
 

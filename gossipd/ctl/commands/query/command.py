@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.arguments import Arguments, UsageError
-from gossipd.ctl.commands.query.runner import INTERRUPT, Asker
-from gossipd.ctl.commands.query.summary import Fates, Members
-from gossipd.ctl.output import Exit, complain, complain_exactly
+from gossipd.ctl.commands.query.runner import INTERRUPT, QueryRunner
+from gossipd.ctl.commands.query.summary import QuerySummary, Targets
+from gossipd.ctl.output import Exit, warn, warn_verbatim
 from gossipd.text import to_bytes, to_text
 
 BATCH_MAX = 65536
@@ -17,9 +17,9 @@ def run(arguments: Arguments) -> int:
     needs_handler = arguments.flag("require_handler")
     if (batch or needs_handler) and arguments.flag("no_ack"):
         raise UsageError(f"{'--batch' if batch else '--require-handler'} and --no-ack cannot be combined")
-    fates = Fates()
-    with Asker(arguments) as asker:
-        members = Members(asker.client, nodes, tags)
+    fates = QuerySummary()
+    with QueryRunner(arguments) as asker:
+        members = Targets(asker.client, nodes, tags)
         arguments.check_names(members.unknown_names, "--node")
         if members.filtered_out and not members.unknown_why:
             arguments.warn(f"not asked, as --tag does not match: {', '.join(members.filtered_out)}")
@@ -36,18 +36,18 @@ def run(arguments: Arguments) -> int:
     missed = fates.not_alive if nodes else members.expected_back if batch else []
     asker.end(fates)
     if cut_short and cut_short != INTERRUPT:
-        complain(cut_short)
+        warn(cut_short)
     rest = fates.without_success(needs_handler) + missed + fates.not_asked
     if batch and rest:
-        complain_exactly(f"stopped; to go on: {_command(arguments, asker.payload, rest)}")
+        warn_verbatim(f"stopped; to go on: {_command(arguments, asker.payload, rest)}")
     if cut_short == INTERRUPT:
         return Exit.INTERRUPTED
     incomplete = bool(cut_short or missed or ((batch or needs_handler) and rest))
     return _verdict(fates, incomplete, members.unknown_why)
 
 
-def _in_batches(asker: Asker, batch: str, waiting: list[str], fates: Fates, needs_handler: bool) -> str:
-    """So many members at a time. Stops where one does not succeed. Returns what cuts it short, as `Asker.ask`."""
+def _in_batches(asker: QueryRunner, batch: str, waiting: list[str], fates: QuerySummary, needs_handler: bool) -> str:
+    """So many members at a time. Stops where one does not succeed. Returns what cuts it short, as `QueryRunner.ask`."""
     cut_short, total = "", len(waiting)
     size = _batch_size(batch, total)
     while waiting and not (cut_short or fates.without_success(needs_handler)):
@@ -56,9 +56,9 @@ def _in_batches(asker: Asker, batch: str, waiting: list[str], fates: Fates, need
             cut_short = asker.ask(asked, {}, f"batch {(total - len(waiting)) // size + 1} of {-(-total // size)}")
             fates.add(asker.query, asked)
             waiting = waiting[size:]
-        except KeyboardInterrupt:       # between two queries
+        except KeyboardInterrupt:  # between two queries
             cut_short = INTERRUPT
-        except ClientError as error:    # such as names that are too long for one query
+        except ClientError as error:  # such as names that are too long for one query
             if not fates.acked:
                 raise
             cut_short = str(error)
@@ -97,17 +97,17 @@ def _quoted(word: str) -> str:
     return "$'" + "".join(chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}" for byte in raw) + "'"
 
 
-def _verdict(fates: Fates, incomplete: bool, unknown_why: str) -> int:
+def _verdict(fates: QuerySummary, incomplete: bool, unknown_why: str) -> int:
     """`incomplete`: the command has not done what its options demand, even if no script has failed."""
     if fates.no_ack is None:
-        complain(f"it is unknown which members match: {unknown_why}")
+        warn(f"it is unknown which members match: {unknown_why}")
         return Exit.PARTLY
     if not any({**vars(fates), "not_alive": []}.values()):
-        complain("no live member matches")
+        warn("no live member matches")
         return Exit.NOTHING
     if fates.failed or fates.no_result or fates.no_ack or incomplete:
         return Exit.PARTLY
     if fates.answered or fates.done or fates.unknown:
         return Exit.OK
-    complain("no member has a handler for this query")
+    warn("no member has a handler for this query")
     return Exit.NOTHING

@@ -10,19 +10,19 @@ from time import monotonic
 
 from gossipd.client.blocking import Answer, ClientError, ConnectionLost, Query
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.commands.query.summary import Fates
+from gossipd.ctl.commands.query.summary import QuerySummary
 from gossipd.ctl.connection import connect, reconnect
-from gossipd.ctl.output import complain, json_line, json_text, printable, since_ms
+from gossipd.ctl.output import json_line, json_text, printable, since_ms, warn
 from gossipd.ctl.payload import payload_argument, payload_json, payload_lines
 from gossipd.ctl.progress import Progress
 
 RELAY_FACTOR_MAX = 255
-AT_WORK_SHOWN = 5           # names in the progress message
+AT_WORK_SHOWN = 5  # names in the progress message
 INTERRUPT = "interrupted"
-RETURN_S = 30.0             # how long the daemon here may take to restart
+RETURN_S = 30.0  # how long the daemon here may take to restart
 
 
-class Asker:
+class QueryRunner:
     """Sends queries, and shows what arrives."""
 
     def __init__(self, arguments: Arguments) -> None:
@@ -37,8 +37,8 @@ class Asker:
         self.client = connect(arguments)
         self.query: Query
 
-    def __enter__(self) -> Asker:
-        for number in (signal.SIGHUP, signal.SIGTERM):      # they also want to know what is done, and what is not
+    def __enter__(self) -> QueryRunner:
+        for number in (signal.SIGHUP, signal.SIGTERM):  # they also want to know what is done, and what is not
             signal.signal(number, signal.default_int_handler)
         self._progress.__enter__()
         return self
@@ -52,19 +52,33 @@ class Asker:
             return "sending query"
         query = self.query
         names, more = query.running[:AT_WORK_SHOWN], len(query.running) - AT_WORK_SHOWN
-        return "".join((f"{len(query.acked)} acked, {len(query.answered) + len(query.done)} answered",
-                        f", at work: {printable(', '.join(names))}" if names else "",
-                        f" and {more} more" if more > 0 else ""))
+        return "".join(
+            (
+                f"{len(query.acked)} acked, {len(query.answered) + len(query.done)} answered",
+                f", at work: {printable(', '.join(names))}" if names else "",
+                f" and {more} more" if more > 0 else "",
+            )
+        )
 
     def ask(self, nodes: list[str], tags: dict[str, str], batch: str = "") -> str:
         """Show each Answer until the query ends. Returns what cuts it short: INTERRUPT, an error, or "".
 
         `batch` says for the daemon's log which part of a rolling run this is. Raises ClientError if it cannot be sent.
         """
-        self.query, self.resumed = self.client.query(
-            self._arguments.words[0], self.payload, nodes=nodes, ack=not self._arguments.flag("no_ack"),
-            tags=tags, relay_factor=self._relay_factor, timeout_s=self._timeout_s, results=True,
-            label=f"{_user()}, {batch}" if batch else _user()), False
+        self.query, self.resumed = (
+            self.client.query(
+                self._arguments.words[0],
+                self.payload,
+                nodes=nodes,
+                ack=not self._arguments.flag("no_ack"),
+                tags=tags,
+                relay_factor=self._relay_factor,
+                timeout_s=self._timeout_s,
+                results=True,
+                label=f"{_user()}, {batch}" if batch else _user(),
+            ),
+            False,
+        )
         self._sent = True
         until = monotonic() + (self._timeout_s or inf)
         try:
@@ -75,7 +89,7 @@ class Asker:
                     return ""
                 except ClientError as error:
                     if self.query.sent is None:
-                        raise       # Serf's agent, or nobody has acknowledged the query yet
+                        raise  # Serf's agent, or nobody has acknowledged the query yet
                     if not isinstance(error, ConnectionLost) or not self._resume(until):
                         return "" if monotonic() >= until else str(error)
         except KeyboardInterrupt:
@@ -84,8 +98,11 @@ class Asker:
     def _resume(self, until: float) -> bool:
         """The daemon here restarts: scripts may upgrade it, and results still come. False if it does not return."""
         self.client.close()
-        found = reconnect(self._arguments, min(RETURN_S, until - monotonic()), lambda client: client.resume_query(
-            self.query, max(0.001, until - monotonic()) if self._timeout_s else 0.0))
+        found = reconnect(
+            self._arguments,
+            min(RETURN_S, until - monotonic()),
+            lambda client: client.resume_query(self.query, max(0.001, until - monotonic()) if self._timeout_s else 0.0),
+        )
         if found is None:
             return False
         self.client, again = found
@@ -101,22 +118,23 @@ class Asker:
             return
         self._progress.hide()
         sys.stdout.write(
-            json_line(_answer_json(answer, self._begun)) if self._format == "jsonl" else _answer_text(answer))
+            json_line(_answer_json(answer, self._begun)) if self._format == "jsonl" else _answer_text(answer)
+        )
         sys.stdout.flush()
 
-    def end(self, fates: Fates) -> None:
+    def end(self, fates: QuerySummary) -> None:
         outcome = {**fates.json(), "duration_ms": since_ms(self._begun)}
         if self._format == "json":
             answers, results = ([one for one in self._answers if one["type"] == kind] for kind in ("answer", "result"))
-            sys.stdout.write(json_text({"name": self._arguments.words[0], "answers": answers, "results": results,
-                                        **outcome}))
+            sys.stdout.write(
+                json_text({"name": self._arguments.words[0], "answers": answers, "results": results, **outcome})
+            )
         elif self._format == "jsonl":
             sys.stdout.write(json_line({"type": "done", **outcome}))
         else:
             sys.stdout.write(fates.text(not self._arguments.flag("no_ack")))
             if fates.unknown and not (fates.answered or fates.done):
-                complain("no answer: the unknown members have no handler for this query, or it failed (their logs say "
-                         "why)")
+                warn("no answer: the unknown members have no handler for this query, or it failed (their logs say why)")
 
 
 def _user() -> str:
@@ -135,10 +153,18 @@ def _answer_json(answer: Answer, begun: float) -> dict[str, object]:
     """As documented in docs/json.md; keys are only ever added."""
     kind = "ack" if answer.ack else "answer" if answer.whole else "result"
     record: dict[str, object] = {
-        "type": kind, "node": answer.node, **payload_json(answer.payload), "after_ms": since_ms(begun)}
+        "type": kind,
+        "node": answer.node,
+        **payload_json(answer.payload),
+        "after_ms": since_ms(begun),
+    }
     if not answer.ack:
-        record |= {"status": answer.status, "timed_out": answer.timed_out, "left_out": answer.left_out,
-                   "script_ms": None if answer.duration_s is None else round(answer.duration_s * 1000, 3)}
+        record |= {
+            "status": answer.status,
+            "timed_out": answer.timed_out,
+            "left_out": answer.left_out,
+            "script_ms": None if answer.duration_s is None else round(answer.duration_s * 1000, 3),
+        }
     return record
 
 

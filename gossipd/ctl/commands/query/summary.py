@@ -8,10 +8,10 @@ from gossipd.client.blocking import Client, Member, Query
 from gossipd.client.filters import whole
 from gossipd.ctl.output import printable
 
-REBOOT_S = 15 * 60      # a member that left less than this ago is expected back
+REBOOT_S = 15 * 60  # a member that left less than this ago is expected back
 
 
-class Fates:
+class QuerySummary:
     """Names in the order of the output, over all batches of a query. After `acked`, a member is in one list."""
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class Fates:
         self.no_result: list[str] = []
         self.no_handler: list[str] = []
         self.unknown: list[str] = []
-        self.no_ack: list[str] | None = []      # None: nobody knows which members match
+        self.no_ack: list[str] | None = []  # None: nobody knows which members match
         self.not_alive: list[str] = []
         self.not_asked: list[str] = []
 
@@ -30,9 +30,14 @@ class Fates:
         """`silent`: members that have not responded, but for those that `query` names."""
         self.acked += query.acked
         named: set[str] = set()
-        for names, found in ((self.failed, query.failed), (self.no_result, query.running),
-                             (self.answered, query.answered), (self.done, query.done),
-                             (self.no_handler, query.declined), (self.unknown, query.acked)):
+        for names, found in (
+            (self.failed, query.failed),
+            (self.no_result, query.running),
+            (self.answered, query.answered),
+            (self.done, query.done),
+            (self.no_handler, query.declined),
+            (self.unknown, query.acked),
+        ):
             names += [name for name in found if name not in named]
             named.update(found)
         self.no_ack = None if silent is None else [*(self.no_ack or ()), *(one for one in silent if one not in named)]
@@ -61,7 +66,7 @@ class Fates:
         return {**lists, "silent": silent}
 
 
-class Members:
+class Targets:
     """Those that a query is for, as the daemon lists them before. At the end gossipd says which did not reply, but not
     if it restarts meanwhile, and Serf's agent never does."""
 

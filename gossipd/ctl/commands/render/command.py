@@ -14,10 +14,10 @@ from time import time
 from gossipd.client.blocking import ClientError, ConnectionLost, Member
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members import find_bad_expression, member_json
-from gossipd.ctl.commands.render.managed_file import Refused, ReplacedFile, beside, locked, read, replace_own
+from gossipd.ctl.commands.render.managed_file import ManagedFile, Refused, beside, locked, read, replace_own
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, complain, json_line
-from gossipd.panic_threshold import Failure, present, without_displaced
+from gossipd.ctl.output import Exit, json_line, warn
+from gossipd.panic_threshold import Failure, serving_members, without_displaced
 
 
 def _how_to_install() -> str:
@@ -33,8 +33,8 @@ except ImportError:
 else:
     from gossipd.ctl.commands.render.template import Mistake, Record, Template
 
-HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)            # with others, HAProxy refuses the whole file
-FAILURES = "failed"     # the ending of the hidden file that remembers which failed members are in the file
+HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)  # with others, HAProxy refuses the whole file
+FAILURES = "failed"  # the ending of the hidden file that remembers which failed members are in the file
 
 Make = Callable[[list[Record]], str]
 """Makes the text for these members. Raises Refused."""
@@ -50,7 +50,7 @@ def run(arguments: Arguments) -> int:
         _show_difference(arguments, Template(source), path)
         return Exit.OK
     try:
-        with locked(os.path.dirname(path)):     # before the list is read, so that no older one is written later
+        with locked(os.path.dirname(path)):  # before the list is read, so that no older one is written later
             _update(arguments, Template(source), path)
     except (Mistake, Refused, OSError) as error:
         raise ClientError(f"{path} stays as it is: {getattr(error, 'strerror', error)}") from None
@@ -71,9 +71,9 @@ def _update(arguments: Arguments, template: Template, path: str) -> None:
         file.check(text.encode())
         return text
 
-    with ReplacedFile(path, arguments.text("check"), arguments.text("reload")) as file:
+    with ManagedFile(path, arguments.text("check"), arguments.text("reload")) as file:
         members, failures = _members(arguments, path)
-        with _signals_interrupt():      # a text that is being checked must not stay
+        with _signals_interrupt():  # a text that is being checked must not stay
             text = text_for(members, checked)
         if file.update(text.encode()):
             sys.stdout.write(f"{path}: written\n")
@@ -104,14 +104,14 @@ def _members(arguments: Arguments, path: str) -> tuple[list[Record], dict[str, F
         chosen, failures = without_displaced(selected, everyone), dict[str, Failure]()
     else:
         before = _read_failures(beside(path, FAILURES))
-        chosen, failures = present(selected, everyone, before, time(), _named_in(path, selected))
+        chosen, failures = serving_members(selected, everyone, before, time(), _named_in(path, selected))
     if arguments.warnings and not selected:
         raise UsageError("no member matches --tag, which looks like a list")
     if arguments.texts("tag") and not chosen:
-        complain("no member matches --tag")
+        warn("no member matches --tag")
     for member in chosen:
         if not HOST_NAME.fullmatch(member.name):
-            complain(f"{member.name} is left out: not a host name")
+            warn(f"{member.name} is left out: not a host name")
     # through JSON, as a tag may have bytes that are not UTF-8: those would fit into no file
     records = [json.loads(json_line(member_json(member))) for member in chosen if HOST_NAME.fullmatch(member.name)]
     return records, failures
@@ -143,10 +143,12 @@ def _named_in(path: str, members: list[Member]) -> set[str]:
 
 def _read_failures(path: str) -> dict[str, Failure]:
     try:
-        return {name: Failure(*(None if moment is None else float(moment) for moment in moments))
-                for name, moments in json.loads(read(path) or b"{}").items()}
+        return {
+            name: Failure(*(None if moment is None else float(moment) for moment in moments))
+            for name, moments in json.loads(read(path) or b"{}").items()
+        }
     except (ValueError, TypeError, AttributeError, RecursionError):
-        complain(f"{path} is damaged, and ignored")
+        warn(f"{path} is damaged, and ignored")
         return {}
 
 
@@ -162,9 +164,9 @@ def text_for(members: list[Record], make: Make) -> str:
     half = len(members) // 2
     samples = [members[:half], members[half:], members[:1], members[-1:]]
     if all(_refusal(sample, make) for sample in [*filter(None, samples), []]):
-        raise refusal       # the members are not at fault
+        raise refusal  # the members are not at fault
     left_out = _misfits(members, make, backwards=False)
-    if half < len(left_out) < len(members):     # perhaps one of the first conflicts with all others
+    if half < len(left_out) < len(members):  # perhaps one of the first conflicts with all others
         left_out = min(left_out, _misfits(members, make, backwards=True), key=len)
     remaining = len(members) - len(left_out)
     if not remaining:
@@ -175,7 +177,7 @@ def text_for(members: list[Record], make: Make) -> str:
         if conflicting >= remaining:
             raise refusal
     for name, why in left_out.items():
-        complain(f"{name} is left out: {why}")
+        warn(f"{name} is left out: {why}")
     return make([member for member in members if member["name"] not in left_out])
 
 
@@ -192,7 +194,7 @@ def _misfits(members: list[Record], make: Make, backwards: bool) -> dict[str, st
         elif len(part) == 1:
             misfits[part[0]["name"]] = why
         else:
-            halves = [part[:len(part) // 2], part[len(part) // 2:]]
+            halves = [part[: len(part) // 2], part[len(part) // 2 :]]
             for half in reversed(halves) if backwards else halves:
                 add(half)
 

@@ -18,11 +18,11 @@ from io import FileIO
 from shlex import quote
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.commands.render.permissions import Permissions
-from gossipd.ctl.output import complain
+from gossipd.ctl.commands.render.permissions import FilePermissions
+from gossipd.ctl.output import warn
 
 STDERR = 2
-CREATED = "user.gossipd.created"        # the extended attribute of a file that had no original
+CREATED = "user.gossipd.created"  # the extended attribute of a file that had no original
 
 
 class Refused(ClientError):
@@ -40,7 +40,7 @@ def locked(directory: str) -> Iterator[None]:
         try:
             flock(descriptor, LOCK_EX | LOCK_NB)
         except BlockingIOError:
-            complain(f"waiting for another gossipctl that writes in {directory}")
+            warn(f"waiting for another gossipctl that writes in {directory}")
             flock(descriptor, LOCK_EX)
         yield
     finally:
@@ -52,7 +52,7 @@ def beside(path: str, ending: str) -> str:
     return os.path.join(os.path.dirname(path), f".{os.path.basename(path)}.{ending}")
 
 
-class ReplacedFile:
+class ManagedFile:
     """One attempt to change the file, as a context manager: unless `update` commits a text, the file is as before.
 
     `check` and `reload` are commands for /bin/sh, or "". In `check`, {} is a file with the new text. Without {}, the
@@ -68,18 +68,19 @@ class ReplacedFile:
         self._before = read(path)
         self._interrupted = os.path.exists(self._old)
         self._keeps_original = bool(self._before) and not (
-            os.path.exists(self._original) or CREATED in Permissions.of(path).attributes)
+            os.path.exists(self._original) or CREATED in FilePermissions.of(path).attributes
+        )
         self._uncommitted = False
-        self._verdicts: dict[bytes, bool] = {}      # of the check, by the hash of the text
+        self._verdicts: dict[bytes, bool] = {}  # of the check, by the hash of the text
 
-    def __enter__(self) -> ReplacedFile:
+    def __enter__(self) -> ManagedFile:
         return self
 
     def __exit__(self, *exception: object) -> None:
         _remove(self._new)
         if self._uncommitted:
             self._roll_back()
-            if self._interrupted:       # the reload is still due
+            if self._interrupted:  # the reload is still due
                 _write(self._old, read(self._path) or b"", self._path)
 
     def check(self, text: bytes) -> None:
@@ -102,14 +103,14 @@ class ReplacedFile:
         if text == self._before and not self._interrupted:
             return False
         self._install(text)
-        self._uncommitted = False       # if we are interrupted from here on, the text stays and its reload is due
+        self._uncommitted = False  # if we are interrupted from here on, the text stays and its reload is due
         if self._reload and not _succeeds(self._reload):
             self._roll_back()
             _succeeds(self._reload)
             raise ClientError(f"the reload failed, {self._path} is as before")
         _remove(self._old)
         if self._keeps_original and os.path.exists(self._original):
-            complain(f"the text before is kept in {self._original}")
+            warn(f"the text before is kept in {self._original}")
         return True
 
     def _install(self, text: bytes) -> None:
@@ -153,31 +154,32 @@ def replace_own(path: str, text: bytes | None) -> None:
 
 def _write(path: str, text: bytes, like: str) -> None:
     """A new file with the permissions of `like`, or one that only we can read if we may not give it those."""
-    permissions = Permissions.of(like) if os.path.exists(like) else None
+    permissions = FilePermissions.of(like) if os.path.exists(like) else None
     _remove(path)
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else 0o644)
     except PermissionError:
-        raise Refused(f"this user may not create files in {os.path.dirname(path)}, where render keeps its copies") \
-            from None
+        raise Refused(
+            f"this user may not create files in {os.path.dirname(path)}, where render keeps its copies"
+        ) from None
     try:
         with open(descriptor, "wb") as file:
             file.write(text)
             file.flush()
-            with suppress(OSError):     # `_replace` compares the result
+            with suppress(OSError):  # `_replace` compares the result
                 if permissions:
                     permissions.apply(descriptor)
                 else:
                     os.setxattr(descriptor, CREATED, b"")
             os.fsync(descriptor)
     except BaseException:
-        _remove(path)       # an incomplete copy must not be taken for the text before
+        _remove(path)  # an incomplete copy must not be taken for the text before
         raise
 
 
 def _replace(path: str, source: str) -> None:
     """In one step if the file keeps its permissions that way, and is no mount point. Otherwise in place."""
-    lost = Permissions.of(path).difference(Permissions.of(source)) if os.path.exists(path) else ""
+    lost = FilePermissions.of(path).difference(FilePermissions.of(source)) if os.path.exists(path) else ""
     if not lost:
         try:
             return os.replace(source, path)
@@ -185,7 +187,7 @@ def _replace(path: str, source: str) -> None:
             if error.errno != EBUSY:
                 raise
     elif os.access(path, os.W_OK):
-        complain(f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost}")
+        warn(f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost}")
     else:
         raise Refused(f"this user may not write to it, and cannot give a new file {lost}")
     with open(path, "r+b", buffering=0) as file:
@@ -193,7 +195,7 @@ def _replace(path: str, source: str) -> None:
         try:
             _fill(file, read(source) or b"")
         except OSError:
-            _fill(file, before)     # the disk is full, but has room for what was there
+            _fill(file, before)  # the disk is full, but has room for what was there
             raise
     _remove(source)
 
@@ -201,7 +203,7 @@ def _replace(path: str, source: str) -> None:
 def _fill(file: FileIO, text: bytes) -> None:
     file.seek(0)
     while text:
-        text = text[file.write(text):]
+        text = text[file.write(text) :]
     file.truncate()
 
 

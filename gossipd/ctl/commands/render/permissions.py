@@ -7,17 +7,17 @@ import stat
 from errno import ENOTSUP
 from typing import NamedTuple
 
-OF_THE_CONTENT = ("security.ima", "security.evm")       # attributes that the kernel computes for each file
+OF_THE_CONTENT = ("security.ima", "security.evm")  # attributes that the kernel computes for each file
 
 
-class Permissions(NamedTuple):
+class FilePermissions(NamedTuple):
     uid: int
     gid: int
     mode: int
     attributes: dict[str, bytes]
 
     @classmethod
-    def of(cls, file: str | int) -> Permissions:
+    def of(cls, file: str | int) -> FilePermissions:
         """`file`: a path or a descriptor. Raises OSError."""
         status = os.stat(file)
         try:
@@ -32,8 +32,8 @@ class Permissions(NamedTuple):
     def apply(self, descriptor: int) -> None:
         """Give them to a file that only we can use so far. Raises OSError, and has then given nobody else access."""
         os.fchown(descriptor, self.uid, self.gid)
-        present = Permissions.of(descriptor).attributes
-        for name in present.keys() - self.attributes.keys():        # such as the default ACL of the directory
+        present = FilePermissions.of(descriptor).attributes
+        for name in present.keys() - self.attributes.keys():  # such as the default ACL of the directory
             os.removexattr(descriptor, name)
         # the ACL comes last, as it may take away our own right to write
         for name in sorted(self.attributes, key=lambda name: name.startswith("system.")):
@@ -41,7 +41,7 @@ class Permissions(NamedTuple):
                 os.setxattr(descriptor, name, self.attributes[name])
         os.fchmod(descriptor, self.mode)
 
-    def difference(self, other: Permissions) -> str:
+    def difference(self, other: FilePermissions) -> str:
         """What of these the other ones lack, for a message; "" if they are the same."""
         if (self.uid, self.gid) != (other.uid, other.gid):
             return f"its owner and group ({self.uid}:{self.gid})"

@@ -16,9 +16,9 @@ from jinja2.visitor import NodeTransformer
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.render.managed_file import Refused
 
-WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)      # means the same in every configuration file
+WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)  # means the same in every configuration file
 ASK_WHETHER_DEFINED = ("default", "d", "defined", "undefined")
-CASE_SENSITIVE_AT = 4       # the position of this argument of `groupby`, after the environment and the items
+CASE_SENSITIVE_AT = 4  # the position of this argument of `groupby`, after the environment and the items
 
 Record = dict[str, Any]
 """A member as in docs/json.md."""
@@ -100,8 +100,14 @@ class Missing(jinja2.Undefined):
 
 class Environment(jinja2.Environment):
     def __init__(self, directory: str) -> None:
-        super().__init__(loader=Loader(directory, encoding="utf-8-sig"), undefined=Missing, finalize=one_word,
-                         trim_blocks=True, lstrip_blocks=True, keep_trailing_newline=True)
+        super().__init__(
+            loader=Loader(directory, encoding="utf-8-sig"),
+            undefined=Missing,
+            finalize=one_word,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            keep_trailing_newline=True,
+        )
         self.filters["groupby"] = _case_sensitive(self.filters["groupby"])
         tables: list[dict[str, Any]] = [self.filters, self.tests]
         for table in tables:
@@ -146,6 +152,7 @@ def _check(*values: object) -> None:
 
 def _strict(function: Callable[..., Any]) -> Callable[..., Any]:
     """A filter or test that refuses unknown names."""
+
     @wraps(function)
     def call(*arguments: Any, **options: Any) -> Any:
         _check(*arguments, *options.values())
@@ -156,6 +163,7 @@ def _strict(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def _case_sensitive(function: Callable[..., Any]) -> Callable[..., Any]:
     """`groupby`, but it keeps `web` and `Web` apart unless it is told otherwise, as tags do everywhere else."""
+
     @wraps(function)
     def call(*arguments: Any, **options: Any) -> Any:
         if len(arguments) <= CASE_SENSITIVE_AT:
@@ -196,7 +204,7 @@ class Template:
             raise Mistake(f"{error.filename or self._path}:{error.lineno}: {error.message}") from None
         except Mistake as error:
             raise Mistake(self._describe(error)) from None
-        except Exception as error:      # a template can raise anything
+        except Exception as error:  # a template can raise anything
             raise Refused(self._describe(error)) from None
 
     def _describe(self, error: Exception) -> str:

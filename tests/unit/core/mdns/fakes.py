@@ -11,7 +11,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.mdns.discovery import Action, Discovery, SendQuery, SendResponse
 from gossipd.core.mdns.links import Link
 from gossipd.core.mdns.messages import Packet, Record, decode, encode
-from gossipd.core.mdns.service import Service
+from gossipd.core.mdns.service import ServiceRecords
 
 ETH0 = Link("eth0", False, (ip_network("192.0.2.0/24"),))
 ETH0_V6 = Link("eth0", True, (ip_network("fe80::/64"), ip_network("2001:db8::/64")))
@@ -23,12 +23,23 @@ OWN = ("192.0.2.1", 7946)
 class Host:
     """A machine under test, with what it did."""
 
-    def __init__(self, *links: Link, own: Address = OWN, families: tuple[bool, ...] = (False, True), seed: int = 1,
-                 cluster: str = "app") -> None:
-        self.members = 0, 0         # others that are alive, and failed ones
+    def __init__(
+        self,
+        *links: Link,
+        own: Address = OWN,
+        families: tuple[bool, ...] = (False, True),
+        seed: int = 1,
+        cluster: str = "app",
+    ) -> None:
+        self.members = 0, 0  # others that are alive, and failed ones
         self.counters: Counter[str] = Counter()
-        self.machine = Discovery(Service(cluster, "ann", own), lambda: self.members, families, Random(seed),
-                                 lambda what: self.counters.update([what]))
+        self.machine = Discovery(
+            ServiceRecords(cluster, "ann", own),
+            lambda: self.members,
+            families,
+            Random(seed),
+            lambda what: self.counters.update([what]),
+        )
         self.now = 0.0
         self.done: list[tuple[float, Action]] = []
         self.machine.set_links(links or (ETH0,), 0.0)
@@ -46,8 +57,14 @@ class Host:
         self.now = until
         return [action for _, action in self.done[before:]]
 
-    def hear(self, data: bytes, source: Address = ("192.0.2.2", 5353), link: Link = ETH0, to_all: bool = True,
-             at: float | None = None) -> list[Action]:
+    def hear(
+        self,
+        data: bytes,
+        source: Address = ("192.0.2.2", 5353),
+        link: Link = ETH0,
+        to_all: bool = True,
+        at: float | None = None,
+    ) -> list[Action]:
         self.now = self.now if at is None else at
         before = len(self.done)
         self._note(lambda out: self.machine.receive(data, source, link, to_all, self.now, out))
@@ -76,7 +93,7 @@ def asked(actions: list[Action]) -> list[Packet]:
 
 def other(number: int = 2, cluster: str = "app", port: int = 7946, host: str = "") -> bytes:
     """The announcement of node `n<number>`."""
-    return Service(cluster, f"n{number}", (host or f"192.0.2.{number}", port)).announcement()
+    return ServiceRecords(cluster, f"n{number}", (host or f"192.0.2.{number}", port)).announcement()
 
 
 def packet(*records: Record) -> bytes:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from gossipd.core.mdns import discovery
 from gossipd.core.mdns.discovery import Found, SendQuery, SendResponse
 from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
-from gossipd.core.mdns.service import HOST_ADDRESSES_MAX, SERVICES, Service, service_name
+from gossipd.core.mdns.service import HOST_ADDRESSES_MAX, SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
 from tests.unit.core.mdns.fakes import ETH0, ETH0_V6, ETH1, LO, OWN, Host, asked, of, other, packet, told
 
@@ -23,11 +23,12 @@ SERF_PORT = ("192.0.2.2", 40000)
 BOTH = ("192.0.2.2", 5353)
 
 
-def node(number: int = 2) -> Service:
-    return Service("app", f"n{number}", (f"192.0.2.{number}", 7946))
+def node(number: int = 2) -> ServiceRecords:
+    return ServiceRecords("app", f"n{number}", (f"192.0.2.{number}", 7946))
 
 
 # --- announcing and asking ---
+
 
 def test_at_start_it_announces_itself_three_times_on_every_link():
     host = Host(ETH0, ETH0_V6)
@@ -56,8 +57,9 @@ def test_it_asks_at_start_and_less_and_less_often_while_alone():
     assert 0.02 <= times[0] <= 0.12
     pauses = [later - earlier for earlier, later in pairwise(times)]
     nominal = [1, 2, 4, 8, 16, 32, 60, 60, 60]
-    assert [round(pause / wanted, 1) in (0.9, 1.0, 1.1)
-            for pause, wanted in zip(pauses, nominal, strict=False)] == len(nominal) * [True]
+    assert [round(pause / wanted, 1) in (0.9, 1.0, 1.1) for pause, wanted in zip(pauses, nominal, strict=False)] == len(
+        nominal
+    ) * [True]
 
 
 @pytest.mark.parametrize(("members", "longest"), [((1, 0), 300), ((1, 1), 60), ((250, 0), 500), ((250, 1), 250)])
@@ -82,7 +84,7 @@ def test_a_new_link_is_told_and_asked_at_once_and_flapping_ones_are_not():
     assert ETH1 in [action.link for action in of(host.run(100.2), SendResponse)]
     host.run(110.0)
     for flap in range(20):
-        host.machine.set_links([ETH0, ETH1][:1 + flap % 2], 110.0 + flap / 100)
+        host.machine.set_links([ETH0, ETH1][: 1 + flap % 2], 110.0 + flap / 100)
         host.run(110.0 + flap / 100)
     assert len([at for at in host.when(SendResponse) if at >= 110.0]) <= 2
     host.machine.set_links([], 120.0)
@@ -108,8 +110,9 @@ def test_somebody_who_wants_to_know_makes_it_ask_but_once_a_second():
 
 # --- answering ---
 
+
 def test_serfs_question_is_answered_to_its_port_in_serfs_order():
-    answer, = host_answers = of(Host().hear(SERF_ASKS, SERF_PORT), SendResponse)
+    (answer,) = host_answers = of(Host().hear(SERF_ASKS, SERF_PORT), SendResponse)
     assert answer.to == SERF_PORT
     one = told(host_answers)[0]
     assert [record.type for record in one.records] == [PTR, SRV, A, TXT]
@@ -143,8 +146,16 @@ def test_a_defect_costs_one_answer(monkeypatch):
 
 def test_several_questions_have_one_answer_without_repetitions():
     service = Host().machine.service
-    ask = encode(Packet(questions=[Question(service.instance, SRV), Question(service.instance, TXT),
-                                   Question(service.host, A), Question(SERVICES, PTR)]))
+    ask = encode(
+        Packet(
+            questions=[
+                Question(service.instance, SRV),
+                Question(service.instance, TXT),
+                Question(service.host, A),
+                Question(SERVICES, PTR),
+            ]
+        )
+    )
     answers = told(Host().hear(ask, SERF_PORT))
     assert [record.type for record in answers[0].records] == [SRV, A, TXT, PTR]
 
@@ -171,15 +182,22 @@ def test_answers_to_single_askers_have_a_limit():
     assert len(host.hear(SERF_ASKS, SERF_PORT)) == 1
 
 
-@pytest.mark.parametrize("question", [
-    Question(service_name("other"), PTR), Question(service_name("APP"), PTR), Question(NAME, SRV),
-    Question((b"_printer", b"_tcp", b"local"), ANY), Question(node().instance, ANY),
-])
+@pytest.mark.parametrize(
+    "question",
+    [
+        Question(service_name("other"), PTR),
+        Question(service_name("APP"), PTR),
+        Question(NAME, SRV),
+        Question((b"_printer", b"_tcp", b"local"), ANY),
+        Question(node().instance, ANY),
+    ],
+)
 def test_other_questions_are_not_ours(question):
     assert Host().hear(encode(Packet(questions=[question])), SERF_PORT) == []
 
 
 # --- hearing ---
+
 
 def test_all_members_that_are_found_are_joined_until_their_records_expire():
     host = Host()
@@ -189,17 +207,20 @@ def test_all_members_that_are_found_are_joined_until_their_records_expire():
     assert of(host.run(200.0), Found)[-1].addresses == host.found == []
 
 
-@pytest.mark.parametrize(("name", "cluster", "link", "source", "expected"), [
-    ("discover-ipv4", "test", ETH0, "192.0.2.11", ("192.0.2.11", 7946)),
-    ("discover-ipv6", "six", ETH0_V6, "fe80::1%2", ("2001:db8::11", 7946)),
-])
+@pytest.mark.parametrize(
+    ("name", "cluster", "link", "source", "expected"),
+    [
+        ("discover-ipv4", "test", ETH0, "192.0.2.11", ("192.0.2.11", 7946)),
+        ("discover-ipv6", "six", ETH0_V6, "fe80::1%2", ("2001:db8::11", 7946)),
+    ],
+)
 def test_a_serf_agents_answer_is_understood(name, cluster, link, source, expected):
     vectors = json.loads((ROOT / f"tests/vectors/mdns/{name}.json").read_text())["packets"]
     answer = next(vector for vector in vectors if vector["decoded"]["answers"])
     host = Host(link, cluster=cluster)
     host.hear(bytes.fromhex(answer["hex"]), (source, 5353), link, to_all=False)
     assert host.found == [expected]
-    peer, = host.machine.peers.listed(1.0)
+    (peer,) = host.machine.peers.listed(1.0)
     assert peer.name in ("alpha", "alpha6") and peer.interfaces == {"eth0": 0.0} and peer.source == source
 
 
@@ -236,33 +257,60 @@ def test_it_does_not_hear_itself():
     for second in range(10):
         for action in of(host.run(float(second)), SendResponse | SendQuery):
             host.hear(action.data, (OWN[0], 5353 if isinstance(action, SendResponse) else 40000))
-    host.hear(host.machine.service.announcement()[:-1] + b"!", (OWN[0], 5353))      # as another program has it
+    host.hear(host.machine.service.announcement()[:-1] + b"!", (OWN[0], 5353))  # as another program has it
     assert host.found == []
     assert len(of([action for _, action in host.done], SendResponse)) == 3, "nor answer itself"
 
 
-@pytest.mark.parametrize("data", [
-    Service("other", "bob", ("192.0.2.2", 7946)).announcement(),
-    Service("APP", "bob", ("192.0.2.2", 7946)).announcement(),
-    packet(Record((b"Laser", b"_printer", b"_tcp", b"local"), SRV, 120, target=node().host, port=631), node().place),
-    packet(Record((b"_serf_app", b"_udp", b"local"), SRV, 120, target=node().host, port=7946), node().place),
-    packet(Record(NAME, SRV, 120, target=node().host, port=7946), node().place),
-    packet(node().server, replace(node().place, name=(b"elsewhere", b"local"))),
-    packet(node().server), packet(node().place), packet(),
-    packet(replace(node().server, port=0), node().place),
-    packet(replace(node().server, ttl=0), node().place),
-    packet(node().server, replace(node().place, ttl=0)),
-], ids=range(12))
+@pytest.mark.parametrize(
+    "data",
+    [
+        ServiceRecords("other", "bob", ("192.0.2.2", 7946)).announcement(),
+        ServiceRecords("APP", "bob", ("192.0.2.2", 7946)).announcement(),
+        packet(
+            Record((b"Laser", b"_printer", b"_tcp", b"local"), SRV, 120, target=node().host, port=631), node().place
+        ),
+        packet(Record((b"_serf_app", b"_udp", b"local"), SRV, 120, target=node().host, port=7946), node().place),
+        packet(Record(NAME, SRV, 120, target=node().host, port=7946), node().place),
+        packet(node().server, replace(node().place, name=(b"elsewhere", b"local"))),
+        packet(node().server),
+        packet(node().place),
+        packet(),
+        packet(replace(node().server, port=0), node().place),
+        packet(replace(node().server, ttl=0), node().place),
+        packet(node().server, replace(node().place, ttl=0)),
+    ],
+    ids=range(12),
+)
 def test_nothing_is_joined_that_is_not_a_whole_member_of_this_cluster(data):
     host = Host()
     host.hear(data)
     assert host.found == []
 
 
-@pytest.mark.parametrize(("usable", "addresses"), [
-    (False, ["0.0.0.0", "0.1.2.3", "127.0.0.1", "224.0.0.251", "239.1.1.1", "255.255.255.255", "240.0.0.1",
-             "192.0.2.255", "::", "::1", "ff02::fb", "fe80::1"]),
-    (True, ["192.0.2.9", "10.0.0.1", "8.8.8.8", "169.254.1.1", "2001:db8::9", "fd00::1"])])
+@pytest.mark.parametrize(
+    ("usable", "addresses"),
+    [
+        (
+            False,
+            [
+                "0.0.0.0",
+                "0.1.2.3",
+                "127.0.0.1",
+                "224.0.0.251",
+                "239.1.1.1",
+                "255.255.255.255",
+                "240.0.0.1",
+                "192.0.2.255",
+                "::",
+                "::1",
+                "ff02::fb",
+                "fe80::1",
+            ],
+        ),
+        (True, ["192.0.2.9", "10.0.0.1", "8.8.8.8", "169.254.1.1", "2001:db8::9", "fd00::1"]),
+    ],
+)
 def test_only_addresses_that_a_member_can_have_are_joined(usable, addresses):
     host = Host()
     for address in addresses:
@@ -279,11 +327,16 @@ def test_addresses_that_our_sockets_cannot_reach_are_not_joined(families, expect
     assert host.found == [(expected, 7946)]
 
 
-@pytest.mark.parametrize(("source", "to_all", "heard"), [
-    (("192.0.2.2", 5353), False, True), (("169.254.7.7", 5353), False, True), (("203.0.113.9", 5353), True, True),
-    (("203.0.113.9", 5353), False, False),      # forged: not from this link
-    (("192.0.2.2", 40000), True, False),        # not from a responder
-])
+@pytest.mark.parametrize(
+    ("source", "to_all", "heard"),
+    [
+        (("192.0.2.2", 5353), False, True),
+        (("169.254.7.7", 5353), False, True),
+        (("203.0.113.9", 5353), True, True),
+        (("203.0.113.9", 5353), False, False),  # forged: not from this link
+        (("192.0.2.2", 40000), True, False),  # not from a responder
+    ],
+)
 def test_answers_come_from_the_link_and_from_port_5353(source, to_all, heard):
     host = Host()
     host.hear(other(2), source, to_all=to_all)
@@ -298,8 +351,11 @@ def test_links_that_are_not_ours_do_not_count():
     assert host.found == []
 
 
-@pytest.mark.parametrize("goodbye", [node().goodbye(), packet(replace(node().server, ttl=0), node().place)],
-                         ids=["all records", "the server"])
+@pytest.mark.parametrize(
+    "goodbye",
+    [node().goodbye(), packet(replace(node().server, ttl=0), node().place)],
+    ids=["all records", "the server"],
+)
 def test_who_says_goodbye_is_forgotten(goodbye):
     host = Host()
     host.hear(other(2))

@@ -28,8 +28,11 @@ from gossipd.errors import WireError
 from tests.support.paths import ROOT
 
 VECTORS = ROOT / "tests/vectors" / "mdns"
-PACKETS = [packet for name in ("discover-ipv4", "discover-ipv6")
-           for packet in json.loads((VECTORS / f"{name}.json").read_text())["packets"]]
+PACKETS = [
+    packet
+    for name in ("discover-ipv4", "discover-ipv6")
+    for packet in json.loads((VECTORS / f"{name}.json").read_text())["packets"]
+]
 TYPES = {"A": A, "PTR": PTR, "TXT": TXT, "AAAA": AAAA, "SRV": SRV}
 SERVICE = (b"_serf_app", b"_tcp", b"local")
 HEADER = bytes(12)
@@ -72,10 +75,12 @@ RECORDS = st.one_of(
     st.builds(Record, NAMES, st.just(SRV), TTLS, target=NAMES, port=st.integers(0, 65535)),
     st.builds(Record, NAMES, st.just(A), TTLS, host=st.integers(0, 2**32 - 1).map(IPv4Address).map(str)),
     st.builds(Record, NAMES, st.just(AAAA), TTLS, host=st.integers(1 << 64, 2**128 - 1).map(IPv6Address).map(str)),
-    st.builds(Record, NAMES, st.just(TXT), TTLS, text=st.binary(max_size=90)))
+    st.builds(Record, NAMES, st.just(TXT), TTLS, text=st.binary(max_size=90)),
+)
 QUESTIONS = st.builds(Question, NAMES, st.sampled_from([A, PTR, TXT, AAAA, SRV, ANY]))
-PACKET = st.builds(Packet, st.integers(0, 65535), st.booleans(), st.lists(QUESTIONS, max_size=3),
-                   st.lists(RECORDS, max_size=5))
+PACKET = st.builds(
+    Packet, st.integers(0, 65535), st.booleans(), st.lists(QUESTIONS, max_size=3), st.lists(RECORDS, max_size=5)
+)
 
 
 @given(PACKET)
@@ -88,15 +93,15 @@ def test_the_top_bit_of_the_class_is_written_and_never_in_the_way():
     data = encode(Packet(response=True, records=[record]))
     assert b"\x00\x21\x80\x01" in data
     assert decode(data).records[0].port == 7946
-    query = QUERY[:-2] + b"\x80\x01"       # a unicast response is wanted
+    query = QUERY[:-2] + b"\x80\x01"  # a unicast response is wanted
     assert decode(query).questions == [Question(SERVICE, PTR)]
 
 
 def test_authorities_and_records_that_are_broken_or_unknown_do_not_spoil_the_others():
     good = encode(Packet(records=[Record(SERVICE, A, 9, host="192.0.2.1")]))[12:]
-    short = good[:-5] + b"\x03" + good[-4:-1]               # an address of three bytes
+    short = good[:-5] + b"\x03" + good[-4:-1]  # an address of three bytes
     other_class = good.replace(b"\0\x01\0\x01", b"\0\x01\0\x03")
-    nsec = good[:-14] + b"\0\x2f\x80\1\0\0\0\x78\0\x01\xff"      # what is inside makes no sense
+    nsec = good[:-14] + b"\0\x2f\x80\1\0\0\0\x78\0\x01\xff"  # what is inside makes no sense
     data = bytes((0, 0, 0x84, 0, 0, 0, 0, 4, 0, 1, 0, 1)) + short + other_class + nsec + 3 * good
     assert [one.host for one in decode(data).records] == ["192.0.2.1", "192.0.2.1"]
 
@@ -104,22 +109,30 @@ def test_authorities_and_records_that_are_broken_or_unknown_do_not_spoil_the_oth
 QUERY = encode(Packet(questions=[Question(SERVICE, PTR)]))
 
 
-@pytest.mark.parametrize("data", [
-    b"", HEADER[:-1], bytes(PACKET_BYTES_MAX + 1),
-    QUERY[:2] + b"\x28\0" + QUERY[4:],                      # opcode: update
-    QUERY[:2] + b"\x84\x03" + QUERY[4:],                    # rcode: no such name
-    QUERY[:-1], QUERY[:20],
-    HEADER[:4] + (ENTRIES_MAX + 1).to_bytes(2, "big") + HEADER[6:] + (ENTRIES_MAX + 1) * b"\0\0\x0c\0\x01",
-    *(HEADER[:4] + b"\0\x01" + HEADER[6:] + name + b"\0\x0c\0\x01"      # endless names, and a long one
-      for name in (b"\xc0\x0c", b"\x01a\xc0\x0c", 4 * (b"\x3f" + 63 * b"a") + b"\0")),
-])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        HEADER[:-1],
+        bytes(PACKET_BYTES_MAX + 1),
+        QUERY[:2] + b"\x28\0" + QUERY[4:],  # opcode: update
+        QUERY[:2] + b"\x84\x03" + QUERY[4:],  # rcode: no such name
+        QUERY[:-1],
+        QUERY[:20],
+        HEADER[:4] + (ENTRIES_MAX + 1).to_bytes(2, "big") + HEADER[6:] + (ENTRIES_MAX + 1) * b"\0\0\x0c\0\x01",
+        *(
+            HEADER[:4] + b"\0\x01" + HEADER[6:] + name + b"\0\x0c\0\x01"  # endless names, and a long one
+            for name in (b"\xc0\x0c", b"\x01a\xc0\x0c", 4 * (b"\x3f" + 63 * b"a") + b"\0")
+        ),
+    ],
+)
 def test_what_is_no_mdns_packet_is_refused(data):
     with pytest.raises(WireError):
         decode(data)
 
 
 LONG = b"\x01a" * 115 + b"\x09_serf_app\0"
-AGAIN = b"\xc0\x0c\0\x0c\0\1\0\0\0\x78\0\x02\xc0\x0c"      # a PTR record, both names a pointer to the first name
+AGAIN = b"\xc0\x0c\0\x0c\0\1\0\0\0\x78\0\x02\xc0\x0c"  # a PTR record, both names a pointer to the first name
 
 
 def test_names_that_would_take_long_to_read_are_not_read():

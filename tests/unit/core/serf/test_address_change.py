@@ -8,7 +8,7 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import StartQuery
 from gossipd.core.serf.address_change import FORMER_MAX, RECLAIMS_AT_ONCE, RECLAIMS_PER_S, RENAMED_PAUSE_S, SILENT_S
 from gossipd.core.serf.messages import LeaveIntent, QueryMessage, decode
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.messages import Alive
 from tests.support.serf import FakeLower, SerfBench
@@ -20,7 +20,7 @@ class Moving(SerfBench):
     """Its snapshot names FORMER."""
 
     def __init__(self) -> None:
-        super().__init__(restored=Restored({"me": f"{FORMER}:7946"}))
+        super().__init__(restored=RestoredState({"me": f"{FORMER}:7946"}))
 
     def reported(self, host: str, port: int = 7946, mapped: bool = False) -> bool:
         """A member that we connected to has this record. Whether it was ours."""
@@ -92,7 +92,7 @@ def test_queries_ask_for_responses_to_the_new_address(bench: Moving) -> None:
 
 @pytest.mark.parametrize(("host", "leaving"), [(1, ["old"]), (7, [])], ids=["at our address", "on another machine"])
 def test_an_old_name_leaves_unless_another_machine_has_it_now(host, leaving):
-    bench = SerfBench(restored=Restored(alive={"old": "127.0.47.1:7946"}))
+    bench = SerfBench(restored=RestoredState(alive={"old": "127.0.47.1:7946"}))
     old = bench.lower.members.get("old") or bench.joins("old")
     old.move(bytes([127, 0, 47, host]), 7946)
     bench.joins("a")

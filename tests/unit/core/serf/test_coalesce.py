@@ -44,16 +44,16 @@ class Bench:
 
 # Some steps of the reference's run come out differently here, on purpose.
 OURS = {
-    5: [],      # the reference tells an update again at every later flush; we forget what was delivered
-    6: [],      # and a second join, although the member never went away
-    7: [(MEMBER_LEAVE, ["c"]), (MEMBER_REAP, ["c"])],       # it does not tell how a reaped member ended,
-    9: [(MEMBER_JOIN, ["d", "e"]), (MEMBER_LEAVE, ["a"]), (MEMBER_LEAVE, ["e"])],       # nor that e had joined
+    5: [],  # the reference tells an update again at every later flush; we forget what was delivered
+    6: [],  # and a second join, although the member never went away
+    7: [(MEMBER_LEAVE, ["c"]), (MEMBER_REAP, ["c"])],  # it does not tell how a reaped member ended,
+    9: [(MEMBER_JOIN, ["d", "e"]), (MEMBER_LEAVE, ["a"]), (MEMBER_LEAVE, ["e"])],  # nor that e had joined
 }
 
 
 def test_followers_come_out_as_from_the_reference():
     bench = Bench()
-    bench.hear(MEMBER_UPDATE, "first")      # opens the quiet period, so that all that follows is held
+    bench.hear(MEMBER_UPDATE, "first")  # opens the quiet period, so that all that follows is held
     bench.told()
     for number, step in enumerate(RUN):
         for event in step["in"]:
@@ -70,7 +70,7 @@ def test_the_first_event_of_a_burst_passes_at_once_and_followers_gather_until_it
     bench.hear(MEMBER_FAILED, "b", now=10.2)
     bench.hear(MEMBER_FAILED, "c", now=10.9)
     assert bench.told() == []
-    assert bench.timers.next_deadline() == pytest.approx(11.9)      # a second after the last
+    assert bench.timers.next_deadline() == pytest.approx(11.9)  # a second after the last
     bench.coalescer.quiet(0.0, bench.out)
     assert bench.told() == [(MEMBER_FAILED, ["b", "c"])]
 
@@ -160,10 +160,15 @@ def test_what_happens_to_this_node_itself_opens_no_burst():
 
 def test_each_join_and_each_end_is_told_once_and_in_this_order():
     bench = Bench()
-    bench.hear(MEMBER_UPDATE, "busy")       # from now on everything is held
+    bench.hear(MEMBER_UPDATE, "busy")  # from now on everything is held
     told = []
-    for burst in ([MEMBER_JOIN, MEMBER_UPDATE], [MEMBER_UPDATE], [MEMBER_LEAVE, MEMBER_JOIN],
-                  [MEMBER_FAILED, MEMBER_REAP], [MEMBER_JOIN, MEMBER_FAILED]):
+    for burst in (
+        [MEMBER_JOIN, MEMBER_UPDATE],
+        [MEMBER_UPDATE],
+        [MEMBER_LEAVE, MEMBER_JOIN],
+        [MEMBER_FAILED, MEMBER_REAP],
+        [MEMBER_JOIN, MEMBER_FAILED],
+    ):
         for kind in burst:
             bench.hear(kind, "web")
         bench.coalescer.flush(bench.out)
@@ -173,8 +178,14 @@ def test_each_join_and_each_end_is_told_once_and_in_this_order():
 
 
 HERE = (MEMBER_UPDATE, MEMBER_FAILED, MEMBER_LEAVE)
-NEXT = {MEMBER_JOIN: HERE, MEMBER_UPDATE: HERE, MEMBER_FAILED: (MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP),
-        MEMBER_LEAVE: (MEMBER_JOIN, MEMBER_REAP), MEMBER_REAP: (MEMBER_JOIN,), "": (MEMBER_JOIN,)}
+NEXT = {
+    MEMBER_JOIN: HERE,
+    MEMBER_UPDATE: HERE,
+    MEMBER_FAILED: (MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP),
+    MEMBER_LEAVE: (MEMBER_JOIN, MEMBER_REAP),
+    MEMBER_REAP: (MEMBER_JOIN,),
+    "": (MEMBER_JOIN,),
+}
 """What may follow a change of a member, in the table and in events."""
 
 

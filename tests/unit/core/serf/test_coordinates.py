@@ -21,8 +21,11 @@ from tests.unit.core.serf.vectors import load
 
 PAYLOADS = load("coordinates.json")
 VIVALDI = load("vivaldi.json")
-ABSURD = {run["name"]: run["steps"] for run in VIVALDI["sequences"]
-          if run["name"] in ("reset_on_overflow", "negative_error_peer")}       # peers that are refused here
+ABSURD = {
+    run["name"]: run["steps"]
+    for run in VIVALDI["sequences"]
+    if run["name"] in ("reset_on_overflow", "negative_error_peer")
+}  # peers that are refused here
 RUNS = [run for run in VIVALDI["sequences"] if run["name"] not in ABSURD]
 
 
@@ -84,8 +87,10 @@ def test_a_run_of_updates_is_bit_exact(run):
 
 def _peer(d: dict[str, Any]) -> Coordinate:
     numbers = {"NaN": float("nan"), "+Inf": float("inf"), "-Inf": float("-inf")}
-    return Coordinate(tuple(float(numbers.get(v, v)) for v in d["Vec"]),
-                      *(float(numbers.get(d[key], d[key])) for key in ("Error", "Adjustment", "Height")))
+    return Coordinate(
+        tuple(float(numbers.get(v, v)) for v in d["Vec"]),
+        *(float(numbers.get(d[key], d[key])) for key in ("Error", "Adjustment", "Height")),
+    )
 
 
 @pytest.mark.parametrize("vector", PAYLOADS["ack_payloads"], ids=lambda v: v["name"])
@@ -105,10 +110,19 @@ def test_odd_payloads_are_accepted_as_by_the_reference(vector):
     assert accepted is vector["accepted"]
 
 
-@pytest.mark.parametrize("peer", [
-    Coordinate((1e308,) * 8), Coordinate((0.0,) * 7 + (-100.1,)), Coordinate(error=-0.1), Coordinate(error=10.5),
-    Coordinate(height=-1e-9), Coordinate(adjustment=101.0), Coordinate(error=float("inf")),
-], ids=str)
+@pytest.mark.parametrize(
+    "peer",
+    [
+        Coordinate((1e308,) * 8),
+        Coordinate((0.0,) * 7 + (-100.1,)),
+        Coordinate(error=-0.1),
+        Coordinate(error=10.5),
+        Coordinate(height=-1e-9),
+        Coordinate(adjustment=101.0),
+        Coordinate(error=float("inf")),
+    ],
+    ids=str,
+)
 def test_absurd_coordinates_are_refused_and_move_nothing(peer):
     own = Coordinates("me", Random(1))
     before = own.ack_payload

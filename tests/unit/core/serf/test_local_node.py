@@ -25,6 +25,7 @@ def with_peer(**settings: object) -> SerfBench:
 
 # join
 
+
 def test_a_join_is_followed_by_an_intent_with_our_clock_and_tells_how_many_answered():
     bench = SerfBench()
     bench.asks(Join([SEED]), 7)
@@ -58,9 +59,9 @@ def test_old_events_are_ignored_while_a_join_without_replay_runs():
     seen = []
     for replay in (False, True):
         bench.asks(Join([SEED], replay=replay), 7)
-        seen.append(bench.serf.localnode.ignoring_old)
+        seen.append(bench.serf.local_node.ignoring_old)
         bench.lower.joins.pop()[1](1, [], bench.now, bench.out)
-        seen.append(bench.serf.localnode.ignoring_old)
+        seen.append(bench.serf.local_node.ignoring_old)
     assert seen == [1, 0, 0, 0]
 
 
@@ -69,10 +70,11 @@ def test_a_join_that_raises_ignores_no_events_for_ever(monkeypatch):
     with monkeypatch.context() as patch, pytest.raises(Unexpected):
         patch.setattr(bench.lower, "join", broken)
         bench.asks(Join([SEED]), 7)
-    assert bench.serf.localnode.ignoring_old == 0
+    assert bench.serf.local_node.ignoring_old == 0
 
 
 # leave
+
 
 def test_a_graceful_leave_goes_intent_goodbye_pause():
     bench = with_peer()
@@ -82,18 +84,18 @@ def test_a_graceful_leave_goes_intent_goodbye_pause():
     assert bench.gossips() == [encode_leave(LeaveIntent(1, "me", False))]
     bench.runs_until(bench.now + 0.9)
     assert bench.told() == ["member-leave:me/left"] and bench.lower.local.state is LEFT
-    assert bench.replies() == [] and not bench.serf.localnode.left
+    assert bench.replies() == [] and not bench.serf.local_node.left
     bench.runs_until(bench.now + 0.2)
-    assert bench.replies() == [Reply(3)] and bench.serf.localnode.left
+    assert bench.replies() == [Reply(3)] and bench.serf.local_node.left
 
 
 def test_a_leave_nobody_can_hear_of_goes_on_after_the_broadcast_timeout():
     bench = with_peer()
     bench.asks(Leave(), 3)
     bench.runs_until(bench.now + 5.9)
-    assert not bench.serf.localnode.left
+    assert not bench.serf.local_node.left
     bench.runs_until(bench.now + 0.2)
-    assert bench.serf.localnode.left and bench.replies() == [Reply(3)] and len(bench.takes(Notice)) == 1
+    assert bench.serf.local_node.left and bench.replies() == [Reply(3)] and len(bench.takes(Notice)) == 1
 
 
 def test_a_leave_does_not_wait_for_members_that_have_left_meanwhile():
@@ -101,7 +103,7 @@ def test_a_leave_does_not_wait_for_members_that_have_left_meanwhile():
     bench.asks(Leave(), 3)
     bench.leaves("peer")
     bench.runs_until(bench.now + 1.0)
-    assert bench.serf.localnode.left and bench.replies() == [Reply(3)]
+    assert bench.serf.local_node.left and bench.replies() == [Reply(3)]
 
 
 def test_events_still_held_back_are_told_before_a_leave_is_over():
@@ -111,14 +113,14 @@ def test_events_still_held_back_are_told_before_a_leave_is_over():
     bench.asks(Leave(), 3)
     bench.gossips()
     bench.runs_until(bench.now + 0.5)
-    assert bench.told() == ["member-leave:me/left", "member-join:late/alive"] and bench.serf.localnode.left
+    assert bench.told() == ["member-leave:me/left", "member-join:late/alive"] and bench.serf.local_node.left
 
 
 def test_leaving_alone_takes_only_the_pause():
     bench = SerfBench()
     bench.asks(Leave(), 3)
     bench.runs_until(bench.now + 1.0)
-    assert bench.serf.localnode.left and bench.gossips() == []
+    assert bench.serf.local_node.left and bench.gossips() == []
 
 
 def test_a_second_leave_is_refused_under_way_and_succeeds_afterwards():
@@ -141,6 +143,7 @@ def test_while_leaving_a_leave_intent_about_us_is_not_refuted():
 
 
 # force-leave
+
 
 def test_a_failed_member_becomes_left_and_the_reply_waits_for_the_gossip():
     bench = with_peer()
@@ -187,7 +190,9 @@ def test_force_leaving_oneself_is_refuted_by_oneself():
     assert bench.status("me") == "alive"
     intents = [decode(message) for message in bench.gossips()]
     assert intents == [JoinIntent(2, "me"), LeaveIntent(1, "me", False)] or intents == [
-        LeaveIntent(1, "me", False), JoinIntent(2, "me")]
+        LeaveIntent(1, "me", False),
+        JoinIntent(2, "me"),
+    ]
 
 
 def test_a_leave_of_our_former_self_learnt_by_push_pull_is_refuted():
@@ -201,6 +206,7 @@ def test_a_leave_of_our_former_self_learnt_by_push_pull_is_refuted():
 
 
 # tags
+
 
 def test_new_tags_are_announced_and_told():
     bench = with_peer(tags={"v": "1"})
@@ -227,30 +233,37 @@ def test_tags_are_kept_before_anybody_hears_of_them():
     bench = with_peer(tags={"v": "1"}, save_tags=disk.save)
     bench.asks(SetTags({"v": "2"}), 4)
     [(tags, kept)] = disk.asked
-    assert tags == {"v": "2"} and bench.serf.localnode.tags == {"v": "1"}
+    assert tags == {"v": "2"} and bench.serf.local_node.tags == {"v": "1"}
     assert bench.told() == [] and bench.replies() == []
     kept("", bench.now, bench.out)
     bench.runs_until(bench.now)
     assert bench.told() == ["member-update:me/alive"] and bench.replies() == [Reply(4)]
-    assert bench.serf.localnode.tags == {"v": "2"}
+    assert bench.serf.local_node.tags == {"v": "2"}
 
 
 def test_changes_of_tags_at_the_same_time_lose_nothing_of_each_other():
     disk = SlowDisk()
     bench = with_peer(tags={"v": "1"}, save_tags=disk.save)
-    for id, (tags, deleted) in enumerate((({"a": "1"}, []), ({"b": "1"}, []), ({"big": "x" * 600}, []),
-                                          ({"c": "1"}, ["a"])), 1):
+    for id, (tags, deleted) in enumerate(
+        (({"a": "1"}, []), ({"b": "1"}, []), ({"big": "x" * 600}, []), ({"c": "1"}, ["a"])), 1
+    ):
         bench.asks(SetTags(tags, deleted), id)
-    for failure, asked, then in (("", {"v": "1", "a": "1"}, {"v": "1", "a": "1"}),
-                                 ("disk full", {"v": "1", "a": "1", "b": "1"}, {"v": "1", "a": "1"}),
-                                 ("", {"v": "1", "c": "1"}, {"v": "1", "c": "1"})):
+    for failure, asked, then in (
+        ("", {"v": "1", "a": "1"}, {"v": "1", "a": "1"}),
+        ("disk full", {"v": "1", "a": "1", "b": "1"}, {"v": "1", "a": "1"}),
+        ("", {"v": "1", "c": "1"}, {"v": "1", "c": "1"}),
+    ):
         tags, kept = disk.asked[-1]
         assert tags == asked
         kept(failure, bench.now, bench.out)
-        assert bench.serf.localnode.tags == then
+        assert bench.serf.local_node.tags == then
     bench.runs_until(bench.now)
     assert len(disk.asked) == 3 and {reply.id: reply.error for reply in bench.replies()} == {
-        1: "", 2: "disk full", 3: "Encoded length of tags exceeds limit of 512 bytes", 4: ""}
+        1: "",
+        2: "disk full",
+        3: "Encoded length of tags exceeds limit of 512 bytes",
+        4: "",
+    }
 
 
 def test_on_a_disk_that_hangs_only_so_many_changes_of_tags_wait():
@@ -264,7 +277,7 @@ def test_on_a_disk_that_hangs_only_so_many_changes_of_tags_wait():
         assert len(disk.asked) == number + 1
         disk.asked[number][1]("", bench.now, bench.out)
     bench.runs_until(bench.now)
-    assert bench.serf.localnode.tags == {"v": str(CHANGES_MAX - 1)} and len(bench.replies()) == CHANGES_MAX
+    assert bench.serf.local_node.tags == {"v": str(CHANGES_MAX - 1)} and len(bench.replies()) == CHANGES_MAX
 
 
 def test_a_change_of_tags_that_raises_is_answered_and_holds_up_no_other(monkeypatch):
@@ -278,7 +291,7 @@ def test_a_change_of_tags_that_raises_is_answered_and_holds_up_no_other(monkeypa
     disk.asked[1][1]("", bench.now, bench.out)
     bench.runs_until(bench.now)
     assert bench.replies() == [Reply(1, error="internal error"), Reply(2)]
-    assert bench.serf.localnode.tags == {"v": "2"}
+    assert bench.serf.local_node.tags == {"v": "2"}
 
 
 def test_a_node_that_begins_to_leave_while_tags_are_written_announces_none():
@@ -288,7 +301,7 @@ def test_a_node_that_begins_to_leave_while_tags_are_written_announces_none():
     bench.asks(SetTags({"v": "3"}), 2)
     bench.asks(Leave(), 3)
     disk.asked[0][1]("", bench.now, bench.out)
-    assert len(disk.asked) == 1 and bench.serf.localnode.tags == {"v": "1"}
+    assert len(disk.asked) == 1 and bench.serf.local_node.tags == {"v": "1"}
     assert bench.replies() == [Reply(id, error="timeout waiting for update broadcast") for id in (1, 2)]
     assert "member-update" not in str(bench.told())
 
@@ -297,7 +310,7 @@ def test_tags_that_do_not_fit_leave_the_old_ones():
     bench = with_peer(tags={"v": "1"})
     with pytest.raises(CommandError, match="512"):
         bench.asks(SetTags({"v": "x" * 600}), 4)
-    assert bench.serf.localnode.tags == {"v": "1"} and bench.replies() == []
+    assert bench.serf.local_node.tags == {"v": "1"} and bench.replies() == []
 
 
 def test_protocol_2_sends_the_bare_role():
@@ -319,9 +332,18 @@ def test_stats_count_members_and_clocks():
     bench = with_peer()
     bench.leaves("peer")
     stats = bench.serf.stats()
-    assert stats == {"members": "2", "failed": "1", "left": "0", "member_time": "1", "event_time": "1",
-                     "query_time": "1", "intent_queue": "0", "event_queue": "0", "query_queue": "0",
-                     "coordinate_resets": "0"}
+    assert stats == {
+        "members": "2",
+        "failed": "1",
+        "left": "0",
+        "member_time": "1",
+        "event_time": "1",
+        "query_time": "1",
+        "intent_queue": "0",
+        "event_queue": "0",
+        "query_queue": "0",
+        "coordinate_resets": "0",
+    }
 
 
 def test_a_node_that_leaves_takes_no_new_tags():

@@ -21,7 +21,7 @@ from gossipd.errors import WireError
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.vectors import load
 
-HOLE = "clock_wraps_at_2_64"        # such a time is refused here
+HOLE = "clock_wraps_at_2_64"  # such a time is refused here
 SCENARIOS = [s for s in load("membership.json")["scenarios"] if s["name"] != HOLE]
 
 TIE = ("self_leave_intent_is_refuted", 3)
@@ -39,7 +39,7 @@ def test_a_run_gives_the_states_events_and_rebroadcasts_of_the_reference(scenari
             break
         bench.now += 0.1
         again = apply(bench, step["op"])
-        bench.runs_until(bench.now + 0.1)       # prune's waiting, which the reference does inside the step
+        bench.runs_until(bench.now + 0.1)  # prune's waiting, which the reference does inside the step
         if "rebroadcast" in step:
             assert again is step["rebroadcast"], where
         assert bench.told() == step["events"], where
@@ -76,9 +76,22 @@ def apply(bench: SerfBench, op: dict[str, Any]) -> bool | None:
             return bench.hears(encode_user_event(event))
         case {"message": "query"}:
             filters = [bytes.fromhex(one) for one in op["filters_hex"]]
-            return bench.hears(encode_query(QueryMessage(
-                op["ltime"], op["id"], bytes([127, 0, 47, 9]), 7946, "asker", op["name"], None, 10**9, filters,
-                op["flags"])))
+            return bench.hears(
+                encode_query(
+                    QueryMessage(
+                        op["ltime"],
+                        op["id"],
+                        bytes([127, 0, 47, 9]),
+                        7946,
+                        "asker",
+                        op["name"],
+                        None,
+                        10**9,
+                        filters,
+                        op["flags"],
+                    )
+                )
+            )
         case {"reap_after": age}:
             roster = bench.serf.roster
             for member in (*roster.failed.values(), *roster.left.values()):
@@ -87,7 +100,7 @@ def apply(bench: SerfBench, op: dict[str, Any]) -> bool | None:
                 intent.received = bench.now - seconds(age)
             roster.reap(bench.now, bench.out)
         case {"hex": state}:
-            bench.serf.localnode.ignoring_old = int(op["ignore_old"])
+            bench.serf.local_node.ignoring_old = int(op["ignore_old"])
             bench.serf.merge_remote_state(bytes.fromhex(state), op["join"], bench.now, bench.out)
         case _:
             raise AssertionError(op)

@@ -27,8 +27,19 @@ def expected(kind: int, d: dict | None) -> object:
             return m.UserEventMessage(d["LTime"], d["Name"], raw(d["Payload"]), d["CC"])
         case m.QUERY:
             filters = None if d["Filters"] is None else [raw(f) for f in d["Filters"]]
-            return m.QueryMessage(d["LTime"], d["ID"], raw(d["Addr"]), d["Port"], d["SourceNode"], d["Name"],
-                                  raw(d["Payload"]), d["Timeout"], filters, d["Flags"], d["RelayFactor"])
+            return m.QueryMessage(
+                d["LTime"],
+                d["ID"],
+                raw(d["Addr"]),
+                d["Port"],
+                d["SourceNode"],
+                d["Name"],
+                raw(d["Payload"]),
+                d["Timeout"],
+                filters,
+                d["Flags"],
+                d["RelayFactor"],
+            )
         case m.QUERY_RESPONSE:
             return m.QueryResponse(d["LTime"], d["ID"], d["From"], d["Flags"], raw(d["Payload"]))
         case m.CONFLICT_RESPONSE:
@@ -40,11 +51,21 @@ def expected(kind: int, d: dict | None) -> object:
     raise AssertionError(kind)
 
 
-DECODE = {m.CONFLICT_RESPONSE: m.decode_conflict_response, m.KEY_REQUEST: m.decode_key_request,
-          m.KEY_RESPONSE: m.decode_key_response}
-ENCODE = {m.LEAVE: m.encode_leave, m.JOIN: m.encode_join, m.USER_EVENT: m.encode_user_event, m.QUERY: m.encode_query,
-          m.QUERY_RESPONSE: m.encode_response,
-          m.KEY_REQUEST: m.encode_key_request, m.KEY_RESPONSE: m.encode_key_response, m.RELAY: m.encode_relay}
+DECODE = {
+    m.CONFLICT_RESPONSE: m.decode_conflict_response,
+    m.KEY_REQUEST: m.decode_key_request,
+    m.KEY_RESPONSE: m.decode_key_response,
+}
+ENCODE = {
+    m.LEAVE: m.encode_leave,
+    m.JOIN: m.encode_join,
+    m.USER_EVENT: m.encode_user_event,
+    m.QUERY: m.encode_query,
+    m.QUERY_RESPONSE: m.encode_response,
+    m.KEY_REQUEST: m.encode_key_request,
+    m.KEY_RESPONSE: m.encode_key_response,
+    m.RELAY: m.encode_relay,
+}
 
 
 def encoded(kind: int, message: object, d: dict | None) -> bytes:
@@ -52,9 +73,20 @@ def encoded(kind: int, message: object, d: dict | None) -> bytes:
     if kind != m.CONFLICT_RESPONSE:
         return ENCODE[kind](message)
     versions = "ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "DelegateMax", "DelegateCur"
-    return m.encode_conflict_response(None) if d is None else m.encode_conflict_response(
-        build_member(d["Name"], raw(d["Addr"]), d["Tags"], [*Status][d["Status"]], bytes(d[key] for key in versions),
-                     port=d["Port"]))
+    return (
+        m.encode_conflict_response(None)
+        if d is None
+        else m.encode_conflict_response(
+            build_member(
+                d["Name"],
+                raw(d["Addr"]),
+                d["Tags"],
+                [*Status][d["Status"]],
+                bytes(d[key] for key in versions),
+                port=d["Port"],
+            )
+        )
+    )
 
 
 @pytest.mark.parametrize("vector", [v for v in VECTORS if v["type"] != m.RELAY], ids=lambda v: v["name"])
@@ -81,8 +113,9 @@ def test_the_message_inside_a_payload_is_understood_and_written(vector):
 def test_a_relay_carries_the_inner_message_untouched(vector):
     d = vector["decoded"]
     relay = m.decode(bytes.fromhex(vector["hex"]))
-    assert relay == m.Relay(raw(d["DestAddr"]["IP"]), d["DestAddr"]["Port"], d["DestName"],
-                            bytes.fromhex(vector["inner"]["hex"]))
+    assert relay == m.Relay(
+        raw(d["DestAddr"]["IP"]), d["DestAddr"]["Port"], d["DestName"], bytes.fromhex(vector["inner"]["hex"])
+    )
 
 
 @pytest.mark.parametrize("vector", PUSH_PULLS, ids=lambda v: v["name"])
@@ -90,8 +123,13 @@ def test_the_user_state_of_the_reference_is_understood(vector):
     d = vector["decoded"]
     events = d["Events"]["non_nil"] if d["Events"] else []
     assert m.decode_push_pull(bytes.fromhex(vector["hex"])) == m.PushPullState(
-        d["LTime"], d["StatusLTimes"] or {}, d["LeftMembers"] or [], d["EventLTime"], d["QueryLTime"],
-        [m.EventSlot(s["LTime"], [(e["Name"], raw(e["Payload"])) for e in s["Events"]]) for s in events])
+        d["LTime"],
+        d["StatusLTimes"] or {},
+        d["LeftMembers"] or [],
+        d["EventLTime"],
+        d["QueryLTime"],
+        [m.EventSlot(s["LTime"], [(e["Name"], raw(e["Payload"])) for e in s["Events"]]) for s in events],
+    )
 
 
 @pytest.mark.parametrize("vector", PUSH_PULLS, ids=lambda v: v["name"])
@@ -104,16 +142,35 @@ def test_our_user_state_is_that_of_the_reference_without_the_empty_slots(vector)
     assert ours == b"\x02" + msgpack.packb(theirs, use_bin_type=False)
 
 
-@pytest.mark.parametrize("name", [
-    "str8_and_bin_encodings", "bin_for_a_string_field", "unknown_extra_field", "missing_fields", "trailing_bytes",
-    "nil_string", "timeout_zero", "timeout_negative", "addr_v4_mapped"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "str8_and_bin_encodings",
+        "bin_for_a_string_field",
+        "unknown_extra_field",
+        "missing_fields",
+        "trailing_bytes",
+        "nil_string",
+        "timeout_zero",
+        "timeout_negative",
+        "addr_v4_mapped",
+    ],
+)
 def test_unusual_but_usable_bytes_are_accepted(name):
     assert isinstance(m.decode(ROBUSTNESS[name]), m.QueryMessage)
 
 
-@pytest.mark.parametrize("name", [
-    "array_instead_of_map", "float_ltime", "ltime_2_64_minus_1", "ltime_2_63", "unknown_type_42",
-    "push_pull_type_as_user_message"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "array_instead_of_map",
+        "float_ltime",
+        "ltime_2_64_minus_1",
+        "ltime_2_63",
+        "unknown_type_42",
+        "push_pull_type_as_user_message",
+    ],
+)
 def test_unusable_bytes_are_refused(name):
     with pytest.raises(WireError):
         m.decode(ROBUSTNESS[name])
@@ -156,8 +213,13 @@ def test_a_user_event_too_large_to_send_is_refused():
 def test_any_bytes_give_a_message_or_a_wire_error(body):
     for kind in range(11):
         message = bytes([kind]) + body
-        for decode in (m.decode, m.decode_push_pull, m.decode_conflict_response, m.decode_key_request,
-                       m.decode_key_response):
+        for decode in (
+            m.decode,
+            m.decode_push_pull,
+            m.decode_conflict_response,
+            m.decode_key_request,
+            m.decode_key_response,
+        ):
             try:
                 decode(message)
             except WireError:
@@ -166,9 +228,13 @@ def test_any_bytes_give_a_message_or_a_wire_error(body):
 
 _VALUE = st.recursive(
     st.none() | st.booleans() | st.integers(-(1 << 63), (1 << 64) - 1) | st.floats() | st.binary(max_size=8),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.binary(max_size=4), inner, max_size=3), max_leaves=6)
-_KEY = st.sampled_from(b"""LTime Node Prune Events LeftMembers StatusLTimes Name Payload ID Filters Addr Port Timeout
-    DestAddr Keys Tags EventLTime""".split())
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.binary(max_size=4), inner, max_size=3),
+    max_leaves=6,
+)
+_KEY = st.sampled_from(
+    b"""LTime Node Prune Events LeftMembers StatusLTimes Name Payload ID Filters Addr Port Timeout
+    DestAddr Keys Tags EventLTime""".split()
+)
 
 
 @given(st.integers(0, 10), st.dictionaries(_KEY, _VALUE))

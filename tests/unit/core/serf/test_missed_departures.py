@@ -6,7 +6,7 @@ import pytest
 
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.missed_departures import ALONE_MAX_S, SETTLE_S
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags, encode_tags
 from gossipd.core.troubles import GONE
 from tests.support.serf import SerfBench, replay
@@ -16,9 +16,14 @@ WEB = encode_tags({"role": "web"}, 5)
 
 def a_bench(**settings: object) -> SerfBench:
     """Here were a and b, c had failed, and d only stopped for a while."""
-    return SerfBench(**settings, restored=Restored(
-        {"me": "127.0.47.1:7946", "a": "10.0.0.1:7946", "b": "10.0.0.2:7946"},
-        {"c": "10.0.0.3:7946", "d": "10.0.0.4:7946"}, {"a": WEB, "b": WEB, "c": WEB}))
+    return SerfBench(
+        **settings,
+        restored=RestoredState(
+            {"me": "127.0.47.1:7946", "a": "10.0.0.1:7946", "b": "10.0.0.2:7946"},
+            {"c": "10.0.0.3:7946", "d": "10.0.0.4:7946"},
+            {"a": WEB, "b": WEB, "c": WEB},
+        ),
+    )
 
 
 @pytest.mark.parametrize("coalescing", [{}, {"member_period_s": 3.0, "member_quiescent_s": 1.0}])
@@ -31,7 +36,11 @@ def test_who_is_not_found_again_gets_its_end_and_is_listed_as_failed(coalescing)
     assert bench.told() == ["member-failed:b/failed"]
     b = bench.info("b")
     assert (bench.tags("b"), b.reason, b.port, [bench.status(name) for name in "abcd"]) == (
-        {"role": "web"}, GONE, 7946, ["alive", "failed", "failed", ""])
+        {"role": "web"},
+        GONE,
+        7946,
+        ["alive", "failed", "failed", ""],
+    )
     bench.joins("b")
     bench.runs_until(bench.now + 5.0)
     assert bench.told() == ["member-join:b/alive"]

@@ -25,7 +25,7 @@ def test_packets_are_filled_with_what_the_reference_chooses(vector):
             taken = queue.select(vector["overhead"], room, bench.now)
             room -= sum(len(message) + vector["overhead"] for message in taken)
             packet += taken
-        assert sorted(names[message] for message in packet) == sorted(expected)     # in a packet the newest is first
+        assert sorted(names[message] for message in packet) == sorted(expected)  # in a packet the newest is first
 
 
 def test_dead_members_count_for_how_often_a_message_is_sent():
@@ -38,7 +38,7 @@ def test_dead_members_count_for_how_often_a_message_is_sent():
     sent = 0
     while len(intents):
         sent += len(intents.select(3, 1398, bench.now))
-    assert sent == 8        # 4 * ceil(log10(10 + 1))
+    assert sent == 8  # 4 * ceil(log10(10 + 1))
 
 
 def test_a_deep_queue_is_shortened_at_once_and_warned_of_later():

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from gossipd.core.commands import ForceLeave, Leave, MoveIn
+from gossipd.core.commands import AdoptCluster, ForceLeave, Leave
 from gossipd.core.effects import INFO, WARNING, Notice, Reply
-from gossipd.core.serf.rejoin import ONLY_US, PING_PAUSE_S, PINGED_AT_ONCE, REAPED_KEPT_S, Source
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.rejoin import ONLY_US, PING_PAUSE_S, PINGED_AT_ONCE, REAPED_KEPT_S, AddressSource
+from gossipd.core.serf.snapshot import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
 
 A, B, C = ("10.0.0.1", 7946), ("10.0.0.2", 7946), ("10.0.0.3", 7946)
 
 
-def kept(bench: SerfBench) -> Restored:
+def kept(bench: SerfBench) -> RestoredState:
     assert bench.serf.snapshot is not None
     return replay(bench.serf.snapshot.text()())
 
 
 def a_bench(**settings: object) -> SerfBench:
     """Known are a, b and c, of which c had failed."""
-    restored = Restored({"a": "10.0.0.1:7946", "b": "10.0.0.2:7946"}, failed={"c": "10.0.0.3:7946"})
+    restored = RestoredState({"a": "10.0.0.1:7946", "b": "10.0.0.2:7946"}, failed={"c": "10.0.0.3:7946"})
     bench = SerfBench(restored=restored, **settings)
     bench.runs_until(bench.now)
     return bench
@@ -51,6 +51,7 @@ def tries_in(bench: SerfBench, seconds: float) -> list[tuple[str, int]]:
 
 # known nodes
 
+
 def test_known_nodes_are_tried_in_turn_without_an_intent_and_are_no_more_when_they_are_members():
     bench = a_bench()
     tried = tries_in(bench, 30.0)
@@ -64,7 +65,7 @@ def test_known_nodes_are_tried_in_turn_without_an_intent_and_are_no_more_when_th
 
 def test_neither_this_node_nor_its_address_nor_an_unusable_one_is_tried():
     known = {"me": "10.0.0.9:1", "renamed": "127.0.47.1:7946", "bad": "10.0.0.8", "a": "10.0.0.1:7946"}
-    assert {*tries_in(SerfBench(restored=Restored(known)), 60.0)} == {A}
+    assert {*tries_in(SerfBench(restored=RestoredState(known)), 60.0)} == {A}
 
 
 def test_alone_the_pauses_grow_up_to_a_few_seconds_and_warnings_come_less_and_less():
@@ -87,7 +88,7 @@ def test_with_others_the_missing_are_tried_one_at_a_time_and_the_members_share_t
     assert "rejoined a previously known node address=" in notices(bench, INFO)[0]
     tried = tries_in(bench, 590.0)
     assert 15 <= len(tried) <= 35 and {*tried[-2:]} <= {B, C}
-    assert 5 <= len(tries_in(bench, 6000.0)) <= 35        # one in ten: two are missing, twenty are alive
+    assert 5 <= len(tries_in(bench, 6000.0)) <= 35  # one in ten: two are missing, twenty are alive
     assert {"b", "c"} <= {*kept(bench).alive, *kept(bench).failed}
     tries_in(bench, 1500.0)
     assert not {"b", "c"} & {*kept(bench).alive, *kept(bench).failed}
@@ -103,7 +104,7 @@ def test_members_reaped_while_unreachable_are_tried_for_days_and_those_that_left
     bench.leaves("gone")
     bench.leaves("far")
     while bench.info("far") is not None or bench.info("gone") is not None:
-        tries_in(bench, 5.0)        # the usual reconnects
+        tries_in(bench, 5.0)  # the usual reconnects
     assert set(tries_in(bench, 600.0)) == {far}
     bench.now += REAPED_KEPT_S
     tries_in(bench, 60.0)
@@ -133,6 +134,7 @@ def test_a_member_whose_address_belongs_to_another_one_now_is_not_searched():
 
 # pings
 
+
 def test_alone_all_addresses_are_pinged_each_second_and_all_are_tried_at_once_when_one_responds():
     bench = a_bench()
     tries_in(bench, 26.0)
@@ -157,7 +159,7 @@ def test_a_node_whose_last_peer_failed_pings_it():
 
 
 def test_only_some_of_very_many_are_pinged_at_once():
-    bench = SerfBench(restored=Restored({f"n{number}": f"10.0.1.{number}:1" for number in range(200)}))
+    bench = SerfBench(restored=RestoredState({f"n{number}": f"10.0.1.{number}:1" for number in range(200)}))
     bench.runs_until(bench.now + PING_PAUSE_S)
     ((known, _),) = bench.lower.pinged
     assert len(set(known)) == PINGED_AT_ONCE
@@ -165,8 +167,9 @@ def test_only_some_of_very_many_are_pinged_at_once():
 
 # other sources
 
+
 def test_an_address_from_elsewhere_is_tried_while_no_member_is_alive_there():
-    bench, seed = SerfBench(), Source("joined seed=x", pause_max_s=20.0)
+    bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=20.0)
     member = bench.joins("a")
     bench.serf.search.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
     assert tries_in(bench, 19.0) == []
@@ -175,11 +178,11 @@ def test_an_address_from_elsewhere_is_tried_while_no_member_is_alive_there():
     assert 15.0 < bench.serf.search.next_attempt(seed) - bench.now + 20.0 < 45.0
     bench.serf.search.offer(seed, [], bench.now, bench.out)
     assert tries_in(bench, 60.0) == []
-    assert seed not in bench.serf.search._sources       # noqa: SLF001
+    assert seed not in bench.serf.search._sources  # noqa: SLF001
 
 
 def test_the_first_contact_is_a_join_with_an_intent():
-    bench, seed = SerfBench(), Source("joined seed=x")
+    bench, seed = SerfBench(), AddressSource("joined seed=x")
     bench.serf.search.offer(seed, [B], bench.now, bench.out)
     bench.runs_until(bench.now)
     bench.joins("b")
@@ -189,7 +192,7 @@ def test_the_first_contact_is_a_join_with_an_intent():
 
 
 def test_who_responds_at_a_translated_address_counts_until_a_member_goes():
-    bench, seed = SerfBench(), Source("joined seed=x")
+    bench, seed = SerfBench(), AddressSource("joined seed=x")
     bench.serf.search.offer(seed, [B], bench.now, bench.out)
     bench.runs_until(bench.now)
     answer(bench, 1)
@@ -204,9 +207,10 @@ def test_who_responds_at_a_translated_address_counts_until_a_member_goes():
 
 # another cluster
 
-def move_in(bench: SerfBench, cluster: str = "", *keys: bytes) -> Restored:
+
+def move_in(bench: SerfBench, cluster: str = "", *keys: bytes) -> RestoredState:
     """What is kept when this node prepares to join `web1`."""
-    bench.asks(MoveIn(list(keys), cluster, "web1", B))
+    bench.asks(AdoptCluster(list(keys), cluster, "web1", B))
     assert bench.replies() == [Reply(1)]
     return kept(bench)
 
@@ -233,8 +237,8 @@ def test_who_returns_to_its_own_cluster_forgets_nobody():
 
 def test_nothing_changes_until_the_keys_are_written():
     disk = SlowDisk()
-    bench = SerfBench(restored=Restored({"a": "10.0.0.1:7946"}), save_keys=disk.save)
-    bench.asks(MoveIn([bytes(32)], "shop", "web1", B))
+    bench = SerfBench(restored=RestoredState({"a": "10.0.0.1:7946"}), save_keys=disk.save)
+    bench.asks(AdoptCluster([bytes(32)], "shop", "web1", B))
     assert bench.out == [] and list(bench.serf.search.known) == ["a"] and bench.lower.config.cluster == ""
     disk.asked[0][1]("No space left on device", bench.now, bench.out)
     assert bench.out == [Reply(1, error="No space left on device")]

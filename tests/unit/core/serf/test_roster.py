@@ -40,6 +40,7 @@ def join(ltime: int, name: str) -> bytes:
 
 # how many
 
+
 @pytest.mark.parametrize(("name_bytes", "kept"), [(8, MEMBERS_MAX), (400, 10_100)])
 def test_those_gone_for_longest_are_forgotten_before_peers_refuse_our_state(name_bytes: int, kept: int):
     bench = SerfBench()
@@ -59,13 +60,14 @@ def test_those_gone_for_longest_are_forgotten_before_peers_refuse_our_state(name
 
 # prune
 
+
 def test_pruning_an_alive_member_neither_stalls_nor_forgets_it_when_it_objects():
     bench = SerfBench()
     bench.joins("a")
     bench.told()
     bench.hears(leave(5, "a", prune=True))
     bench.runs_until(bench.now + 3.0)
-    bench.hears(join(6, "a"))           # a's refutation
+    bench.hears(join(6, "a"))  # a's refutation
     bench.runs_until(bench.now + 60.0)
     assert bench.status("a") == "alive" and bench.told() == []
 
@@ -113,6 +115,7 @@ def test_pruning_a_failed_member_tells_leave_then_reap():
 
 # reaping and reconnecting
 
+
 def test_failed_and_left_members_outlive_memberlists_record_by_a_day():
     bench = SerfBench()
     bench.joins("a", {"role": "db"})
@@ -133,7 +136,7 @@ def test_a_failed_member_is_tried_again_until_it_is_reaped_and_without_a_join_in
     bench.leaves("a")
     bench.runs_until(bench.now + 90.5)
     tries = [addresses for addresses, _ in bench.lower.joins]
-    assert 3 <= len(tries) <= 4 and tries[0] == [("127.0.47.2", 7946)]      # one failed, one alive: every interval
+    assert 3 <= len(tries) <= 4 and tries[0] == [("127.0.47.2", 7946)]  # one failed, one alive: every interval
     bench.lower.joins[0][1](1, [], bench.now, bench.out)
     assert bench.lower.queued == [] and bench.replies() == []
 
@@ -147,7 +150,7 @@ def test_all_of_a_big_cluster_together_try_each_failed_member_about_once_an_inte
         bench.leaves("n0")
         bench.runs_until(bench.now + 10 * 30.0)
         tries += len(bench.lower.joins)
-    assert 5 <= tries <= 17         # 100 nodes, 10 intervals, a chance of 1/99 each
+    assert 5 <= tries <= 17  # 100 nodes, 10 intervals, a chance of 1/99 each
 
 
 def test_a_member_that_left_is_not_tried_again():
@@ -175,7 +178,7 @@ def test_a_member_that_answers_pings_is_here_whatever_went_wrong_when_it_came_ba
     bench.leaves("a")
     bench.events()
     bench.serf.on_ping_complete(member, 0.001, b"", bench.now, bench.out)
-    assert bench.told() == []       # it answered just before it was declared dead
+    assert bench.told() == []  # it answered just before it was declared dead
     with monkeypatch.context() as patch, pytest.raises(Unexpected):
         patch.setattr(bench.serf.roster, "joined", broken)
         bench.joins("a")
@@ -207,6 +210,7 @@ def test_a_node_that_checks_names_does_not_start_with_an_invalid_one():
 
 
 # bounds
+
 
 def test_lamport_times_near_the_end_are_refused_and_move_no_clock():
     bench = SerfBench()
@@ -243,13 +247,13 @@ def test_after_a_time_too_far_ahead_we_ask_a_member_now_and_then():
 
     hears_from(member.address, JUMP_MAX + 2)
     hears_from(member.address, JUMP_MAX + 2)
-    (addresses, done), = bench.lower.joins
+    ((addresses, done),) = bench.lower.joins
     assert addresses == [member.address]
     done(1, [], bench.now, bench.out)
     hears_from(member.address, JUMP_MAX + 2)
     assert len(bench.lower.joins) == 1
     bench.now += CATCH_UP_PAUSE_S
-    hears_from(("10.9.9.9", 7946), 1 << 62)     # a stranger
+    hears_from(("10.9.9.9", 7946), 1 << 62)  # a stranger
     assert len(bench.lower.joins) == 1
     hears_from((member.address[0], 1), 1 << 62)
     assert len(bench.lower.joins) == 2
@@ -326,6 +330,7 @@ def test_a_member_takes_little_memory_here():
 
 # what is told of a member
 
+
 def test_a_member_shows_memberlists_view_beside_serfs():
     bench = SerfBench()
     record = bench.joins("a", {"role": "web"})
@@ -352,7 +357,10 @@ def test_an_event_shows_what_was_different_in_the_event_before():
     members = [event.members[0] for event in bench.events() if isinstance(event, MemberEvent)]
     nothing = {"Address": None, "Status": None, "Tags": None}
     assert [member_record(member, float, event=True)["Previous"] for member in members] == [
-        nothing, nothing | {"Tags": {"v": "1"}}, nothing | {"Status": "alive"}]
+        nothing,
+        nothing | {"Tags": {"v": "1"}},
+        nothing | {"Status": "alive"},
+    ]
 
 
 def test_a_member_that_returns_with_a_new_record_is_still_the_same():
@@ -363,9 +371,12 @@ def test_a_member_that_returns_with_a_new_record_is_still_the_same():
     bench.lower.members.prune(bench.now + 31.0, 30.0)
     bench.told()
     assert bench.joins("a", {"v": "2"}) is bench.info("a") is not before
-    event, = bench.events()
+    (event,) = bench.events()
     assert member_record(event.members[0], float, event=True)["Previous"] == {
-        "Address": None, "Status": "left", "Tags": {"v": "1"}}
+        "Address": None,
+        "Status": "left",
+        "Tags": {"v": "1"},
+    }
     assert bench.ltime("a") == 5 and not bench.hears(leave(5, "a"))
 
 
@@ -376,9 +387,12 @@ def test_a_member_that_returns_after_it_was_reaped_is_a_new_one():
     bench.hears(leave(5, "a", True))
     bench.told()
     assert bench.info("a") is None and bench.joins("a", {"v": "2"}) is member
-    event, = bench.events()
+    (event,) = bench.events()
     assert member_record(event.members[0], float, event=True)["Previous"] == {
-        "Address": None, "Status": None, "Tags": None}
+        "Address": None,
+        "Status": None,
+        "Tags": None,
+    }
 
 
 def test_changes_within_a_burst_are_told_against_what_users_know():
@@ -388,7 +402,7 @@ def test_changes_within_a_burst_are_told_against_what_users_know():
     bench.updates("a", {"v": "2"})
     bench.updates("a", {"v": "3"})
     bench.runs_until(bench.now + 5.0)
-    event, = bench.events()
+    (event,) = bench.events()
     assert event.members[0].shown[2] == encode_tags({"v": "1"}, 5)
 
 
@@ -399,9 +413,12 @@ def test_the_first_event_about_a_member_says_nothing_of_what_nobody_was_shown():
     bench.joins("a", {"v": "1"})
     bench.updates("a", {"v": "2"})
     bench.runs_until(bench.now + 5.0)
-    event, = bench.events()
+    (event,) = bench.events()
     assert member_record(event.members[0], float, event=True)["Previous"] == {
-        "Address": None, "Status": None, "Tags": None}
+        "Address": None,
+        "Status": None,
+        "Tags": None,
+    }
 
 
 def test_an_update_shows_the_new_tags_to_everyone():

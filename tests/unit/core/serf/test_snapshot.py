@@ -14,7 +14,7 @@ from gossipd.core.serf import snapshot as module
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import LeaveIntent, QueryMessage, encode_leave, encode_query
 from gossipd.core.serf.queries.filters import encode_filters
-from gossipd.core.serf.snapshot import LINE_BYTES_MAX, Replay, Restored, Snapshot
+from gossipd.core.serf.snapshot import LINE_BYTES_MAX, RestoredState, Snapshot, SnapshotParser
 from gossipd.core.swim.config import SwimConfig
 from tests.support.serf import SerfBench, replay
 from tests.unit.core.serf.vectors import load
@@ -31,7 +31,10 @@ def test_a_file_of_the_reference_restores_what_it_restores_there(vector, rejoin)
     theirs = vector["replay_with_rejoin_after_leave" if rejoin else "replay"]
     assert restored.alive == theirs["alive"]
     assert (restored.clock, restored.event_clock, restored.query_clock) == (
-        theirs["clock"], theirs["event_clock"], theirs["query_clock"])
+        theirs["clock"],
+        theirs["event_clock"],
+        theirs["query_clock"],
+    )
     assert len(restored.warnings) == restored.warnings_count == theirs["log_lines"]
     assert restored.ends_in_newline is (not text or text.endswith(b"\n"))
 
@@ -41,26 +44,34 @@ def test_a_file_written_anew_says_the_same(vector):
     before = replay(vector["text"].encode())
     after = replay(Snapshot(before).text()())
     assert (after.alive, after.failed, after.clock, after.event_clock, after.query_clock, after.warnings) == (
-        before.alive, before.failed, before.clock, before.event_clock, before.query_clock, [])
+        before.alive,
+        before.failed,
+        before.clock,
+        before.event_clock,
+        before.query_clock,
+        [],
+    )
 
 
 def test_members_and_clocks_are_kept_in_lines_that_serf_reads_too():
-    snapshot = Snapshot(Restored(event_clock=3, query_clock=4))
+    snapshot = Snapshot(RestoredState(event_clock=3, query_clock=4))
     for name, end in (("a", MEMBER_UPDATE), ("b", MEMBER_FAILED), ("c", MEMBER_LEAVE)):
         snapshot.member(MEMBER_JOIN, name, HERE, b"\xff\x80")
         snapshot.member(end, name, HERE, b"\xff\x81")
     snapshot.clock(2)
-    snapshot.user_event(2)      # an older one
-    assert snapshot.text()() == (b"alive: a 10.0.0.1:7946\n# failed: b 10.0.0.1:7946\n"
-                                 b"# tags: a ff81\n# tags: b ff81\n"
-                                 b"event-clock: 3\nquery-clock: 4\nclock: 1\n")
+    snapshot.user_event(2)  # an older one
+    assert snapshot.text()() == (
+        b"alive: a 10.0.0.1:7946\n# failed: b 10.0.0.1:7946\n"
+        b"# tags: a ff81\n# tags: b ff81\n"
+        b"event-clock: 3\nquery-clock: 4\nclock: 1\n"
+    )
     for name in "ab":
         snapshot.forget(name)
     assert replay(snapshot.text()()).peers("me") == {}
 
 
 def test_a_member_whose_end_still_waits_for_a_script_is_alive_to_the_next_start():
-    snapshot = Snapshot(Restored())
+    snapshot = Snapshot(RestoredState())
     snapshot.member(MEMBER_JOIN, "a", HERE, b"\xff\x80")
     snapshot.member(MEMBER_FAILED, "a", HERE, b"\xff\x80")
     for _ in range(2):
@@ -74,10 +85,10 @@ def test_a_member_whose_end_still_waits_for_a_script_is_alive_to_the_next_start(
 
 @pytest.mark.parametrize("returns", [False, True])
 def test_members_are_kept_unless_the_node_leaves_for_good_or_wants_to_rejoin(returns):
-    snapshot = Snapshot(Restored({"a": "10.0.0.1:7946"}, clock=3, event_clock=5))
+    snapshot = Snapshot(RestoredState({"a": "10.0.0.1:7946"}, clock=3, event_clock=5))
     snapshot.leave(returns)
     snapshot.member(MEMBER_LEAVE, "a", HERE)
-    snapshot.user_event(99)         # its handler must not run again after the start
+    snapshot.user_event(99)  # its handler must not run again after the start
     restored = replay(snapshot.text()())
     assert (restored.alive, restored.event_clock) == (({"a": "10.0.0.1:7946"}, 99) if returns else ({}, 0))
     assert replay(snapshot.text()(), rejoin_after_leave=True).alive == {"a": "10.0.0.1:7946"}
@@ -85,24 +96,24 @@ def test_members_are_kept_unless_the_node_leaves_for_good_or_wants_to_rejoin(ret
 
 @pytest.mark.parametrize("returns", [False, True])
 def test_a_member_that_left_is_remembered_only_if_it_will_return(returns):
-    bench = SerfBench(restored=Restored())
+    bench = SerfBench(restored=RestoredState())
     bench.joins("a")
     bench.hears(encode_leave(LeaveIntent(5, "a", returns=returns)))
-    bench.hears(encode_leave(LeaveIntent(6, "a")))      # a push/pull repeats it without saying so
+    bench.hears(encode_leave(LeaveIntent(6, "a")))  # a push/pull repeats it without saying so
     bench.leaves("a")
     assert bench.status("a") == "left" and kept(bench).failed == ({"a": "127.0.47.2:7946"} if returns else {})
 
 
 @pytest.mark.parametrize("name", ["a\nleave", "a\rb"])
 def test_no_name_can_forge_a_line(name):
-    snapshot = Snapshot(Restored())
+    snapshot = Snapshot(RestoredState())
     snapshot.member(MEMBER_JOIN, name, HERE)
     snapshot.member(MEMBER_FAILED, name, HERE)
     assert snapshot.text()().splitlines() == [b"event-clock: 0", b"query-clock: 0", b"clock: 0"]
 
 
 def test_a_name_that_came_with_an_invitation_is_known_as_such_until_the_settings_name_one_or_the_node_leaves():
-    snapshot = Snapshot(Restored())
+    snapshot = Snapshot(RestoredState())
     snapshot.invited("shop")
     restored = replay(snapshot.text()())
     assert (restored.cluster, restored.invited) == ("shop", True)
@@ -118,16 +129,19 @@ def test_any_file_can_be_read_and_written_anew(text):
     restored.peers("me")
     again = replay(Snapshot(restored).text()())
     assert (again.clock, again.event_clock, again.query_clock) == (
-        restored.clock, restored.event_clock, restored.query_clock)
+        restored.clock,
+        restored.event_clock,
+        restored.query_clock,
+    )
 
 
-def kept(bench: SerfBench) -> Restored:
+def kept(bench: SerfBench) -> RestoredState:
     bench.serf.snapshot.clock(bench.serf.clocks.member.time)
     return replay(bench.serf.snapshot.text()())
 
 
 def test_a_node_notes_events_and_queries_that_passed_its_filters():
-    bench = SerfBench(restored=Restored())
+    bench = SerfBench(restored=RestoredState())
     bench.asks(SendEvent("deploy"))
     for ltime, nodes in ((1, ["me"]), (2, ["other"])):
         filters = encode_filters(nodes, {})
@@ -136,7 +150,7 @@ def test_a_node_notes_events_and_queries_that_passed_its_filters():
 
 
 def test_a_poisoned_snapshot_does_not_poison_the_node():
-    bench = SerfBench(restored=Restored(clock=(1 << 64) - 1, event_clock=1 << 63, query_clock=5))
+    bench = SerfBench(restored=RestoredState(clock=(1 << 64) - 1, event_clock=1 << 63, query_clock=5))
     assert (bench.serf.clocks.member.time, bench.serf.clocks.event.time) == (1, 1)
     assert bench.serf.events.recent.minimum == 0
 
@@ -176,7 +190,7 @@ def test_a_file_that_is_no_snapshot_does_not_fill_the_memory_with_complaints():
 
 
 def test_a_node_starts_with_the_clocks_of_its_snapshot_and_does_not_hear_old_things_again():
-    bench = SerfBench(restored=Restored(clock=7, event_clock=8, query_clock=9))
+    bench = SerfBench(restored=RestoredState(clock=7, event_clock=8, query_clock=9))
     clocks = bench.serf.clocks
     assert (clocks.member.time, clocks.event.time, clocks.query.time) == (8, 9, 10)
     assert (bench.serf.events.recent.minimum, bench.serf.responder.recent.minimum) == (9, 10)
@@ -185,32 +199,49 @@ def test_a_node_starts_with_the_clocks_of_its_snapshot_and_does_not_hear_old_thi
 # long ones
 
 LINES = [
-    b"clock: 5", b"clock: 6", b"clock: 07", b"event-clock: 8", b"event-clock: 9", b"query-clock: 1", b"clock: x",
-    b"clock: 99999999999999999999", b"leave", b"alive: a clock: 1:2", b"alive: b 1:2", b"not-alive: a", b"",
-    b"# failed: b 1:3", b"alive: b " + b"1" * 50 + b":2", b"alive: " + b"c" * 50 + b" 1:4", b"z" * 50 + b"clock: 4"]
+    b"clock: 5",
+    b"clock: 6",
+    b"clock: 07",
+    b"event-clock: 8",
+    b"event-clock: 9",
+    b"query-clock: 1",
+    b"clock: x",
+    b"clock: 99999999999999999999",
+    b"leave",
+    b"alive: a clock: 1:2",
+    b"alive: b 1:2",
+    b"not-alive: a",
+    b"",
+    b"# failed: b 1:3",
+    b"alive: b " + b"1" * 50 + b":2",
+    b"alive: " + b"c" * 50 + b" 1:4",
+    b"z" * 50 + b"clock: 4",
+]
 
 
 @given(st.lists(st.sampled_from(LINES), max_size=60), st.integers(1, 300), st.booleans(), st.booleans())
 def test_a_snapshot_says_the_same_in_pieces_of_any_size(lines, size, rejoin, ends):
     """Line by line no run of clocks is ever seen."""
     text = b"\n".join(lines) + b"\n" * ends
-    readings = [Replay(rejoin), Replay(rejoin), Replay(rejoin)]
+    readings = [SnapshotParser(rejoin), SnapshotParser(rejoin), SnapshotParser(rejoin)]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(module, "LINE_BYTES_MAX", 40)
-        for reading, pieces in zip(readings, (
-                text.splitlines(keepends=True), [text[at:at + size] for at in range(0, len(text), size)], [text]),
-                strict=True):
+        for reading, pieces in zip(
+            readings,
+            (text.splitlines(keepends=True), [text[at : at + size] for at in range(0, len(text), size)], [text]),
+            strict=True,
+        ):
             for piece in pieces:
                 reading.feed(piece)
         found = [reading.end() for reading in readings]
     assert found[0].ends_in_newline == (not text or text.endswith(b"\n"))
     for one in found:
-        one.warnings.clear()        # they may call the same line too long or something else
+        one.warnings.clear()  # they may call the same line too long or something else
     assert found[0] == found[1] == found[2]
 
 
 def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_room():
-    reading = Replay(members_max=3)
+    reading = SnapshotParser(members_max=3)
     reading.feed(b"".join(b"alive: n%d 10.0.0.1:1\n" % number for number in range(5)))
     reading.feed(b"# failed: n0 10.0.0.1:2\nnot-alive: n1\nalive: n7 10.0.0.1:3\nalive: n8 10.0.0.1:4\n")
     restored = reading.end()
@@ -219,7 +250,7 @@ def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_ro
 
 
 def test_a_line_without_end_takes_no_memory_and_is_told_once():
-    reading = Replay()
+    reading = SnapshotParser()
     for _ in range(20):
         reading.feed(bytes(1 << 20))
         assert len(reading._piece) <= LINE_BYTES_MAX
@@ -231,8 +262,12 @@ def test_a_line_without_end_takes_no_memory_and_is_told_once():
 @pytest.mark.parametrize("cluster, joins", [("", True), ("shop", True), ("bakery", False)])
 def test_a_node_that_moves_to_another_cluster_does_not_join_the_members_of_the_old_one(cluster, joins):
     restored = replay(b"# cluster: shop\nalive: a 10.0.0.1:7946\nclock: 7\nevent-clock: 8\nquery-clock: 9\n")
-    node = Node(NodeConfig(SwimConfig("me", bytes([127, 0, 47, 1]), cluster=cluster), SerfConfig()), Random(1), bytes,
-                restored=restored)
+    node = Node(
+        NodeConfig(SwimConfig("me", bytes([127, 0, 47, 1]), cluster=cluster), SerfConfig()),
+        Random(1),
+        bytes,
+        restored=restored,
+    )
     out = node.start(0.0) + node.advance(0.0)
     assert [effect.to for effect in out if isinstance(effect, OpenExchange)] == ([("10.0.0.1", 7946)] if joins else [])
     assert (int(node.stats()["event_time"]) == 9) is joins

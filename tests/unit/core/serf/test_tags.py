@@ -25,7 +25,7 @@ def test_tags_are_encoded_as_the_reference_does_up_to_their_order(vector):
 
 def test_the_order_in_which_tags_were_given_does_not_show():
     assert encode_tags({"b": "2", "a": "1"}, 5) == encode_tags({"a": "1", "b": "2"}, 5)
-    assert encode_tags({"é": "1", "z": "2"}, 5)[2:4] == b"\xa1z"     # by bytes, not by letters
+    assert encode_tags({"é": "1", "z": "2"}, 5)[2:4] == b"\xa1z"  # by bytes, not by letters
 
 
 def test_513_bytes_are_refused_naming_limit_and_size():

@@ -18,7 +18,7 @@ from gossipd.core.serf.messages import (
     encode_push_pull,
     encode_user_event,
 )
-from gossipd.core.serf.snapshot import Restored
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.user_events import HELD_MAX, HELD_S, RING_BYTES_MAX
 from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError, WireError
@@ -44,12 +44,21 @@ def test_a_sent_event_is_heard_by_the_sender_and_gossiped_with_the_next_time():
     assert sorted(bench.gossips()) == [event(1, payload=b"v1"), event(2, payload=b"v1")]
 
 
-@pytest.mark.parametrize(("name", "payload_bytes", "settings", "complaint", "size"), [
-    ("n" * 6, 507, {}, "user event exceeds configured limit of 512 bytes before encoding", 513),
-    ("n" * 6, 477, {}, "encoded user event exceeds configured limit of 512 bytes after encoding", 513),
-    ("n", 9216, {"user_event_bytes": 9216}, "user event exceeds configured limit of 9216 bytes before encoding", 9217),
-    ("é", 511, {}, "user event exceeds configured limit of 512 bytes before encoding", 513),
-])
+@pytest.mark.parametrize(
+    ("name", "payload_bytes", "settings", "complaint", "size"),
+    [
+        ("n" * 6, 507, {}, "user event exceeds configured limit of 512 bytes before encoding", 513),
+        ("n" * 6, 477, {}, "encoded user event exceeds configured limit of 512 bytes after encoding", 513),
+        (
+            "n",
+            9216,
+            {"user_event_bytes": 9216},
+            "user event exceeds configured limit of 9216 bytes before encoding",
+            9217,
+        ),
+        ("é", 511, {}, "user event exceeds configured limit of 512 bytes before encoding", 513),
+    ],
+)
 def test_an_event_too_large_is_refused_naming_limit_and_size(name, payload_bytes, settings, complaint, size):
     bench = SerfBench(**settings)
     with pytest.raises(CommandError, match=f"^{complaint}$") as refused:
@@ -73,7 +82,7 @@ def test_an_event_heard_twice_is_told_and_passed_on_once():
 def test_events_from_before_the_buffer_are_too_old():
     bench = SerfBench(event_buffer=10)
     bench.hears(event(100))
-    assert [bench.hears(event(ltime)) for ltime in (90, 91)] == [False, True]       # the clock is 101
+    assert [bench.hears(event(ltime)) for ltime in (90, 91)] == [False, True]  # the clock is 101
 
 
 def test_the_buffer_remembers_what_peers_get_in_a_push_pull():
@@ -81,9 +90,11 @@ def test_the_buffer_remembers_what_peers_get_in_a_push_pull():
     for ltime in (7, 5, 9, 8):
         bench.hears(event(ltime, payload=b"p"))
     bench.hears(event(8, name="other"))
-    assert bench.serf.events.slots() == [     # 9 took the place of 5
-        EventSlot(7, [("deploy", b"p")]), EventSlot(8, [("deploy", b"p"), ("other", None)]),
-        EventSlot(9, [("deploy", b"p")])]
+    assert bench.serf.events.slots() == [  # 9 took the place of 5
+        EventSlot(7, [("deploy", b"p")]),
+        EventSlot(8, [("deploy", b"p"), ("other", None)]),
+        EventSlot(9, [("deploy", b"p")]),
+    ]
 
 
 def test_a_large_history_of_a_peer_is_merged_and_not_passed_on():
@@ -112,7 +123,7 @@ BOTH = {"me": "127.0.47.1:7946", "a": "10.0.0.1:7946"}
 
 @pytest.mark.parametrize(("known", "expected"), [(BOTH, ["user:missed:@7 cc=false"]), ({}, [])])
 def test_a_member_that_was_down_gets_what_it_has_missed_from_the_first_that_it_joins(known, expected):
-    bench = SerfBench(restored=Restored(known, event_clock=5))
+    bench = SerfBench(restored=RestoredState(known, event_clock=5))
     told = []
     for slot in EventSlot(7, [("missed", None)]), EventSlot(9, [("of another cluster", None)]):
         bench.asks(Join([("127.0.47.8", 7946)]))
@@ -134,11 +145,15 @@ def restarted(bench: SerfBench, name: str = "me") -> SerfBench:
     return SerfBench(name=name, restored=replay(bench.serf.snapshot.text()()))
 
 
-@pytest.mark.parametrize("image", [
-    b"# node: old\nalive: old 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
-    b"alive: old 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
-    b"# node: old\nalive: me 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
-    b"# node: old\nalive: old 10.0.0.7:7946\n"])
+@pytest.mark.parametrize(
+    "image",
+    [
+        b"# node: old\nalive: old 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
+        b"alive: old 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
+        b"# node: old\nalive: me 10.0.0.7:7946\nalive: a 10.0.0.1:7946\nevent-clock: 5\n",
+        b"# node: old\nalive: old 10.0.0.7:7946\n",
+    ],
+)
 @pytest.mark.parametrize("before", ["nothing", "a restart", "a second clone", "a peer far ahead dials"])
 def test_a_snapshot_of_another_node_replays_nothing(image, before):
     bench = SerfBench(restored=replay(image))
@@ -149,7 +164,7 @@ def test_a_snapshot_of_another_node_replays_nothing(image, before):
     elif before == "a peer far ahead dials":
         assert merges(bench, 6, 7, 9000, dialled_by=SOURCE) == []
     assert merges(bench, 6, 7) == []
-    assert merges(restarted(bench), 6, 7, 8) == [8]     # it has missed that one itself
+    assert merges(restarted(bench), 6, 7, 8) == [8]  # it has missed that one itself
     assert merges(bench, 6, 7, 8) == [8]
 
 
@@ -160,7 +175,7 @@ def test_events_that_were_too_old_at_the_first_join_do_not_run_after_a_restart()
     assert merges(restarted(bench), 6, 7, 8) == [8]
 
 
-ANSWER = encode_push_pull(PushPullState(1, {}, [], 8, 1))     # to a join, when the next event has time 8
+ANSWER = encode_push_pull(PushPullState(1, {}, [], 8, 1))  # to a join, when the next event has time 8
 
 
 def test_events_that_arrive_before_the_answer_to_a_join_without_replay_wait_for_it():
@@ -168,7 +183,7 @@ def test_events_that_arrive_before_the_answer_to_a_join_without_replay_wait_for_
     bench.asks(Join([SOURCE]))
     for ltime in (7, 8, 9):
         assert not bench.hears(event(ltime))
-    bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out, SOURCE)      # somebody joins us meanwhile
+    bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out, SOURCE)  # somebody joins us meanwhile
     assert bench.told() == []
     bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out)
     assert bench.told() == ["user:deploy:@8 cc=false", "user:deploy:@9 cc=false"]
@@ -255,6 +270,7 @@ def test_a_poisoned_event_changes_nothing():
 
 # coalescing
 
+
 def held(bench: SerfBench) -> list[str]:
     return [line.removeprefix("user:") for line in bench.told()]
 
@@ -270,7 +286,7 @@ def test_the_first_event_of_each_name_passes_at_once_and_of_its_followers_the_ne
     bench.runs_until(bench.now + 1.0)
     assert held(bench) == ["d:2@7 cc=true", "d:4@7 cc=true"]
     bench.runs_until(bench.now + 1.0)
-    bench.hears(event(2, "d", b"old", True))        # nothing is remembered beyond the burst
+    bench.hears(event(2, "d", b"old", True))  # nothing is remembered beyond the burst
     assert held(bench) == ["d:old@2 cc=true"]
 
 

@@ -28,17 +28,18 @@ class Claiming(Bench):
     def says(self, message: Alive | Suspect | Dead, now: float = 10.0) -> None:
         checks = self.claim_checks
         receive = {Alive: checks.accept, Suspect: checks.on_suspect, Dead: checks.on_dead}
-        receive[type(message)](message, STRANGER, now, self.out)    # type: ignore[operator]
+        receive[type(message)](message, STRANGER, now, self.out)  # type: ignore[operator]
 
     def answers(self, address: tuple[str, int], now: float) -> None:
         ping = self.sent(Ping, address)[-1]
         assert isinstance(ping, Ping)
         self.prober.on_ack(Ack(ping.seq), address, now, self.out)
 
-    def replies(self, member: Member, incarnation: int, meta: bytes = b"", addr: bytes | None = None,
-                port: int = 7946) -> None:
+    def replies(
+        self, member: Member, incarnation: int, meta: bytes = b"", addr: bytes | None = None, port: int = 7946
+    ) -> None:
         """The member's own list comes back in the push/pull that we started."""
-        exchange, = self.exchanges("sync")
+        (exchange,) = self.exchanges("sync")
         assert exchange.to == member.address
         entry = PushPullEntry(member.name, addr or member.addr, port, meta, incarnation, ALIVE, member.vsn)
         self.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), "", 11.0, self.out)
@@ -51,6 +52,7 @@ def gone(bench: Claiming) -> None:
 
 
 # it moved
+
 
 def test_a_name_moves_when_its_old_address_does_not_answer() -> None:
     bench = Claiming()
@@ -67,7 +69,7 @@ def test_a_name_stays_where_it_answers() -> None:
     bench = Claiming()
     gone(bench)
     bench.says(alive("bea", 1, addr=ELSEWHERE))
-    bench.run(10.2)                         # the first ping is lost
+    bench.run(10.2)  # the first ping is lost
     bench.answers(bench.bea.address, 10.2)
     bench.run(12.0)
     assert bench.bea.state == LEFT and bench.bea.addr != ELSEWHERE
@@ -101,6 +103,7 @@ def test_a_flood_of_pings_gives_no_name_away() -> None:
 
 # a far incarnation
 
+
 @pytest.mark.parametrize("forged", [INCARNATION_LEAP + 2, INCARNATION_MAX], ids=str)
 def test_a_far_incarnation_counts_only_if_the_member_itself_says_so(forged: int) -> None:
     for own in (1, forged):
@@ -125,9 +128,15 @@ def test_a_member_that_is_asked_speaks_for_itself_only() -> None:
     bench = Claiming()
     bench.says(alive("bea", 5000))
     bench.run(11.0)
-    exchange, = bench.exchanges("sync")
-    state = PushPull(False, [PushPullEntry(name, address_number(name), 7946, b"new", 5000, ALIVE, bench.bea.vsn)
-                             for name in ("bea", "cal", "dan")], b"upper")
+    (exchange,) = bench.exchanges("sync")
+    state = PushPull(
+        False,
+        [
+            PushPullEntry(name, address_number(name), 7946, b"new", 5000, ALIVE, bench.bea.vsn)
+            for name in ("bea", "cal", "dan")
+        ],
+        b"upper",
+    )
     bench.membership.exchanges.finished(exchange.id, state, "", 11.0, bench.out)
     assert bench.bea.meta == b"new" and bench.member("cal").meta == b""
     assert bench.swim.members.get("dan") is None and bench.upper.states == []
@@ -150,7 +159,7 @@ def test_the_list_of_another_member_does_not_decide_a_far_incarnation() -> None:
     bench = Claiming()
     cal = bench.member("cal")
     bench.membership.push_pulls.start(cal.address, False, lambda failure, now, out: None, 10.0, bench.out)
-    exchange, = bench.exchanges("sync")
+    (exchange,) = bench.exchanges("sync")
     entry = PushPullEntry("bea", bench.bea.addr, 7946, b"forged", 5000, ALIVE, bench.bea.vsn)
     bench.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), "", 10.0, bench.out)
     assert bench.bea.incarnation == 1
@@ -164,6 +173,7 @@ def test_an_accusation_with_a_far_incarnation_only_makes_us_look(message: Suspec
 
 
 # it left
+
 
 def test_a_leave_message_counts_unless_the_member_refutes_it() -> None:
     for refuted in (False, True):
@@ -199,6 +209,7 @@ def test_a_leave_message_counts_even_if_an_earlier_one_is_being_refuted() -> Non
 
 # it is new
 
+
 def hear(bench: Bench, message: Alive, now: float = 1.0) -> None:
     bench.membership.claim_checks.on_alive(message, STRANGER, now, bench.out)
 
@@ -221,7 +232,7 @@ def test_a_new_member_is_taken_and_passed_on_when_it_answers() -> None:
     bench = quiet_bench()
     hear(bench, alive("bea"))
     assert len(bench.swim.members) == 1 and len(bench.swim.queue) == 0
-    ping, = pings(bench)
+    (ping,) = pings(bench)
     assert ping.node == "bea"
     answer(bench, ping)
     assert bench.member("bea").state == ALIVE and len(bench.swim.queue) == 1
@@ -231,7 +242,7 @@ def test_copies_of_the_same_news_cost_one_ping_and_the_newest_counts() -> None:
     bench = quiet_bench()
     for incarnation in (3, 7, 5):
         hear(bench, alive("bea", incarnation))
-    ping, = pings(bench)
+    (ping,) = pings(bench)
     answer(bench, ping)
     assert bench.member("bea").incarnation == 7
 
@@ -280,7 +291,7 @@ def test_an_honest_newcomer_gets_in_during_a_flood_of_invented_ones() -> None:
     assert bench.member("bea").state == ALIVE
     for number in range(PINGS_MAX + 1):
         hear(bench, alive(f"y{number}"))
-    assert len(bench.membership.claim_checks._new) == PINGS_MAX     # noqa: SLF001
+    assert len(bench.membership.claim_checks._new) == PINGS_MAX  # noqa: SLF001
 
 
 def test_a_newcomer_is_not_shut_out_because_somebody_elses_ping_ends_with_an_exception() -> None:
@@ -299,7 +310,7 @@ def test_a_newcomer_is_not_shut_out_because_somebody_elses_ping_ends_with_an_exc
 
 def test_a_member_that_left_has_to_answer_at_its_new_address() -> None:
     bench = quiet_bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_dead(Dead(1, "bea", "bea"), STRANGER, 1.0, bench.out)
     hear(bench, alive("bea", 2, addr=bytes([10, 9, 9, 9])))
     answer(bench, pings(bench)[-1])
@@ -324,17 +335,25 @@ def test_a_node_that_we_join_is_a_member_at_once_and_others_in_its_list_after_a_
     bench = quiet_bench()
     bench.add("bea")
     host, port = STRANGER
-    bench.pull(PushPull(True, [PushPullEntry("cal", pack_ip(host), port, b"", 1, ALIVE, bench.config.versions),
-                               PushPullEntry("dan", address_number("dan"), 7946, b"", 1, ALIVE,
-                                             bench.config.versions)]), 1.0)
+    bench.pull(
+        PushPull(
+            True,
+            [
+                PushPullEntry("cal", pack_ip(host), port, b"", 1, ALIVE, bench.config.versions),
+                PushPullEntry("dan", address_number("dan"), 7946, b"", 1, ALIVE, bench.config.versions),
+            ],
+        ),
+        1.0,
+    )
     assert bench.member("cal").state == ALIVE
     assert bench.swim.members.get("dan") is None and pings(bench)[-1].node == "dan"
 
 
 def test_who_connected_from_the_host_that_it_names_is_taken_at_once() -> None:
     bench = quiet_bench()
-    entries = [PushPullEntry(name, address_number(name), 7946, b"", 1, ALIVE, bench.config.versions)
-               for name in ("bea", "cal")]
+    entries = [
+        PushPullEntry(name, address_number(name), 7946, b"", 1, ALIVE, bench.config.versions) for name in ("bea", "cal")
+    ]
     source = unpack_ip(address_number("bea")), 40000
     bench.membership.push_pulls.respond(PushPull(True, entries), source, 1.0, bench.out)
     assert bench.member("bea").state == ALIVE
@@ -343,7 +362,7 @@ def test_who_connected_from_the_host_that_it_names_is_taken_at_once() -> None:
 
 def test_members_report_new_ones_but_not_thousands() -> None:
     bench = quiet_bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     for number in range(2 * TRUSTED_AT_ONCE):
         bench.membership.claim_checks.on_alive(alive("x%d" % number), bea.address, 1.0, bench.out)
     assert len(bench.swim.members) == 2 + TRUSTED_AT_ONCE

@@ -66,8 +66,11 @@ def test_in_a_small_cluster_the_origin_sends_to_all_at_once_and_others_forward_i
     bench.out.clear()
     bench.run(10.25)
     assert {(to, m) for to, m in map(repr_of, bench.packets())} == {
-        (m.address, text) for text, source in (("theirs", 0), ("also theirs", 1))
-        for number, m in enumerate(members) if number != source}
+        (m.address, text)
+        for text, source in (("theirs", 0), ("also theirs", 1))
+        for number, m in enumerate(members)
+        if number != source
+    }
     assert len([e for e in bench.out if isinstance(e, SendDatagram)]) == 8, "one packet for each member"
 
 
@@ -99,8 +102,9 @@ def test_news_about_members_does_not_wait_for_user_messages_that_keep_coming() -
     assert len(bench.sent(Alive)) - before == retransmit_limit(4, 32)
 
 
-@pytest.mark.parametrize("sizes, most", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)],
-                         ids=["alike", "mixed"])
+@pytest.mark.parametrize(
+    "sizes, most", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)], ids=["alike", "mixed"]
+)
 def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: tuple[int, int], most: int) -> None:
     """A packet takes 18 of those that are alike."""
     bench, rng, depths = gossip_only(), Random(2), []
@@ -177,16 +181,16 @@ def test_copies_of_a_message_go_to_different_members() -> None:
 def test_who_sends_a_message_that_is_queued_gets_no_copy_and_is_remembered_once() -> None:
     queue = BroadcastQueue(lambda: 4)
     queue.add(b"x", 0.0)
-    assert not queue.heard(b"y", STRANGER)
+    assert not queue.note_duplicate(b"y", STRANGER)
     for port in (1, 1, *range(1, 1000)):
-        assert queue.heard(b"x", ("10.0.0.1", port))
+        assert queue.note_duplicate(b"x", ("10.0.0.1", port))
     assert queue.select(2, 100, 0.0, to=("10.0.0.1", 1)) == []
     assert queue.select(2, 100, 0.0, to=("10.0.0.1", SENDERS_MAX + 1)) == [b"x"]
 
 
 def test_an_accusation_reaches_the_accused() -> None:
     bench = gossip_only(verify_suspicions=False)
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_suspect(Suspect(1, "bea", "x"), STRANGER, 10.0, bench.out)
     bench.run(10.01)
     assert [to for to, m in bench.packets() if isinstance(m, Suspect)] == [bea.address]
@@ -227,7 +231,7 @@ def test_news_about_members_that_keeps_coming_shares_packets() -> None:
     for number in range(30):
         bench.swim.on_alive(alive(f"new{number}"), STRANGER, 10.0 + 0.005 * number, bench.out)
         bench.run(10.005 + 0.005 * number)
-    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == 3 * 6       # after 0, 10, 40 ... 130 ms
+    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == 3 * 6  # after 0, 10, 40 ... 130 ms
 
 
 def test_a_burst_of_news_fills_packets() -> None:
@@ -272,6 +276,7 @@ def test_a_replaced_update_is_never_sent_again() -> None:
 
 # push/pull
 
+
 def entry(name: str, state: int = ALIVE, incarnation: int = 1) -> PushPullEntry:
     return PushPullEntry(name, address_number(name), 7946, b"", incarnation, state, bytes([1, 5, 2, 2, 5, 5]))
 
@@ -301,8 +306,9 @@ def test_a_long_list_is_merged_in_slices_and_the_user_state_comes_last() -> None
 def test_a_join_says_how_many_answered_and_why_others_did_not() -> None:
     bench = gossip_only()
     results: list[tuple[int, list[str]]] = []
-    bench.membership.join([("10.0.0.1", 1), ("10.0.0.2", 2)], lambda n, failed, now, out: results.append((n, failed)),
-                          0.0, bench.out)
+    bench.membership.join(
+        [("10.0.0.1", 1), ("10.0.0.2", 2)], lambda n, failed, now, out: results.append((n, failed)), 0.0, bench.out
+    )
     first, second = bench.exchanges("sync")
     bench.membership.exchanges.finished(first.id, PushPull(True, [entry("bea")]), "", 0.1, bench.out)
     bench.membership.exchanges.finished(second.id, None, "refused", 0.2, bench.out)
@@ -329,7 +335,7 @@ def test_a_join_tells_failures_in_the_order_given_and_an_address_given_twice_cou
 def test_a_node_that_joined_syncs_once_more_soon_after() -> None:
     bench = gossip_only()
     bench.membership.join([("10.0.0.1", 1)], lambda *_: None, 0.0, bench.out)
-    exchange, = bench.exchanges("sync")
+    (exchange,) = bench.exchanges("sync")
     bench.membership.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), "", 0.1, bench.out)
     bench.run(1.9)
     assert len(bench.exchanges("sync")) == 1
@@ -339,12 +345,13 @@ def test_a_node_that_joined_syncs_once_more_soon_after() -> None:
 
 def test_push_pull_happens_at_its_interval() -> None:
     bench = Bench(probe_interval_s=0, push_pull_interval_s=30.0)
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     for _ in range(4):
         bench.run(bench.gossiper.next_deadline())
         exchange = bench.exchanges("sync")[-1]
-        bench.membership.exchanges.finished(exchange.id, PushPull(False, [entry("bea")]), "",
-                                            exchange.deadline - 10.0, bench.out)
+        bench.membership.exchanges.finished(
+            exchange.id, PushPull(False, [entry("bea")]), "", exchange.deadline - 10.0, bench.out
+        )
     started = [e.deadline - 10.0 for e in bench.exchanges("sync")]
     assert 30.0 <= started[0] <= 60.0
     assert [round(b - a, 6) for a, b in zip(started, started[1:], strict=False)] == [30.0, 30.0, 30.0]
@@ -372,11 +379,14 @@ def test_our_list_is_never_longer_than_peers_read_and_keeps_those_known_for_long
     assert [e.name[:5] for e in decoder.message.entries[:3]] == ["me", "00000", "00001"]
 
 
-@pytest.mark.parametrize(("vsn", "failure"), [
-    ([6, 9, 6, 2, 5, 5], "Node 'other' protocol version (6) is incompatible: [6, 5]"),
-    ([1, 5, 2, 0, 0, 0], "Node 'other' delegate protocol version (0) is incompatible: [2, 0]"),
-    ([], "Node 'other' protocol version (0) is incompatible: [1, 0]"),
-])
+@pytest.mark.parametrize(
+    ("vsn", "failure"),
+    [
+        ([6, 9, 6, 2, 5, 5], "Node 'other' protocol version (6) is incompatible: [6, 5]"),
+        ([1, 5, 2, 0, 0, 0], "Node 'other' delegate protocol version (0) is incompatible: [2, 0]"),
+        ([], "Node 'other' protocol version (0) is incompatible: [1, 0]"),
+    ],
+)
 def test_a_push_pull_with_a_cluster_of_another_kind_or_version_fails(vsn: list[int], failure: str) -> None:
     bench = gossip_only()
     other = entry("other")
@@ -405,7 +415,7 @@ def test_a_goodbye_alone_is_done_at_once() -> None:
 
 def test_our_news_for_a_peer_does_not_wait_because_its_own_leave_in_the_same_burst() -> None:
     bench = gossip_only()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.queue.add(b"\x08from bea", 10.0, reached=[bea.address])
     bench.swim.queue.add(b"\x08ours", 10.0)
     bench.gossiper.advance(10.0, bench.out)
@@ -478,7 +488,7 @@ def test_an_eager_copy_that_leaves_again_stays_in_order_with_later_messages() ->
 
 def test_messages_that_continue_in_a_second_packet_are_in_order_there_too() -> None:
     bench = gossip_only()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     groups = [[b"\x08other"], [b"\x08" + text for text in TEXTS]]
     bench.membership.outbox.send_many(groups, bea, bench.out)
     assert len(bench.out) == 2 and [text for text in as_memberlist_handles_them(bench) if text != b"other"] == TEXTS

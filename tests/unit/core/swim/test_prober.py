@@ -21,7 +21,7 @@ def probe_of(bench: Bench, name: str) -> tuple[Ping, float]:
         bench.out.clear()
         bench.prober.advance(now, bench.out)
         for ping in bench.sent(Ping, target.address):
-            return ping, now        # type: ignore[return-value]
+            return ping, now  # type: ignore[return-value]
         for _, ping in bench.packets():
             if isinstance(ping, Ping):
                 bench.prober.on_ack(Ack(ping.seq), STRANGER, now, bench.out)
@@ -30,7 +30,7 @@ def probe_of(bench: Bench, name: str) -> tuple[Ping, float]:
 
 def probing(*others: str, **settings: object) -> tuple[Bench, Member, Ping, float]:
     """A bench that has just pinged its member bea: the ping, and when it was sent."""
-    bench = Bench(**settings)       # type: ignore[arg-type]
+    bench = Bench(**settings)  # type: ignore[arg-type]
     bea, *_ = bench.add("bea", *others)
     return bench, bea, *probe_of(bench, "bea")
 
@@ -89,7 +89,7 @@ def test_silence_makes_a_suspect_and_then_a_dead_member() -> None:
     bench, bea, _, sent = probing("cal")
     at(bench, sent + 1.0)
     assert bea.state == SUSPECT and "no ack" in bea.reason
-    at(bench, sent + 5.0)      # three nodes: the shortest countdown, 4 s
+    at(bench, sent + 5.0)  # three nodes: the shortest countdown, 4 s
     assert bea.state == DEAD and "no response for 4.0 s, suspected by me" in bea.reason
     assert bench.upper.events[-1] == "leave bea"
 
@@ -190,9 +190,10 @@ def test_the_probe_of_a_suspect_carries_the_accusation_so_that_it_can_refute() -
 
 # answering
 
+
 def test_a_ping_for_us_is_acked_to_the_address_it_names() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     for node in ("me", ""):
         bench.prober.on_ping(Ping(7, node, bea.addr, bea.port, "bea"), ("10.8.8.8", 999), 1.0, bench.out)
     assert bench.packets() == [(bea.address, Ack(7, b"payload"))] * 2
@@ -207,7 +208,7 @@ def test_a_ping_for_another_is_dropped() -> None:
 def test_a_ping_that_comes_back_to_its_sender_is_not_answered() -> None:
     bench, results = Bench(), []
     bench.membership.ping("me", ("10.8.8.8", 7946), lambda answered, now, out: results.append(answered), 1.0, bench.out)
-    ping, = bench.sent(Ping)
+    (ping,) = bench.sent(Ping)
     assert isinstance(ping, Ping)
     bench.out.clear()
     bench.prober.on_ping(ping, bench.swim.local.address, 1.0, bench.out)
@@ -228,18 +229,18 @@ def indirect(bench: Bench, target: Member, seq: int = 9) -> None:
 
 def test_a_relayed_ping_is_answered_by_ack_or_by_nack() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     indirect(bench, bea)
-    ping, = bench.sent(Ping, bea.address)
+    (ping,) = bench.sent(Ping, bea.address)
     bench.prober.on_ack(Ack(ping.seq), bea.address, 1.1, bench.out)
-    indirect(bench, bea)        # at 1.0: with the defaults the requester's probe ends half a second later
+    indirect(bench, bea)  # at 1.0: with the defaults the requester's probe ends half a second later
     at(bench, 1.45)
     assert [m for to, m in bench.packets(STRANGER)] == [Ack(9), Nack(9)]
 
 
 def test_nobody_is_pinged_for_a_peer_unless_it_is_a_member_at_its_address() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     request = IndirectPing(9, bytes([192, 0, 2, 1]), 53, "bea", nack=True)
     bench.prober.on_indirect_ping(request, STRANGER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(10, bea.addr, bea.port, "nobody", nack=True), STRANGER, 1.0, bench.out)
@@ -250,7 +251,7 @@ def test_nobody_is_pinged_for_a_peer_unless_it_is_a_member_at_its_address() -> N
 
 def test_pings_under_way_are_limited() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     for seq in range(PINGS_MAX + 5):
         indirect(bench, bea, seq)
     assert [m.seq for _, m in bench.packets(STRANGER)] == list(range(5)), "the oldest end with a nack"
@@ -272,7 +273,7 @@ def test_before_we_declare_a_death_that_we_suspected_the_suspect_hears_it_from_u
     bench.swim.on_suspect(Suspect(1, "bea", "me"), None, 0.0, bench.out)
     bench.forget_news()
     end = 4000.0
-    bench.prober._timers.cancel(("tick", 0))        # nothing but the countdown is to run
+    bench.prober._timers.cancel(("tick", 0))  # nothing but the countdown is to run
     at(bench, end - 0.501)
     assert bench.packets(bea.address) == []
     at(bench, end - 0.5)
@@ -282,6 +283,7 @@ def test_before_we_declare_a_death_that_we_suspected_the_suspect_hears_it_from_u
 
 
 # refused ports
+
 
 def refuse_by(bench: Bench, ping: Ping, count: int, now: float) -> None:
     for helper in helpers_of(bench)[:count]:
@@ -314,7 +316,7 @@ def test_two_witnesses_are_not_enough_among_many() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
     refuse_by(bench, ping, 1, sent + 0.002)
-    refuse_by(bench, ping, 1, sent + 0.003)     # the same one again does not count
+    refuse_by(bench, ping, 1, sent + 0.003)  # the same one again does not count
     at(bench, sent + 2.5)
     assert bea.state == SUSPECT, "Lifeguard's full path"
 
@@ -330,7 +332,7 @@ def test_a_forged_witness_does_not_count() -> None:
 def test_one_firewall_that_rejects_us_condemns_nobody() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
-    bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.002, bench.out)   # others reach it
+    bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.002, bench.out)  # others reach it
     at(bench, sent + 1.0)
     assert bea.state == ALIVE and bench.swim.suspicions == {}
 
@@ -369,7 +371,7 @@ def test_with_the_setting_at_zero_refusals_are_ignored() -> None:
 
 def test_a_relay_tells_at_once_that_the_port_was_refused() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     indirect(bench, bea)
     bench.prober.on_port_refused(bea.address, 1.01, bench.out)
     assert [m for _, m in bench.packets(STRANGER)] == [Nack(9, refused=True)]
@@ -384,6 +386,7 @@ def test_a_refused_gossip_packet_starts_a_probe_out_of_turn() -> None:
 
 # packets that cannot leave
 
+
 @pytest.mark.parametrize(("acked", "state"), [(True, ALIVE), (False, SUSPECT)])
 def test_if_our_ping_cannot_leave_others_are_asked_at_once_and_decide(acked: bool, state: MemberState) -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve")
@@ -397,14 +400,15 @@ def test_if_our_ping_cannot_leave_others_are_asked_at_once_and_decide(acked: boo
 
 def test_a_probe_of_which_nothing_can_leave_suspects_nobody_and_says_why() -> None:
     bench, bea, _, sent = probing("cal", "dan", "eve", "fay")
-    for now in (sent, sent + 0.5):      # the ping and what is sent for want of it, then those asked later
+    for now in (sent, sent + 0.5):  # the ping and what is sent for want of it, then those asked later
         at(bench, now)
         for member in bench.swim.members:
             bench.prober.on_send_failed(member.address, "EPERM", now, bench.out)
     at(bench, sent + 1.0)
     assert bea.state == ALIVE and bench.swim.health == 0
     assert [e.text for e in bench.out if isinstance(e, Notice)] == [
-        "cannot send probes by UDP, no member is suspected error=EPERM"]
+        "cannot send probes by UDP, no member is suspected error=EPERM"
+    ]
 
 
 def test_probes_of_each_others_helpers_that_cannot_leave_come_to_an_end() -> None:
@@ -436,6 +440,7 @@ def test_gossip_that_cannot_leave_to_a_helper_does_not_miscount_replies(replied_
 
 
 # verifying
+
 
 def test_a_suspicion_is_verified_by_exactly_k_nodes_wherever_it_is_heard() -> None:
     everybody = [f"n{i}" for i in range(12)]

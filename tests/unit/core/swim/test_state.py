@@ -16,12 +16,30 @@ from tests.support.swim import STRANGER, Bench, alive
 GOOD = bytes([1, 5, 2, 2, 5, 5])
 
 
-@pytest.mark.parametrize("message", [
-    alive(""), alive("x", addr=b""), alive("x", addr=b"abc"),
-    *[alive("x", vsn=v) for v in (b"", b"\x01", GOOD[:5], bytes([5, 5, 5, 2, 5, 5]), bytes([1, 1, 1, 2, 5, 5]),
-                                  bytes([0, 5, 2, 2, 5, 5]), bytes([1, 5, 9, 2, 5, 5]), bytes([1, 5, 2, 6, 7, 6]),
-                                  bytes([1, 5, 2, 2, 5, 9]), bytes([4, 2, 2, 2, 5, 5]))],
-], ids=repr)
+@pytest.mark.parametrize(
+    "message",
+    [
+        alive(""),
+        alive("x", addr=b""),
+        alive("x", addr=b"abc"),
+        *[
+            alive("x", vsn=v)
+            for v in (
+                b"",
+                b"\x01",
+                GOOD[:5],
+                bytes([5, 5, 5, 2, 5, 5]),
+                bytes([1, 1, 1, 2, 5, 5]),
+                bytes([0, 5, 2, 2, 5, 5]),
+                bytes([1, 5, 9, 2, 5, 5]),
+                bytes([1, 5, 2, 6, 7, 6]),
+                bytes([1, 5, 2, 2, 5, 9]),
+                bytes([4, 2, 2, 2, 5, 5]),
+            )
+        ],
+    ],
+    ids=repr,
+)
 def test_a_record_that_would_poison_the_table_is_ignored_and_not_passed_on(message: Alive) -> None:
     bench = Bench()
     bench.forget_news()
@@ -29,18 +47,22 @@ def test_a_record_that_would_poison_the_table_is_ignored_and_not_passed_on(messa
     assert len(bench.swim.members) == 1 and len(bench.swim.queue) == 0
 
 
-@pytest.mark.parametrize("accuse", [
-    lambda b, i: b.swim.on_suspect(Suspect(i, "me", "x"), STRANGER, 1.0, b.out),
-    lambda b, i: b.swim.on_dead(Dead(i, "me", "x"), STRANGER, 1.0, b.out),
-    lambda b, i: b.swim.on_alive(alive("me", i, b"forged", b.config.addr), STRANGER, 1.0, b.out),
-], ids=["suspect", "dead", "alive"])
-def test_after_the_last_incarnation_a_refutation_starts_over(accuse) -> None:     # type: ignore[no-untyped-def]
+@pytest.mark.parametrize(
+    "accuse",
+    [
+        lambda b, i: b.swim.on_suspect(Suspect(i, "me", "x"), STRANGER, 1.0, b.out),
+        lambda b, i: b.swim.on_dead(Dead(i, "me", "x"), STRANGER, 1.0, b.out),
+        lambda b, i: b.swim.on_alive(alive("me", i, b"forged", b.config.addr), STRANGER, 1.0, b.out),
+    ],
+    ids=["suspect", "dead", "alive"],
+)
+def test_after_the_last_incarnation_a_refutation_starts_over(accuse) -> None:  # type: ignore[no-untyped-def]
     bench = Bench()
     found = []
     for incarnation in (INCARNATION_MAX - 1, INCARNATION_MAX, INCARNATION_MAX, 3):
         accuse(bench, incarnation)
         found.append(bench.swim.incarnation)
-    bench.run(2.0)      # every refutation can be sent
+    bench.run(2.0)  # every refutation can be sent
     assert found == [INCARNATION_MAX, 1, 1, 4] and bench.member("me").state == ALIVE
 
 
@@ -68,10 +90,14 @@ def test_port_zero_means_our_own_bind_port() -> None:
     assert bench.member("bea").port == 7999
 
 
-@pytest.mark.parametrize("witnesses", [
-    (*(f"ghost{i}" for i in range(WITNESSES_MAX)), "cal", "dan", "eve"),
-    ("cal", "cal", "bea", "dan"),
-], ids=["unknown ones", "the suspect itself, and one twice"])
+@pytest.mark.parametrize(
+    "witnesses",
+    [
+        (*(f"ghost{i}" for i in range(WITNESSES_MAX)), "cal", "dan", "eve"),
+        ("cal", "cal", "bea", "dan"),
+    ],
+    ids=["unknown ones", "the suspect itself, and one twice"],
+)
 def test_only_different_members_are_witnesses(witnesses: tuple[str, ...]) -> None:
     bench = Bench(verify_suspicions=False)
     bench.add("bea", "cal", "dan", "eve")
@@ -87,14 +113,14 @@ def test_evidence_of_a_refused_port_is_passed_on_to_a_node_that_already_suspects
     bench.forget_news()
     bench.swim.on_suspect(Suspect(1, "bea", "fay", ("fay", "cal", "dan")), STRANGER, 2.0, bench.out)
     bench.run(2.1)
-    assert bench.sent(Suspect)[0].refused == ("fay", "cal", "dan")      # type: ignore[union-attr]
+    assert bench.sent(Suspect)[0].refused == ("fay", "cal", "dan")  # type: ignore[union-attr]
     bench.swim.advance(3.0, bench.out)
     assert bea.state == DEAD and bea.reason == "declared dead by me: port refused, seen by fay, cal, dan"
 
 
 def test_why_another_node_declared_a_death_is_remembered() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_dead(Dead(1, "bea", "cal", "port refused, seen by cal"), STRANGER, 1.0, bench.out)
     assert bea.reason == "declared dead by cal: port refused, seen by cal"
 
@@ -102,7 +128,7 @@ def test_why_another_node_declared_a_death_is_remembered() -> None:
 def test_a_death_that_comes_without_a_reason_gets_ours() -> None:
     """Serf's agents send none."""
     bench = Bench(verify_suspicions=False)
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_suspect(Suspect(1, "bea", "cal"), STRANGER, 1.0, bench.out)
     bench.swim.on_dead(Dead(1, "bea", "dan"), STRANGER, 5.0, bench.out)
     assert bea.reason == "declared dead by dan: no response for 4.0 s, suspected by cal"
@@ -110,11 +136,12 @@ def test_a_death_that_comes_without_a_reason_gets_ours() -> None:
 
 def test_a_suspicion_says_who_suspects() -> None:
     bench = Bench(verify_suspicions=False)
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_suspect(Suspect(1, "bea", "cal"), STRANGER, 1.0, bench.out)
     assert bea.state == SUSPECT and bea.reason == "suspected by cal"
     assert [effect for effect in bench.out if isinstance(effect, Notice)] == [
-        Notice(INFO, "member suspected name='bea' why='suspected by cal'", "bea")]
+        Notice(INFO, "member suspected name='bea' why='suspected by cal'", "bea")
+    ]
 
 
 def test_the_longest_names_still_fit_a_packet() -> None:
@@ -124,8 +151,8 @@ def test_the_longest_names_still_fit_a_packet() -> None:
     bench.swim.on_suspect(Suspect(1, names[0], names[1], tuple(names[1:4])), STRANGER, 1.0, bench.out)
     bench.run(3.0)
     assert sum(len(n) for n in names[1:4]) > WITNESS_NAMES_MAX
-    assert {m.refused for m in bench.sent(Suspect)} == {()}         # type: ignore[union-attr]
-    why = bench.sent(Dead)[0].why                                   # type: ignore[union-attr]
+    assert {m.refused for m in bench.sent(Suspect)} == {()}  # type: ignore[union-attr]
+    why = bench.sent(Dead)[0].why  # type: ignore[union-attr]
     assert why.startswith("port refused, seen by") and len(why) == WHY_MAX
 
 
@@ -148,7 +175,7 @@ def test_evidence_from_before_an_answer_does_not_come_back_with_a_late_copy() ->
 
 def test_forgetting_a_record_changes_the_version_of_the_list() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     bench.swim.on_dead(Dead(1, "bea", "bea"), STRANGER, 1.0, bench.out)
     version = bench.swim.version
     for now in range(100, 110):
@@ -203,7 +230,7 @@ def test_a_forged_notice_that_we_stop_is_refuted() -> None:
     forged = bench.swim.stop()
     bench.swim.on_alive(replace(forged, incarnation=9), STRANGER, 1.0, bench.out)
     bench.run(1.1)
-    refutation, = bench.sent(Alive, bench.member("bea").address)
+    (refutation,) = bench.sent(Alive, bench.member("bea").address)
     assert refutation == replace(forged, incarnation=10, stopping=False)
 
 
@@ -214,4 +241,5 @@ def test_a_node_that_stops_announces_it_to_each_member_twice_as_nothing_follows(
     notice = replace(bench.swim.own_alive(), stopping=True)
     assert notice.incarnation == 2
     assert [bench.packets(member.address) for member in (bea, cal)] == [
-        [(member.address, notice)] * STOP_COPIES for member in (bea, cal)]
+        [(member.address, notice)] * STOP_COPIES for member in (bea, cal)
+    ]

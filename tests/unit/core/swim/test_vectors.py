@@ -75,7 +75,7 @@ def test_queue(vector: dict[str, Any]) -> None:
         else:
             queue.prune(step["max"], 0.0)
         expect = step["expect"]
-        assert sorted(ids[m] for m in sent) == sorted(expect["sent"])      # newest first here, whatever the length
+        assert sorted(ids[m] for m in sent) == sorted(expect["sent"])  # newest first here, whatever the length
         assert sorted(finished) == sorted(expect["finished"])
         assert len(queue) == expect["queued"]
 
@@ -85,8 +85,9 @@ PUSH_PULL_IS_REFUSED_WHOLE = "push_pull_rejected_has_no_effect"
 """Here incompatible records are left out instead, as two forged ones would keep everybody from joining."""
 FORMS_CONFLICT = "addr_16_byte_form_conflicts"
 """Here 4 and 16 bytes are the same IPv4 address."""
-DIFFERENT = [v["name"] for v in MACHINE
-             if "deviation" in v or v["name"] in (PUSH_PULL_IS_REFUSED_WHOLE, FORMS_CONFLICT)]
+DIFFERENT = [
+    v["name"] for v in MACHINE if "deviation" in v or v["name"] in (PUSH_PULL_IS_REFUSED_WHOLE, FORMS_CONFLICT)
+]
 
 
 class Replay:
@@ -95,20 +96,29 @@ class Replay:
     def __init__(self, vector: dict[str, Any]) -> None:
         self.vector = vector
         self.now = 1000.0
-        self.bench = Bench(now=self.now, name=vector["local"], addr=bytes.fromhex(vector["local_addr"]),
-                           versions=bytes.fromhex(vector["local_vsn"]), verify_suspicions=False,
-                           dead_node_reclaim_s=vector["dead_node_reclaim_s"], eager=False)
+        self.bench = Bench(
+            now=self.now,
+            name=vector["local"],
+            addr=bytes.fromhex(vector["local_addr"]),
+            versions=bytes.fromhex(vector["local_vsn"]),
+            verify_suspicions=False,
+            dead_node_reclaim_s=vector["dead_node_reclaim_s"],
+            eager=False,
+        )
         self.swim = self.bench.swim
-        self.bench.membership.push_pulls._claim_checks = SimpleNamespace(        # type: ignore[assignment]  # noqa: SLF001
+        self.bench.membership.push_pulls._claim_checks = SimpleNamespace(  # type: ignore[assignment]  # noqa: SLF001
             on_alive=lambda alive, source, now, out, *_: self.swim.on_alive(alive, source, now, out),
-            accept=self.swim.on_alive, on_dead=self.swim.on_dead, on_suspect=self.swim.on_suspect)
+            accept=self.swim.on_alive,
+            on_dead=self.swim.on_dead,
+            on_suspect=self.swim.on_suspect,
+        )
         # the rules of the reference alone, without the checks that it does not have
 
     def step(self, step: dict[str, Any]) -> str | None:
         out, now = self.bench.out, self.now
         match step["op"]:
             case "alive" if step.get("bootstrap"):
-                self.swim._apply_alive(self.swim.local, self.alive(step), now, out)     # noqa: SLF001
+                self.swim._apply_alive(self.swim.local, self.alive(step), now, out)  # noqa: SLF001
             case "alive":
                 self.swim.on_alive(self.alive(step), STRANGER, now, out)
             case "suspect":
@@ -127,26 +137,50 @@ class Replay:
 
     def merge(self, step: dict[str, Any]) -> str:
         """Every entry applied, after the version check for a whole push/pull."""
-        failure, = self.bench.pull(PushPull(False, self.entries(step)), self.now)
+        (failure,) = self.bench.pull(PushPull(False, self.entries(step)), self.now)
         return "reject" if failure else "accept"
 
     @staticmethod
     def alive(step: dict[str, Any]) -> Alive:
-        return Alive(step["incarnation"], step["node"], bytes.fromhex(step["addr"]), step["port"],
-                     bytes.fromhex(step["meta"]), bytes.fromhex(step["vsn"]))
+        return Alive(
+            step["incarnation"],
+            step["node"],
+            bytes.fromhex(step["addr"]),
+            step["port"],
+            bytes.fromhex(step["meta"]),
+            bytes.fromhex(step["vsn"]),
+        )
 
     @staticmethod
     def entries(step: dict[str, Any]) -> list[PushPullEntry]:
-        return [PushPullEntry(n["name"], bytes.fromhex(n["addr"]), n["port"], bytes.fromhex(n["meta"]),
-                              n["incarnation"], STATES.get(n["state"], n["state"]), bytes.fromhex(n["vsn"]))
-                for n in step["nodes"]]
+        return [
+            PushPullEntry(
+                n["name"],
+                bytes.fromhex(n["addr"]),
+                n["port"],
+                bytes.fromhex(n["meta"]),
+                n["incarnation"],
+                STATES.get(n["state"], n["state"]),
+                bytes.fromhex(n["vsn"]),
+            )
+            for n in step["nodes"]
+        ]
 
     def state(self) -> dict[str, Any]:
         members = sorted(self.swim.members, key=lambda m: m.name)
         return {
-            "nodes": [{"name": m.name, "state": m.state.name.lower(), "incarnation": m.incarnation,
-                       "addr": m.addr.hex(), "port": m.port, "meta": m.meta.hex(), "vsn": m.vsn.hex()}
-                      for m in members],
+            "nodes": [
+                {
+                    "name": m.name,
+                    "state": m.state.name.lower(),
+                    "incarnation": m.incarnation,
+                    "addr": m.addr.hex(),
+                    "port": m.port,
+                    "meta": m.meta.hex(),
+                    "vsn": m.vsn.hex(),
+                }
+                for m in members
+            ],
             "suspicion_timers": sorted(self.swim.suspicions),
             "events": list(self.bench.upper.events),
             "broadcasts": sorted(m.hex() for m in self.drain()),
@@ -179,13 +213,18 @@ def test_state_machine(vector: dict[str, Any]) -> None:
 
 
 def test_every_deliberate_difference_is_tested_below() -> None:
-    assert set(DIFFERENT) == {"self_refute_wraps_at_max", "alive_vsn_checks", "verify", PUSH_PULL_IS_REFUSED_WHOLE,
-                              FORMS_CONFLICT}
+    assert set(DIFFERENT) == {
+        "self_refute_wraps_at_max",
+        "alive_vsn_checks",
+        "verify",
+        PUSH_PULL_IS_REFUSED_WHOLE,
+        FORMS_CONFLICT,
+    }
 
 
 def test_both_forms_of_an_ipv4_address_are_the_same_address() -> None:
     bench = Bench()
-    bea, = bench.add("bea")
+    (bea,) = bench.add("bea")
     mapped = bytes(10) + b"\xff\xff" + bea.addr
     bench.swim.on_alive(alive("bea", bea.incarnation + 1, addr=mapped), None, 10.0, bench.out)
     assert bea.addr == mapped and bea.is_up

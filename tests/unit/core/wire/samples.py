@@ -40,7 +40,12 @@ def an_alive(name: str = "t", **changes: Any) -> Alive:
 
 def an_entry(name: str = "t", **changes: Any) -> PushPullEntry:
     fields: dict[str, Any] = {
-        "addr": b"\x7f\0\0\1", "port": 7946, "meta": b"\xff\x80", "incarnation": 1, "state": 0, "vsn": VSN,
+        "addr": b"\x7f\0\0\1",
+        "port": 7946,
+        "meta": b"\xff\x80",
+        "incarnation": 1,
+        "state": 0,
+        "vsn": VSN,
     }
     return PushPullEntry(name=name, **(fields | changes))
 
@@ -48,7 +53,7 @@ def an_entry(name: str = "t", **changes: Any) -> PushPullEntry:
 def read_stream(decoder: StreamDecoder, data: bytes, chunk: int = 65536) -> Message | None:
     """Feed `data` in pieces of `chunk` bytes, working after each. Raises what the decoder raises."""
     for start in range(0, len(data), chunk):
-        decoder.feed(data[start:start + chunk])
+        decoder.feed(data[start : start + chunk])
         while decoder.advance():
             pass
     return decoder.message
@@ -59,7 +64,13 @@ names = st.binary(max_size=40).map(lambda raw: raw.decode("utf-8", "surrogateesc
 octets = st.binary(max_size=70)
 sources = {"source_addr": octets, "source_port": u16, "source_node": names}
 entries = st.builds(
-    PushPullEntry, name=names, addr=octets, port=u16, meta=octets, incarnation=u32, state=st.integers(0, 9),
+    PushPullEntry,
+    name=names,
+    addr=octets,
+    port=u16,
+    meta=octets,
+    incarnation=u32,
+    state=st.integers(0, 9),
     vsn=st.just(b"") | st.binary(min_size=6, max_size=9),
 )
 datagram_messages: st.SearchStrategy[Message] = st.one_of(
@@ -70,8 +81,14 @@ datagram_messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(Suspect, incarnation=u32, node=names, source=names, refused=st.lists(names, max_size=16).map(tuple)),
     st.builds(Dead, incarnation=u32, node=names, source=names, why=st.text(max_size=50)),
     st.builds(
-        Alive, incarnation=u32, node=names, addr=octets, port=u16, meta=octets,
-        vsn=st.just(b"") | st.binary(min_size=6, max_size=9), stopping=st.booleans(),
+        Alive,
+        incarnation=u32,
+        node=names,
+        addr=octets,
+        port=u16,
+        meta=octets,
+        vsn=st.just(b"") | st.binary(min_size=6, max_size=9),
+        stopping=st.booleans(),
     ),
 )
 push_pulls = st.builds(

@@ -31,40 +31,71 @@ def refusal(data: bytes) -> str:
     return caught.value.reason
 
 
-@pytest.mark.parametrize("value", [
-    "c0", "07", "81 a1 61 92 01 02", "cb 7ff8000000000000", "c4 01 61", "c7 02 05 6162", "d6 ff ffffffff",
-    "d7 ff ffffffffffffffff", "c7 00 ff", "81 90 01", "82 81 01 01 01 02 03", "dc 0100" + "c0" * 256, "91" * 400 + "c0",
-    "de 0100" + "c0c0" * 256,
-], ids=lambda value: value[:24])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "c0",
+        "07",
+        "81 a1 61 92 01 02",
+        "cb 7ff8000000000000",
+        "c4 01 61",
+        "c7 02 05 6162",
+        "d6 ff ffffffff",
+        "d7 ff ffffffffffffffff",
+        "c7 00 ff",
+        "81 90 01",
+        "82 81 01 01 01 02 03",
+        "dc 0100" + "c0" * 256,
+        "91" * 400 + "c0",
+        "de 0100" + "c0c0" * 256,
+    ],
+    ids=lambda value: value[:24],
+)
 def test_an_unknown_key_is_skipped_whatever_its_value(value):
     assert ping(f"83 {SEQ} 01 a35a7a7a {value} {NODE} a174") == Ping(1, "t")
 
 
-@pytest.mark.parametrize("body", [
-    f"83 {SEQ} c0 {NODE} c0 aa536f75726365506f7274 c0", "c0", "80", "90", "93 c0 c0 c0", "de0000", "df00000000",
-    "dd00000000",
-])
+@pytest.mark.parametrize(
+    "body",
+    [
+        f"83 {SEQ} c0 {NODE} c0 aa536f75726365506f7274 c0",
+        "c0",
+        "80",
+        "90",
+        "93 c0 c0 c0",
+        "de0000",
+        "df00000000",
+        "dd00000000",
+    ],
+)
 def test_nil_and_missing_are_zero_values(body):
     assert ping(body) == Ping(0, "")
 
 
-@pytest.mark.parametrize("one", ["01", "cc01", "cd0001", "ce00000001", "cf0000000000000001",
-                                 "d001", "d10001", "d200000001", "d30000000000000001"])
+@pytest.mark.parametrize(
+    "one",
+    ["01", "cc01", "cd0001", "ce00000001", "cf0000000000000001", "d001", "d10001", "d200000001", "d30000000000000001"],
+)
 @pytest.mark.parametrize("name", ["a174", "d90174", "da000174", "db0000000174", "c40174", "c5000174", "c60000000174"])
 def test_every_width_of_a_number_and_of_a_string_is_read(one, name):
     assert ping(f"82 {SEQ} {one} {NODE} {name}") == Ping(1, "t")
 
 
-@pytest.mark.parametrize("message, order", [
-    (Ping(7, "t", b"\x01\x02\x03\x04", 7946, "me"), ["SeqNo", "Node", "SourceAddr", "SourcePort", "SourceNode"]),
-    (IndirectPing(7, b"\x01\x02\x03\x04", 80, "t", True, b"\x05\x06\x07\x08", 81, "me"),
-     ["SeqNo", "Target", "Port", "Node", "Nack", "SourceAddr", "SourcePort", "SourceNode"]),
-    (Ack(7, b"pay"), ["SeqNo", "Payload"]),
-    (Nack(7), ["SeqNo"]),
-    (Suspect(3, "t", "me"), ["Incarnation", "Node", "From"]),
-    (Dead(3, "t", "me"), ["Incarnation", "Node", "From"]),
-    (an_alive(), ["Incarnation", "Node", "Addr", "Port", "Meta", "Vsn"]),
-])
+@pytest.mark.parametrize(
+    "message, order",
+    [
+        (Ping(7, "t", b"\x01\x02\x03\x04", 7946, "me"), ["SeqNo", "Node", "SourceAddr", "SourcePort", "SourceNode"]),
+        (
+            IndirectPing(7, b"\x01\x02\x03\x04", 80, "t", True, b"\x05\x06\x07\x08", 81, "me"),
+            ["SeqNo", "Target", "Port", "Node", "Nack", "SourceAddr", "SourcePort", "SourceNode"],
+        ),
+        (Ack(7, b"pay"), ["SeqNo", "Payload"]),
+        (Nack(7), ["SeqNo"]),
+        (Suspect(3, "t", "me"), ["Incarnation", "Node", "From"]),
+        (Dead(3, "t", "me"), ["Incarnation", "Node", "From"]),
+        (an_alive(), ["Incarnation", "Node", "Addr", "Port", "Meta", "Vsn"]),
+    ],
+)
 def test_a_struct_may_come_as_an_array_in_declaration_order(message, order):
     data = encode(message)
     fields = msgpack.unpackb(data[1:], raw=True)
@@ -89,13 +120,37 @@ def test_names_are_interned():
     assert isinstance(first, Suspect) and isinstance(second, Suspect) and first.node is second.node
 
 
-@pytest.mark.parametrize("code, key, values", [
-    ("00", SEQ, ["ff", "d0ff", "d1ffff", "d3ffffffffffffffff", "cf0000000100000000", "d30000000100000000", "ca3f800000",
-                 "cb3ff0000000000000", "a131", "c40131", "c2", "c3", "9101", "80", "d6ffffffffff", "8190c0"]),
-    ("01", "a44e61636b", ["02", "ff", "a0", "ca3f800000", "90"]),
-    ("00", NODE, ["01", "c3", "90", "80", "d40561", "8190c0"]),
-    ("02", "a75061796c6f6164", ["01", "c3", "90", "80", "d40561", "8190c0"]),
-], ids=["number", "boolean", "name", "payload"])
+@pytest.mark.parametrize(
+    "code, key, values",
+    [
+        (
+            "00",
+            SEQ,
+            [
+                "ff",
+                "d0ff",
+                "d1ffff",
+                "d3ffffffffffffffff",
+                "cf0000000100000000",
+                "d30000000100000000",
+                "ca3f800000",
+                "cb3ff0000000000000",
+                "a131",
+                "c40131",
+                "c2",
+                "c3",
+                "9101",
+                "80",
+                "d6ffffffffff",
+                "8190c0",
+            ],
+        ),
+        ("01", "a44e61636b", ["02", "ff", "a0", "ca3f800000", "90"]),
+        ("00", NODE, ["01", "c3", "90", "80", "d40561", "8190c0"]),
+        ("02", "a75061796c6f6164", ["01", "c3", "90", "80", "d40561", "8190c0"]),
+    ],
+    ids=["number", "boolean", "name", "payload"],
+)
 def test_a_value_out_of_range_or_of_another_type_drops_the_message(code, key, values):
     for value in values:
         assert refusal(bytes.fromhex(f"{code}81 {key} {value}")) == BAD_FIELD, value
@@ -107,13 +162,28 @@ def test_zero_and_one_count_as_booleans(value, nack):
     assert isinstance(message, IndirectPing) and message.nack is nack
 
 
-@pytest.mark.parametrize("body, reason", [
-    ("", TRUNCATED), ("81", TRUNCATED), (f"82 {SEQ} 01", TRUNCATED), (f"81 {SEQ} cd00", TRUNCATED),
-    ("dfffffffff", TOO_LARGE), ("ddffffffff", TOO_LARGE), ("81 a44e6f6465 dbffffffff", TRUNCATED),
-    ("05", GARBAGE), ("a174", GARBAGE), ("c1", GARBAGE), (f"81 {SEQ} c1", GARBAGE), ("81 90 01", GARBAGE),
-    ("ca3f800000", GARBAGE), ("d40561", GARBAGE),
-    ("81 a35a7a7a" + "91" * 3000 + "c0", TOO_DEEP), ("91" * 3000, TOO_DEEP),
-], ids=lambda text: text[:24])
+@pytest.mark.parametrize(
+    "body, reason",
+    [
+        ("", TRUNCATED),
+        ("81", TRUNCATED),
+        (f"82 {SEQ} 01", TRUNCATED),
+        (f"81 {SEQ} cd00", TRUNCATED),
+        ("dfffffffff", TOO_LARGE),
+        ("ddffffffff", TOO_LARGE),
+        ("81 a44e6f6465 dbffffffff", TRUNCATED),
+        ("05", GARBAGE),
+        ("a174", GARBAGE),
+        ("c1", GARBAGE),
+        (f"81 {SEQ} c1", GARBAGE),
+        ("81 90 01", GARBAGE),
+        ("ca3f800000", GARBAGE),
+        ("d40561", GARBAGE),
+        ("81 a35a7a7a" + "91" * 3000 + "c0", TOO_DEEP),
+        ("91" * 3000, TOO_DEEP),
+    ],
+    ids=lambda text: text[:24],
+)
 def test_what_is_no_map_is_refused(body, reason):
     assert refusal(bytes.fromhex("00" + body)) == reason
 
@@ -127,6 +197,7 @@ def test_names_and_metadata_have_limits():
 
 
 # Our own keys
+
 
 def test_our_own_keys_travel_and_are_left_out_when_empty():
     assert decode(encode(Suspect(1, "t", "me", ("a", "b")))) == Suspect(1, "t", "me", ("a", "b"))
@@ -162,6 +233,7 @@ def test_our_own_keys_are_cut_to_their_limits():
 
 # Writing
 
+
 @given(datagram_messages)
 def test_what_is_written_is_read_back(message):
     data = encode(message)
@@ -176,11 +248,21 @@ def test_a_refused_number_leaves_nothing_behind_in_the_next_message():
 
 # Bounds
 
-@pytest.mark.parametrize("bomb", [
-    b"\xdc\xff\xff" * 20000, b"\xdd\x00\x00\xff\xff" * 13000, b"\xde\xff\xff\xa1a" * 13000, b"\x81\xa1a" * 20000,
-    b"\xdc\x00\x40" * 20000, b"\x82\xa5SeqNo\x01\xa1a" + b"\xdc\x00\x40" * 20000, b"\xdb\xff\xff\xff\xff",
-    b"\xdf\xff\xff\xff\xff",
-], ids=lambda bomb: bomb[:12].hex())
+
+@pytest.mark.parametrize(
+    "bomb",
+    [
+        b"\xdc\xff\xff" * 20000,
+        b"\xdd\x00\x00\xff\xff" * 13000,
+        b"\xde\xff\xff\xa1a" * 13000,
+        b"\x81\xa1a" * 20000,
+        b"\xdc\x00\x40" * 20000,
+        b"\x82\xa5SeqNo\x01\xa1a" + b"\xdc\x00\x40" * 20000,
+        b"\xdb\xff\xff\xff\xff",
+        b"\xdf\xff\xff\xff\xff",
+    ],
+    ids=lambda bomb: bomb[:12].hex(),
+)
 def test_lengths_are_not_believed(bomb):
     tracemalloc.start()
     try:
@@ -192,6 +274,7 @@ def test_lengths_are_not_believed(bomb):
 
 
 # Helpers for the layer above
+
 
 def test_the_front_of_two_structs_leaves_the_second():
     assert codec.unpack_front(b"\x81\xa1a\x01\x06rest") == ({b"a": 1}, b"\x06rest")

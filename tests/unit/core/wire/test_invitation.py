@@ -12,9 +12,9 @@ from gossipd.core.wire.invitation import (
     REQUEST,
     RESPONSE,
     SECRET_BYTES,
+    InvitationGrant,
+    Invitee,
     Inviter,
-    Newcomer,
-    Welcome,
     _ring,
     _seal,
     read_secret,
@@ -26,15 +26,15 @@ from gossipd.errors import WireError
 
 SECRET, OTHER = bytes(range(SECRET_BYTES)), bytes(SECRET_BYTES)
 TEXT = "000g40r40m30e209185gr38e3h"
-WELCOME = Welcome("shop", "web1", [b"k" * 32, b"o" * 16])
+WELCOME = InvitationGrant("shop", "web1", [b"k" * 32, b"o" * 16])
 
 
-def entropy(seed: int = 1):     # type: ignore[no-untyped-def]
+def entropy(seed: int = 1):  # type: ignore[no-untyped-def]
     return Random(seed).randbytes
 
 
-def a_newcomer(secret: bytes = SECRET, seed: int = 1) -> Newcomer:
-    return Newcomer(secret, "web2", "shop", entropy(seed))
+def a_newcomer(secret: bytes = SECRET, seed: int = 1) -> Invitee:
+    return Invitee(secret, "web2", "shop", entropy(seed))
 
 
 def a_host(secret: bytes = SECRET) -> Inviter:
@@ -42,6 +42,7 @@ def a_host(secret: bytes = SECRET) -> Inviter:
 
 
 # the line
+
 
 def test_a_secret_is_24_characters_and_two_that_reveal_mistakes():
     assert secret_text(SECRET) == TEXT
@@ -55,7 +56,7 @@ def test_a_secret_is_24_characters_and_two_that_reveal_mistakes():
 
 def test_it_may_be_written_as_people_write():
     typed = TEXT.upper().replace("0", "O", 1)
-    assert read_secret("-".join(typed[at:at + 5] for at in range(0, 26, 5))) == SECRET
+    assert read_secret("-".join(typed[at : at + 5] for at in range(0, 26, 5))) == SECRET
     text = next(text for seed in range(100) if "1" in (text := secret_text(entropy(seed)(SECRET_BYTES))))
     assert read_secret(text.replace("1", "l")) == read_secret(text.replace("1", "I")) == read_secret(text)
 
@@ -68,8 +69,9 @@ def test_a_line_that_is_not_complete_says_so(text):
 
 
 def test_a_wrong_character_is_found():
-    wrong = [f"{TEXT[:at]}{character}{TEXT[at + 1:]}" for at in range(26) for character in "3zuü "
-             if character != TEXT[at]]
+    wrong = [
+        f"{TEXT[:at]}{character}{TEXT[at + 1 :]}" for at in range(26) for character in "3zuü " if character != TEXT[at]
+    ]
     missed = 0
     for text in wrong:
         try:
@@ -82,6 +84,7 @@ def test_a_wrong_character_is_found():
 
 # the exchange
 
+
 def test_a_newcomer_gets_name_and_keys_of_the_cluster():
     newcomer, host = a_newcomer(), a_host()
     request = host.read(newcomer.request)
@@ -89,7 +92,7 @@ def test_a_newcomer_gets_name_and_keys_of_the_cluster():
     response = host.welcome(request, WELCOME)
     assert newcomer.read(response) == WELCOME
     assert (len(newcomer.request), len(response)) < (200, 300)
-    assert newcomer.read(host.welcome(request, Welcome("", "web1", []))) == Welcome("", "web1", [])
+    assert newcomer.read(host.welcome(request, InvitationGrant("", "web1", []))) == InvitationGrant("", "web1", [])
 
 
 def test_a_refusal_says_why():
@@ -99,6 +102,7 @@ def test_a_refusal_says_why():
 
 def test_the_formats_are_those_of_the_specification():
     """With HKDF and AES-GCM applied by hand."""
+
     def key(use: bytes, salt: bytes = b"") -> bytes:
         return derive_key(SECRET, salt, b"gossipd invitation 1 " + use)
 
@@ -108,7 +112,7 @@ def test_the_formats_are_those_of_the_specification():
     plain = Keyring([key(b"request")]).decrypt(frame[5:], frame[:5])
     assert plain[:1] == b"\x49"
     pair = KeyPair(bytes(range(32)))
-    shared = pair.agree(unpack_map(plain[1:])[b"Key"])      # type: ignore[arg-type]
+    shared = pair.agree(unpack_map(plain[1:])[b"Key"])  # type: ignore[arg-type]
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     content = pack({"Cluster": "shop", "By": "web1", "Keys": WELCOME.keys, "Later": 1})
@@ -121,13 +125,14 @@ def test_the_formats_are_those_of_the_specification():
 
 # attackers
 
+
 def test_who_recorded_the_exchange_and_finds_the_line_later_gets_no_key():
     """All that the line opens is the name of the newcomer."""
     newcomer, host = a_newcomer(), a_host()
     response = host.welcome(host.read(newcomer.request), WELCOME)
     opened = _ring(SECRET, b"reply").decrypt(response[5:], response[:5])
     assert not any(key in opened for key in WELCOME.keys) and b"web1" not in opened
-    finder = a_newcomer(seed=3)         # with a key pair of his own, and the recorded request
+    finder = a_newcomer(seed=3)  # with a key pair of his own, and the recorded request
     finder.request = newcomer.request
     with pytest.raises(WireError):
         finder.read(response)
@@ -139,7 +144,7 @@ def test_a_change_of_any_byte_is_noticed():
     for read, frame in ((host.read, newcomer.request), (newcomer.read, response)):
         for at in range(len(frame)):
             with pytest.raises(WireError):
-                read(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1:])
+                read(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :])
         with pytest.raises(WireError):
             read(frame[:-1])
 
@@ -166,10 +171,21 @@ def test_the_line_opens_the_door_for_requests_only(kind):
         a_host().read(sealed(kind, pack({"Key": KEY, "Name": "web2"})))
 
 
-@pytest.mark.parametrize("message", [
-    b"", b"\xc1", pack([]), pack({}), pack({"Key": KEY}), pack({"Key": KEY, "Name": 7}), pack({"Key": 7, "Name": "a"}),
-    pack({"Key": KEY, "Name": "a" * 600}), pack({"Key": KEY, "Name": "a", "Cluster": {}}),
-    pack({"Key": KEY, "Name": "a", "Cluster": "c" * 65})])
+@pytest.mark.parametrize(
+    "message",
+    [
+        b"",
+        b"\xc1",
+        pack([]),
+        pack({}),
+        pack({"Key": KEY}),
+        pack({"Key": KEY, "Name": 7}),
+        pack({"Key": 7, "Name": "a"}),
+        pack({"Key": KEY, "Name": "a" * 600}),
+        pack({"Key": KEY, "Name": "a", "Cluster": {}}),
+        pack({"Key": KEY, "Name": "a", "Cluster": "c" * 65}),
+    ],
+)
 def test_a_request_without_its_fields_is_refused(message):
     with pytest.raises(WireError):
         a_host().read(sealed(REQUEST, message))
@@ -187,11 +203,20 @@ def test_a_public_key_that_agrees_with_anything_is_refused(key):
 def test_a_newcomer_takes_only_keys_for_aes(keys):
     newcomer, host = a_newcomer(), a_host()
     with pytest.raises(WireError):
-        newcomer.read(host.welcome(host.read(newcomer.request), Welcome("", "web1", keys)))
+        newcomer.read(host.welcome(host.read(newcomer.request), InvitationGrant("", "web1", keys)))
 
 
-@pytest.mark.parametrize("message", [b"", pack({}), pack({"Key": KEY}), pack({"Key": KEY, "Box": b""}),
-                                     pack({"Key": bytes(32), "Box": bytes(90)}), pack({"Error": 7})])
+@pytest.mark.parametrize(
+    "message",
+    [
+        b"",
+        pack({}),
+        pack({"Key": KEY}),
+        pack({"Key": KEY, "Box": b""}),
+        pack({"Key": bytes(32), "Box": bytes(90)}),
+        pack({"Error": 7}),
+    ],
+)
 def test_a_response_without_its_fields_is_no_response(message):
     with pytest.raises(WireError):
         a_newcomer().read(sealed(RESPONSE, message, b"reply"))
@@ -206,6 +231,6 @@ def test_neither_secret_nor_keys_are_shown():
 @pytest.mark.parametrize("name", ["x\nleave", "x y", " ", "\n"])
 def test_a_cluster_has_no_name_that_could_forge_lines_in_the_snapshot(name):
     newcomer, host = a_newcomer(), a_host()
-    response = host.welcome(host.read(newcomer.request), Welcome(name, "web1", []))
+    response = host.welcome(host.read(newcomer.request), InvitationGrant(name, "web1", []))
     with pytest.raises(WireError):
         newcomer.read(response)

@@ -49,7 +49,7 @@ def test_more_than_the_limit_is_refused(plain, limit):
 def test_a_stream_cut_short_is_refused(plain, data):
     stream = compress(plain)
     with pytest.raises(WireError) as caught:
-        decompress(stream[:data.draw(st.integers(0, len(stream) - 2))], 1 << 20)
+        decompress(stream[: data.draw(st.integers(0, len(stream) - 2))], 1 << 20)
     assert caught.value.reason == BAD_LZW
 
 

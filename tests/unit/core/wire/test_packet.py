@@ -31,7 +31,7 @@ from gossipd.core.wire.secure import Keyring
 from gossipd.errors import WireError
 from tests.unit.core.wire.samples import KEY, OTHER_KEY, an_alive, datagram_messages, envelope
 
-PING = codec.encode(an_alive("n"))     # any message will do
+PING = codec.encode(an_alive("n"))  # any message will do
 LONG = codec.encode(Ack(1, b"abc" * 200))
 
 
@@ -53,7 +53,10 @@ def raw_compound(*parts: bytes, lengths: list[int] | None = None) -> bytes:
 
 
 envelopes = st.builds(
-    envelope, st.sampled_from([KEY, OTHER_KEY]), label=st.binary(max_size=255), compress=st.booleans(),
+    envelope,
+    st.sampled_from([KEY, OTHER_KEY]),
+    label=st.binary(max_size=255),
+    compress=st.booleans(),
     nonce=st.binary(min_size=12, max_size=12),
 ) | st.builds(envelope, label=st.binary(max_size=20), compress=st.booleans())
 
@@ -96,8 +99,20 @@ def test_the_overhead_follows_the_keyring():
 
 # Label
 
-@pytest.mark.parametrize("datagram", [b"", PING, b"\xf4", b"\xf4\x04", b"\xf4\x04blu", b"\xf4\x00" + PING,
-                                      b"\xf4\x05blues" + PING, b"\xf4\x04grey" + PING])
+
+@pytest.mark.parametrize(
+    "datagram",
+    [
+        b"",
+        PING,
+        b"\xf4",
+        b"\xf4\x04",
+        b"\xf4\x04blu",
+        b"\xf4\x00" + PING,
+        b"\xf4\x05blues" + PING,
+        b"\xf4\x04grey" + PING,
+    ],
+)
 def test_another_label_or_none_or_half_of_one_is_refused(datagram):
     assert refusal(envelope(label=b"blue"), datagram) == WRONG_LABEL
 
@@ -109,6 +124,7 @@ def test_a_label_has_at_most_255_bytes():
 
 
 # Encryption and CRC
+
 
 def test_plaintext_passes_a_keyed_node_only_if_it_does_not_verify():
     assert refusal(envelope(KEY), PING) == DECRYPT_FAILED
@@ -127,6 +143,7 @@ def test_an_empty_message_cannot_be_sealed():
 
 
 # Compound
+
 
 @pytest.mark.parametrize("count", [1, 2, 127])
 def test_a_compound_holds_up_to_127_parts(count):
@@ -155,6 +172,7 @@ def test_an_unusable_part_does_not_cost_the_others():
 # Compression
 
 # Bounds
+
 
 def nested(depth: int, wrap) -> bytes:
     message = PING

@@ -15,6 +15,11 @@ def test_all_messages_are_read_and_written_with_the_pure_python_module_of_msgpac
     environment = {**os.environ, "MSGPACK_PUREPYTHON": "1"}
     used = "from msgpack import Unpacker; print(Unpacker.__module__)"
     assert subprocess.check_output([sys.executable, "-c", used], env=environment, text=True) == "msgpack.fallback\n"
-    run = subprocess.run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:xdist", *TESTED],
-                         env=environment, capture_output=True, text=True, timeout=RUN_S)
+    run = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:xdist", *TESTED],
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=RUN_S,
+    )
     assert run.returncode == 0, run.stdout[-4000:] + run.stderr

@@ -80,11 +80,16 @@ def header(**fields: object) -> bytes:
 
 
 requests: st.SearchStrategy[Message] = st.one_of(
-    st.builds(Ping, seq=u32, node=names), st.builds(User, payload=st.binary(max_size=300)), push_pulls)
+    st.builds(Ping, seq=u32, node=names), st.builds(User, payload=st.binary(max_size=300)), push_pulls
+)
 responses: st.SearchStrategy[Message] = st.one_of(
-    st.builds(Ack, seq=u32, payload=st.binary(max_size=40)), st.builds(Err, error=st.text(max_size=40)), push_pulls)
+    st.builds(Ack, seq=u32, payload=st.binary(max_size=40)), st.builds(Err, error=st.text(max_size=40)), push_pulls
+)
 envelopes = st.builds(
-    envelope, st.sampled_from([KEY, OTHER_KEY]), label=st.binary(max_size=20), compress=st.booleans(),
+    envelope,
+    st.sampled_from([KEY, OTHER_KEY]),
+    label=st.binary(max_size=20),
+    compress=st.booleans(),
 ) | st.builds(envelope, label=st.binary(max_size=20), compress=st.booleans())
 chunks = st.integers(1, 50) | st.just(65536)
 
@@ -119,6 +124,7 @@ def test_nothing_is_encrypted_where_outgoing_is_not_verified():
 
 # Label
 
+
 @pytest.mark.parametrize("data", [b"\xf4\x04grey" + PING_BYTES, b"\xf4\x00" + PING_BYTES, b"\xf4\x05", PING_BYTES])
 def test_a_wrong_label_closes_without_an_answer(data):
     closes(refusal(data, envelope(label=b"blue")), WRONG_LABEL)
@@ -130,6 +136,7 @@ def test_a_label_is_refused_where_none_is_configured_and_in_a_response():
 
 
 # What the outer layers get an answer for
+
 
 def test_failures_of_the_outer_layers_are_answered():
     sealed = seal_stream(envelope(KEY), PING_BYTES, dialled=True)
@@ -212,6 +219,7 @@ def test_bytes_after_the_message_are_ignored():
 
 # Push/pull
 
+
 def test_lengths_may_be_signed():
     data = bytes.fromhex("0683a44a6f696ec3a54e6f646573d10001ac5573657253746174654c656ed10003")
     nobody = an_entry("", addr=b"", port=0, meta=b"", incarnation=0, vsn=b"")
@@ -221,7 +229,8 @@ def test_lengths_may_be_signed():
 def test_entries_and_headers_may_be_arrays_or_nil_or_hold_unknown_fields():
     entry = an_entry()
     array = codec.pack(
-        [entry.name, entry.addr, entry.port, entry.meta, entry.incarnation, entry.state, entry.vsn, "newer"])
+        [entry.name, entry.addr, entry.port, entry.meta, entry.incarnation, entry.state, entry.vsn, "newer"]
+    )
     odd = stream.encode_entry(entry)
     odd = b"\x89" + odd[1:] + b"\xa1?\x81\x90\xc0" + b"\xa2??\xdc\x01\x00" + bytes(256)
     message = received(b"\x06" + codec.pack([3, 2, True]) + array + odd + b"\xc0" + b"us")
@@ -273,9 +282,14 @@ def test_plaintext_behind_an_encrypted_message_is_no_part_of_it():
 
 # Caps
 
+
 def test_counts_and_lengths_in_headers_are_capped_before_anything_is_read():
-    for data in (header(Nodes=ENTRIES_MAX + 1), header(UserStateLen=STATE_BYTES_MAX + 1), header(Nodes=2**62),
-                 b"\x08" + codec.pack({"UserMsgLen": STATE_BYTES_MAX + 1})):
+    for data in (
+        header(Nodes=ENTRIES_MAX + 1),
+        header(UserStateLen=STATE_BYTES_MAX + 1),
+        header(Nodes=2**62),
+        b"\x08" + codec.pack({"UserMsgLen": STATE_BYTES_MAX + 1}),
+    ):
         closes(refusal(data), TOO_LARGE)
     tracemalloc.start()
     try:
@@ -309,19 +323,23 @@ def test_what_a_stream_expands_to_is_capped(monkeypatch):
     answers(refusal(wrap_compressed(encode_stream_user(bytes(101_000)))), TOO_LARGE)
 
 
-@pytest.mark.parametrize("data", [
-    wrap_compressed(encode_stream_user(bytes(3_000_000))),
-    b"\x06" + codec.pack({"Nodes": 9000}) + b"".join(codec.pack({"Name": f"node-{n}"}) for n in range(9000)),
-    header(UserStateLen=3_000_000) + bytes(2_900_000),
-    b"\x09" + codec.pack({"Algo": 0, "Buf": bytes(3_000_000)})[:-1],
-], ids=["a long run, compressed", "members", "a state", "an incomplete value"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        wrap_compressed(encode_stream_user(bytes(3_000_000))),
+        b"\x06" + codec.pack({"Nodes": 9000}) + b"".join(codec.pack({"Name": f"node-{n}"}) for n in range(9000)),
+        header(UserStateLen=3_000_000) + bytes(2_900_000),
+        b"\x09" + codec.pack({"Algo": 0, "Buf": bytes(3_000_000)})[:-1],
+    ],
+    ids=["a long run, compressed", "members", "a state", "an incomplete value"],
+)
 def test_the_memory_that_a_message_takes_is_known_while_it_is_read(data, monkeypatch):
-    monkeypatch.setattr(stream, "intern", str)      # its table of all strings may grow by megabytes at any moment
+    monkeypatch.setattr(stream, "intern", str)  # its table of all strings may grow by megabytes at any moment
     tracemalloc.start()
     try:
         decoder = StreamDecoder(envelope(), dialled=False)
         for start in range(0, len(data), 65536):
-            decoder.feed(data[start:start + 65536])
+            decoder.feed(data[start : start + 65536])
             while decoder.advance():
                 assert tracemalloc.get_traced_memory()[0] < 1.5 * decoder.held_bytes + 500_000
         assert tracemalloc.get_traced_memory()[0] < 1.5 * max(decoder.held_bytes, 3_000_000) + 500_000

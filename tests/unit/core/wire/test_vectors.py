@@ -21,10 +21,24 @@ from tests.unit.core.wire.samples import envelope, padded_box, read_stream
 VECTORS = ROOT / "tests/vectors" / "memberlist"
 TEXT = {"Node", "Name", "From", "SourceNode", "Error"}
 ATTRIBUTES = {
-    "Node": "node", "SeqNo": "seq", "SourceAddr": "source_addr", "SourceNode": "source_node",
-    "SourcePort": "source_port", "Nack": "nack", "Port": "port", "Target": "target", "Payload": "payload",
-    "Error": "error", "From": "source", "Incarnation": "incarnation", "Addr": "addr", "Meta": "meta", "Vsn": "vsn",
-    "Name": "name", "State": "state", "Join": "join",
+    "Node": "node",
+    "SeqNo": "seq",
+    "SourceAddr": "source_addr",
+    "SourceNode": "source_node",
+    "SourcePort": "source_port",
+    "Nack": "nack",
+    "Port": "port",
+    "Target": "target",
+    "Payload": "payload",
+    "Error": "error",
+    "From": "source",
+    "Incarnation": "incarnation",
+    "Addr": "addr",
+    "Meta": "meta",
+    "Vsn": "vsn",
+    "Name": "name",
+    "State": "state",
+    "Join": "join",
 }
 
 
@@ -124,11 +138,14 @@ def test_a_datagram_sealed_again_is_the_same(case):
     message = compound(parts) if layer(case, "compound") else parts[0]
     nonce = bytes.fromhex(encryption["nonce"]) if encryption else b""
     outgoing = Envelope(
-        keyring_of(case), case["label"].encode(), compression is not None, lambda size: nonce,
+        keyring_of(case),
+        case["label"].encode(),
+        compression is not None,
+        lambda size: nonce,
         verify_outgoing=not encryption or encryption["version"] == 1,
     )
     sealed = outgoing.seal(message, crc=layer(case, "crc") is not None)
-    if encryption and encryption["version"] == 0:     # we only read it; the box is what the vector adds here
+    if encryption and encryption["version"] == 0:  # we only read it; the box is what the vector adds here
         label = outgoing.label
         sealed = sealed.removeprefix(outgoing.label_header)
         sealed = outgoing.label_header + padded_box(outgoing.keyring.keys[0], sealed, label, nonce)
@@ -137,7 +154,9 @@ def test_a_datagram_sealed_again_is_the_same(case):
 
 STREAMS = [
     case | case[side] | {"name": f"{case['name']}-{side}", "dialled": side == "response"}
-    for case in load("streams") for side in ("request", "response") if case.get(side)
+    for case in load("streams")
+    for side in ("request", "response")
+    if case.get(side)
 ]
 UNDERSTOOD = [case for case in STREAMS if "message" in case]
 
@@ -164,7 +183,10 @@ def test_a_stream_sealed_again_is_the_same(case):
     encryption = layer(case, "encrypt_stream")
     nonce = bytes.fromhex(encryption["nonce"]) if encryption else b""
     outgoing = Envelope(
-        keyring_of(case), case["label"].encode(), layer(case, "compress") is not None, lambda size: nonce,
+        keyring_of(case),
+        case["label"].encode(),
+        layer(case, "compress") is not None,
+        lambda size: nonce,
         verify_outgoing=not encryption or encryption["version"] == 1,
     )
     reader = StreamDecoder(outgoing, dialled=case["dialled"])
@@ -190,8 +212,9 @@ def encode_for_stream(message: Message) -> bytes:
 @by_name([case for case in STREAMS if "message" not in case])
 def test_a_request_that_serf_answers_with_err_is_one_that_we_answer_with_err(case):
     with pytest.raises(UnwrapError):
-        read_stream(StreamDecoder(Envelope(keyring_of(case), b"", False, bytes), dialled=False),
-                    bytes.fromhex(case["hex"]))
+        read_stream(
+            StreamDecoder(Envelope(keyring_of(case), b"", False, bytes), dialled=False), bytes.fromhex(case["hex"])
+        )
 
 
 def test_all_sides_of_all_streams_are_covered():

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 import pytest
 
 from gossipd.daemon.discovery import links
-from gossipd.daemon.discovery.links import Place, find_places, group_of, open_asker, open_group
+from gossipd.daemon.discovery.links import BoundLink, find_links, group_of, open_asker, open_group
 from gossipd.daemon.net import interfaces
 
 TABLE = """\
@@ -20,8 +20,8 @@ fe80000000000000903bfbfffe10bab2 04 40 20 88    wlan1
 """
 
 
-def loopback() -> Place:
-    place, = find_places(["lo"], v4=True, v6=False, loopback=False)
+def loopback() -> BoundLink:
+    (place,) = find_links(["lo"], v4=True, v6=False, loopback=False)
     return place
 
 
@@ -29,7 +29,10 @@ def test_addresses_that_are_not_ready_are_left_out(monkeypatch, tmp_path):
     (tmp_path / "if_inet6").write_text(TABLE)
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(tmp_path / "if_inet6"))
     assert [(interface, str(address)) for interface, address in links._ipv6_addresses()] == [
-        ("lo", "::1/128"), ("eth0", "fe80::903b:fbff:fe10:babe/64"), ("eth0", "2001:db8::1/64")]
+        ("lo", "::1/128"),
+        ("eth0", "fe80::903b:fbff:fe10:babe/64"),
+        ("eth0", "2001:db8::1/64"),
+    ]
 
 
 def test_loopback_is_there_if_it_is_named_or_nothing_else_helps():
@@ -37,15 +40,15 @@ def test_loopback_is_there_if_it_is_named_or_nothing_else_helps():
     assert (place.link.interface, place.link.v6, place.host) == ("lo", False, "127.0.0.1")
     assert place.index == socket.if_nametoindex("lo")
     assert place.link.networks[0] == ip_network("127.0.0.0/8") and place.link.loopback
-    assert place in find_places([], v4=True, v6=True, loopback=True)
-    assert not any(place.link.loopback for place in find_places([], v4=True, v6=True, loopback=False))
-    assert all(place.link.loopback for place in find_places([], v4=True, v6=True, loopback=True))
+    assert place in find_links([], v4=True, v6=True, loopback=True)
+    assert not any(place.link.loopback for place in find_links([], v4=True, v6=True, loopback=False))
+    assert all(place.link.loopback for place in find_links([], v4=True, v6=True, loopback=True))
 
 
 def test_families_and_names_choose():
-    assert find_places(["lo"], v4=False, v6=False, loopback=False) == []
-    assert find_places(["nosuch0"], v4=True, v6=True, loopback=True) == []
-    assert not any(place.link.v6 for place in find_places([], v4=True, v6=False, loopback=False))
+    assert find_links(["lo"], v4=False, v6=False, loopback=False) == []
+    assert find_links(["nosuch0"], v4=True, v6=True, loopback=True) == []
+    assert not any(place.link.v6 for place in find_links([], v4=True, v6=False, loopback=False))
 
 
 def test_a_question_reaches_every_program_that_shares_the_port_and_the_answer_the_asker_alone():
@@ -76,6 +79,6 @@ def test_packets_for_the_hosts_own_port_5353_are_left_to_others():
 
 
 def test_a_link_that_is_gone_is_an_os_error():
-    place = Place(loopback().link, 999_999, "127.0.0.1")
+    place = BoundLink(loopback().link, 999_999, "127.0.0.1")
     with pytest.raises(OSError):
         open_group(place)

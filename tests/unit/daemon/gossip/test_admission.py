@@ -115,6 +115,6 @@ def test_what_a_dismissed_stream_had_sent_already_is_not_counted():
     big, small = house.arrive(STRANGER, moved=1000), house.arrive(STRANGER)
     house.streams.progress(small, 1, 1)
     assert house.dismissed == [big]
-    house.streams.progress(big, 1000, 2000)      # read in the same turn
+    house.streams.progress(big, 1000, 2000)  # read in the same turn
     house.streams.progress(small, 999, 1000)
     assert house.dismissed == [big]

@@ -94,7 +94,7 @@ async def test_an_unusable_answer_is_reported_in_words():
     async with a_caller() as caller:
         caller.dial()
         await caller.answer(b"\x63nonsense")
-        (id, message, failure), = caller.node.exchanges
+        ((id, message, failure),) = caller.node.exchanges
         assert (id, message) == (1, None) and failure not in ("", "closed", "timeout", "refused")
 
 
@@ -113,6 +113,7 @@ async def test_an_answer_for_which_there_is_no_memory_is_reported_in_words(monke
 @in_virtual_time
 async def test_other_errors_of_the_network_are_reported_in_words():
     async with a_caller() as caller:
+
         async def unreachable(to: Address) -> trio.abc.Stream:
             raise OSError(EHOSTUNREACH, "whatever trio says")
 
@@ -142,4 +143,5 @@ def test_each_purpose_has_its_own_limit(purpose, limit):
             caller.engine.receive(b"x", BEA)
             assert caller.node.exchanges == [(limit, None, "too many connections")]
             nursery.cancel_scope.cancel()
+
     check()

@@ -67,7 +67,8 @@ class Joins:
         self.error = ""
         self.node.on_command = self._join
         self.engine = Engine(  # type: ignore[arg-type]
-            self.node, MemoryNetwork().port(("127.0.0.1", PORT)), Lifecycle(), trio.current_time, lambda: 0.0)
+            self.node, MemoryNetwork().port(("127.0.0.1", PORT)), Lifecycle(), trio.current_time, lambda: 0.0
+        )
         self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), PORT)
         self.outcomes: list[tuple[object, str]] = []
 
@@ -92,29 +93,39 @@ async def a_joiner(**names: list[str]) -> AsyncIterator[Joins]:
 async def test_addresses_and_all_those_of_names_are_joined_in_the_order_given():
     """Serf has a form with a node's name in front."""
     async with a_joiner(seeds=["192.0.2.1", "2001:db8::1", "192.0.2.1"], other=["192.0.2.9"]) as joins:
-        joins.join("192.0.2.2:8000", "seeds", "[2001:db8::2]:9", "2001:db8::3", "bea/192.0.2.4:8000", "other",
-                   replay=True)
-    command, = joins.commands
+        joins.join(
+            "192.0.2.2:8000", "seeds", "[2001:db8::2]:9", "2001:db8::3", "bea/192.0.2.4:8000", "other", replay=True
+        )
+    (command,) = joins.commands
     assert command.addresses == [
-        ("192.0.2.2", 8000), ("192.0.2.1", PORT), ("2001:db8::1", PORT), ("2001:db8::2", 9), ("2001:db8::3", PORT),
-        ("192.0.2.4", 8000), ("192.0.2.9", PORT)]
+        ("192.0.2.2", 8000),
+        ("192.0.2.1", PORT),
+        ("2001:db8::1", PORT),
+        ("2001:db8::2", 9),
+        ("2001:db8::3", PORT),
+        ("192.0.2.4", 8000),
+        ("192.0.2.9", PORT),
+    ]
     assert command.replay and joins.outcomes == [(1, "")]
 
 
-@pytest.mark.parametrize(("texts", "responding", "contacted", "why"), [
-    (["me"], 1, 0, "me is the address of this node itself"),
-    (["me", "nosuch"], 1, 0, "no such host"),
-    (["me", "bea"], 0, 0, "refused"),
-    (["both"], 0, 0, "refused"),
-    (["me", "bea"], 1, 2, ""),
-    (["both"], 1, 1, ""),
-])
+@pytest.mark.parametrize(
+    ("texts", "responding", "contacted", "why"),
+    [
+        (["me"], 1, 0, "me is the address of this node itself"),
+        (["me", "nosuch"], 1, 0, "no such host"),
+        (["me", "bea"], 0, 0, "refused"),
+        (["both"], 0, 0, "refused"),
+        (["me", "bea"], 1, 2, ""),
+        (["both"], 1, 1, ""),
+    ],
+)
 @in_virtual_time
 async def test_a_join_by_gossipctl_must_reach_another_node(texts, responding, contacted, why):
     async with a_joiner(me=["127.0.0.1"], bea=["192.0.2.1"], both=["127.0.0.1", "192.0.2.1"]) as joins:
         joins.joiner.takes_own_address, joins.contacted, joins.error = False, responding, "refused"
         joins.join(*texts, own_client=True)
-    (result, error), = joins.outcomes
+    ((result, error),) = joins.outcomes
     assert result == contacted and (why in error if why else not error)
     assert all(command.addresses == [("192.0.2.1", PORT)] for command in joins.commands)
 
@@ -133,16 +144,22 @@ async def test_names_that_do_not_exist_do_not_hinder_the_others_and_are_one_line
     async with a_joiner(bea=["192.0.2.1"]) as joins:
         joins.join("nosuch", "bea", "no\nsuch")
     assert joins.commands[0].addresses == [("192.0.2.1", PORT)] and joins.outcomes == [(1, "")]
-    line, = caplog.messages
+    (line,) = caplog.messages
     assert line.startswith("joined, but some addresses failed count=2 error='Failed to resolve nosuch: ")
     assert "\n" not in line
 
 
 WRONG = {
-    "nosuch": "lookup nosuch: no such host", "": "address '' has no host", ":1": "address ':1' has no host",
-    "127.032.040.002": "lookup 127.032.040.002: no such host", "10.1": "lookup 10.1: no such host",
-    "a..b": "lookup a..b: no such host", "a:b:c": "lookup a:b:c: no such host", "a/b/x": "lookup b/x: no such host",
-    "/192.0.2.1": "empty node name provided", "[::1": "address '[::1': expected [host]:port",
+    "nosuch": "lookup nosuch: no such host",
+    "": "address '' has no host",
+    ":1": "address ':1' has no host",
+    "127.032.040.002": "lookup 127.032.040.002: no such host",
+    "10.1": "lookup 10.1: no such host",
+    "a..b": "lookup a..b: no such host",
+    "a:b:c": "lookup a:b:c: no such host",
+    "a/b/x": "lookup b/x: no such host",
+    "/192.0.2.1": "empty node name provided",
+    "[::1": "address '[::1': expected [host]:port",
     "192.0.2.1:x": "address '192.0.2.1:x': port must be a number from 0 to 65535",
     "busy": "lookup busy: Temporary failure in name resolution",
 }
@@ -152,7 +169,7 @@ WRONG = {
 async def test_a_join_of_unknown_names_only_fails_with_a_line_for_each():
     async with a_joiner() as joins:
         joins.join(*WRONG)
-    (result, error), = joins.outcomes
+    ((result, error),) = joins.outcomes
     assert result == 0 and joins.commands == []
     assert lines_of_errors(error) == [f"Failed to resolve {text}: {why}" for text, why in WRONG.items()]
 
@@ -163,10 +180,14 @@ async def test_a_join_that_nobody_answers_also_tells_the_unknown_names_each_in_i
         joins.contacted = 0
         joins.error = list_of_errors(["1st", "2nd", "3rd"])
         joins.join("two", "nosuch", "bea", "[::1")
-    (result, error), = joins.outcomes
+    ((result, error),) = joins.outcomes
     assert result == 0 and lines_of_errors(error) == [
-        "1st", "2nd", "Failed to resolve nosuch: lookup nosuch: no such host", "3rd",
-        "Failed to resolve [::1: address '[::1': expected [host]:port"]
+        "1st",
+        "2nd",
+        "Failed to resolve nosuch: lookup nosuch: no such host",
+        "3rd",
+        "Failed to resolve [::1: address '[::1': expected [host]:port",
+    ]
 
 
 @in_virtual_time

@@ -12,8 +12,8 @@ import trio
 from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import Link
-from gossipd.core.serf.snapshot import Restored
-from gossipd.daemon.discovery.mdns import Shell
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.daemon.discovery.mdns import MdnsDriver
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken
 from tests.support.virtual import in_virtual_time
@@ -21,7 +21,7 @@ from tests.unit.daemon.test_cluster import Daemon, seconds_until
 
 NODES = 8
 ADDRESSES = [f"127.0.0.{number}" for number in range(1, 1 + NODES)]
-CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}        # everybody from everybody
+CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}  # everybody from everybody
 LINK = Link("eth0", False, (ip_network("127.0.0.0/8"),))
 
 
@@ -30,15 +30,17 @@ class Lan:
 
     def __init__(self, network: MemoryNetwork) -> None:
         self.network = network
-        self.shells: dict[Address, Shell] = {}
+        self.shells: dict[Address, MdnsDriver] = {}
 
     async def run(self, daemon: Daemon) -> None:
         async with trio.open_nursery() as nursery:
             backend: Any = SimpleNamespace(engine=daemon.engine, join=daemon.joiner.join)
             settings: Any = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
-            self.shells[daemon.address] = shell = Shell(backend, settings, nursery)
-            sockets: Any = SimpleNamespace(ask=lambda data: self.send(daemon.address, 40000, data, None),
-                                           tell=lambda data, to: self.send(daemon.address, 5353, data, to))
+            self.shells[daemon.address] = shell = MdnsDriver(backend, settings, nursery)
+            sockets: Any = SimpleNamespace(
+                ask=lambda data: self.send(daemon.address, 40000, data, None),
+                tell=lambda data, to: self.send(daemon.address, 5353, data, to),
+            )
             shell._open[LINK] = sockets, trio.CancelScope()
             shell.machine.set_links([LINK], trio.current_time())
             await shell.run_timers()
@@ -62,8 +64,15 @@ async def test_all_find_each_other_soon_after_their_network_works(origin, limit_
     network = MemoryNetwork(refuses=False, groups=CUT_OFF if cut_off_s else {})
     lan = Lan(network)
     known = {f"n{number}": f"{host}:7946" for number, host in enumerate(ADDRESSES, 1)}
-    daemons = [Daemon(network, number, tuple(ADDRESSES) if origin == "seeds" else (),
-                      restored=Restored(known) if origin == "snapshot" else None) for number in range(1, 1 + NODES)]
+    daemons = [
+        Daemon(
+            network,
+            number,
+            tuple(ADDRESSES) if origin == "seeds" else (),
+            restored=RestoredState(known) if origin == "snapshot" else None,
+        )
+        for number in range(1, 1 + NODES)
+    ]
     async with trio.open_nursery() as nursery:
         for daemon in daemons:
             nursery.start_soon(daemon.run)

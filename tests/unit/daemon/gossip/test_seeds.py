@@ -19,7 +19,7 @@ from gossipd.config.schema import JoinSection
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.gossip import seeds
-from gossipd.daemon.gossip.join import is_ours
+from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seeds import entries, reason
 from gossipd.daemon.rpc.backend import Backend
 from gossipd.errors import GossipdError
@@ -72,11 +72,14 @@ async def test_a_seed_that_stops_and_returns_without_memory_is_joined_again():
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize(("count", "texts", "expected"), [
-    (1, ["127.0.0.1", "127.0.0.9"], [("seeds", "alone, cannot join 127.0.0.9 (connection refused)")]),
-    (2, ["127.0.0.1", "127.0.0.9"], []),
-    (1, ["127.0.0.1"], []),
-])
+@pytest.mark.parametrize(
+    ("count", "texts", "expected"),
+    [
+        (1, ["127.0.0.1", "127.0.0.9"], [("seeds", "alone, cannot join 127.0.0.9 (connection refused)")]),
+        (2, ["127.0.0.1", "127.0.0.9"], []),
+        (1, ["127.0.0.1"], []),
+    ],
+)
 @in_virtual_time
 async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(count, texts, expected):
     async with daemons(count, *texts) as (first, *_):
@@ -117,7 +120,7 @@ async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_it
     async with daemons(2, "127.0.0.2", serf=SerfConfig(reconnect_timeout_s=30.0)) as made:
         await seconds_until(lambda: whole(made))
         made[1].kill()
-        await seconds_until(lambda: made[0].engine.node.listed() == 1)
+        await seconds_until(lambda: made[0].engine.node.member_count() == 1)
         assert made[0].engine.failing_seeds() and causes(made[0]) == ["isolated"]
     async with daemons(1, "127.0.0.9") as (first,):
         await seconds_until(lambda: first.engine.failing_seeds())
@@ -127,7 +130,7 @@ async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_it
 
 @in_virtual_time
 async def test_halves_that_have_forgotten_each_other_find_together_by_their_seeds(monkeypatch):
-    monkeypatch.setattr("gossipd.core.serf.rejoin.REAPED_MAX", 0)       # they would find each other without seeds
+    monkeypatch.setattr("gossipd.core.serf.rejoin.REAPED_MAX", 0)  # they would find each other without seeds
     serf = SerfConfig(reconnect_timeout_s=20.0, reap_interval_s=5.0)
     async with daemons(4, "127.0.0.1", "127.0.0.4", serf=serf) as made:
         await seconds_until(lambda: whole(made))
@@ -154,7 +157,7 @@ async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
 async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_reached():
     network = MemoryNetwork()
     async with daemons(1, "127.0.0.50", network=network) as (one,):
-        network.ports["127.0.0.50", 7946] = one.port        # as a router translates it
+        network.ports["127.0.0.50", 7946] = one.port  # as a router translates it
         await trio.sleep(20.0)
         assert one.engine.seeds()["127.0.0.50"].startswith("only this node responds there, next attempt ")
         two = Daemon(network, 2, ())
@@ -181,8 +184,11 @@ async def test_seeds_that_fail_alike_are_one_warning_within_seconds_also_in_a_cl
     assert len(lines) == len(made) and "error='connection refused'" in lines[0]
 
 
-@pytest.mark.parametrize("seed, stops", [("127.0.0.9", True), ("127.0.0.1", False), ("127.0.0.2", False)],
-                         ids=["unreachable", "this node", "another node"])
+@pytest.mark.parametrize(
+    "seed, stops",
+    [("127.0.0.9", True), ("127.0.0.1", False), ("127.0.0.2", False)],
+    ids=["unreachable", "this node", "another node"],
+)
 @in_virtual_time
 async def test_a_node_gives_up_only_if_told_to_and_if_no_seed_was_ever_reached(seed, stops, monkeypatch):
     monkeypatch.setattr("tests.unit.daemon.test_cluster.JoinSection", lambda seeds: JoinSection(seeds, retry_max=3))
@@ -195,22 +201,24 @@ async def test_a_node_gives_up_only_if_told_to_and_if_no_seed_was_ever_reached(s
 
 # --- which addresses are this node's ---------------------------------------------------------------------------------
 
+
 @in_virtual_time
 async def test_a_node_knows_its_own_addresses():
     def ours(bound: str, *hosts: str) -> list[bool]:
         port = MemoryNetwork().port((bound, 7946))
         daemon.engine.port = port
-        return [is_ours(daemon.engine, (host, 7946)) for host in hosts]
+        return [is_own_endpoint(daemon.engine, (host, 7946)) for host in hosts]
 
     daemon = Daemon(MemoryNetwork(), 1, ())
     daemon.engine.start()
     assert ours("127.0.0.7", "127.0.0.7", "127.0.0.1", "127.0.0.8", "192.0.2.1") == [True, True, False, False]
     assert ours("0.0.0.0", "127.0.1.1", "0.0.0.0", "::1", "192.0.2.1") == [True, True, True, False]
     assert ours("192.0.2.1", "127.0.1.1", "192.0.2.1", "192.0.2.2") == [True, True, False]
-    assert not is_ours(daemon.engine, ("127.0.1.1", 7947))
+    assert not is_own_endpoint(daemon.engine, ("127.0.1.1", 7947))
 
 
 # --- where addresses come from ---------------------------------------------------------------------------------------
+
 
 async def failure(seed: str) -> str:
     with pytest.raises(GossipdError) as caught:
@@ -259,8 +267,11 @@ def name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind(("127.0.0.1", 0))
 
-    known = {"_gossip._tcp.example.": ["0 0 7946 a.example.", "0 0 7 b.example."],
-             "_gossip._tcp.lan.": ["0 0 7946 c.lan."], "_gone._tcp.lan.": ["0 0 0 ."]}
+    known = {
+        "_gossip._tcp.example.": ["0 0 7946 a.example.", "0 0 7 b.example."],
+        "_gossip._tcp.lan.": ["0 0 7946 c.lan."],
+        "_gone._tcp.lan.": ["0 0 0 ."],
+    }
 
     def serve() -> None:
         while True:

@@ -29,7 +29,7 @@ from tests.support.swim import encode_stream_user
 from tests.support.virtual import in_virtual_time
 
 ANN = ("127.0.0.1", 7946)
-TIMEOUT_S = 10.0        # the default of swim.tcp_timeout
+TIMEOUT_S = 10.0  # the default of swim.tcp_timeout
 PING = encode(Ping(1, "ann"))
 
 
@@ -40,7 +40,7 @@ class Host:
         self.network = MemoryNetwork()
         self.port = self.network.port(ANN)
         self.node = FakeNode()
-        self.tries: list[float] = []    # when accept was called
+        self.tries: list[float] = []  # when accept was called
         self.engine = Engine(self.node, self.port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
 
     async def dial(self) -> trio.abc.Stream:
@@ -163,7 +163,7 @@ async def test_a_stream_that_ends_before_its_first_byte_is_no_offence():
 @in_virtual_time
 async def test_what_cannot_be_unwrapped_gets_an_err_reply():
     async with a_host() as host:
-        assert await host.ask(b"\x0a\x00\x00\x00\x40") == b"err"    # encrypted, and we have no key
+        assert await host.ask(b"\x0a\x00\x00\x00\x40") == b"err"  # encrypted, and we have no key
         assert [failure.reason for failure in host.node.failures] == ["no key"]
 
 

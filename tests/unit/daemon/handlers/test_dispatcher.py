@@ -16,17 +16,17 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.config.handlers import Hook, parse_spec
+from gossipd.config.handlers import Handler, parse_spec
 from gossipd.core.commands import Command, Decline, Report, Respond
 from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import MEMBER_JOIN, MEMBER_LEAVE, Event, MemberEvent, QueryEvent, UserEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers import dispatcher as handlers
+from gossipd.daemon.handlers import dispatcher as dispatcher_module
 from gossipd.daemon.handlers import executor as scripts
 from gossipd.daemon.handlers import process as children
-from gossipd.daemon.handlers.dispatcher import EVENTS_MAX, Handlers, run_handlers
-from gossipd.daemon.handlers.local_launcher import Launcher
-from gossipd.daemon.handlers.process import EOF_GRACE_S, OUTPUT_BYTES_MAX, Child, Outcome
+from gossipd.daemon.handlers.dispatcher import EVENTS_MAX, Dispatcher, run_handlers
+from gossipd.daemon.handlers.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.process import EOF_GRACE_S, OUTPUT_BYTES_MAX, Child, ProcessResult
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.errors import CommandError
 from tests.support.fakenode import FakeNode
@@ -35,14 +35,14 @@ from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_real_time, until
 
 ENVIRONMENT = dict(os.environb)
-QUICK_S = 0.2       # what must not wait for a hung script takes less; hung scripts take 30 s
+QUICK_S = 0.2  # what must not wait for a hung script takes less; hung scripts take 30 s
 
 
 @pytest.fixture
 def short_graces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(children, "TERM_GRACE_S", 0.1)
     monkeypatch.setattr(children, "EOF_GRACE_S", 0.1)
-    monkeypatch.setattr(handlers, "STOP_GRACE_S", 0.1)
+    monkeypatch.setattr(dispatcher_module, "STOP_GRACE_S", 0.1)
 
 
 def user(name: str, ltime: int = 1, payload: bytes = b"") -> UserEvent:
@@ -57,7 +57,7 @@ def an_engine(on_command: Callable[[Command, int], list[Any]] = lambda command, 
     node = FakeNode()
     node.on_command = on_command
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
-    return Engine(node, port, Lifecycle(), trio.current_time, time.time)    # type: ignore[arg-type]
+    return Engine(node, port, Lifecycle(), trio.current_time, time.time)  # type: ignore[arg-type]
 
 
 def recording(asked: list[Command]) -> Callable[[Command, int], list[Any]]:
@@ -73,19 +73,21 @@ def emit(engine: Any, *events: Event) -> None:
     engine.receive(b"x", ("127.0.0.2", 7946))
 
 
-def table(script: str, *filters: tuple[str, str]) -> Hook:
+def table(script: str, *filters: tuple[str, str]) -> Handler:
     """A [[handler]] table: unlike those in Serf's notation, it does not wait for others."""
-    return Hook(filters or (("*", ""),), script)
+    return Handler(filters or (("*", ""),), script)
 
 
 @asynccontextmanager
-async def running(engine: Any, *specs: str | Hook, launcher: Launcher | None = None) -> AsyncIterator[Handlers]:
-    hooks = [hook for spec in specs for hook in ([spec] if isinstance(spec, Hook) else parse_spec(spec))]
+async def running(
+    engine: Any, *specs: str | Handler, launcher: LocalLauncher | None = None
+) -> AsyncIterator[Dispatcher]:
+    handlers = [handler for spec in specs for handler in ([spec] if isinstance(spec, Handler) else parse_spec(spec))]
     async with trio.open_nursery() as nursery:
-        handlers = await nursery.start(run_handlers, engine, launcher or Launcher())
-        handlers.begin(hooks)
-        yield handlers
-        await handlers.close()
+        dispatcher = await nursery.start(run_handlers, engine, launcher or LocalLauncher())
+        dispatcher.begin(handlers)
+        yield dispatcher
+        await dispatcher.close()
 
 
 async def lines(path: Path, count: int) -> list[str]:
@@ -94,7 +96,7 @@ async def lines(path: Path, count: int) -> list[str]:
     return path.read_text().splitlines()
 
 
-async def run(script: str, stdin: bytes = b"", timeout_s: float = 10.0) -> Outcome:
+async def run(script: str, stdin: bytes = b"", timeout_s: float = 10.0) -> ProcessResult:
     return await Child(script, ENVIRONMENT, stdin).finish(timeout_s, lambda: None)
 
 
@@ -123,13 +125,16 @@ async def test_a_script_is_a_process_group_of_its_own_with_the_usual_signals():
     assert pid == group and outcome.describe() == "signal=SIGPIPE"
 
 
-@pytest.mark.parametrize(("content", "mode", "status", "output"), [
-    ("#!/bin/sh\necho $0; exit 4\n", 0o755, 4, "{path}\n"),
-    ("echo $0; exit 5\n", 0o755, 5, "{path}\n"),
-    ("#!/bin/sh\n", 0o644, 126, "/bin/sh: 1: {path}: Permission denied\n"),
-    ("#!/no/such/program\n", 0o755, 127, "/bin/sh: 1: {path}: not found\n"),
-    (None, 0, 127, "/bin/sh: 1: {path}: not found\n"),
-])
+@pytest.mark.parametrize(
+    ("content", "mode", "status", "output"),
+    [
+        ("#!/bin/sh\necho $0; exit 4\n", 0o755, 4, "{path}\n"),
+        ("echo $0; exit 5\n", 0o755, 5, "{path}\n"),
+        ("#!/bin/sh\n", 0o644, 126, "/bin/sh: 1: {path}: Permission denied\n"),
+        ("#!/no/such/program\n", 0o755, 127, "/bin/sh: 1: {path}: not found\n"),
+        (None, 0, 127, "/bin/sh: 1: {path}: not found\n"),
+    ],
+)
 @in_real_time
 async def test_a_path_without_a_shell_behaves_as_with_one(tmp_path, content, mode, status, output):
     path = tmp_path / "script.sh"
@@ -145,7 +150,8 @@ async def test_a_path_without_a_shell_behaves_as_with_one(tmp_path, content, mod
 
 @in_real_time
 async def test_a_path_runs_without_a_shell_and_the_working_directory_is_in_the_environment_in_any_case(
-        tmp_path, monkeypatch):
+    tmp_path, monkeypatch
+):
     path = tmp_path / "script.py"
     path.write_text(f"#!{sys.executable} -S\nimport os; print(os.environ['PWD'], os.getppid())\n")
     path.chmod(0o755)
@@ -189,7 +195,7 @@ async def test_the_end_of_the_output_is_kept():
 @in_real_time
 async def test_a_background_process_that_holds_the_output_open_is_not_waited_for(short_graces):
     outcome = await run("sleep 30 & echo $!")
-    os.kill(int(outcome.output), signal.SIGKILL)        # it lives: nobody asked for its end
+    os.kill(int(outcome.output), signal.SIGKILL)  # it lives: nobody asked for its end
     assert outcome.status == 0 and 0.1 <= outcome.duration_s < 1.0 and EOF_GRACE_S < 1.0
 
 
@@ -267,8 +273,8 @@ async def test_a_script_hears_of_what_its_filter_names(tmp_path):
 @in_real_time
 async def test_events_of_one_script_run_in_order_and_one_at_a_time_whatever_filter_let_them_in(tmp_path):
     engine, out = an_engine(), tmp_path / "out"
-    script = f'n=$SERF_USER_LTIME; echo begin $n >>{out}; [ $n = 1 ] && sleep 0.1; echo end $n >>{out}'
-    async with running(engine, f"user:a={script}", f"user:b={script}", Hook((("user", "c"),), script, 5.0)):
+    script = f"n=$SERF_USER_LTIME; echo begin $n >>{out}; [ $n = 1 ] && sleep 0.1; echo end $n >>{out}"
+    async with running(engine, f"user:a={script}", f"user:b={script}", Handler((("user", "c"),), script, 5.0)):
         emit(engine, user("a", 1), user("b", 2), user("c", 3), user("a", 4))
         assert await lines(out, 8) == [f"{what} {n}" for n in (1, 2, 3, 4) for what in ("begin", "end")]
 
@@ -281,13 +287,15 @@ async def test_in_serfs_notation_handlers_run_one_after_the_other_as_in_serf(tmp
         assert await lines(out, 2) == ["deployed", "restarted"]
 
 
-@pytest.mark.parametrize(("queue", "expected"), [
-    ("", ["left bea", "joined ann", "left ann"]), ("backends", ["joined ann", "left bea", "left ann"])])
+@pytest.mark.parametrize(
+    ("queue", "expected"),
+    [("", ["left bea", "joined ann", "left ann"]), ("backends", ["joined ann", "left bea", "left ann"])],
+)
 @in_real_time
 async def test_a_member_leaves_only_after_the_script_for_its_join(tmp_path, queue, expected):
     engine, out = an_engine(), tmp_path / "out"
-    joined = Hook(((MEMBER_JOIN, ""),), f"sleep 0.2; echo joined $(cut -f1) >>{out}", queue=queue)
-    left = Hook(((MEMBER_LEAVE, ""),), f"echo left $(cut -f1) >>{out}", queue=queue)
+    joined = Handler(((MEMBER_JOIN, ""),), f"sleep 0.2; echo joined $(cut -f1) >>{out}", queue=queue)
+    left = Handler(((MEMBER_LEAVE, ""),), f"echo left $(cut -f1) >>{out}", queue=queue)
     ann = engine.node.members()
     bea = [build_member("bea", bytes(4))]
     async with running(engine, joined, left):
@@ -295,8 +303,10 @@ async def test_a_member_leaves_only_after_the_script_for_its_join(tmp_path, queu
         assert await lines(out, 3) == expected
 
 
-@pytest.mark.parametrize(("first", "expected"), [
-    ("sleep 0.1; echo first", b"first\n"), ("true", b"second\n"), ("echo no; exit 1", b"second\n")])
+@pytest.mark.parametrize(
+    ("first", "expected"),
+    [("sleep 0.1; echo first", b"first\n"), ("true", b"second\n"), ("echo no; exit 1", b"second\n")],
+)
 @in_real_time
 async def test_the_first_handler_in_the_configuration_that_prints_something_answers(first, expected):
     asked: list[Command] = []
@@ -321,8 +331,8 @@ async def test_a_slow_first_handler_holds_back_the_response_of_another_only_for_
 async def test_a_member_whose_end_no_script_has_got_is_reported_after_the_next_start(tmp_path):
     engine = an_engine()
     ann = engine.node.members()
-    joined = Hook(((MEMBER_JOIN, ""),), "sleep 30")
-    left = Hook(((MEMBER_LEAVE, ""),), f"echo >>{tmp_path}/left")
+    joined = Handler(((MEMBER_JOIN, ""),), "sleep 30")
+    left = Handler(((MEMBER_LEAVE, ""),), f"echo >>{tmp_path}/left")
     async with running(engine, joined, left):
         emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(MEMBER_LEAVE, ann))
         await trio.sleep(0.1)
@@ -341,7 +351,9 @@ async def test_who_wants_results_gets_the_first_failure_or_else_the_first_output
     running_a, end_a, running_b, end_b = asked
     assert (running_a, running_b) == (Report(b"a"), Report(b"b"))
     assert [(end.token, end.result.status, end.output, end.last) for end in (end_a, end_b)] == [
-        (b"a", 3, b"one\n", True), (b"b", 0, b"two\n", True)]
+        (b"a", 3, b"one\n", True),
+        (b"b", 0, b"two\n", True),
+    ]
 
 
 @in_real_time
@@ -354,14 +366,19 @@ async def test_a_hung_handler_delays_neither_another_nor_an_answer_nor_the_daemo
         return [Reply(id)]
 
     engine, out, worst = an_engine(answered), tmp_path / "out", 0.0
-    async with running(engine, table(f"cat >>{out}", ("user", "")), table("echo 0.5", ("query", "load")),
-                       table("sleep 30"), table("exec sleep 31")):
+    async with running(
+        engine,
+        table(f"cat >>{out}", ("user", "")),
+        table("echo 0.5", ("query", "load")),
+        table("sleep 30"),
+        table("exec sleep 31"),
+    ):
         for number in range(5):
             began = trio.current_time()
             emit(engine, user("deploy", number, b"v"), query(number), user("other"))
             worst = max(worst, trio.current_time() - began)
             await lines(out, number + 1)
-            await until(lambda: len(answers) == number + 1)     # noqa: B023
+            await until(lambda: len(answers) == number + 1)  # noqa: B023
             assert trio.current_time() - began < QUICK_S
         assert [(answer.query, answer.payload) for answer, _ in answers] == [(n, b"0.5\n") for n in range(5)]
     assert worst < 0.02
@@ -372,7 +389,7 @@ async def test_a_hung_handler_delays_neither_another_nor_an_answer_nor_the_daemo
 async def test_only_a_script_that_succeeds_and_says_something_answers_a_query(script, short_graces):
     asked: list[Command] = []
     engine = an_engine(recording(asked))
-    async with running(engine, Hook((("query", ""),), script, 0.1)):
+    async with running(engine, Handler((("query", ""),), script, 0.1)):
         emit(engine, query(1))
         await until(lambda: asked)
     assert engine.counters["handler runs"] == 1
@@ -409,15 +426,17 @@ async def test_an_answer_that_the_core_refuses_is_logged_and_forgotten(caplog):
     said = [record.getMessage() for record in caplog.records]
     assert said == [
         f"handler response not sent script='echo x' event=query:load ltime=1 error={error!r}"
-        for error in ("response is past the deadline", "too large")]
+        for error in ("response is past the deadline", "too large")
+    ]
 
 
 @in_real_time
 async def test_a_failure_is_logged_with_status_duration_and_last_words(caplog, monkeypatch, short_graces):
     monkeypatch.setattr(children, "SLOW_S", 0.05)
     engine = an_engine()
-    async with running(engine, "user:bad=echo oops >&2; exit 3", Hook((("user", "hung"),), "exec sleep 30", 0.1),
-                       "user:nul\0=true"):
+    async with running(
+        engine, "user:bad=echo oops >&2; exit 3", Handler((("user", "hung"),), "exec sleep 30", 0.1), "user:nul\0=true"
+    ):
         emit(engine, user("bad", 7), user("hung", 8))
         await until(lambda: len(caplog.records) == 3)
     failed, slow, timed_out = sorted(record.getMessage() for record in caplog.records)
@@ -425,7 +444,8 @@ async def test_a_failure_is_logged_with_status_duration_and_last_words(caplog, m
     assert failed.endswith(" output='oops'")
     assert slow == "handler slow script='exec sleep 30' event=user:hung ltime=8"
     assert timed_out.startswith(
-        "handler timed out script='exec sleep 30' event=user:hung ltime=8 signal=SIGTERM after_s=0.")
+        "handler timed out script='exec sleep 30' event=user:hung ltime=8 signal=SIGTERM after_s=0."
+    )
     assert engine.counters == {"handler runs": 2, "handler failures": 1, "handler timeouts": 1}
 
 
@@ -435,42 +455,69 @@ async def test_an_event_whose_name_fits_no_environment_is_skipped_and_the_next_o
     async with running(engine, f"echo $SERF_USER_EVENT >>{out}"):
         emit(engine, user(200_000 * "a"), user("b\0c"))
         assert await lines(out, 1) == ["bc"]
-    said, = (record.getMessage() for record in caplog.records)
+    (said,) = (record.getMessage() for record in caplog.records)
     assert said.startswith("handler not started script='echo $SERF_USER_EVENT") and "Argument list too long" in said
 
 
-@pytest.mark.parametrize(("name", "safe"), [
-    ("web-1.eu_2@x", True), ("web 1", True), ("Zo\u00eb's laptop", True), ("\udcff", True), ("", False), ("a\n", False),
-    ("$(id)", False), ("$HOME", False), ("x;id", False), ("x&id", False), ("x|id", False), ("x>ran", False),
-    ("x<ran", False), ("`id`", False), ("x\\073id", False), ("../x", False), ("-oProxyCommand=id", False),
-])
+@pytest.mark.parametrize(
+    ("name", "safe"),
+    [
+        ("web-1.eu_2@x", True),
+        ("web 1", True),
+        ("Zo\u00eb's laptop", True),
+        ("\udcff", True),
+        ("", False),
+        ("a\n", False),
+        ("$(id)", False),
+        ("$HOME", False),
+        ("x;id", False),
+        ("x&id", False),
+        ("x|id", False),
+        ("x>ran", False),
+        ("x<ran", False),
+        ("`id`", False),
+        ("x\\073id", False),
+        ("../x", False),
+        ("-oProxyCommand=id", False),
+    ],
+)
 @in_real_time
 async def test_members_whose_names_a_shell_could_run_are_passed_only_where_that_is_wanted(caplog, tmp_path, name, safe):
     engine, all_names, safe_names, alone = an_engine(), tmp_path / "all", tmp_path / "safe", tmp_path / "alone"
     fine, other = (build_member(one, bytes(4)) for one in ("fine", name))
-    async with running(engine, f"member-join=wc -l >>{all_names}",
-                       Hook((("member-join", ""),), f"wc -l >>{safe_names}", unsafe_names=False),
-                       Hook((("member-leave", ""),), f"wc -l >>{alone}", unsafe_names=False)):
+    async with running(
+        engine,
+        f"member-join=wc -l >>{all_names}",
+        Handler((("member-join", ""),), f"wc -l >>{safe_names}", unsafe_names=False),
+        Handler((("member-leave", ""),), f"wc -l >>{alone}", unsafe_names=False),
+    ):
         emit(engine, MemberEvent(MEMBER_JOIN, [other, fine]), MemberEvent(MEMBER_LEAVE, [other]))
         assert await lines(all_names, 1) == ["2"]
         assert await lines(safe_names, 1) == ["2" if safe else "1"]
     assert alone.exists() == safe
     said = [record.getMessage() for record in caplog.records]
-    assert said == ([] if safe else [
-        f"member names unsafe in scripts event=member-join members=1 names=[{ascii(name)}] handlers_run=1 "
-        "handlers_skipped=1"])
+    assert said == (
+        []
+        if safe
+        else [
+            f"member names unsafe in scripts event=member-join members=1 names=[{ascii(name)}] handlers_run=1 "
+            "handlers_skipped=1"
+        ]
+    )
 
 
 @in_real_time
-async def test_a_storm_of_events_is_bounded_the_newest_are_dropped_with_a_warning_a_second(caplog, tmp_path,
-                                                                                          short_graces):
+async def test_a_storm_of_events_is_bounded_the_newest_are_dropped_with_a_warning_a_second(
+    caplog, tmp_path, short_graces
+):
     engine, out, storm = an_engine(), tmp_path / "out", EVENTS_MAX + 5000
-    async with running(engine, table(f"exec sleep 30; {out}", ("user", "first")),
-                       table(f"echo x >>{out}", ("user", "other"))):
+    async with running(
+        engine, table(f"exec sleep 30; {out}", ("user", "first")), table(f"echo x >>{out}", ("user", "other"))
+    ):
         emit(engine, *(user("first", number) for number in range(storm)))
         emit(engine, user("other"))
         assert await lines(out, 1) == ["x"]
-        assert engine.counters["handler events dropped"] in (4999, 5000)     # one may have been taken at once
+        assert engine.counters["handler events dropped"] in (4999, 5000)  # one may have been taken at once
         assert engine.counters["handler runs"] == 2
     warnings = [record.getMessage() for record in caplog.records if "dropped" in record.getMessage()]
     assert len(warnings) == 1 and f"waiting={EVENTS_MAX}" in warnings[0]

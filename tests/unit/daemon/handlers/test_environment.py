@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.handlers import Hook, parse_spec
+from gossipd.config.handlers import Handler, parse_spec
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.swim.table import Member
 from gossipd.daemon.handlers.environment import REASONS_MAX, describe, standard_input, variable_name, variables
@@ -20,32 +20,38 @@ def member(name: str = "bea", addr: bytes = bytes((192, 0, 2, 11)), **tags: str)
 
 
 def filters(spec: str) -> list[tuple[str, str]]:
-    return [one for hook in parse_spec(spec) for one in hook.filters]
+    return [one for handler in parse_spec(spec) for one in handler.filters]
 
 
-@pytest.mark.parametrize(("spec", "found", "script"), [
-    ("x.sh", [("*", "")], "x.sh"),
-    ("=x.sh", [("*", "")], "x.sh"),
-    ("*=FOO=1 x.sh", [("*", "")], "FOO=1 x.sh"),
-    ("member-join,user:deploy=x.sh", [("member-join", ""), ("user", "deploy")], "x.sh"),
-    ("user:=x.sh", [("user", "")], "x.sh"),
-    ("query:load=cat /proc/loadavg", [("query", "load")], "cat /proc/loadavg"),
-    ("user:a:b=x.sh", [("user", "a:b")], "x.sh"),
-    ("user=", [("user", "")], ""),
-])
+@pytest.mark.parametrize(
+    ("spec", "found", "script"),
+    [
+        ("x.sh", [("*", "")], "x.sh"),
+        ("=x.sh", [("*", "")], "x.sh"),
+        ("*=FOO=1 x.sh", [("*", "")], "FOO=1 x.sh"),
+        ("member-join,user:deploy=x.sh", [("member-join", ""), ("user", "deploy")], "x.sh"),
+        ("user:=x.sh", [("user", "")], "x.sh"),
+        ("query:load=cat /proc/loadavg", [("query", "load")], "cat /proc/loadavg"),
+        ("user:a:b=x.sh", [("user", "a:b")], "x.sh"),
+        ("user=", [("user", "")], ""),
+    ],
+)
 def test_a_spec_is_split_at_the_first_equals_sign(spec, found, script):
-    assert filters(spec) == found and {hook.script for hook in parse_spec(spec)} == {script}
+    assert filters(spec) == found and {handler.script for handler in parse_spec(spec)} == {script}
 
 
-@pytest.mark.parametrize(("spec", "said"), [    # vectors/cli/agent-handler-invalid*.txt
-    ("bogus=x.sh", "Event 'bogus' invoking 'x.sh'"),
-    ("foo:bar=x.sh", "Event 'foo:bar' invoking 'x.sh'"),
-    ("user:x,member-foo=x.sh", "Event 'member-foo' invoking 'x.sh'"),
-    ("FOO=1 x.sh", "Event 'FOO' invoking '1 x.sh'"),
-    ("user, query=x.sh", "Event ' query' invoking 'x.sh'"),
-    ("User=x.sh", "Event 'User' invoking 'x.sh'"),
-    (",=x.sh", "Event '' invoking 'x.sh'"),
-])
+@pytest.mark.parametrize(
+    ("spec", "said"),
+    [  # vectors/cli/agent-handler-invalid*.txt
+        ("bogus=x.sh", "Event 'bogus' invoking 'x.sh'"),
+        ("foo:bar=x.sh", "Event 'foo:bar' invoking 'x.sh'"),
+        ("user:x,member-foo=x.sh", "Event 'member-foo' invoking 'x.sh'"),
+        ("FOO=1 x.sh", "Event 'FOO' invoking '1 x.sh'"),
+        ("user, query=x.sh", "Event ' query' invoking 'x.sh'"),
+        ("User=x.sh", "Event 'User' invoking 'x.sh'"),
+        (",=x.sh", "Event '' invoking 'x.sh'"),
+    ],
+)
 def test_a_bad_filter_is_refused_with_serfs_words(spec, said):
     with pytest.raises(ConfigError) as refusal:
         parse_spec(spec)
@@ -53,28 +59,41 @@ def test_a_bad_filter_is_refused_with_serfs_words(spec, said):
 
 
 def test_each_filter_of_a_spec_runs_the_script_for_itself():
-    assert [hook.wants(DEPLOY) for hook in parse_spec("*,user,query=x.sh")] == [True, True, False]
+    assert [handler.wants(DEPLOY) for handler in parse_spec("*,user,query=x.sh")] == [True, True, False]
 
 
 def test_a_hook_of_several_filters_runs_once():
-    hook = Hook((("user", "deploy"), ("query", ""), ("member-join", "")), "x.sh")
-    assert [hook.wants(event) for event in (DEPLOY, LOAD, JOINED, MemberEvent("member-leave"))] == [
-        True, True, True, False]
+    handler = Handler((("user", "deploy"), ("query", ""), ("member-join", "")), "x.sh")
+    assert [handler.wants(event) for event in (DEPLOY, LOAD, JOINED, MemberEvent("member-leave"))] == [
+        True,
+        True,
+        True,
+        False,
+    ]
 
 
 def test_stats_name_handlers_as_serf_does():
-    hooks = (*parse_spec("user:deploy,member-join=a"), *parse_spec("b"), *parse_spec("member-join=c"))
-    assert describe(hooks) == {"user:deploy": "a", "*:": "b", "member-join:": "c"}
+    handlers = (*parse_spec("user:deploy,member-join=a"), *parse_spec("b"), *parse_spec("member-join=c"))
+    assert describe(handlers) == {"user:deploy": "a", "*:": "b", "member-join:": "c"}
 
 
-@pytest.mark.parametrize(("event", "found"), [
-    (DEPLOY, {b"SERF_EVENT": b"user", b"SERF_USER_EVENT": b"deploy", b"SERF_USER_LTIME": b"7"}),
-    (LOAD, {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"load", b"SERF_QUERY_LTIME": b"9"}),
-    (JOINED, {b"SERF_EVENT": b"member-join"})])
+@pytest.mark.parametrize(
+    ("event", "found"),
+    [
+        (DEPLOY, {b"SERF_EVENT": b"user", b"SERF_USER_EVENT": b"deploy", b"SERF_USER_LTIME": b"7"}),
+        (LOAD, {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"load", b"SERF_QUERY_LTIME": b"9"}),
+        (JOINED, {b"SERF_EVENT": b"member-join"}),
+    ],
+)
 def test_the_environment_has_the_event_the_node_and_its_tags_and_a_role_even_when_empty(event, found):
     assert variables(event, "ann", {}) == {**found, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b""}
     assert variables(event, "ann", {"role": "web", "dc": ""}) == {
-        **found, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b"web", b"SERF_TAG_DC": b"", b"SERF_TAG_ROLE": b"web"}
+        **found,
+        b"SERF_SELF_NAME": b"ann",
+        b"SERF_SELF_ROLE": b"web",
+        b"SERF_TAG_DC": b"",
+        b"SERF_TAG_ROLE": b"web",
+    }
 
 
 def test_the_environment_of_a_failure_says_why():
@@ -91,10 +110,23 @@ def test_names_and_values_are_bytes_in_the_environment():
     assert found[b"SERF_TAG_Z"] == b"\x80\xc3\xa4"
 
 
-@pytest.mark.parametrize(("tag", "name"), [
-    ("dc", "DC"), ("a-b", "A_B"), ("9z", "9Z"), ("ümlaut", "_MLAUT"), ("a b.c", "A_B_C"), ("straße", "STRA_E"),
-    ("ﬁt", "_T"), ("\udcff\udcfe", "__"), ("", ""), ("日本", "__"), ("ı", "I"), ("\U0001f600x", "_X"),
-])
+@pytest.mark.parametrize(
+    ("tag", "name"),
+    [
+        ("dc", "DC"),
+        ("a-b", "A_B"),
+        ("9z", "9Z"),
+        ("ümlaut", "_MLAUT"),
+        ("a b.c", "A_B_C"),
+        ("straße", "STRA_E"),
+        ("ﬁt", "_T"),
+        ("\udcff\udcfe", "__"),
+        ("", ""),
+        ("日本", "__"),
+        ("ı", "I"),
+        ("\U0001f600x", "_X"),
+    ],
+)
 def test_a_tag_becomes_the_variable_that_serf_makes_of_it(tag, name):
     assert variable_name(tag) == name
 
@@ -104,20 +136,35 @@ def test_of_tags_with_one_variable_the_last_by_name_wins_whatever_their_order():
     assert variables(JOINED, "a", {"A_B": "2", "a-b": "1"})[b"SERF_TAG_A_B"] == b"1"
 
 
-@pytest.mark.parametrize(("payload", "read"), [
-    (None, b""), (b"", b""), (b"x", b"x\n"), (b"x\n", b"x\n"), (b"\n", b"\n"), (b"a\x00\xff", b"a\x00\xff\n"),
-])
+@pytest.mark.parametrize(
+    ("payload", "read"),
+    [
+        (None, b""),
+        (b"", b""),
+        (b"x", b"x\n"),
+        (b"x\n", b"x\n"),
+        (b"\n", b"\n"),
+        (b"a\x00\xff", b"a\x00\xff\n"),
+    ],
+)
 def test_a_payload_is_read_as_a_line_unless_it_is_empty(payload, read):
     assert standard_input(UserEvent("deploy", payload, 1, False)) == read
     assert standard_input(QueryEvent(1, "load", payload, 1, "bea", 9.0)) == read
 
 
-@pytest.mark.parametrize(("one", "line"), [
-    (member(role="web", dc="x"), b"bea\t192.0.2.11\tweb\trole=web,dc=x\n"), (member("cal"), b"cal\t192.0.2.11\t\t\n"),
-    (member(addr=bytes.fromhex("20010db8000000000000000000000001")), b"bea\t2001:db8::1\t\t\n"),
-    (member(addr=bytes(10) + b"\xff\xff" + bytes((192, 0, 2, 7))), b"bea\t192.0.2.7\t\t\n"),
-    (member("a\tb\nc\\d\udcff", role="w\tx", k="1,2=\n"),
-     b"a\\tb\\nc\\d\xff\t192.0.2.11\tw\\tx\trole=w\\tx,k=1,2=\\n\n")])
+@pytest.mark.parametrize(
+    ("one", "line"),
+    [
+        (member(role="web", dc="x"), b"bea\t192.0.2.11\tweb\trole=web,dc=x\n"),
+        (member("cal"), b"cal\t192.0.2.11\t\t\n"),
+        (member(addr=bytes.fromhex("20010db8000000000000000000000001")), b"bea\t2001:db8::1\t\t\n"),
+        (member(addr=bytes(10) + b"\xff\xff" + bytes((192, 0, 2, 7))), b"bea\t192.0.2.7\t\t\n"),
+        (
+            member("a\tb\nc\\d\udcff", role="w\tx", k="1,2=\n"),
+            b"a\\tb\\nc\\d\xff\t192.0.2.11\tw\\tx\trole=w\\tx,k=1,2=\\n\n",
+        ),
+    ],
+)
 def test_members_are_read_as_lines_of_name_address_role_and_tags(one, line):
     assert standard_input(MemberEvent("member-join", [one, one])) == 2 * line
 

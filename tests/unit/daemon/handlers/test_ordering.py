@@ -7,16 +7,16 @@ from random import Random
 import pytest
 import trio
 
-from gossipd.config.handlers import Hook
-from gossipd.daemon.handlers.ordering import Turns
+from gossipd.config.handlers import Handler
+from gossipd.daemon.handlers.ordering import RunOrder
 from tests.support.virtual import in_virtual_time
 
 
 @pytest.mark.parametrize("seed", range(20))
 @in_virtual_time
 async def test_runs_with_something_in_common_never_overlap_and_keep_their_order(seed):
-    rng, turns = Random(seed), Turns()
-    ran = {}        # number -> what it has in common with others, start, end
+    rng, turns = Random(seed), RunOrder()
+    ran = {}  # number -> what it has in common with others, start, end
 
     async def run(number, shared, turn, patience_s):
         with trio.move_on_after(patience_s) as waiting:
@@ -29,7 +29,7 @@ async def test_runs_with_something_in_common_never_overlap_and_keep_their_order(
     async with trio.open_nursery() as nursery:
         for number in range(30):
             script, queue, members = rng.choice("abcdef"), rng.choice(("", "", "q", "r")), rng.choices("xyz", k=2)
-            turn = turns.take(Hook((), script, queue=queue), members)
+            turn = turns.enqueue(Handler((), script, queue=queue), members)
             nursery.start_soon(run, number, {script, *(queue or members)}, turn, rng.choice((0.5, 2.5, 100, 100)))
     assert 5 < len(ran) < 30
     for first, (shared, _, end) in ran.items():

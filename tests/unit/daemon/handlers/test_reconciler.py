@@ -9,27 +9,27 @@ from typing import Any
 import trio
 import trio.testing
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
 from gossipd.daemon.handlers import reconciler as follower
-from gossipd.daemon.health import Bearings
+from gossipd.daemon.health import ViewReadiness
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.test_dispatcher import an_engine, emit, lines, running, user
 
 JOIN = MemberEvent(MEMBER_JOIN, [])
 
 
-def a_hook(script: str, interval_s: float = 0.1) -> Hook:
-    return Hook(((MEMBERS, ""),), script, interval_s=interval_s)
+def a_handler(script: str, interval_s: float = 0.1) -> Handler:
+    return Handler(((MEMBERS, ""),), script, interval_s=interval_s)
 
 
 @in_real_time
 async def test_a_script_gets_the_whole_list_at_the_start_and_after_changes(tmp_path):
     engine = an_engine()
-    async with running(engine, a_hook(f"echo $SERF_EVENT $(cut -f1) >>{tmp_path}/log")):
+    async with running(engine, a_handler(f"echo $SERF_EVENT $(cut -f1) >>{tmp_path}/log")):
         assert await lines(tmp_path / "log", 1) == ["members ann"]
         await trio.sleep(0.2)
-        emit(engine, user("deploy"))        # no change of members
+        emit(engine, user("deploy"))  # no change of members
         emit(engine, JOIN)
         await lines(tmp_path / "log", 2)
         await trio.sleep(0.2)
@@ -39,7 +39,7 @@ async def test_a_script_gets_the_whole_list_at_the_start_and_after_changes(tmp_p
 @in_real_time
 async def test_changes_during_a_run_and_the_interval_lead_to_one_more(tmp_path):
     engine = an_engine()
-    async with running(engine, a_hook(f"date +%s.%N >>{tmp_path}/log; sleep 0.2", 0.5)):
+    async with running(engine, a_handler(f"date +%s.%N >>{tmp_path}/log; sleep 0.2", 0.5)):
         await lines(tmp_path / "log", 1)
         for _ in range(20):
             emit(engine, JOIN)
@@ -47,13 +47,13 @@ async def test_changes_during_a_run_and_the_interval_lead_to_one_more(tmp_path):
         first, second = map(float, await lines(tmp_path / "log", 2))
         await trio.sleep(0.7)
         assert second - first >= 0.45 and len(await lines(tmp_path / "log", 2)) == 2
-        emit(engine, JOIN)                  # after a pause at once
+        emit(engine, JOIN)  # after a pause at once
         assert time.time() - float((await lines(tmp_path / "log", 3))[2]) < 0.3
 
 
 @in_real_time
 async def test_a_script_that_fails_is_tried_again(tmp_path):
-    async with running(an_engine(), a_hook(f"echo x >>{tmp_path}/log; test $(wc -l <{tmp_path}/log) = 3")):
+    async with running(an_engine(), a_handler(f"echo x >>{tmp_path}/log; test $(wc -l <{tmp_path}/log) = 3")):
         await lines(tmp_path / "log", 3)
         await trio.sleep(0.5)
         assert len(await lines(tmp_path / "log", 3)) == 3
@@ -62,11 +62,11 @@ async def test_a_script_that_fails_is_tried_again(tmp_path):
 @in_real_time
 async def test_a_reload_runs_it_as_its_template_may_have_changed(tmp_path):
     engine = an_engine()
-    async with running(engine, a_hook(f"echo x >>{tmp_path}/log")) as handlers:
+    async with running(engine, a_handler(f"echo x >>{tmp_path}/log")) as dispatcher:
         await lines(tmp_path / "log", 1)
-        handlers.run_for_members()
+        dispatcher.run_for_members()
         await lines(tmp_path / "log", 2)
-        handlers.replace([])                # and ends it with its table
+        dispatcher.replace([])  # and ends it with its table
         emit(engine, JOIN)
         await trio.sleep(0.2)
     assert len(await lines(tmp_path / "log", 2)) == 2
@@ -77,8 +77,8 @@ async def test_it_does_not_run_while_the_list_is_a_guess(tmp_path, monkeypatch):
     monkeypatch.setattr(follower, "SETTLE_S", 0.0)
     monkeypatch.setattr(follower, "LOOK_S", 0.01)
     engine, until = an_engine(), "another member is found"
-    engine.uncertain_until = lambda: until
-    async with running(engine, a_hook(f"echo x >>{tmp_path}/log")):
+    engine.not_ready_reason = lambda: until
+    async with running(engine, a_handler(f"echo x >>{tmp_path}/log")):
         emit(engine, JOIN)
         await trio.sleep(0.2)
         assert not Path(tmp_path / "log").exists()
@@ -91,54 +91,60 @@ def test_the_list_is_certain_once_most_known_nodes_are_back_or_had_a_minute():
         isolated_since: float | None = None
         others, gone, lost = 0, 3, 1
 
-        def living(self) -> range: return range(self.others)
-        def missing(self) -> int: return self.gone
-        def failed(self) -> range: return range(self.lost)
+        def live_addresses(self) -> range:
+            return range(self.others)
+
+        def missing(self) -> int:
+            return self.gone
+
+        def failed(self) -> range:
+            return range(self.lost)
 
     class Engine:
-        node, now, listeners = Node(), 0.0, []      # type: ignore[var-annotated]
+        node, now, listeners = Node(), 0.0, []  # type: ignore[var-annotated]
 
-        def clock(self) -> float: return self.now
+        def clock(self) -> float:
+            return self.now
 
     engine: Any = Engine()
-    bearings = Bearings(engine, lambda: True)
+    bearings = ViewReadiness(engine, lambda: True)
     engine.now = 100.0
-    assert bearings.uncertain_until() == "another member is found"
+    assert bearings.not_ready_reason() == "another member is found"
     engine.node.others = 1
     bearings._on_event(JOIN)
-    assert bearings.uncertain_until() == "half of the members are back"     # 1 of 5
+    assert bearings.not_ready_reason() == "half of the members are back"  # 1 of 5
     engine.now = 161.0
-    assert bearings.uncertain_until() == ""
+    assert bearings.not_ready_reason() == ""
     engine.node.isolated_since = 170.0
-    assert bearings.uncertain_until() == "a member responds again"
+    assert bearings.not_ready_reason() == "a member responds again"
     engine.node.isolated_since, engine.node.others = None, 0
-    assert bearings.uncertain_until() == ""         # the others left
+    assert bearings.not_ready_reason() == ""  # the others left
 
 
 @in_real_time
 async def test_a_script_that_runs_when_a_reload_removes_its_handler_finishes(tmp_path):
     engine, log, go = an_engine(), tmp_path / "log", tmp_path / "go"
     script = f"echo begun >>{log}; until test -e {go}; do sleep 0.01; done; echo ended >>{log}"
-    async with running(engine, a_hook(script)) as handlers:
+    async with running(engine, a_handler(script)) as dispatcher:
         await lines(log, 1)
         emit(engine, JOIN)
-        handlers.replace([])
+        dispatcher.replace([])
         await trio.testing.wait_all_tasks_blocked()
         go.touch()
-        await until(lambda: not len(handlers._tasks))       # so no further run can follow
+        await until(lambda: not len(dispatcher._tasks))  # so no further run can follow
     assert log.read_text().split() == ["begun", "ended"]
 
 
 @in_real_time
 async def test_a_reload_that_cancels_a_waiting_run_lets_nobody_overtake_the_running_one(tmp_path):
     engine, log = an_engine(), tmp_path / "log"
-    slow = Hook((("user", "slow"),), f"echo begun >>{log}; sleep 0.3; echo ended >>{log}", queue="q")
-    last = Hook((("user", "last"),), f"echo last >>{log}", queue="q")
-    async with running(engine, slow, last) as handlers:
+    slow = Handler((("user", "slow"),), f"echo begun >>{log}; sleep 0.3; echo ended >>{log}", queue="q")
+    last = Handler((("user", "last"),), f"echo last >>{log}", queue="q")
+    async with running(engine, slow, last) as dispatcher:
         emit(engine, user("slow"))
         await lines(log, 1)
-        handlers.replace([slow, last, Hook(((MEMBERS, ""),), f"echo removed >>{log}", queue="q")])
+        dispatcher.replace([slow, last, Handler(((MEMBERS, ""),), f"echo removed >>{log}", queue="q")])
         await trio.testing.wait_all_tasks_blocked()
         emit(engine, user("last"))
-        handlers.replace([slow, last])
+        dispatcher.replace([slow, last])
         assert await lines(log, 3) == ["begun", "ended", "last"]

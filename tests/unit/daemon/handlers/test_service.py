@@ -18,16 +18,16 @@ from pathlib import Path
 import pytest
 import trio
 
-from gossipd.config.handlers import Hook
+from gossipd.config.handlers import Handler
 from gossipd.core.commands import Command, Report, Respond
 from gossipd.daemon.handlers import lookup, service
 from gossipd.daemon.handlers import service_launcher as remote
 from gossipd.daemon.handlers import user as users
 from gossipd.daemon.handlers.accepted import AcceptedHandlers
-from gossipd.daemon.handlers.dispatcher import Handlers
-from gossipd.daemon.handlers.local_launcher import Launcher
+from gossipd.daemon.handlers.dispatcher import Dispatcher
+from gossipd.daemon.handlers.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.lookup import check_owner, find_handler
-from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, Outcome, not_run
+from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import (
     REPLY_BYTES_MAX,
     REQUEST_BYTES_MAX,
@@ -37,8 +37,8 @@ from gossipd.daemon.handlers.protocol import (
     receive,
 )
 from gossipd.daemon.handlers.results import KEPT_MAX, KeptResults
-from gossipd.daemon.handlers.service import Service
-from gossipd.daemon.handlers.service_launcher import LOST, Remote
+from gossipd.daemon.handlers.service import HandlerService
+from gossipd.daemon.handlers.service_launcher import LOST, ServiceLauncher
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.errors import ConfigError
 from tests.support.paths import ROOT
@@ -85,17 +85,19 @@ async def serving(tmp_path: Path, *tables: str) -> AsyncIterator[str]:
     (config / "site.toml").chmod(0o644)
     with listener(path) as sock:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Service(sock, [str(config)]).run)
+            nursery.start_soon(HandlerService(sock, [str(config)]).run)
             yield str(path)
             nursery.cancel_scope.cancel()
 
 
-def asking(path: str, engine: object, *hooks: Hook) -> AbstractAsyncContextManager[Handlers]:
-    return running(engine, *hooks, launcher=Remote(path, "/run/rpc.sock"))
+def asking(path: str, engine: object, *handlers: Handler) -> AbstractAsyncContextManager[Dispatcher]:
+    return running(engine, *handlers, launcher=ServiceLauncher(path, "/run/rpc.sock"))
 
 
-async def ask(path: str, script: str, user: str = "", variables: dict[bytes, bytes] | None = None) -> Outcome:
-    finish = await Remote(path, "/run/rpc.sock").start(Hook(ANY, script, 10.0, user=user), variables or {}, b"in\n")
+async def ask(path: str, script: str, user: str = "", variables: dict[bytes, bytes] | None = None) -> ProcessResult:
+    finish = await ServiceLauncher(path, "/run/rpc.sock").start(
+        Handler(ANY, script, 10.0, user=user), variables or {}, b"in\n"
+    )
     return await finish(10.0, lambda: None)
 
 
@@ -111,13 +113,26 @@ async def test_a_script_gets_the_events_variables_its_users_and_no_others_from_t
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/notify")
     monkeypatch.setenv("PROXY", "set for the service")
     async with serving(tmp_path, table("env; cat; exit 3")) as path:
-        outcome = await ask(path, "env; cat; exit 3", "", {
-            b"SERF_EVENT": b"user", b"GOSSIPD_REASON": b"why", b"LD_PRELOAD": b"x", b"PATH": b"/x"})
+        outcome = await ask(
+            path,
+            "env; cat; exit 3",
+            "",
+            {b"SERF_EVENT": b"user", b"GOSSIPD_REASON": b"why", b"LD_PRELOAD": b"x", b"PATH": b"/x"},
+        )
     found = outcome.output.decode().splitlines()
     assert (outcome.status, found[-1]) == (3, "in")
     home = pwd.getpwuid(os.getuid()).pw_dir
-    assert {"SERF_EVENT=user", "GOSSIPD_REASON=why", "GOSSIPCTL_RPC=/run/rpc.sock", f"HOME={home}", f"USER={OWN}",
-            f"LOGNAME={OWN}", "SHELL=/bin/sh", "PROXY=set for the service", f"PATH={os.environ['PATH']}"} <= set(found)
+    assert {
+        "SERF_EVENT=user",
+        "GOSSIPD_REASON=why",
+        "GOSSIPCTL_RPC=/run/rpc.sock",
+        f"HOME={home}",
+        f"USER={OWN}",
+        f"LOGNAME={OWN}",
+        "SHELL=/bin/sh",
+        "PROXY=set for the service",
+        f"PATH={os.environ['PATH']}",
+    } <= set(found)
     assert not [line for line in found if line.startswith(("LD_PRELOAD", "NOTIFY_SOCKET"))]
 
 
@@ -125,7 +140,7 @@ async def test_a_script_gets_the_events_variables_its_users_and_no_others_from_t
 async def test_the_response_to_a_query_comes_from_the_service(tmp_path):
     asked: list[Command] = []
     engine = an_engine(recording(asked))
-    async with serving(tmp_path, table("echo 0.5")) as path, asking(path, engine, Hook(ANY, "echo 0.5")):
+    async with serving(tmp_path, table("echo 0.5")) as path, asking(path, engine, Handler(ANY, "echo 0.5")):
         emit(engine, query(1))
         await until(lambda: asked)
     assert asked == [Respond(1, b"0.5\n")]
@@ -138,7 +153,8 @@ async def test_the_service_logs_each_run_with_the_end_of_its_output(tmp_path, ca
         await ask(path, "seq 9999; exit 2", "", {b"SERF_EVENT": b"user", b"SERF_USER_EVENT": b"deploy"})
     summary, cut, *output = logged(caplog)
     assert summary.startswith(
-        f"handler failed script='seq 9999; exit 2' event=user:deploy user={OWN} status=2 after_s=0.")
+        f"handler failed script='seq 9999; exit 2' event=user:deploy user={OWN} status=2 after_s=0."
+    )
     assert cut.startswith("| (only the end") and len(output) == service.OUTPUT_LINES_MAX and output[-1] == "| 9999"
 
 
@@ -148,8 +164,10 @@ async def test_a_hundred_events_at_once_all_run_in_order(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "ACCEPT_PAUSE_S", 0.01)
     engine, out = an_engine(), tmp_path / "out"
     scripts = [f"echo {n} $SERF_USER_LTIME >>{out}" for n in range(4)]
-    async with serving(tmp_path, *map(table, scripts)) as path, \
-            asking(path, engine, *(Hook(ANY, script) for script in scripts)):
+    async with (
+        serving(tmp_path, *map(table, scripts)) as path,
+        asking(path, engine, *(Handler(ANY, script) for script in scripts)),
+    ):
         emit(engine, *(user("x", ltime) for ltime in range(25)))
         found = await lines(out, 100)
     for n in range(4):
@@ -175,7 +193,7 @@ async def test_the_daemon_ends_at_once_and_the_script_goes_on_writing(tmp_path, 
     engine, out = an_engine(), tmp_path / "out"
     script = f"echo begin $SERF_USER_LTIME >>{out}; sleep 0.2; seq 5000; echo end >>{out}"
     async with serving(tmp_path, table(script)) as path:
-        async with asking(path, engine, Hook(ANY, script)) as runner:
+        async with asking(path, engine, Handler(ANY, script)) as runner:
             emit(engine, user("x", 1), user("x", 2))
             await lines(out, 1)
             await runner.close()
@@ -192,10 +210,10 @@ async def test_the_next_daemon_reports_how_the_scripts_of_a_query_ended(tmp_path
     async with serving(tmp_path, *map(table, scripts)) as path:
         for _ in range(2):
             engine = an_engine(recording(asked))
-            async with asking(path, engine, *(Hook(ANY, script) for script in scripts)) as runner:
+            async with asking(path, engine, *(Handler(ANY, script) for script in scripts)) as runner:
                 if not asked:
                     emit(engine, replace(query(1), token=b"t"))
-                    await until(lambda: engine.counters.get("handler failures"))      # noqa: B023
+                    await until(lambda: engine.counters.get("handler failures"))  # noqa: B023
                 else:
                     await until(lambda: len(asked) == 3)
                 await runner.close()
@@ -222,7 +240,7 @@ async def test_a_service_that_ends_during_a_run_is_logged_and_the_next_event_run
     engine, path, out = an_engine(), tmp_path / "sock", tmp_path / "out"
     script = f"echo x >>{out}"
     with listener(path) as sock:
-        async with asking(str(path), engine, Hook((("user", ""),), script)) as runner:
+        async with asking(str(path), engine, Handler((("user", ""),), script)) as runner:
             emit(engine, user("x", 1))
             (await trio.to_thread.run_sync(sock.accept))[0].close()
             await until(lambda: caplog.records)
@@ -238,7 +256,7 @@ async def test_a_service_that_ends_during_a_run_is_logged_and_the_next_event_run
 @in_real_time
 async def test_without_the_socket_the_log_says_what_to_do(tmp_path, caplog):
     engine = an_engine()
-    async with asking(str(tmp_path / "sock"), engine, Hook(ANY, "true")):
+    async with asking(str(tmp_path / "sock"), engine, Handler(ANY, "true")):
         emit(engine, user("x"))
         await until(lambda: caplog.records)
     assert "No such file or directory; try: systemctl start gossipd-handlers.socket" in logged(caplog)[0]
@@ -251,11 +269,14 @@ async def test_a_service_that_hangs_holds_an_event_only_for_a_while(tmp_path, ca
     monkeypatch.setattr(remote, "SEND_TIMEOUT_S", 0.1)
     engine = an_engine()
     with listener(tmp_path / "sock"):
-        async with asking(str(tmp_path / "sock"), engine, Hook(ANY, "true", 0.06)):
+        async with asking(str(tmp_path / "sock"), engine, Handler(ANY, "true", 0.06)):
             emit(engine, user("x", payload=bytes(1_000_000)), user("y"))
             await until(lambda: len(caplog.records) == 3)
     assert [line.split(" script")[0] for line in logged(caplog)] == [
-        "handler not started", "handler slow", "handler failed"]
+        "handler not started",
+        "handler slow",
+        "handler failed",
+    ]
 
 
 @in_real_time
@@ -263,7 +284,7 @@ async def test_it_ends_when_it_has_nothing_to_do(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "IDLE_S", 0.05)
     with listener(tmp_path / "sock") as sock:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Service(sock, [str(tmp_path)]).run)
+            nursery.start_soon(HandlerService(sock, [str(tmp_path)]).run)
             with pytest.raises(HandlerError, match="has this script"):
                 await ask(str(tmp_path / "sock"), "true")
 
@@ -271,12 +292,12 @@ async def test_it_ends_when_it_has_nothing_to_do(tmp_path, monkeypatch):
 @in_real_time
 async def test_after_an_upgrade_the_next_request_is_left_to_the_new_program(tmp_path, monkeypatch):
     with listener(tmp_path / "sock") as sock:
-        old = Service(sock, [str(tmp_path)])
+        old = HandlerService(sock, [str(tmp_path)])
         monkeypatch.setattr(service, "program_id", lambda: (1, 2))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(old.run)
-            await Remote(str(tmp_path / "sock"), "").start(Hook(ANY, "true"), {}, b"")
-        assert sock.accept()        # it is still there
+            await ServiceLauncher(str(tmp_path / "sock"), "").start(Handler(ANY, "true"), {}, b"")
+        assert sock.accept()  # it is still there
 
 
 @in_real_time
@@ -295,8 +316,12 @@ async def test_the_program_takes_its_socket_from_systemd_and_ends_scripts_when_i
 
 
 def test_started_by_hand_the_program_says_how_to_start_it():
-    done = subprocess.run([sys.executable, str(ROOT / "packaging/bin/gossipd-handlers"), "/etc/gossipd"],
-                          stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, str(ROOT / "packaging/bin/gossipd-handlers"), "/etc/gossipd"],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+    )
     assert done.returncode == service.EXIT_USAGE and "systemctl start gossipd-handlers.socket" in done.stderr
 
 
@@ -312,20 +337,24 @@ async def test_what_a_script_leaves_in_the_background_lives_on(tmp_path):
 # --- requests that nobody should send
 
 
-@pytest.mark.parametrize(("sent", "reason"), [
-    (b"GET / HTTP/1.1\r\n\r\n", f"1195725856 bytes are announced, and {REQUEST_BYTES_MAX} allowed"),
-    (b"\xff" * 1_000_000, f"4294967295 bytes are announced, and {REQUEST_BYTES_MAX} allowed"),
-    (b"\0\0\0\5hello", "not a request"),
-    (b"\0\0\1\0half", "not a request"),
-    (b"", "not a request"),
-    (b"\0\0\1\0slow", "it does not end"),
-], ids=["text", "endless", "no-map", "half", "nothing", "slow"])
+@pytest.mark.parametrize(
+    ("sent", "reason"),
+    [
+        (b"GET / HTTP/1.1\r\n\r\n", f"1195725856 bytes are announced, and {REQUEST_BYTES_MAX} allowed"),
+        (b"\xff" * 1_000_000, f"4294967295 bytes are announced, and {REQUEST_BYTES_MAX} allowed"),
+        (b"\0\0\0\5hello", "not a request"),
+        (b"\0\0\1\0half", "not a request"),
+        (b"", "not a request"),
+        (b"\0\0\1\0slow", "it does not end"),
+    ],
+    ids=["text", "endless", "no-map", "half", "nothing", "slow"],
+)
 @in_real_time
 async def test_a_request_that_is_none_is_refused_and_the_next_one_served(tmp_path, monkeypatch, caplog, sent, reason):
     monkeypatch.setattr(service, "REQUEST_TIMEOUT_S", 0.1)
     async with serving(tmp_path, table("true")) as path:
         stream = await trio.open_unix_socket(path)
-        with suppress(trio.BrokenResourceError):        # it may be closed before the end
+        with suppress(trio.BrokenResourceError):  # it may be closed before the end
             await stream.send_all(sent)
             if not sent.endswith(b"slow"):
                 await stream.send_eof()
@@ -339,8 +368,11 @@ async def test_a_request_that_is_none_is_refused_and_the_next_one_served(tmp_pat
 async def test_only_configured_scripts_run_and_only_as_their_user(tmp_path, caplog):
     async with serving(tmp_path, table("true", user=OWN), table("id", user="nobody-here")) as path:
         assert (await ask(path, "true", OWN)).status == 0
-        for script, who, reason in [("true", "", "no [[handler]]"), ("true ", OWN, "no [[handler]]"),
-                                    ("id", "nobody-here", "there is no user nobody-here")]:
+        for script, who, reason in [
+            ("true", "", "no [[handler]]"),
+            ("true ", OWN, "no [[handler]]"),
+            ("id", "nobody-here", "there is no user nobody-here"),
+        ]:
             caplog.clear()
             with pytest.raises(HandlerError) as refusal:
                 await ask(path, script, who)
@@ -353,9 +385,15 @@ def test_an_event_larger_than_a_request_is_refused_by_the_daemon():
         Request("true", "", {}, bytes(REQUEST_BYTES_MAX)).encode()
 
 
-@pytest.mark.parametrize("outcome", [
-    Outcome(0, b"x" * OUTPUT_BYTES_MAX, 1.5, False), Outcome(-9, b"", 0.0, True), Outcome(255, b"\xff", 60.0, False),
-    Outcome(0, b"end", 1.0, False, 1 << 40)])
+@pytest.mark.parametrize(
+    "outcome",
+    [
+        ProcessResult(0, b"x" * OUTPUT_BYTES_MAX, 1.5, False),
+        ProcessResult(-9, b"", 0.0, True),
+        ProcessResult(255, b"\xff", 60.0, False),
+        ProcessResult(0, b"end", 1.0, False, 1 << 40),
+    ],
+)
 def test_an_outcome_arrives_as_it_was(outcome):
     reply = encode_reply(outcome)
     assert decode_reply(reply[4:]) == outcome and len(reply) <= REPLY_BYTES_MAX
@@ -382,14 +420,18 @@ def config(tmp_path: Path) -> Path:
 X = Request("x", "", {b"SERF_EVENT": b"user", b"SERF_USER_EVENT": b"deploy"}, b"")
 
 
-@pytest.mark.parametrize(("filters", "unsafe_names", "event", "members", "runs"), [
-    ('"user:deploy"', "false", "user:deploy", b"`id`\n", True), ('"user:deploy"', "false", "user:x", b"", False),
-    ('"member-join"', "false", "member-join", b"web1\t1.2.3.4\t\t\n", True),
-    ('"member-join"', "false", "member-join", b"web1\t1.2.3.4\t\t\nx;id\t1.2.3.4\t\t\n", False),
-    ('"member-join"', "false", "member-join", "Zo\u00eb's laptop\t1.2.3.4\t\t\n".encode(), True),
-    ('"member-join"', "false", "member-join", b"x\rid\t1.2.3.4\t\t\n", False),
-    ('"member-join"', "true", "member-join", b"x;id\t1.2.3.4\t\t\n", True),
-])
+@pytest.mark.parametrize(
+    ("filters", "unsafe_names", "event", "members", "runs"),
+    [
+        ('"user:deploy"', "false", "user:deploy", b"`id`\n", True),
+        ('"user:deploy"', "false", "user:x", b"", False),
+        ('"member-join"', "false", "member-join", b"web1\t1.2.3.4\t\t\n", True),
+        ('"member-join"', "false", "member-join", b"web1\t1.2.3.4\t\t\nx;id\t1.2.3.4\t\t\n", False),
+        ('"member-join"', "false", "member-join", "Zo\u00eb's laptop\t1.2.3.4\t\t\n".encode(), True),
+        ('"member-join"', "false", "member-join", b"x\rid\t1.2.3.4\t\t\n", False),
+        ('"member-join"', "true", "member-join", b"x;id\t1.2.3.4\t\t\n", True),
+    ],
+)
 def test_the_service_itself_checks_what_a_handler_is_for(config, filters, unsafe_names, event, members, runs):
     (config / "site.toml").write_text(f"[[handler]]\non = [{filters}]\nrun = 'x'\nunsafe_names = {unsafe_names}\n")
     kind, _, name = event.encode().partition(b":")
@@ -401,13 +443,16 @@ def test_the_service_itself_checks_what_a_handler_is_for(config, filters, unsafe
 Change = Callable[[Path, set[Path]], object]
 
 
-@pytest.mark.parametrize(("change", "culprit"), [
-    (lambda config, foreign: (config / "site.toml").chmod(0o664), "config/site.toml"),
-    (lambda config, foreign: config.chmod(0o757), "config"),
-    (lambda config, foreign: config.parent.chmod(0o775), "above"),
-    (lambda config, foreign: foreign.add(config / "site.toml"), "config/site.toml"),
-    (lambda config, foreign: foreign.add(config), "config"),
-])
+@pytest.mark.parametrize(
+    ("change", "culprit"),
+    [
+        (lambda config, foreign: (config / "site.toml").chmod(0o664), "config/site.toml"),
+        (lambda config, foreign: config.chmod(0o757), "config"),
+        (lambda config, foreign: config.parent.chmod(0o775), "above"),
+        (lambda config, foreign: foreign.add(config / "site.toml"), "config/site.toml"),
+        (lambda config, foreign: foreign.add(config), "config"),
+    ],
+)
 def test_a_file_that_others_could_change_is_not_used(config, foreign, change, culprit):
     assert find_handler([str(config)], X).script == "x"
     change(config, foreign)
@@ -421,7 +466,7 @@ def test_a_link_counts_as_all_that_it_leads_through(tmp_path, config, foreign):
     (homes / "link").symlink_to(config / "site.toml")
     (tmp_path / "one.toml").symlink_to("home/link")
     check_owner(str(tmp_path / "one.toml"))
-    foreign.add(homes)      # its owner could let the link lead elsewhere
+    foreign.add(homes)  # its owner could let the link lead elsewhere
     with pytest.raises(ConfigError, match="/home: others than root"):
         check_owner(str(tmp_path / "one.toml"))
     (tmp_path / "loop").symlink_to("loop")
@@ -433,7 +478,7 @@ def test_a_broken_file_disables_only_its_own_handlers(config):
     (config / "a.toml").write_text("[[handler]\n")
     (config / "b.toml").write_text(table("y") + "on = ['bogus']\n")
     (config / "c.toml").write_text("[swim]\nbogus = 1\n" + table("x") + "timeout = '2m'\n")
-    assert find_handler([str(config)], X).timeout_s == 120.0      # the longest of several
+    assert find_handler([str(config)], X).timeout_s == 120.0  # the longest of several
     with pytest.raises(HandlerError, match=r"not used: .*a\.toml:1: .*; not used: .*b\.toml:2?"):
         find_handler([str(config)], replace(X, script="y"))
 
@@ -443,10 +488,19 @@ def test_a_broken_file_disables_only_its_own_handlers(config):
 
 @in_real_time
 async def test_a_child_of_the_daemon_gets_its_address_and_nothing_meant_for_the_daemon(monkeypatch):
-    for name in ("NOTIFY_SOCKET", "WATCHDOG_USEC", "LISTEN_FDS", "CREDENTIALS_DIRECTORY", "JOURNAL_STREAM",
-                 "INVOCATION_ID", "GOSSIPD_HANDLERS", "GOSSIPCTL_RPC", "STATE_DIRECTORY"):
+    for name in (
+        "NOTIFY_SOCKET",
+        "WATCHDOG_USEC",
+        "LISTEN_FDS",
+        "CREDENTIALS_DIRECTORY",
+        "JOURNAL_STREAM",
+        "INVOCATION_ID",
+        "GOSSIPD_HANDLERS",
+        "GOSSIPCTL_RPC",
+        "STATE_DIRECTORY",
+    ):
         monkeypatch.setenv(name, "the daemon's")
-    finish = await Launcher("/run/rpc.sock").start(Hook(ANY, "env", user=OWN), {b"SERF_EVENT": b"user"}, b"")
+    finish = await LocalLauncher("/run/rpc.sock").start(Handler(ANY, "env", user=OWN), {b"SERF_EVENT": b"user"}, b"")
     found = (await finish(10.0, lambda: None)).output.decode().splitlines()
     assert {"GOSSIPCTL_RPC=/run/rpc.sock", "SERF_EVENT=user", f"USER={OWN}"} <= set(found)
     assert [line for line in found if line.endswith("=the daemon's")] == ["STATE_DIRECTORY=the daemon's"]
@@ -456,43 +510,54 @@ async def test_a_child_of_the_daemon_gets_its_address_and_nothing_meant_for_the_
 async def test_root_runs_a_script_as_another_user_with_its_groups():
     need(os.getuid() == 0 and os.path.exists(users.SETPRIV), "scripts of other users: not root, or no setpriv")
     script = "id -un; id -Gn >/dev/stderr; echo $HOME; kill -9 $$"
-    finish = await Launcher().start(Hook(ANY, script, user="daemon"), {}, b"")
+    finish = await LocalLauncher().start(Handler(ANY, script, user="daemon"), {}, b"")
     outcome = await finish(10.0, lambda: None)
     assert (outcome.output, outcome.status) == (b"daemon\ndaemon\n/usr/sbin\n", -signal.SIGKILL)
 
 
-@pytest.mark.parametrize(("name", "reason"), [
-    ("root", "only root can run scripts as root, and this process belongs to user 1000"),
-    ("nobody-here", "there is no user nobody-here"),
-])
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("root", "only root can run scripts as root, and this process belongs to user 1000"),
+        ("nobody-here", "there is no user nobody-here"),
+    ],
+)
 @in_real_time
 async def test_a_user_that_the_daemon_cannot_become_is_logged_at_the_start(caplog, monkeypatch, name, reason):
     monkeypatch.setattr(users.os, "getuid", lambda: 1000)
-    async with running(an_engine(), Hook(ANY, "x", user=name)):
+    async with running(an_engine(), Handler(ANY, "x", user=name)):
         assert logged(caplog) == [f"handler cannot run script='x' error={reason!r}"]
 
 
 # --- a reload that is refused
 
 
-@pytest.mark.parametrize(("name", "text"), [
-    ("site.toml", table("x") + "oops\n"), ("site.toml", table("x") + "timeuot = '1s'\n"),
-    ("site.toml", table("x").replace("handler", "handlers")), ("site.toml", table("x") + "on = ['usr']\n"),
-    ("site.toml", table("y") + "[swim]\nbogus = 1\n"), ("site.toml", table("y") + "[rpc]\nread = ['no-such-user']\n"),
-    ("site.toml", table("x", timeout="1s") + "[swim]\nbogus = 1\n"), ("other.toml", "[join\n")])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("site.toml", table("x") + "oops\n"),
+        ("site.toml", table("x") + "timeuot = '1s'\n"),
+        ("site.toml", table("x").replace("handler", "handlers")),
+        ("site.toml", table("x") + "on = ['usr']\n"),
+        ("site.toml", table("y") + "[swim]\nbogus = 1\n"),
+        ("site.toml", table("y") + "[rpc]\nread = ['no-such-user']\n"),
+        ("site.toml", table("x", timeout="1s") + "[swim]\nbogus = 1\n"),
+        ("other.toml", "[join\n"),
+    ],
+)
 def test_the_last_accepted_handlers_stay_in_force_while_the_settings_have_a_mistake(tmp_path, config, name, text):
     paths, record = [str(config)], str(tmp_path / "accepted")
     AcceptedHandlers(paths, record).accept()
     (config / "site.toml").write_text(table("y"))
     (config / name).write_text(text)
-    handlers = AcceptedHandlers(paths, record)      # the service has ended and started again
+    handlers = AcceptedHandlers(paths, record)  # the service has ended and started again
     assert handlers.find(X, os.getuid()) == find_handler_in(table("x"), tmp_path)
     for request in replace(X, script="z"), replace(X, user="root"):
         with pytest.raises(HandlerError):
             handlers.find(request, os.getuid())
 
 
-def find_handler_in(text: str, directory: Path) -> Hook:
+def find_handler_in(text: str, directory: Path) -> Handler:
     (directory / "one.toml").write_text(text)
     return find_handler([str(directory / "one.toml")], X)
 
@@ -536,8 +601,8 @@ def test_a_record_that_others_could_change_is_not_used(tmp_path, config, foreign
 @in_real_time
 async def test_the_daemon_tells_the_service_when_it_has_accepted_its_settings(tmp_path):
     async with serving(tmp_path, table("echo ran")) as path:
-        async with asking(path, an_engine(), Hook(ANY, "echo ran")) as handlers:
-            await handlers.confirm()
+        async with asking(path, an_engine(), Handler(ANY, "echo ran")) as dispatcher:
+            await dispatcher.confirm()
         (tmp_path / "config/site.toml").write_text("oops")
         assert (await ask(path, "echo ran")).output == b"ran\n"
 
@@ -548,6 +613,6 @@ async def test_without_its_socket_the_service_finishes_its_scripts_and_ends(tmp_
     (config / "site.toml").write_text(table(script))
     with listener(tmp_path / "sock") as sock:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Service(sock, [str(config)]).run)
+            nursery.start_soon(HandlerService(sock, [str(config)]).run)
             outcomes.append(await ask(str(tmp_path / "sock"), script))
     assert outcomes[0].output == b"finished\n"

@@ -4,7 +4,7 @@ import logging
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.swim.table import Member
-from gossipd.daemon.log.member_events import FAILURES_MAX, FIELDS_MAX, LINES_MAX, NAMES_MAX, announce
+from gossipd.daemon.log.member_events import FAILURES_MAX, FIELDS_MAX, LINES_MAX, NAMES_MAX, log_member_event
 from tests.support.members import build_member
 
 
@@ -15,27 +15,30 @@ def a_member(name: str, reason: str = "") -> Member:
 def lines(caplog, *events) -> list[tuple[str, str]]:
     with caplog.at_level(logging.INFO, "gossipd"):
         for event in events:
-            announce(event)
+            log_member_event(event)
     return [(record.levelname, record.getMessage()) for record in caplog.records]
 
 
 def test_a_failure_is_a_warning_that_says_why(caplog):
     failed = MemberEvent(MEMBER_FAILED, [a_member("bea", "port refused, seen by ann")])
     assert lines(caplog, failed) == [
-        ("WARNING", "member-failed name=bea address=192.0.2.1:7946 why='port refused, seen by ann'")]
+        ("WARNING", "member-failed name=bea address=192.0.2.1:7946 why='port refused, seen by ann'")
+    ]
 
 
 def test_isolation_is_a_warning_and_its_end_is_not(caplog):
     isolated, over = (MemberEvent(kind, [a_member("me", "no response")]) for kind in ("isolated", "reconnected"))
     assert lines(caplog, isolated, over) == [
         ("WARNING", "isolated name=me address=192.0.2.1:7946 why='no response'"),
-        ("INFO", "reconnected name=me address=192.0.2.1:7946 why='no response'")]
+        ("INFO", "reconnected name=me address=192.0.2.1:7946 why='no response'"),
+    ]
 
 
 def test_everything_else_about_members_is_information(caplog):
     assert lines(caplog, MemberEvent(MEMBER_JOIN, [a_member("bea"), a_member("cal")])) == [
         ("INFO", "member-join name=bea address=192.0.2.1:7946"),
-        ("INFO", "member-join name=cal address=192.0.2.1:7946")]
+        ("INFO", "member-join name=cal address=192.0.2.1:7946"),
+    ]
 
 
 def test_a_great_event_is_summed_up(caplog):
@@ -51,7 +54,9 @@ def test_the_journal_finds_each_line_by_its_event_and_every_name_that_fits(caplo
     event = ("GOSSIPD_EVENT", "member-failed")
     assert caplog.records[0].fields == [("GOSSIPD_MEMBER", "n0"), event]
     assert caplog.records[-1].fields == [
-        *(("GOSSIPD_MEMBER", f"n{i}") for i in range(FAILURES_MAX, FAILURES_MAX + FIELDS_MAX)), event]
+        *(("GOSSIPD_MEMBER", f"n{i}") for i in range(FAILURES_MAX, FAILURES_MAX + FIELDS_MAX)),
+        event,
+    ]
 
 
 def test_user_events_are_not_about_members(caplog):

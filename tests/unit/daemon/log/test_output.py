@@ -70,8 +70,9 @@ def test_lines_for_people_have_time_level_and_subsystem_and_warnings_a_colour_on
     assert "\x1b" not in line and line[4] == "-"
 
 
-@pytest.mark.parametrize("level, prefix", [
-    (logging.DEBUG, "<7>"), (logging.INFO, "<6>"), (logging.WARNING, "<4>"), (logging.ERROR, "<3>")])
+@pytest.mark.parametrize(
+    "level, prefix", [(logging.DEBUG, "<7>"), (logging.INFO, "<6>"), (logging.WARNING, "<4>"), (logging.ERROR, "<3>")]
+)
 def test_lines_for_the_journal_begin_with_their_priority(level, prefix):
     assert journal_lines(a_record(level)) == prefix + "gossiper: member failed name=bea"
 
@@ -101,7 +102,11 @@ def test_json_lines_are_objects():
     line = json_line(a_record(logging.WARNING, 'quote " and\nnewline'))
     assert "\n" not in line
     assert json.loads(line) | {"time": 0} == {
-        "time": 0, "level": "warning", "logger": "gossipd.gossiper", "text": 'quote " and\\nnewline'}
+        "time": 0,
+        "level": "warning",
+        "logger": "gossipd.gossiper",
+        "text": 'quote " and\\nnewline',
+    }
     assert "ValueError: x" in json.loads(json_line(a_traceback()))["text"]
 
 
@@ -169,6 +174,7 @@ def test_level_and_format_are_as_configured(style, start, monkeypatch, tmp_path)
 
 # systemd's journal
 
+
 class Journald:
     """Its socket, and what it makes of the datagrams there."""
 
@@ -198,7 +204,7 @@ class Journald:
             name, equals, value = line.partition(b"=")
             if not equals:
                 size = int.from_bytes(data[:8], "little")
-                value, end, data = data[8:8 + size], data[8 + size:9 + size], data[9 + size:]
+                value, end, data = data[8 : 8 + size], data[8 + size : 9 + size], data[9 + size :]
                 assert end == b"\n"
             yield name.decode(), value.decode()
 
@@ -257,7 +263,9 @@ def test_a_journald_that_hangs_costs_lines_and_one_short_wait(journald, monkeypa
     assert taken + dropped == 5000 and dropped > 1000
     handler.emit(a_record())
     assert [entry[0][1] for entry in journald.entries()] == [
-        f"({dropped} lines dropped: the log was not read)", "gossiper: member failed name=bea"]
+        f"({dropped} lines dropped: the log was not read)",
+        "gossiper: member failed name=bea",
+    ]
 
 
 def test_a_new_socket_of_journald_is_found_again(journald):
@@ -270,9 +278,18 @@ def test_a_new_socket_of_journald_is_found_again(journald):
     assert len(journald.entries()) == 2 and handler.dropped == 0
 
 
-@pytest.mark.parametrize(("style", "is_journal", "has_socket", "native"), [
-    ("auto", True, True, True), ("journal", True, True, True), ("json", True, True, True), ("text", True, True, True),
-    ("journal", False, True, False), ("auto", False, True, False), ("auto", True, False, False)])
+@pytest.mark.parametrize(
+    ("style", "is_journal", "has_socket", "native"),
+    [
+        ("auto", True, True, True),
+        ("journal", True, True, True),
+        ("json", True, True, True),
+        ("text", True, True, True),
+        ("journal", False, True, False),
+        ("auto", False, True, False),
+        ("auto", True, False, False),
+    ],
+)
 def test_fields_need_a_journal_on_stderr_and_its_socket(monkeypatch, journald, style, is_journal, has_socket, native):
     monkeypatch.setattr(logs, "JOURNAL_SOCKET", journald.path if has_socket else "/nowhere/socket")
     monkeypatch.setattr(logs, "stderr_is_journal", lambda: is_journal)
@@ -281,6 +298,7 @@ def test_fields_need_a_journal_on_stderr_and_its_socket(monkeypatch, journald, s
 
 
 # what RPC clients see
+
 
 @pytest.fixture
 def logger() -> Iterator[logging.Logger]:
@@ -303,8 +321,10 @@ def test_the_last_lines_are_kept_in_serfs_form(logger):
     ring = a_ring(logger)
     for level in (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL):
         logger.log(level, "member failed name=%s", "bea")
-    words = [re.fullmatch(r"\d{4}/\d\d/\d\d \d\d:\d\d:\d\d \[(\w+)\] test: member failed name=bea", line)[1]
-             for line in ring.recent(0)]
+    words = [
+        re.fullmatch(r"\d{4}/\d\d/\d\d \d\d:\d\d:\d\d \[(\w+)\] test: member failed name=bea", line)[1]
+        for line in ring.recent(0)
+    ]
     assert words == ["INFO", "WARN", "ERR", "ERR"]
     assert len(ring.recent(logging.WARNING)) == 3
     for number in range(1000):

@@ -8,16 +8,14 @@ import pytest
 import trio
 
 from gossipd.config.schema import Config, NetworkSection, NodeSection
+from gossipd.daemon.address_monitor import POLL_INTERVAL_S, follow_address
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
-from gossipd.daemon.net import advertise as identity
-from gossipd.daemon.net import interfaces
+from gossipd.daemon.net import advertise, interfaces
 from gossipd.daemon.net.advertise import (
-    CHECK_S,
     advertised_address,
     advertised_bytes,
     bind_address,
-    follow_address,
     node_name,
     resolve,
     without_own_name,
@@ -40,8 +38,10 @@ def a_config(bind: str = "0.0.0.0", advertise: str = "", name: str = "", interfa
 @pytest.fixture
 def machine(monkeypatch):
     """Gives this machine addresses."""
+
     def has(*addresses: tuple[str, str]) -> None:
-        monkeypatch.setattr(identity, "interface_addresses", lambda: list(addresses))
+        monkeypatch.setattr(advertise, "interface_addresses", lambda: list(addresses))
+
     return has
 
 
@@ -50,9 +50,16 @@ def test_a_node_is_called_as_configured_or_like_its_host():
     assert node_name(a_config()) == socket.gethostname()
 
 
-@pytest.mark.parametrize("text, address", [
-    ("192.0.2.1", ("192.0.2.1", 7946)), ("192.0.2.1:80", ("192.0.2.1", 80)), ("[2001:db8::1]:80", ("2001:db8::1", 80)),
-    ("2001:db8::1", ("2001:db8::1", 7946)), ("localhost", ("127.0.0.1", 7946))])
+@pytest.mark.parametrize(
+    "text, address",
+    [
+        ("192.0.2.1", ("192.0.2.1", 7946)),
+        ("192.0.2.1:80", ("192.0.2.1", 80)),
+        ("[2001:db8::1]:80", ("2001:db8::1", 80)),
+        ("2001:db8::1", ("2001:db8::1", 7946)),
+        ("localhost", ("127.0.0.1", 7946)),
+    ],
+)
 def test_the_bind_address_may_be_written_in_many_ways(text, address):
     assert bind_address(a_config(bind=text)) == address
 
@@ -76,13 +83,22 @@ def hosts(monkeypatch):
     def look_up(host: str, port: int, type: int) -> list[tuple[object, ...]]:
         return [(socket.AF_INET, type, 6, "", (known.get(host, host), port))]
 
-    monkeypatch.setattr(identity.socket, "getaddrinfo", look_up)
+    monkeypatch.setattr(advertise.socket, "getaddrinfo", look_up)
 
 
-@pytest.mark.parametrize(("bind", "advertise", "left"), [
-    ("0.0.0.0", "web1", ""), ("0.0.0.0", "web1:7946", ""), ("192.0.2.1:80", "web1:80", ""),
-    ("0.0.0.0", "web2", "web2"), ("0.0.0.0", "127.0.0.1", "127.0.0.1"), ("0.0.0.0", "localhost", "localhost"),
-    ("127.0.0.1", "web1", "web1"), ("0.0.0.0", "", "")])
+@pytest.mark.parametrize(
+    ("bind", "advertise", "left"),
+    [
+        ("0.0.0.0", "web1", ""),
+        ("0.0.0.0", "web1:7946", ""),
+        ("192.0.2.1:80", "web1:80", ""),
+        ("0.0.0.0", "web2", "web2"),
+        ("0.0.0.0", "127.0.0.1", "127.0.0.1"),
+        ("0.0.0.0", "localhost", "localhost"),
+        ("127.0.0.1", "web1", "web1"),
+        ("0.0.0.0", "", ""),
+    ],
+)
 def test_a_name_that_others_have_too_is_not_advertised(hosts, caplog, bind, advertise, left):
     assert without_own_name(a_config(bind, advertise)).network.advertise == left
     assert ("is 127.0.1.1 here" in caplog.text) == (left != advertise)
@@ -98,11 +114,19 @@ def test_a_node_bound_to_the_name_of_its_machine_says_that_it_is_alone(hosts, ca
     assert "network.bind: web1 is 127.0.1.1 here: other machines cannot reach this node" in caplog.text
 
 
-@pytest.mark.parametrize(("kind", "host"), [
-    *(("private", host) for host in (
-        "10.1.2.3", "172.16.0.1", "172.31.255.1", "192.168.1.1", "100.64.0.1", "100.127.0.1")),
-    *(("public", host) for host in (
-        "172.15.0.1", "172.32.0.1", "192.169.0.1", "100.63.0.1", "100.128.0.1", "11.0.0.1"))])
+@pytest.mark.parametrize(
+    ("kind", "host"),
+    [
+        *(
+            ("private", host)
+            for host in ("10.1.2.3", "172.16.0.1", "172.31.255.1", "192.168.1.1", "100.64.0.1", "100.127.0.1")
+        ),
+        *(
+            ("public", host)
+            for host in ("172.15.0.1", "172.32.0.1", "192.169.0.1", "100.63.0.1", "100.128.0.1", "11.0.0.1")
+        ),
+    ],
+)
 def test_a_wildcard_takes_a_private_address_of_the_machine_or_else_the_first_public_one(machine, kind, host):
     machine(("lo", "127.0.0.1"), ("eth0", host), ("eth1", "203.0.113.5"))
     told = advertised_address(a_config(), ("0.0.0.0", 7946))
@@ -154,8 +178,10 @@ def test_addresses_that_lead_into_the_world_come_first(monkeypatch):
     assert interface_addresses() == [("eth0", "10.0.0.5"), ("docker0", "172.17.0.1"), ("eth0", "fd00::5")]
 
 
-@pytest.mark.parametrize(("flags", "chosen"), [
-    (["20", "80"], "2001:db8::2"), (["20", "20"], "fd00::1"), (["80", "80"], "fd00::1"), (["80", "20"], "fd00::1")])
+@pytest.mark.parametrize(
+    ("flags", "chosen"),
+    [(["20", "80"], "2001:db8::2"), (["20", "20"], "fd00::1"), (["80", "80"], "fd00::1"), (["80", "20"], "fd00::1")],
+)
 def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, tmp_path, flags, chosen):
     rows = ("fd000000000000000000000000000001", "20010db8000000000000000000000002")
     table = tmp_path / "if_inet6"
@@ -174,15 +200,24 @@ def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, t
 @pytest.fixture
 def addresses(monkeypatch):
     """Gives this machine interfaces with addresses, IPv4 and IPv6."""
+
     def has(*found: tuple[str, str]) -> None:
         monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [one for one in found if "." in one[1]])
         monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [one for one in found if ":" in one[1]])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
+
     return has
 
 
-ETH0 = [("eth0", "fe80::1"), ("eth0", "fd00::5"), ("lo", "127.0.0.1"), ("eth0", "169.254.1.1"), ("eth0", "192.0.2.5"),
-        ("eth0:1", "192.0.2.6"), ("eth1", "192.0.2.7")]
+ETH0 = [
+    ("eth0", "fe80::1"),
+    ("eth0", "fd00::5"),
+    ("lo", "127.0.0.1"),
+    ("eth0", "169.254.1.1"),
+    ("eth0", "192.0.2.5"),
+    ("eth0:1", "192.0.2.6"),
+    ("eth1", "192.0.2.7"),
+]
 
 
 def test_the_first_address_of_the_interface_is_bound_but_no_link_local_one(addresses):
@@ -246,13 +281,13 @@ class Machine:
         monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
         port = SimpleNamespace(address=(bound, 7946))
-        self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)     # type: ignore[arg-type]
+        self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
         self.engine.has_address = trio.Event()
 
     async def has(self, *hosts: str) -> str:
         """The machine has these addresses now. What the daemon waits for a moment later."""
         self.found = [("eth0", host) for host in hosts]
-        await trio.sleep(CHECK_S + 0.1)
+        await trio.sleep(POLL_INTERVAL_S + 0.1)
         return self.engine.waiting_for
 
     async def run(self, config: Config) -> None:
@@ -286,7 +321,7 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow_address, machine.engine, a_config(interface="eth0"), refuse)
         machine.found = [("eth0", "10.0.0.1")]
-        await trio.sleep(CHECK_S / 2)
+        await trio.sleep(POLL_INTERVAL_S / 2)
         assert machine.engine.waiting_for == "a network address: port in use"
         assert await machine.has("10.0.0.1") == "" and machine.binds == [("10.0.0.1", 7946)] * 2
         nursery.cancel_scope.cancel()

@@ -78,8 +78,9 @@ def test_a_link_local_address_without_its_interface_is_refused_with_the_reason()
         bound("fe80::1")
 
 
-@pytest.mark.parametrize(("at", "host"), [
-    ("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::", "127.0.0.1"), ("::", "::1")])
+@pytest.mark.parametrize(
+    ("at", "host"), [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::", "127.0.0.1"), ("::", "::1")]
+)
 @in_real_time
 async def test_a_closed_port_is_reported_by_its_host_in_the_form_of_its_family(at, host):
     port, _ = bound(at)
@@ -93,7 +94,7 @@ async def test_an_old_error_does_not_eat_the_next_datagram():
     port, _ = bound()
     other, _ = bound()
     port.send(b"lost", ("127.0.0.1", free_port()))
-    await port.wait()       # the error is pending now: the next call on the socket gets it
+    await port.wait()  # the error is pending now: the next call on the socket gets it
     port.send(b"hello", other.address)
     await other.wait()
     assert received(other) == [(b"hello", port.address)]
@@ -207,6 +208,7 @@ def test_refusals_are_read_a_limited_number_at_a_time():
 
 # --- evidence --------------------------------------------------------------------------------------------------------
 
+
 def an_error(number: int, origin: int, kind: int, code: int, offender: bytes) -> bytes:
     return struct.pack("=IBBBBII", number, origin, kind, code, 0, 0, 0) + offender
 
@@ -222,33 +224,50 @@ def six(host: str) -> bytes:
 REFUSED = errno.ECONNREFUSED
 
 
-@pytest.mark.parametrize("error, to, says", [
-    (an_error(REFUSED, 2, 3, 3, four("192.0.2.1")), "192.0.2.1", True),
-    (an_error(REFUSED, 3, 1, 4, six("2001:db8::1")), "2001:db8::1", True),
-    (an_error(REFUSED, 2, 3, 3, six("::ffff:192.0.2.1")), "::ffff:192.0.2.1", True),
-    (an_error(REFUSED, 2, 3, 3, four("192.0.2.254")), "192.0.2.1", False),
-    (an_error(REFUSED, 3, 1, 4, six("2001:db8::ffff")), "2001:db8::1", False),
-    (an_error(errno.EHOSTUNREACH, 2, 3, 1, four("192.0.2.1")), "192.0.2.1", False),
-    (an_error(REFUSED, 2, 3, 2, four("192.0.2.1")), "192.0.2.1", False),
-    (an_error(errno.EMSGSIZE, 1, 0, 0, four("192.0.2.1")), "192.0.2.1", False),
-    (an_error(REFUSED, 2, 3, 3, b""), "192.0.2.1", False),
-], ids=["IPv4", "IPv6", "mapped", "a firewall between", "a firewall between, IPv6", "host unreachable",
-        "protocol unreachable", "too large, said our own kernel", "cut short"])
+@pytest.mark.parametrize(
+    "error, to, says",
+    [
+        (an_error(REFUSED, 2, 3, 3, four("192.0.2.1")), "192.0.2.1", True),
+        (an_error(REFUSED, 3, 1, 4, six("2001:db8::1")), "2001:db8::1", True),
+        (an_error(REFUSED, 2, 3, 3, six("::ffff:192.0.2.1")), "::ffff:192.0.2.1", True),
+        (an_error(REFUSED, 2, 3, 3, four("192.0.2.254")), "192.0.2.1", False),
+        (an_error(REFUSED, 3, 1, 4, six("2001:db8::ffff")), "2001:db8::1", False),
+        (an_error(errno.EHOSTUNREACH, 2, 3, 1, four("192.0.2.1")), "192.0.2.1", False),
+        (an_error(REFUSED, 2, 3, 2, four("192.0.2.1")), "192.0.2.1", False),
+        (an_error(errno.EMSGSIZE, 1, 0, 0, four("192.0.2.1")), "192.0.2.1", False),
+        (an_error(REFUSED, 2, 3, 3, b""), "192.0.2.1", False),
+    ],
+    ids=[
+        "IPv4",
+        "IPv6",
+        "mapped",
+        "a firewall between",
+        "a firewall between, IPv6",
+        "host unreachable",
+        "protocol unreachable",
+        "too large, said our own kernel",
+        "cut short",
+    ],
+)
 def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, says):
     assert net.port_unreachable(error, to) is says
 
 
-@pytest.mark.parametrize("name, address", [
-    (("192.0.2.1", 7946), ("192.0.2.1", 7946)),
-    (("::ffff:192.0.2.1", 7946, 0, 0), ("192.0.2.1", 7946)),
-    (("2001:db8::1", 7946, 0, 0), ("2001:db8::1", 7946)),
-    (("fe80::1", 7946, 0, 3), ("fe80::1%3", 7946)),
-])
+@pytest.mark.parametrize(
+    "name, address",
+    [
+        (("192.0.2.1", 7946), ("192.0.2.1", 7946)),
+        (("::ffff:192.0.2.1", 7946, 0, 0), ("192.0.2.1", 7946)),
+        (("2001:db8::1", 7946, 0, 0), ("2001:db8::1", 7946)),
+        (("fe80::1", 7946, 0, 3), ("fe80::1%3", 7946)),
+    ],
+)
 def test_socket_names_become_addresses(name, address):
     assert plain_source(name) == address
 
 
 # --- binding ---------------------------------------------------------------------------------------------------------
+
 
 def test_datagrams_and_streams_share_a_port_number():
     port, listener = bound()

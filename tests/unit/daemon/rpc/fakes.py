@@ -38,12 +38,28 @@ class FakeInvitations:
         self.asked: list[tuple[object, ...]] = []
         self.error = ""
         self.made: dict[str, Any] = {
-            "Id": 3, "Uses": 20, "Used": 1, "Expires": 1_700_003_130.0, "Name": "web2", "Host": "10.0.0.6",
-            "Line": "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "NewKey": False, "Encrypted": True, "Loopback": False,
-            "Label": False}
+            "Id": 3,
+            "Uses": 20,
+            "Used": 1,
+            "Expires": 1_700_003_130.0,
+            "Name": "web2",
+            "Host": "10.0.0.6",
+            "Line": "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen",
+            "NewKey": False,
+            "Encrypted": True,
+            "Loopback": False,
+            "Label": False,
+        }
         self.accepted: dict[str, Any] = {
-            "Already": False, "Cluster": "shop", "Members": 3, "Encrypted": True, "Peer": "10.0.0.5:7946", "Udp": True,
-            "Kept": True, "UnusedKey": ""}
+            "Already": False,
+            "Cluster": "shop",
+            "Members": 3,
+            "Encrypted": True,
+            "Peer": "10.0.0.5:7946",
+            "Udp": True,
+            "Kept": True,
+            "UnusedKey": "",
+        }
         self.open = [self.made]
 
     def invite(self, uses: int, ttl_s: int, address: str, done: Done) -> None:
@@ -83,25 +99,25 @@ class FakeBackend:
         self.name, self.slow = name, slow
         self.members_version = 1
         self.member_list = three_members() if members is None else members
-        self.not_found: list[Member] = []       # as `unlisted` tells them
+        self.not_found: list[Member] = []  # as `unlisted` tells them
         self.commands: list[Command] = []
         self.joins: list[tuple[list[str], bool]] = []
         self.waiting: list[Done] = []
-        self.refuse = ""            # the CommandError that the next submit raises
+        self.refuse = ""  # the CommandError that the next submit raises
         self.refuse_detail = ""
         self.join_outcome: tuple[int, str] = (1, "")
         self.members_asked = 0
-        self.tags: dict[str, str] = {}      # as stats tells them
-        self.numbers: dict[str, str] = {}   # of the section gossipd
+        self.tags: dict[str, str] = {}  # as stats tells them
+        self.numbers: dict[str, str] = {}  # of the section gossipd
         self.results: dict[type, tuple[object, str]] = {StartQuery: (QueryOutcome([], [], []), "")}
-        self.parts: list[object] = []       # told before the next command is done
-        self.hearing: list[OnPart] = []       # of commands that run
+        self.parts: list[object] = []  # told before the next command is done
+        self.hearing: list[OnPart] = []  # of commands that run
         self.coordinates: dict[str, Coordinate] = {}
         self.invitations = FakeInvitations()
         self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
         self.reload_outcome: tuple[object, str] = (Changes([], []), "")
-        self.set: list[dict[str, Any]] = []     # as `settings` tells it
-        self.troubles: list[dict[str, Any]] = []        # as `health` tells them
+        self.set: list[dict[str, Any]] = []  # as `settings` tells it
+        self.troubles: list[dict[str, Any]] = []  # as `health` tells them
 
     def members(self) -> list[Member]:
         self.members_asked += 1
@@ -111,8 +127,12 @@ class FakeBackend:
         return self.not_found
 
     def stats(self) -> dict[str, dict[str, str]]:
-        return {"agent": {"name": self.name}, "serf": {"members": str(len(self.member_list))}, "tags": self.tags,
-                "gossipd": self.numbers}
+        return {
+            "agent": {"name": self.name},
+            "serf": {"members": str(len(self.member_list))},
+            "tags": self.tags,
+            "gossipd": self.numbers,
+        }
 
     def discovered(self, ask: bool) -> dict[str, Any]:
         self.asked_to_discover = ask
@@ -149,8 +169,13 @@ class FakeBackend:
 
     def health(self) -> dict[str, Any]:
         failed = [member.name for member in self.member_list if member.status == "failed"]
-        return {"Cluster": "", "Node": self.name, "Members": len(self.member_list), "Failed": failed,
-                "Troubles": self.troubles}
+        return {
+            "Cluster": "",
+            "Node": self.name,
+            "Members": len(self.member_list),
+            "Failed": failed,
+            "Troubles": self.troubles,
+        }
 
     def finish(self, result: object = None, error: str = "") -> None:
         self.waiting.pop(0)(result, error)
@@ -166,13 +191,22 @@ class Client:
     """The other end of a session: sends Python values, reads them back."""
 
     def __init__(
-        self, backend: FakeBackend | None = None, handshake: bool = True, view: str = "", **options: Any,
+        self,
+        backend: FakeBackend | None = None,
+        handshake: bool = True,
+        view: str = "",
+        **options: Any,
     ) -> None:
         self.backend = backend or FakeBackend()
         self.woken = 0
         self.notices: list[str] = []
-        self.session = Session(self.backend, "test", wake=self._wake,       # type: ignore[arg-type]
-                               notice=lambda level, line: self.notices.append(line), **{"log": NoLog()} | options)
+        self.session = Session(
+            self.backend,
+            "test",
+            wake=self._wake,  # type: ignore[arg-type]
+            notice=lambda level, line: self.notices.append(line),
+            **{"log": NoLog()} | options,
+        )
         if handshake:
             greeting = {"Version": 1, "View": view}
             assert self.ask({"Command": "handshake", "Seq": 0}, greeting) == [{"Error": "", "Seq": 0}]

@@ -8,7 +8,7 @@ import trio
 from gossipd.daemon.rpc.budget import BURST_S, TURN_S, USERS_KEPT, Budgets
 from tests.support.virtual import in_virtual_time
 
-STEP_S = 0.01       # an expensive request
+STEP_S = 0.01  # an expensive request
 LONG_S = 100.0
 
 

@@ -29,17 +29,24 @@ def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
     assert header_fields(None, "members", 4) == ("", 0)
 
 
-@pytest.mark.parametrize(("take", "good", "bad"), [
-    (codec.text, [(b"x", "x"), (None, ""), (b"\xff", "\udcff")], [1, 1.0, [b"x"], {}, True]),
-    (codec.payload, [(b"\xff", b"\xff"), (None, None), (b"", b""), ([1, 255], b"\x01\xff")], [5, {}, [256], [b"a"]]),
-    (codec.uint64, [(0, 0), ((1 << 64) - 1, (1 << 64) - 1), (None, 0)], [-1, 1.0, b"7", True]),
-    (codec.uint8, [(255, 255), (None, 0)], [256, -1]),
-    (codec.int32, [(-1, -1), (None, 0)], [1 << 31, 1.0, b"1"]),
-    (codec.int64, [(-1 << 63, -1 << 63)], [1 << 63, 0.5]),
-    (codec.boolean, [(True, True), (None, False), (1, True), (0, False)], [2, b"t", 1.0]),
-    (codec.texts, [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j"}, ["k", "j"])], [b"a", [1], 5]),
-    (codec.text_map, [({b"a": b"b"}, {"a": "b"}), (None, {})], [[b"a"], {b"a": 1}, {1: b"a"}]),
-])
+@pytest.mark.parametrize(
+    ("take", "good", "bad"),
+    [
+        (codec.text, [(b"x", "x"), (None, ""), (b"\xff", "\udcff")], [1, 1.0, [b"x"], {}, True]),
+        (
+            codec.payload,
+            [(b"\xff", b"\xff"), (None, None), (b"", b""), ([1, 255], b"\x01\xff")],
+            [5, {}, [256], [b"a"]],
+        ),
+        (codec.uint64, [(0, 0), ((1 << 64) - 1, (1 << 64) - 1), (None, 0)], [-1, 1.0, b"7", True]),
+        (codec.uint8, [(255, 255), (None, 0)], [256, -1]),
+        (codec.int32, [(-1, -1), (None, 0)], [1 << 31, 1.0, b"1"]),
+        (codec.int64, [(-1 << 63, -1 << 63)], [1 << 63, 0.5]),
+        (codec.boolean, [(True, True), (None, False), (1, True), (0, False)], [2, b"t", 1.0]),
+        (codec.texts, [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j"}, ["k", "j"])], [b"a", [1], 5]),
+        (codec.text_map, [({b"a": b"b"}, {"a": "b"}), (None, {})], [[b"a"], {b"a": 1}, {1: b"a"}]),
+    ],
+)
 def test_declared_types_accept_what_serf_accepts_and_refuse_the_rest(take, good, bad):
     assert [take(value) for value, _ in good] == [expected for _, expected in good]
     for value in bad:

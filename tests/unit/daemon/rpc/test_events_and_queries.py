@@ -26,6 +26,7 @@ def record(kind, source="", payload=None):
 
 # --- events ---
 
+
 def test_an_event_is_sent_as_it_was_asked_for():
     client = Client()
     client.ask({"Command": "event", "Seq": 1}, {"Name": "deploy", "Payload": b"\xff", "Coalesce": True})
@@ -37,6 +38,7 @@ def test_an_event_is_sent_as_it_was_asked_for():
 
 # --- queries ---
 
+
 def test_the_reply_comes_before_every_record_even_if_our_own_node_was_quicker():
     client = Client()
     client.backend.parts = [QueryAnswer("alpha", ack=True), QueryAnswer("alpha", b"1")]
@@ -44,8 +46,15 @@ def test_the_reply_comes_before_every_record_even_if_our_own_node_was_quicker():
     first, *_ = writes = client.writes()
     assert len(writes) == 2 and first == b"\x82\xa5Error\xa0\xa3Seq\x07"
     client.send(ASK, {"Name": "load"})
-    assert client.read() == [ok(7), ok(7), record("ack", "alpha"), ok(7), record("response", "alpha", b"1"),
-                             ok(7), record("done")]
+    assert client.read() == [
+        ok(7),
+        ok(7),
+        record("ack", "alpha"),
+        ok(7),
+        record("response", "alpha", b"1"),
+        ok(7),
+        record("done"),
+    ]
 
 
 def test_answers_are_written_as_they_come_while_other_requests_are_served():
@@ -59,15 +68,21 @@ def test_answers_are_written_as_they_come_while_other_requests_are_served():
 
 
 def test_serfs_clients_get_done_at_the_deadline_and_gossipds_as_soon_as_all_is_said():
-    body = {"Name": "load", "Payload": b"x", "FilterNodes": ["beta"], "FilterTags": {"role": "db"}, "RequestAck": True,
-            "RelayFactor": 2, "Timeout": 1_500_000_000}
+    body = {
+        "Name": "load",
+        "Payload": b"x",
+        "FilterNodes": ["beta"],
+        "FilterTags": {"role": "db"},
+        "RequestAck": True,
+        "RelayFactor": 2,
+        "Timeout": 1_500_000_000,
+    }
     theirs, ours = Client(), Client(view="gossipd")
     ours.backend.results[StartQuery] = QueryOutcome(["beta"], [], ["gamma"]), ""
     assert theirs.ask(ASK, body)[-1] == record("done")
     assert ours.ask(ASK, body)[-1] == record("done") | {"Acked": ["beta"], "Answered": [], "Silent": ["gamma"]}
     for client, early in ((theirs, False), (ours, True)):
-        assert client.backend.commands == [
-            StartQuery("load", b"x", ["beta"], {"role": "db"}, True, 2, 1.5, early)]
+        assert client.backend.commands == [StartQuery("load", b"x", ["beta"], {"role": "db"}, True, 2, 1.5, early)]
 
 
 def test_a_negative_timeout_is_none():
@@ -110,6 +125,7 @@ def test_answers_for_a_client_that_is_gone_are_heard_by_nobody():
 
 # --- answering ---
 
+
 def following(kinds="query", **options):
     client = Client(**options)
     client.ask({"Command": "stream", "Seq": 1}, {"Type": kinds})
@@ -124,24 +140,33 @@ def test_a_query_is_answered_by_its_number_on_the_connection_until_its_deadline(
     assert client.backend.commands == [Respond(900, b"0.5")]
     client.backend.refuse = "response already sent"
     assert client.ask({"Command": "respond", "Seq": 3}, {"ID": 1}) == [
-        {"Error": "failed to respond to key query: response already sent", "Seq": 3}]
+        {"Error": "failed to respond to key query: response already sent", "Seq": 3}
+    ]
 
 
 def test_an_unknown_or_expired_number_is_refused_in_serfs_words():
     client = following()
-    client.session.on_event(QueryEvent(900, "load", None, 3, "beta", 0.5), now=0.1)     # requests come at 1.0
+    client.session.on_event(QueryEvent(900, "load", None, 3, "beta", 0.5), now=0.1)  # requests come at 1.0
     client.read()
     for number in (1, 2, 0):
         assert client.ask({"Command": "respond", "Seq": 2}, {"ID": number}) == [
-            {"Error": "No pending queries matching ID", "Seq": 2}]
+            {"Error": "No pending queries matching ID", "Seq": 2}
+        ]
     assert client.backend.commands == []
 
 
 def test_the_daemons_own_number_is_good_on_every_connection():
     client = following(view="gossipd")
     client.session.on_event(LOAD, now=2.0)
-    assert client.read()[1] == {"Event": "query", "ID": 1, "LTime": 3, "Name": "load", "Payload": None, "Query": 900,
-                                "Source": "beta"}
+    assert client.read()[1] == {
+        "Event": "query",
+        "ID": 1,
+        "LTime": 3,
+        "Name": "load",
+        "Payload": None,
+        "Query": 900,
+        "Source": "beta",
+    }
     other = Client(client.backend)
     assert other.ask({"Command": "respond", "Seq": 2}, {"ID": 0, "Payload": b"x", "Query": 900}) == [ok(2)]
     assert client.backend.commands == [Respond(900, b"x")]
@@ -159,29 +184,38 @@ def test_queries_that_nobody_answers_are_forgotten():
     assert len(client.session._unanswered) == 1
 
 
-@pytest.mark.parametrize(("kinds", "watch", "expected"), [
-    ("*", False, True), ("query", False, True), ("query:load", False, True), ("user,query:load", False, True),
-    ("query:other", False, False), ("user,member-join", False, False), ("*", True, False), ("query", True, False),
-])
+@pytest.mark.parametrize(
+    ("kinds", "watch", "expected"),
+    [
+        ("*", False, True),
+        ("query", False, True),
+        ("query:load", False, True),
+        ("user,query:load", False, True),
+        ("query:other", False, False),
+        ("user,member-join", False, False),
+        ("*", True, False),
+        ("query", True, False),
+    ],
+)
 def test_who_may_answer_a_query_is_who_follows_it_and_does_not_merely_watch(kinds, watch, expected):
     client = Client()
-    assert not client.session.may_answer(LOAD)
+    assert not client.session.may_respond(LOAD)
     client.ask({"Command": "stream", "Seq": 1}, {"Type": kinds, "Watch": watch})
-    assert client.session.may_answer(LOAD) is expected
+    assert client.session.may_respond(LOAD) is expected
     client.ask({"Command": "stop", "Seq": 2}, {"Stop": 1})
-    assert not client.session.may_answer(LOAD)
+    assert not client.session.may_respond(LOAD)
 
 
 def test_serfs_monitor_follows_everything_and_answers_nothing():
     client = following("*")
     client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "INFO"})
-    assert not client.session.may_answer(LOAD)
+    assert not client.session.may_respond(LOAD)
 
 
 def test_who_follows_queries_may_answer_them_though_it_follows_the_log_too():
     client = following("query")
     client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "INFO"})
-    assert client.session.may_answer(LOAD)
+    assert client.session.may_respond(LOAD)
 
 
 # --- keys ---
@@ -220,10 +254,17 @@ def test_a_key_of_no_size_is_asked_of_all_for_serfs_clients_and_refused_at_once_
 
 # --- errors ---
 
-@pytest.mark.parametrize("request_", [
-    [{"Command": "event", "Seq": 7}, {}], [ASK, {}], [{"Command": "tags", "Seq": 7}, {}],
-    [{"Command": "install-key", "Seq": 7}, {"Key": KEY}],
-], ids=lambda request: request[0]["Command"])
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        [{"Command": "event", "Seq": 7}, {}],
+        [ASK, {}],
+        [{"Command": "tags", "Seq": 7}, {}],
+        [{"Command": "install-key", "Seq": 7}, {"Key": KEY}],
+    ],
+    ids=lambda request: request[0]["Command"],
+)
 def test_serfs_clients_get_serfs_words_alone_and_our_own_the_detail_too(request_):
     for view, error in (("", "too large"), ("gossipd", "too large: 513 bytes"), ("other", "too large")):
         client = Client(view=view)
@@ -238,10 +279,12 @@ def test_the_detail_of_a_refused_answer_follows_serfs_words_too():
         client.read()
         client.backend.refuse, client.backend.refuse_detail = "too long", "9 bytes"
         assert client.ask({"Command": "respond", "Seq": 2}, {"ID": 1})[0]["Error"] == (
-            f"failed to respond to key query: {error}")
+            f"failed to respond to key query: {error}"
+        )
 
 
 # --- discovery ---
+
 
 @pytest.mark.parametrize("ask", [True, False])
 def test_what_was_discovered_is_told_and_asked_for_again_on_request(ask):
@@ -252,6 +295,7 @@ def test_what_was_discovered_is_told_and_asked_for_again_on_request(ask):
 
 
 # --- the log ---
+
 
 class FakeLog:
     def __init__(self, *lines):
@@ -278,12 +322,15 @@ def log_client(**options):
     return Client(log=log, **options), log
 
 
-@pytest.mark.parametrize(("level", "lines"), [
-    ("trace", "diwe"), ("DEBUG", "diwe"), ("Info", "iwe"), ("WARN", "we"), ("err", "e")])
+@pytest.mark.parametrize(
+    ("level", "lines"), [("trace", "diwe"), ("DEBUG", "diwe"), ("Info", "iwe"), ("WARN", "we"), ("err", "e")]
+)
 def test_a_monitor_shows_the_last_lines_and_then_each_new_one(level, lines):
     client, log = log_client()
     assert client.ask({"Command": "monitor", "Seq": 1}, {"LogLevel": level}) == [
-        ok(1), *[value for line in lines for value in (ok(1), {"Log": line})]]
+        ok(1),
+        *[value for line in lines for value in (ok(1), {"Log": line})],
+    ]
     log.say(ERROR, "new")
     assert client.woken and client.read() == [ok(1), {"Log": "new"}]
 
@@ -301,7 +348,8 @@ def test_one_monitor_at_a_time_and_only_known_levels():
     assert client.ask(monitor, {}) == [{"Error": "Unknown log level: ", "Seq": 1}]
     client.ask(monitor, {"LogLevel": "ERR"})
     assert client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "ERR"}) == [
-        {"Error": "Monitor already exists", "Seq": 2}]
+        {"Error": "Monitor already exists", "Seq": 2}
+    ]
     client.ask({"Command": "stop", "Seq": 3}, {"Stop": 1})
     assert log.hearers == {}
     assert client.ask({"Command": "monitor", "Seq": 4}, {"LogLevel": "ERR"})[0] == ok(4)

@@ -10,25 +10,33 @@ from msgpack import packb
 
 from gossipd.core.commands import QueryOutcome
 from gossipd.core.events import QueryEvent, UserEvent
-from gossipd.daemon.access import Right
+from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection
-from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, Held
+from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, BufferedBytes
 from gossipd.daemon.rpc.session import COMMANDS
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers(-(1 << 63), (1 << 64) - 1) | st.floats() | st.binary(max_size=8)
+    st.none()
+    | st.booleans()
+    | st.integers(-(1 << 63), (1 << 64) - 1)
+    | st.floats()
+    | st.binary(max_size=8)
     | st.text(max_size=8),
-    lambda inner: st.lists(inner, max_size=4)
-    | st.dictionaries(st.text(max_size=4) | st.integers(0, 9), inner, max_size=4),
-    max_leaves=8)
+    lambda inner: (
+        st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=4) | st.integers(0, 9), inner, max_size=4)
+    ),
+    max_leaves=8,
+)
 KEYS = sorted({name.decode() for _, schema, _ in COMMANDS.values() for name, _ in schema or ()})
 BODIES = st.dictionaries(st.sampled_from(KEYS), VALUES, max_size=6) | VALUES
 HEADERS = st.fixed_dictionaries({"Command": st.sampled_from(sorted(COMMANDS)), "Seq": st.integers(0, 3)}) | VALUES
 STEPS = st.lists(
-    (HEADERS | BODIES).map(lambda value: packb(value, unicode_errors="surrogatepass")) | st.binary(max_size=12)
+    (HEADERS | BODIES).map(lambda value: packb(value, unicode_errors="surrogatepass"))
+    | st.binary(max_size=12)
     | st.sampled_from(["event", "query", "finish", "read"]),
-    max_size=12)
+    max_size=12,
+)
 EVENTS = {"event": UserEvent("deploy", b"x", 1, False), "query": QueryEvent(1, "load", None, 1, "beta", 9.0)}
 
 
@@ -37,7 +45,7 @@ def go(client: Client, step: bytes | str) -> None:
         client.writes()
     elif step == "finish":
         while client.backend.waiting:
-            client.backend.finish(QueryOutcome([], [], []))     # what others are not interested in
+            client.backend.finish(QueryOutcome([], [], []))  # what others are not interested in
     elif isinstance(step, str):
         client.session.on_event(EVENTS[step], 1.0)
     else:
@@ -45,7 +53,7 @@ def go(client: Client, step: bytes | str) -> None:
 
 
 @settings(max_examples=300)
-@given(STEPS, st.booleans(), st.booleans(), st.sampled_from(Right), st.sampled_from(["", "key"]))
+@given(STEPS, st.booleans(), st.booleans(), st.sampled_from(Permission), st.sampled_from(["", "key"]))
 def test_no_client_can_make_a_session_raise(steps, greeted, slow, right, auth_key):
     client = Client(FakeBackend(slow=slow), handshake=greeted, right=right, auth_key=auth_key)
     for step in steps:
@@ -80,7 +88,7 @@ def test_half_a_request_waits_and_takes_no_more_than_it_may():
 
 def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monkeypatch):
     monkeypatch.setattr(connection, "HELD_BYTES_MAX", 1 << 20)
-    held = Held()
+    held = BufferedBytes()
     clients = [Client(held=held) for _ in range(20)]
     for client in clients:
         client.send({"Command": "stream", "Seq": 1}, {"Type": "*"})

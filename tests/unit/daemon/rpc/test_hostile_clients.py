@@ -20,6 +20,8 @@ from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.test_server import Caller, a_daemon
 
 STREAMS = 500
+
+
 def descriptors(wanted: int) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < wanted:
@@ -78,7 +80,7 @@ async def test_a_client_that_half_closes_gets_all_of_a_long_answer(tmp_path):
 
 
 def test_idle_clients_stay_and_silent_ones_too_while_there_is_room(tmp_path):
-    clock = trio.testing.MockClock()      # stands still unless told to jump, so real sockets are safe
+    clock = trio.testing.MockClock()  # stands still unless told to jump, so real sockets are safe
 
     async def run() -> None:
         async with a_daemon(tmp_path) as daemon:
@@ -117,9 +119,15 @@ async def test_clients_whose_machine_is_gone_are_noticed(tmp_path):
     async with a_daemon(tmp_path, listener) as daemon:
         caller = await Caller(await trio.open_tcp_stream(*listener.sock.getsockname())).hello()
         (client,) = daemon.server.clients
-        options = [client._sock.getsockopt(*option) for option in (
-            (socket.SOL_SOCKET, socket.SO_KEEPALIVE), (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL), (socket.IPPROTO_TCP, socket.TCP_NODELAY))]
+        options = [
+            client._sock.getsockopt(*option)
+            for option in (
+                (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
+                (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE),
+                (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL),
+                (socket.IPPROTO_TCP, socket.TCP_NODELAY),
+            )
+        ]
         assert options == [1, 15, 15, 1]
         await caller.stream.aclose()
     listener.close()
@@ -216,15 +224,18 @@ class Reader:
 @in_real_time
 async def test_however_quickly_a_client_reads_others_get_a_turn(tmp_path, monkeypatch):
     monkeypatch.setattr(rpc_module, "WRITES_A_TURN", 5)
-    monkeypatch.setattr(budget, "EXPENSIVE_S", 60.0)        # on a busy machine any request may take long
+    monkeypatch.setattr(budget, "EXPENSIVE_S", 60.0)  # on a busy machine any request may take long
     monkeypatch.setattr(budget, "TURN_S", 60.0)
     async with a_daemon(tmp_path) as daemon:
         caller = await daemon.caller()
         (client,) = daemon.server.clients
         client._sock = reader = Reader(client._sock)
-        client.session.receive(b"".join(        # each reply is written alone
-            msgpack.packb({"Command": "stream", "Seq": seq}) + msgpack.packb({"Type": "user"})
-            for seq in range(12)), 0.0)
+        client.session.receive(
+            b"".join(  # each reply is written alone
+                msgpack.packb({"Command": "stream", "Seq": seq}) + msgpack.packb({"Type": "user"}) for seq in range(12)
+            ),
+            0.0,
+        )
         client.attend()
         assert reader.writes == 5
         for seq in range(12):
@@ -250,7 +261,7 @@ async def test_a_client_that_sends_much_before_it_shows_the_key_is_closed(tmp_pa
 
 @in_real_time
 async def test_a_client_that_does_not_read_and_one_that_is_gone_keep_no_event_from_the_others(tmp_path):
-    events = 80             # of one member, of two, ...: together more than a socket holds
+    events = 80  # of one member, of two, ...: together more than a socket holds
     async with a_daemon(tmp_path) as daemon:
         callers = [await daemon.caller() for _ in range(64)]
         for caller in callers:

@@ -19,7 +19,7 @@ import trio.testing
 
 from gossipd.core.effects import DEBUG, Emit, Reply
 from gossipd.core.events import MEMBER_JOIN, MemberEvent
-from gossipd.daemon.access import Rights
+from gossipd.daemon.access import Permissions
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.rpc import connection
@@ -107,9 +107,9 @@ def no_join(addresses: list[str], replay: bool, done: Done) -> None:
 
 
 @asynccontextmanager
-async def a_daemon(tmp_path: Path, *more: RpcListener, rights: Rights | None = None) -> AsyncIterator[Daemon]:
+async def a_daemon(tmp_path: Path, *more: RpcListener, permissions: Permissions | None = None) -> AsyncIterator[Daemon]:
     path = str(tmp_path / "rpc.sock")
-    listener = bind_rpc_unix(path, rights)
+    listener = bind_rpc_unix(path, permissions)
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
     engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
@@ -124,8 +124,9 @@ async def test_requests_that_waited_for_room_in_the_output_may_end_the_connectio
     monkeypatch.setattr(connection, "UNSENT_BYTES_HIGH", 100)
     async with a_daemon(tmp_path) as daemon:
         caller = await daemon.caller()
-        await caller.stream.send_all(b"".join(
-            msgpack.packb({"Command": command, "Seq": 1}) for command in ("members", "no such command")))
+        await caller.stream.send_all(
+            b"".join(msgpack.packb({"Command": command, "Seq": 1}) for command in ("members", "no such command"))
+        )
         with trio.fail_after(5.0):
             while await caller.read() is not None:
                 pass
@@ -193,7 +194,7 @@ async def test_a_client_that_hangs_up_in_the_middle_of_a_command_leaves_nothing_
 
 
 def test_a_client_that_never_reads_is_closed_and_others_do_not_notice(tmp_path):
-    clock = trio.testing.MockClock()      # stands still unless told to jump, so real sockets are safe
+    clock = trio.testing.MockClock()  # stands still unless told to jump, so real sockets are safe
 
     async def run() -> None:
         async with a_daemon(tmp_path) as daemon:
@@ -333,7 +334,7 @@ def test_clients_leave_file_descriptors_for_others(monkeypatch):
 
 def test_however_many_guess_a_key_nobody_hears_at_once_that_it_is_wrong(tmp_path):
     """Nor by being closed; and whoever knows the key does not wait for them."""
-    clock = trio.testing.MockClock()      # stands still unless told to jump, so real sockets are safe
+    clock = trio.testing.MockClock()  # stands still unless told to jump, so real sockets are safe
     guesses = 100
 
     async def run() -> None:
@@ -347,14 +348,14 @@ def test_however_many_guess_a_key_nobody_hears_at_once_that_it_is_wrong(tmp_path
             assert len(daemon.server.clients) == guesses
             honest = await Caller(await trio.open_tcp_stream(*address)).hello()
             assert (await honest.ask("auth", {"AuthKey": "secret"}))["Error"] == ""
-            for caller in callers[guesses // 2:]:
+            for caller in callers[guesses // 2 :]:
                 await caller.stream.aclose()
             clock.jump(WRONG_KEY_S)
             await trio.testing.wait_all_tasks_blocked(0.02)
-            answered = select([caller.stream.socket.fileno() for caller in callers[:guesses // 2]], [], [], 0)[0]
+            answered = select([caller.stream.socket.fileno() for caller in callers[: guesses // 2]], [], [], 0)[0]
             assert len(answered) == 1, "with many guesses at once each takes longer"
             clock.jump(WRONG_KEY_MAX_S)
-            for caller in callers[:guesses // 2]:
+            for caller in callers[: guesses // 2]:
                 assert (await caller.read())["Error"] == "Invalid authentication token"
         listener.close()
 
@@ -372,7 +373,7 @@ async def until_counted(daemon: Daemon, wrong_keys: int) -> None:
 
 
 def test_a_client_with_a_wrong_key_waits_and_is_counted(tmp_path):
-    clock = trio.testing.MockClock()      # stands still unless told to jump, so real sockets are safe
+    clock = trio.testing.MockClock()  # stands still unless told to jump, so real sockets are safe
 
     async def run() -> None:
         listener = bind_rpc_tcp("127.0.0.1:0", "secret")
@@ -401,6 +402,7 @@ def test_a_client_with_a_wrong_key_waits_and_is_counted(tmp_path):
 
 
 # --- sockets ---------------------------------------------------------------------------------------------------------
+
 
 def test_the_socket_is_for_its_user_only_and_goes_with_the_daemon(tmp_path):
     path = tmp_path / "run" / "rpc.sock"

@@ -7,7 +7,7 @@ from msgpack import packb
 
 from gossipd.core.commands import ForceLeave, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
-from gossipd.daemon.access import Right
+from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
@@ -26,6 +26,7 @@ def ok(seq):
 
 
 # --- order ---
+
 
 def test_later_requests_wait_while_a_command_runs():
     client = Client(FakeBackend(slow=True))
@@ -67,6 +68,7 @@ def test_a_command_that_ends_after_the_client_is_gone_is_heard_by_nobody():
 
 
 # --- commands ---
+
 
 def test_a_failed_join_has_a_body_too():
     client = Client()
@@ -124,27 +126,31 @@ def test_names_that_are_not_utf8_pass_through():
 
 # --- clients that poll ---
 
+
 @pytest.mark.parametrize("seq", [0, 10, 127, 128, 255, 256, 2570, 65535, 65536, 2**32 - 1])
 def test_a_poll_gets_the_reply_of_any_other_request(seq):
     client = Client()
     client.send({"Command": "members", "Seq": seq})
-    reply, = client.writes()
+    (reply,) = client.writes()
     for request in ({"Command": "members", "Seq": seq}, {"Seq": seq, "Command": "members"}):
         client.ask(MEMBERS)
         assert client.session.answer_poll(packb(request)) == reply
-        assert client.ask({})[0] == ok(seq)     # an empty header repeats the last one
+        assert client.ask({})[0] == ok(seq)  # an empty header repeats the last one
         for other in (packb(request)[:-1], 2 * packb(request), packb(request | {"Command": "stats"}), b""):
             assert client.session.answer_poll(other) == b""
 
 
-@pytest.mark.parametrize("meanwhile", [
-    pytest.param(lambda client: setattr(client.backend, "members_version", 2), id="the list has changed"),
-    pytest.param(lambda client: client.send(MEMBERS), id="a reply waits"),
-    pytest.param(lambda client: client.send_bytes(b"\x92"), id="a header is incomplete"),
-    pytest.param(lambda client: client.send({"Command": "event"}), id="a body is missing"),
-    pytest.param(lambda client: client.send({"Command": "leave"}), id="a command runs"),
-    pytest.param(lambda client: client.session.close(), id="the session is closed"),
-])
+@pytest.mark.parametrize(
+    "meanwhile",
+    [
+        pytest.param(lambda client: setattr(client.backend, "members_version", 2), id="the list has changed"),
+        pytest.param(lambda client: client.send(MEMBERS), id="a reply waits"),
+        pytest.param(lambda client: client.send_bytes(b"\x92"), id="a header is incomplete"),
+        pytest.param(lambda client: client.send({"Command": "event"}), id="a body is missing"),
+        pytest.param(lambda client: client.send({"Command": "leave"}), id="a command runs"),
+        pytest.param(lambda client: client.session.close(), id="the session is closed"),
+    ],
+)
 def test_a_poll_takes_no_shortcut_when(meanwhile):
     client = Client(FakeBackend(slow=True))
     client.ask(MEMBERS)
@@ -153,7 +159,7 @@ def test_a_poll_takes_no_shortcut_when(meanwhile):
 
 
 def test_a_poll_takes_no_shortcut_while_memory_or_time_is_short():
-    now, held = 0.0, limits.Held()
+    now, held = 0.0, limits.BufferedBytes()
     budget = Budget(lambda: now)
     client = Client(held=held, budget=budget)
     client.ask(MEMBERS)
@@ -165,7 +171,7 @@ def test_a_poll_takes_no_shortcut_while_memory_or_time_is_short():
     assert client.session.answer_poll(packb(MEMBERS)) == b""
 
 
-@pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Right.NONE}], ids=str)
+@pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Permission.NONE}], ids=str)
 def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
     client = Client(**options)
     assert client.ask(MEMBERS)[0]["Error"]
@@ -174,21 +180,25 @@ def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
 
 # --- filtered members ---
 
+
 def names(reply):
     return sorted(member["Name"] for member in reply[1]["Members"])
 
 
-@pytest.mark.parametrize(("filters", "expected"), [
-    ({}, ["alpha", "beta", "gamma"]),
-    ({"Name": "al"}, []),
-    ({"Name": "al.*"}, ["alpha"]),
-    ({"Name": "alp|ta"}, ["alpha", "beta"]),            # ^alp or ta$: there is no group around it
-    ({"Status": "alive", "Tags": {"role": "web|db"}}, ["alpha", "beta"]),
-    ({"Tags": {"role": ""}}, ["gamma"]),
-    ({"Tags": {"nosuch": ".*"}}, ["alpha", "beta", "gamma"]),
-    ({"Tags": {"role": "web", "dc": "west"}}, []),
-    ({"Status": "suspect"}, []),
-])
+@pytest.mark.parametrize(
+    ("filters", "expected"),
+    [
+        ({}, ["alpha", "beta", "gamma"]),
+        ({"Name": "al"}, []),
+        ({"Name": "al.*"}, ["alpha"]),
+        ({"Name": "alp|ta"}, ["alpha", "beta"]),  # ^alp or ta$: there is no group around it
+        ({"Status": "alive", "Tags": {"role": "web|db"}}, ["alpha", "beta"]),
+        ({"Tags": {"role": ""}}, ["gamma"]),
+        ({"Tags": {"nosuch": ".*"}}, ["alpha", "beta", "gamma"]),
+        ({"Tags": {"role": "web", "dc": "west"}}, []),
+        ({"Status": "suspect"}, []),
+    ],
+)
 def test_filters_are_expressions_for_the_whole_value(filters, expected):
     assert names(Client().ask({"Command": "members-filtered", "Seq": 1}, filters)) == expected
 
@@ -215,12 +225,18 @@ def test_the_own_view_shows_what_only_gossipd_knows():
     client = Client(backend, view="gossipd")
     _, own = client.ask(request, {"Name": "gamma"})
     assert own["Members"][0] == plain["Members"][0] | {
-        "State": "suspect", "Incarnation": 4, "Since": 1_700_000_010.0, "Reason": "beta: no ack", "RTT": 0.5}
+        "State": "suspect",
+        "Incarnation": 4,
+        "Since": 1_700_000_010.0,
+        "Reason": "beta: no ack",
+        "RTT": 0.5,
+    }
     assert names(client.ask(request, {"Status": "suspect"})) == ["gamma"]
     assert names(client.ask(request, {"Status": "alive"})) == ["alpha", "gamma"]
 
 
 # --- streams ---
+
 
 def test_the_reply_to_stream_is_written_alone():
     client = Client()
@@ -245,8 +261,9 @@ def test_each_stream_hears_what_it_asked_for_under_its_own_number():
 
 def test_only_gossipds_own_clients_hear_why_a_member_failed_and_what_changed():
     encodings, backend = Encodings(), FakeBackend()
-    failed = MemberEvent("member-failed", [a_member("gamma", 13, "failed", reason="no answer",
-                                                    previous={"status": "alive"})])
+    failed = MemberEvent(
+        "member-failed", [a_member("gamma", 13, "failed", reason="no answer", previous={"status": "alive"})]
+    )
     heard = []
     for view in ("", "gossipd", ""):
         client = Client(backend, encodings=encodings, view=view)
@@ -286,12 +303,15 @@ def test_streams_per_connection_are_bounded():
     assert not client.session.closed
 
 
-@pytest.mark.parametrize(("tags", "error"), [
-    ({f"t{n}": "x" for n in range(17)}, "more than 16 tags"),
-    ({"role": "a" * PATTERN_CHARS_MAX, "dc": "a"}, "longer than 4096 characters together"),
-    ({"role": "(a|b){900}", "dc": "(a|b){900}", "x": "(a|b){900}"}, "too much work"),
-    ({"role": "(.?){500}z", "dc": ".*"}, "takes too much work"),
-])
+@pytest.mark.parametrize(
+    ("tags", "error"),
+    [
+        ({f"t{n}": "x" for n in range(17)}, "more than 16 tags"),
+        ({"role": "a" * PATTERN_CHARS_MAX, "dc": "a"}, "longer than 4096 characters together"),
+        ({"role": "(a|b){900}", "dc": "(a|b){900}", "x": "(a|b){900}"}, "too much work"),
+        ({"role": "(.?){500}z", "dc": ".*"}, "takes too much work"),
+    ],
+)
 def test_expressions_that_would_take_long_together_are_refused(tags, error, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.rpc.member_filters.WORK_MAX", 4000)
     client = Client()
@@ -327,6 +347,7 @@ def test_a_request_for_which_there_is_no_memory_closes_that_client():
 
 
 # --- clients that do not read ---
+
 
 def test_a_stream_that_nobody_reads_keeps_its_oldest_records_and_drops_the_newest():
     client = Client()
@@ -378,6 +399,7 @@ def test_the_shell_is_told_to_stop_reading_and_input_is_bounded_if_it_does_not()
 
 
 # --- keys ---
+
 
 def test_a_refused_request_has_its_body_skipped():
     client = Client(auth_key="s3cret")

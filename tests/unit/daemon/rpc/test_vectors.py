@@ -38,8 +38,13 @@ UNKNOWN_TO_SERF = {"bogus"}
 # 0.9.4 refuses bin where text is due; we accept it, as Serf's HEAD does
 STRICTER_THAN_HEAD = {"raw-header-binkeys-extra", "raw-event-binname"}
 
-COMMAND_NAMES = {SetTags: "tags", ForceLeave: "force-leave", SendEvent: "event", StartQuery: "query",
-                 Respond: "respond"}
+COMMAND_NAMES = {
+    SetTags: "tags",
+    ForceLeave: "force-leave",
+    SendEvent: "event",
+    StartQuery: "query",
+    Respond: "respond",
+}
 KEY_COMMANDS = {"install": "install-key", "use": "use-key", "remove": "remove-key", "list": "list-keys"}
 NOTHING_TO_JOIN = ("", {"Num": 0})
 
@@ -49,8 +54,13 @@ def connections(vector: dict[str, Any]) -> list[list[dict[str, Any]]]:
 
 
 def headers(exchange: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    return [value for entry in exchange if entry["direction"] == "client->agent" for value in entry["decoded"]
-            if isinstance(value, dict) and "Command" in value and isinstance(value["Command"], str)]
+    return [
+        value
+        for entry in exchange
+        if entry["direction"] == "client->agent"
+        for value in entry["decoded"]
+        if isinstance(value, dict) and "Command" in value and isinstance(value["Command"], str)
+    ]
 
 
 def replayable() -> list[str]:
@@ -107,18 +117,31 @@ class RecordedBackend(FakeBackend):
     """Answers with what the recording's agent answered."""
 
     def __init__(self, exchange: list[dict[str, Any]]) -> None:
-        sent = [value for entry in exchange if entry["direction"] == "agent->client"
-                for value in unpack(bytes.fromhex(entry["hex"]))]
+        sent = [
+            value
+            for entry in exchange
+            if entry["direction"] == "agent->client"
+            for value in unpack(bytes.fromhex(entry["hex"]))
+        ]
         super().__init__([member(record) for record in known_members(sent).values()])
         self._stats = next((value for value in sent if "runtime" in value), {})
         self._outcomes = {
-            command: [found for header in headers(exchange) if header["Command"] == command
-                      if (found := outcome(sent, header["Seq"])) != NOTHING_TO_JOIN]
+            command: [
+                found
+                for header in headers(exchange)
+                if header["Command"] == command
+                if (found := outcome(sent, header["Seq"])) != NOTHING_TO_JOIN
+            ]
             for command in (*COMMAND_NAMES.values(), *KEY_COMMANDS.values(), "join", "get-coordinate")
         }
-        self._asked = iter([records_of(sent, header["Seq"]) for header in headers(exchange)
-                            if header["Command"] == "query" and not outcome(sent, header["Seq"])[0]])
-        self.running: list[tuple[list[dict[str, Any]], Any, Any]] = []     # records to come, part, done
+        self._asked = iter(
+            [
+                records_of(sent, header["Seq"])
+                for header in headers(exchange)
+                if header["Command"] == "query" and not outcome(sent, header["Seq"])[0]
+            ]
+        )
+        self.running: list[tuple[list[dict[str, Any]], Any, Any]] = []  # records to come, part, done
 
     def stats(self) -> dict[str, dict[str, str]]:
         return self._stats
@@ -136,8 +159,10 @@ class RecordedBackend(FakeBackend):
         name = KEY_COMMANDS[command.action] if isinstance(command, ChangeKeys) else COMMAND_NAMES[type(command)]
         error, body = self._outcomes[name].pop(0)
         if isinstance(command, ChangeKeys):
-            done(KeyOutcome(body["NumNodes"], body["NumResp"], body["NumErr"], body["Messages"], body["Keys"] or {}),
-                 error)
+            done(
+                KeyOutcome(body["NumNodes"], body["NumResp"], body["NumErr"], body["Messages"], body["Keys"] or {}),
+                error,
+            )
         elif error:
             raise CommandError(error.removeprefix("failed to respond to key query: "))
         elif part:
@@ -180,8 +205,9 @@ def records_of(sent: list[Any], seq: int) -> list[Any]:
 
 def member(record: dict[str, Any]) -> Member:
     versions = [record[f"{layer}{word}"] for layer in ("Protocol", "Delegate") for word in ("Min", "Max", "Cur")]
-    return build_member(record["Name"], record["Addr"], record["Tags"], record["Status"], bytes(versions),
-                        port=record["Port"])
+    return build_member(
+        record["Name"], record["Addr"], record["Tags"], record["Status"], bytes(versions), port=record["Port"]
+    )
 
 
 def event(value: dict[str, Any]) -> Event:
@@ -195,14 +221,17 @@ def event(value: dict[str, Any]) -> Event:
 
 def once(values: list[Any]) -> list[Any]:
     """Serf takes a refused request's body for another header and refuses twice; we answer once."""
-    return [value for i, value in enumerate(values)
-            if i == 0 or value != values[i - 1] or value.get("Error") != "Authentication required"]
+    return [
+        value
+        for i, value in enumerate(values)
+        if i == 0 or value != values[i - 1] or value.get("Error") != "Authentication required"
+    ]
 
 
 def comparable(value: Any, free: bool = False) -> Any:
     """Order kept where Serf's is fixed (keys of structs), sorted where it is random."""
     if isinstance(value, dict):
-        free = free or "serf" in value      # stats
+        free = free or "serf" in value  # stats
         pairs = [(key, comparable(part, free or key == "Tags")) for key, part in value.items()]
         return ("map", sorted(pairs) if free else pairs)
     if isinstance(value, list):

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from gossipd.daemon.state import files
-from gossipd.daemon.state.files import OwnFile, replace_file
+from gossipd.daemon.state.files import LockedFile, replace_file
 from gossipd.errors import GossipdError
 from tests.support.disks import small_disk
 from tests.support.require import need_root
 
 # replaced as a whole
+
 
 @pytest.mark.parametrize("is_link", [False, True])
 def test_what_is_no_file_is_never_replaced_by_one(tmp_path, is_link):
@@ -99,10 +100,10 @@ def test_wherever_it_fails_the_old_file_is_whole_and_alone(tmp_path, monkeypatch
 TEXT = b"alive: a 10.0.0.1:7946\nclock: 12\nevent-clock: 7\n# failed: b 10.0.0.2:1\nquery-clock: 9\n"
 
 
-def a_file(tmp_path: Path, text: bytes | None = None) -> OwnFile:
+def a_file(tmp_path: Path, text: bytes | None = None) -> LockedFile:
     if text is not None:
         (tmp_path / "f").write_bytes(text)
-    file = OwnFile(str(tmp_path / "f"))
+    file = LockedFile(str(tmp_path / "f"))
     assert b"".join(file.read()) == (text or b"")
     return file
 
@@ -130,23 +131,28 @@ def test_a_pipe_in_the_place_of_the_file_is_neither_written_to_nor_replaced(tmp_
     assert stat.S_ISFIFO((tmp_path / "f").stat().st_mode)
 
 
-@pytest.mark.parametrize(("make", "why"), [
-    (lambda path: path.mkdir(), "not a regular file|Is a directory"),
-    (lambda path: os.mkfifo(path), "not a regular file"),
-    (lambda path: path.symlink_to("/dev/zero"), "not a regular file"),
-    (lambda path: path.symlink_to("f"), "symbolic links"),
-], ids=["directory", "pipe", "device", "loop"])
+@pytest.mark.parametrize(
+    ("make", "why"),
+    [
+        (lambda path: path.mkdir(), "not a regular file|Is a directory"),
+        (lambda path: os.mkfifo(path), "not a regular file"),
+        (lambda path: path.symlink_to("/dev/zero"), "not a regular file"),
+        (lambda path: path.symlink_to("f"), "symbolic links"),
+    ],
+    ids=["directory", "pipe", "device", "loop"],
+)
 def test_what_cannot_be_read_is_an_error_that_names_the_file(tmp_path, make, why):
     make(tmp_path / "f")
     with pytest.raises(GossipdError, match=f"{tmp_path}/f: .*({why})"):
-        list(OwnFile(str(tmp_path / "f")).read())
+        list(LockedFile(str(tmp_path / "f")).read())
 
 
 # one process at a time
 
+
 def is_taken(path: Path) -> bool:
     try:
-        file = OwnFile(str(path))
+        file = LockedFile(str(path))
         list(file.read())
         file.close()
     except GossipdError as error:
@@ -188,11 +194,11 @@ def test_whoever_got_the_lock_of_a_file_that_was_replaced_meanwhile_takes_the_ne
     def slow_lock(fd: int) -> bool:
         attempts.append(fd)
         if len(attempts) == 1:
-            replace_file(str(path), b"new\n", 0o600)       # locks too
+            replace_file(str(path), b"new\n", 0o600)  # locks too
         return lock(fd)
 
     monkeypatch.setattr(files, "_lock", slow_lock)
-    assert list(OwnFile(str(path)).read()) == [b"new\n"] and len(attempts) == 3
+    assert list(LockedFile(str(path)).read()) == [b"new\n"] and len(attempts) == 3
 
 
 def test_a_file_that_somebody_put_in_our_files_place_and_keeps_is_left_alone(tmp_path):
@@ -211,12 +217,12 @@ def test_a_file_that_cannot_be_written_is_read_and_taken_all_the_same(tmp_path):
     with small_disk(tmp_path / "disk") as disk:
         (disk.path / "f").write_bytes(b"1\n")
         disk.read_only(True)
-        file = OwnFile(str(disk.path / "f"))
+        file = LockedFile(str(disk.path / "f"))
         assert list(file.read()) == [b"1\n"] and is_taken(disk.path / "f")
         with pytest.raises(OSError, match="Read-only"):
             file.replace(b"2\n")
         assert is_taken(disk.path / "f")
-        assert list(OwnFile(str(disk.path / "none")).read()) == []
+        assert list(LockedFile(str(disk.path / "none")).read()) == []
         disk.read_only(False)
         file.replace(b"2\n")
         assert is_taken(disk.path / "f") and (disk.path / "f").read_bytes() == b"2\n"
@@ -227,4 +233,4 @@ def test_where_there_are_no_locks_everybody_may_have_the_file(tmp_path, monkeypa
     monkeypatch.setattr(files.fcntl, "flock", refusing(OSError(37, "No locks available")))
     file = a_file(tmp_path, b"1\n")
     file.replace(b"2\n")
-    assert list(OwnFile(str(tmp_path / "f")).read()) == [b"2\n"]
+    assert list(LockedFile(str(tmp_path / "f")).read()) == [b"2\n"]

@@ -16,11 +16,11 @@ from gossipd.core.events import MEMBER_JOIN
 from gossipd.core.guard import Guard
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
-from gossipd.core.serf.snapshot import Restored, Snapshot
+from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.daemon.rpc.listeners import bind_rpc_unix
 from gossipd.daemon.state import snapshot as module
-from gossipd.daemon.state.files import OwnFile, state_file
-from gossipd.daemon.state.snapshot import Recorder, read_snapshot
+from gossipd.daemon.state.files import LockedFile, state_file
+from gossipd.daemon.state.snapshot import SnapshotWriter, read_snapshot
 from gossipd.errors import GossipdError
 from tests.support.serf import replay
 from tests.support.virtual import in_real_time, until
@@ -30,7 +30,7 @@ NEVER = SerfConfig(snapshot_flush_s=3600.0)
 NO_SPACE = OSError(28, "No space left on device")
 
 
-class AFile(OwnFile):
+class AFile(LockedFile):
     """Fails as told; may hang until told otherwise."""
 
     def __init__(self, path: Path) -> None:
@@ -57,12 +57,12 @@ class Daemon:
         self.clock, self.counters, self.ending = LamportClock(), [], trio.Event()
         serf = SimpleNamespace(snapshot=self.snapshot, clocks=SimpleNamespace(member=self.clock))
         node = SimpleNamespace(serf=serf, config=SimpleNamespace(serf=config))
-        self.recorder = Recorder(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
+        self.recorder = SnapshotWriter(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
 
     def joins(self, name: str) -> None:
         self.snapshot.member(MEMBER_JOIN, name, ("10.0.0.1", 7946))
 
-    def kept(self) -> Restored:
+    def kept(self) -> RestoredState:
         """What a restart would find."""
         return replay(Path(self.file.path).read_bytes())
 
@@ -78,28 +78,28 @@ class Daemon:
 def test_a_file_is_read_and_its_oddities_are_told(tmp_path, caplog):
     (tmp_path / "s").write_bytes(b"alive: a 10.0.0.1:7946\n\x00\x00\nclock: 7\nclock: 8")
     with caplog.at_level(logging.INFO):
-        restored = read_snapshot(OwnFile(str(tmp_path / "s")), False)
+        restored = read_snapshot(LockedFile(str(tmp_path / "s")), False)
     assert (restored.alive, restored.clock) == ({"a": "10.0.0.1:7946"}, 7)
     assert "unrecognized" in caplog.text and "incomplete" in caplog.text and "restored path=" in caplog.text
 
 
 def test_of_many_oddities_the_first_are_told(tmp_path, caplog):
     (tmp_path / "s").write_bytes(b"?\n" * 1000)
-    read_snapshot(OwnFile(str(tmp_path / "s")), False)
+    read_snapshot(LockedFile(str(tmp_path / "s")), False)
     assert len(caplog.records) == 11 and "990 more" in caplog.text
 
 
 def test_a_missing_file_is_an_empty_one_and_an_unreadable_one_ends_the_start(tmp_path):
-    assert read_snapshot(OwnFile(str(tmp_path / "s")), False) == Restored()
+    assert read_snapshot(LockedFile(str(tmp_path / "s")), False) == RestoredState()
     with pytest.raises(GossipdError, match=str(tmp_path)):
-        read_snapshot(OwnFile(str(tmp_path)), False)
+        read_snapshot(LockedFile(str(tmp_path)), False)
 
 
 def test_in_a_directory_that_was_deleted_relative_paths_are_no_traceback(tmp_path, monkeypatch):
     (tmp_path / "gone").mkdir()
     monkeypatch.chdir(tmp_path / "gone")
     (tmp_path / "gone").rmdir()
-    assert read_snapshot(OwnFile("s"), False) == Restored()    # that it cannot be written, the log will say
+    assert read_snapshot(LockedFile("s"), False) == RestoredState()  # that it cannot be written, the log will say
     with pytest.raises(GossipdError, match="No such file"):
         bind_rpc_unix("s")
 
@@ -116,11 +116,12 @@ async def test_the_file_is_free_for_others_at_the_end_and_not_before(tmp_path):
     daemon = Daemon(tmp_path)
     async with daemon.running():
         with pytest.raises(GossipdError, match=f"{daemon.file.path}: in use by another process"):
-            read_snapshot(OwnFile(daemon.file.path), False)
-    assert read_snapshot(OwnFile(daemon.file.path), False).warnings == []
+            read_snapshot(LockedFile(daemon.file.path), False)
+    assert read_snapshot(LockedFile(daemon.file.path), False).warnings == []
 
 
 # writing
+
 
 @in_real_time
 async def test_what_changes_is_on_the_disk_soon_and_nothing_is_written_without_a_change(tmp_path):

@@ -21,7 +21,7 @@ from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config, EncryptionSection, NodeSection
 from gossipd.config.tags_file import read_tags
 from gossipd.core.guard import Guard
-from gossipd.daemon.state.store import APPLIED, KEYRING, RETRY_S, TAGS, Saved, SavedFile, keyring_file, tags_file
+from gossipd.daemon.state.store import APPLIED, KEYRING, RETRY_S, TAGS, SavedFile, StateStore, keyring_file, tags_file
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import ConfigError
 from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
@@ -37,7 +37,7 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def start(key: bytes = b"", **tags: str) -> tuple[list[bytes], dict[str, str]]:
     """With these settings. Keys and tags that the daemon then has."""
-    keys, found = Saved(Config(encryption=EncryptionSection(key=key), core={"serf.tags": tags}), True).restore()
+    keys, found = StateStore(Config(encryption=EncryptionSection(key=key), core={"serf.tags": tags}), True).restore()
     return list(keys), dict(found)
 
 
@@ -102,7 +102,7 @@ def test_a_damaged_keyring_is_an_error_and_no_unencrypted_node(state):
 
 def test_tags_of_clients_stay_until_the_settings_change_the_same_tag(state):
     assert start(role="web", rack="1")[1] == {"role": "web", "rack": "1"}
-    client_changes_tags(state, role="db", zone="a")     # and `rack` deleted
+    client_changes_tags(state, role="db", zone="a")  # and `rack` deleted
     assert start(role="web", rack="1")[1] == {"role": "db", "zone": "a"}
     assert start(role="lb", rack="1")[1] == {"role": "lb", "zone": "a"}
     assert start(rack="1")[1] == {"zone": "a"}
@@ -116,8 +116,9 @@ def test_tags_that_do_not_fit_together_are_those_of_the_settings(state, caplog):
     assert "dropped" in caplog.text
 
 
-@pytest.mark.parametrize("text", [
-    "", "{}", "[1]", '{"key": 1, "earlier_keys": [], "tags": 5}', '{"key": "", "tags": {}}', "{" * 9999])
+@pytest.mark.parametrize(
+    "text", ["", "{}", "[1]", '{"key": 1, "earlier_keys": [], "tags": 5}', '{"key": "", "tags": {}}', "{" * 9999]
+)
 def test_damaged_files_about_tags_are_reported_and_do_not_stop_the_start(state, caplog, text):
     (state / APPLIED).write_text(text)
     (state / TAGS).write_text("[")
@@ -142,9 +143,12 @@ def test_files_of_the_settings_come_first_and_are_not_merged(state, tmp_path):
     client_changes_keys(state, B)
     client_changes_tags(state, zone="a")
     (tmp_path / "own").write_text(keyring_text([C]))
-    config = Config(encryption=EncryptionSection(keyring_file=str(tmp_path / "own")),
-                    node=NodeSection(tags_file=str(tmp_path / "tags.json")), core={"serf.tags": {"role": "web"}})
-    assert Saved(config, True).restore() == ((C,), {"role": "web"})
+    config = Config(
+        encryption=EncryptionSection(keyring_file=str(tmp_path / "own")),
+        node=NodeSection(tags_file=str(tmp_path / "tags.json")),
+        core={"serf.tags": {"role": "web"}},
+    )
+    assert StateStore(config, True).restore() == ((C,), {"role": "web"})
 
 
 @pytest.mark.parametrize("without", [lambda patch: patch.delenv("STATE_DIRECTORY"), None])
@@ -153,18 +157,18 @@ def test_nothing_is_kept_without_a_state_directory_and_by_serf_agent(state, monk
     if without:
         without(monkeypatch)
     config = Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "web"}})
-    assert Saved(config, without is not None).restore() == ((A,), {"role": "web"})
+    assert StateStore(config, without is not None).restore() == ((A,), {"role": "web"})
     assert [file.name for file in state.iterdir()] == [KEYRING]
 
 
 @in_virtual_time
 async def test_what_the_settings_say_is_written_when_a_full_disk_has_room_again(state, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
-    saved = Saved(Config(encryption=EncryptionSection(key=A)), True)
+    saved = StateStore(Config(encryption=EncryptionSection(key=A)), True)
     with monkeypatch.context() as full:
         full.setattr("gossipd.daemon.state.store.replace_file", no_space)
         saved.restore()
-        saved.remember(Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "db"}}))     # a reload
+        saved.remember(Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "db"}}))  # a reload
     async with trio.open_nursery() as nursery:
         saved.start(Tasks(nursery, Guard()), Engine())
         await trio.sleep(RETRY_S + 1)
@@ -178,6 +182,7 @@ def no_space(*arguments: object, **options: object) -> None:
 
 
 # changes by clients
+
 
 class Engine:
     guard = Guard()

@@ -12,16 +12,20 @@ from tests.support.virtual import in_virtual_time
 
 OTHER_PROGRAMS = ("ctl", "client", "rpc.plain", "serfcli")
 AT_THE_START = {
-    ("gossipd.__main__", "signal"), ("gossipd.__main__", "gossipd.daemon.main"),
+    ("gossipd.__main__", "signal"),
+    ("gossipd.__main__", "gossipd.daemon.main"),
     ("gossipd.__main__", "gossipd.serfcli.main"),
     # the only version that needs it loads it with the ciphers
     ("gossipd.core.wire.secure", "cryptography.hazmat.primitives.serialization"),
-    ("gossipd.config.source", "gossipd.config.syntax_errors"),         # loaded with the settings
-    ("gossipd.daemon.gossip.seeds", "dns.exception"), ("gossipd.daemon.gossip.seeds", "dns.resolver"),
-    ("gossipd.daemon.app", "gossipd.daemon.discovery.mdns"),    # loaded in a thread, if it is configured
-    ("gossipd.daemon.main", "logging"), ("gossipd.daemon.main", "traceback"),
+    ("gossipd.config.source", "gossipd.config.syntax_errors"),  # loaded with the settings
+    ("gossipd.daemon.gossip.seeds", "dns.exception"),
+    ("gossipd.daemon.gossip.seeds", "dns.resolver"),
+    ("gossipd.daemon.app", "gossipd.daemon.discovery.mdns"),  # loaded in a thread, if it is configured
+    ("gossipd.daemon.main", "logging"),
+    ("gossipd.daemon.main", "traceback"),
     ("gossipd.daemon.main", "gossipd.daemon.log.output"),
-    ("gossipd.daemon.main", "gossipd.daemon"), ("gossipd.daemon.main", "gossipd.daemon.log"),
+    ("gossipd.daemon.main", "gossipd.daemon"),
+    ("gossipd.daemon.main", "gossipd.daemon.log"),
     ("gossipd.daemon.main", "gossipd.daemon.frontend"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
     ("gossipd.serfcli.agent.main", "gossipd.daemon"),

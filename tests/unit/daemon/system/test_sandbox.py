@@ -12,10 +12,13 @@ UNIT = dict(line.partition("=")[::2] for line in (ROOT / "systemd/gossipd.servic
 
 
 def test_of_proc_the_daemon_needs_only_its_own_process():
-    named = {path for file in (ROOT / "gossipd/daemon").rglob("*.py")
-             for path in re.findall(r'"(/proc/[^"]*)"', file.read_text())}
+    named = {
+        path
+        for file in (ROOT / "gossipd/daemon").rglob("*.py")
+        for path in re.findall(r'"(/proc/[^"]*)"', file.read_text())
+    }
     assert UNIT["ProcSubset"] == "pid"
-    assert {path for path in named if not path.startswith("/proc/self/")} == {"/proc/locks"}    # adds a pid to an error
+    assert {path for path in named if not path.startswith("/proc/self/")} == {"/proc/locks"}  # adds a pid to an error
 
 
 def test_the_tables_of_hidden_paths_are_those_of_the_unit():
@@ -28,4 +31,7 @@ def test_a_setting_with_a_path_that_the_service_cannot_use_is_a_warning():
     seeds = ("file:/home/ann/seeds", "file:/var/lib/gossipd/seeds", "exec:/var/lib/gossipd/find a", "exec:/homes/find")
     config = Config(join=JoinSection(seeds=seeds), snapshot=SnapshotSection(path="/tmp/snapshot"))
     assert [warning.partition(":")[0] for warning in sandbox_warnings(config, ["/etc/gossipd/a.toml"])] == [
-        "/home/ann/seeds", "/tmp/snapshot", "/var/lib/gossipd/find"]
+        "/home/ann/seeds",
+        "/tmp/snapshot",
+        "/var/lib/gossipd/find",
+    ]

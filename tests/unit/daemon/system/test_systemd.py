@@ -41,8 +41,7 @@ def test_the_manager_is_told_of_the_beginning_and_the_end_and_waits_for_a_long_l
     notifier.stopping("leaving", leave_s=60.0)
     told = [manager.recv(1000).decode().split("\n") for _ in range(2)]
     more = int((60.0 + STOP_MORE_S) * 1e6)
-    assert told == [
-        ["READY=1", "STATUS=node ann"], ["STOPPING=1", "STATUS=leaving", f"EXTEND_TIMEOUT_USEC={more}"]]
+    assert told == [["READY=1", "STATUS=node ann"], ["STOPPING=1", "STATUS=leaving", f"EXTEND_TIMEOUT_USEC={more}"]]
 
 
 def test_a_manager_that_does_not_listen_is_none(monkeypatch, tmp_path):
@@ -147,8 +146,10 @@ async def test_a_manager_that_reads_much_later_still_learns_that_the_daemon_is_r
 
 
 def test_without_a_manager_nothing_is_told_and_nothing_imported():
-    code = ("import sys\nfrom gossipd.daemon.system.systemd import Notifier\nNotifier().ready('x')\n"
-            "sys.exit('sdnotify' in sys.modules)")
+    code = (
+        "import sys\nfrom gossipd.daemon.system.systemd import Notifier\nNotifier().ready('x')\n"
+        "sys.exit('sdnotify' in sys.modules)"
+    )
     assert subprocess.run([sys.executable, "-c", code], env={}, timeout=20).returncode == 0
 
 
@@ -192,7 +193,7 @@ async def test_another_process_is_watched(watched, monkeypatch):
 
 # --- sockets that the manager keeps ----------------------------------------------------------------------------------
 
-FIRST = 700         # descriptors of the next process, which is this one
+FIRST = 700  # descriptors of the next process, which is this one
 
 
 class Manager:
@@ -249,8 +250,10 @@ def free_port() -> int:
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
-    return Config(network=NetworkSection(bind=f"127.0.0.1:{free_port()}"),
-                  rpc=RpcSection(socket=str(tmp_path / "rpc.sock"), tcp=f"127.0.0.1:{free_port()}"))
+    return Config(
+        network=NetworkSection(bind=f"127.0.0.1:{free_port()}"),
+        rpc=RpcSection(socket=str(tmp_path / "rpc.sock"), tcp=f"127.0.0.1:{free_port()}"),
+    )
 
 
 def waiting(sockets: Sockets) -> list[bytes]:
@@ -298,7 +301,7 @@ async def test_a_port_is_given_up_when_the_settings_change(keeper, config, monke
     sockets = Sockets(changed, keeper.start())
     assert sockets.udp.address == sockets.tcp.address == ("0.0.0.0", port)
     keeper.listen()
-    assert list(keeper.kept) == ["rpc", "udp", "tcp"]        # no longer the client's TCP port
+    assert list(keeper.kept) == ["rpc", "udp", "tcp"]  # no longer the client's TCP port
     with socket.socket() as free:
         free.bind(("127.0.0.1", int(config.rpc.tcp.rpartition(":")[2])))
     sockets.close()
@@ -314,7 +317,7 @@ async def test_a_port_that_another_program_has_is_refused_as_ever(keeper, config
         with pytest.raises(GossipdError, match="Address already in use"):
             Sockets(replace(config, network=NetworkSection(bind=bind)), keeper.start())
     keeper.listen()
-    assert keeper.kept == {}        # what might have been in the way of the next attempt
+    assert keeper.kept == {}  # what might have been in the way of the next attempt
 
 
 @pytest.mark.parametrize("replaced", [False, True])
@@ -385,7 +388,7 @@ async def test_what_is_meant_for_another_process_is_not_touched(keeper, config, 
     monkeypatch.setenv("LISTEN_PID", "1")
     monkeypatch.setenv("LISTEN_FDS", "1")
     Sockets(config, SocketStore(Notifier())).close()
-    os.close(FIRST)         # still open
+    os.close(FIRST)  # still open
 
 
 @in_real_time

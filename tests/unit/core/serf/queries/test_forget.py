@@ -58,6 +58,7 @@ def peer_lists(bench: SerfBench, times: dict[str, int], left: list[str]) -> None
 
 # for users
 
+
 def test_every_node_says_whether_it_has_forgotten_the_member():
     bench = a_cluster("a", "serf", "silent")
     bench.asks(Forget("gone"), 7)
@@ -77,8 +78,10 @@ def test_it_is_over_as_soon_as_all_have_responded():
     assert bench.replies() == [Reply(7, ForgetOutcome(["me", "a"]))]
 
 
-@pytest.mark.parametrize(("name", "why"), [
-    ("a", "'a' is alive: stop it first"), ("me", "'me' is alive: stop it first"), ("x", "no member is named 'x'")])
+@pytest.mark.parametrize(
+    ("name", "why"),
+    [("a", "'a' is alive: stop it first"), ("me", "'me' is alive: stop it first"), ("x", "no member is named 'x'")],
+)
 def test_a_member_that_is_alive_or_unknown_is_refused(name: str, why: str):
     bench = a_cluster("a")
     with pytest.raises(CommandError, match=why):
@@ -94,7 +97,7 @@ def test_a_member_that_stays_leaving_is_forgotten_when_it_had_time_to_refute():
     assert bench.status("a") == "leaving" and bench.replies() == []
     bench.leaves("a")
     bench.runs_until(bench.now + 10.0)
-    reply, = bench.replies()
+    (reply,) = bench.replies()
     assert isinstance(reply.result, ForgetOutcome) and reply.result.confirmed == ["me"] and bench.status("a") == ""
 
 
@@ -121,6 +124,7 @@ def test_a_node_that_never_forgets_is_asked_a_few_times():
 
 # requests of other nodes
 
+
 def a_request(bench: SerfBench, payload: bytes | None) -> bytes:
     return encode_query(QueryMessage(5, 1, bytes([127, 0, 47, 2]), 7946, "a", PING, payload, 10**9, flags=ACK_FLAG))
 
@@ -130,14 +134,14 @@ def test_a_request_is_a_prune_that_is_rebroadcast_and_confirmed():
     prune = encode_leave(LeaveIntent(9, "gone", prune=True))
     bench.hears(a_request(bench, prune))
     assert bench.status("gone") == "" and prune in bench.gossips()
-    (_, response), = bench.sends()
+    ((_, response),) = bench.sends()
     assert isinstance(response, QueryResponse) and (response.payload, response.flags) == (FORGOTTEN, 0)
 
 
 def test_a_ping_without_payload_is_only_acknowledged():
     bench = a_cluster("a")
     bench.hears(a_request(bench, None))
-    (_, response), = bench.sends()
+    ((_, response),) = bench.sends()
     assert isinstance(response, QueryResponse) and (response.payload, response.flags) == (None, ACK_FLAG)
 
 
@@ -151,6 +155,7 @@ def test_a_ping_with_anything_else_is_refused(payload: bytes):
 
 # nodes that were cut off
 
+
 def forgotten(*names: str) -> SerfBench:
     bench = SerfBench()
     bench.joins("a")
@@ -162,8 +167,11 @@ def forgotten(*names: str) -> SerfBench:
     return bench
 
 
-@pytest.mark.parametrize(("ltime", "left", "again"), [(9, [], True), (10, [], False), (20, ["gone"], True)],
-                         ids=["failed before", "failed since", "left"])
+@pytest.mark.parametrize(
+    ("ltime", "left", "again"),
+    [(9, [], True), (10, [], False), (20, ["gone"], True)],
+    ids=["failed before", "failed since", "left"],
+)
 def test_a_member_that_a_peer_still_lists_is_pruned_again(ltime: int, left: list[str], again: bool):
     bench = forgotten("gone")
     peer_lists(bench, {"gone": ltime, "a": 1}, left)
@@ -203,7 +211,7 @@ def test_pruned_members_are_remembered_for_a_day_and_up_to_a_limit(monkeypatch):
 
 def test_a_pruned_member_that_joins_again_is_alive_and_not_leaving():
     bench = forgotten("gone")
-    bench.hears(encode_leave(LeaveIntent(9, "gone", prune=True)))       # late copies
+    bench.hears(encode_leave(LeaveIntent(9, "gone", prune=True)))  # late copies
     bench.hears(encode_leave(LeaveIntent(10, "gone")))
     bench.joins("gone")
     assert bench.status("gone") == "alive"

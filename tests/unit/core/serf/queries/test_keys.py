@@ -54,6 +54,7 @@ def keys(bench: SerfBench) -> list[bytes]:
 
 # this node
 
+
 def test_a_key_is_adopted_when_it_is_written_also_by_a_node_without_any():
     disk = SlowDisk()
     bench = SerfBench(save_keys=disk.save)
@@ -91,11 +92,14 @@ def test_a_key_is_rotated_by_install_use_remove():
     assert asked(bench, "remove", encode_key_request(ONE)) == KeyResponse(True) and keys(bench) == [TWO]
 
 
-@pytest.mark.parametrize(("action", "key", "message"), [
-    ("install", b"short", "key size must be 16, 24 or 32 bytes"),
-    ("use", TWO, "Requested key is not in the keyring"),
-    ("remove", ONE, "Removing the primary key is not allowed"),
-])
+@pytest.mark.parametrize(
+    ("action", "key", "message"),
+    [
+        ("install", b"short", "key size must be 16, 24 or 32 bytes"),
+        ("use", TWO, "Requested key is not in the keyring"),
+        ("remove", ONE, "Removing the primary key is not allowed"),
+    ],
+)
 def test_what_cannot_be_done_to_the_ring_is_answered_so(action, key, message):
     bench = node(ONE)
     assert asked(bench, action, encode_key_request(key)) == KeyResponse(False, message) and keys(bench) == [ONE]
@@ -104,7 +108,8 @@ def test_what_cannot_be_done_to_the_ring_is_answered_so(action, key, message):
 def test_the_refusal_of_the_reference_is_ours():
     vector = next(v for v in load("messages.json")["messages"] if v["name"] == "response_key_error_1")
     assert asked(node(ONE), "remove", encode_key_request(ONE)) == decode_key_response(
-        decode(bytes.fromhex(vector["hex"])).payload)
+        decode(bytes.fromhex(vector["hex"])).payload
+    )
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x07", b"\x07\xc1", b"\x07\x81\xa3Key\x01"])
@@ -128,18 +133,42 @@ def test_without_encryption_no_query_makes_a_keyring(action):
         assert response == KeyResponse(False, "No keyring to modify (encryption not enabled)")
 
 
-@pytest.mark.parametrize(("ring", "action", "key", "lines"), [
-    ([ONE], "install", TWO, [(INFO, "Received install-key query")]),
-    ([ONE], "list", b"", [(INFO, "Received list-keys query")]),
-    ([ONE], "install", SHORT[:3], [(INFO, "Received install-key query"),
-                                   (ERROR, "Failed to install key: key size must be 16, 24 or 32 bytes")]),
-    ([ONE], "use", TWO, [(INFO, "Received use-key query"),
-                         (ERROR, "Failed to change primary key: Requested key is not in the keyring")]),
-    ([ONE], "remove", ONE, [(INFO, "Received remove-key query"),
-                            (ERROR, "Failed to remove key: Removing the primary key is not allowed")]),
-    ([], "use", ONE, [(ERROR, "No keyring to modify (encryption not enabled)")]),
-    ([], "list", b"", [(ERROR, "Keyring is empty (encryption not enabled)")]),
-])
+@pytest.mark.parametrize(
+    ("ring", "action", "key", "lines"),
+    [
+        ([ONE], "install", TWO, [(INFO, "Received install-key query")]),
+        ([ONE], "list", b"", [(INFO, "Received list-keys query")]),
+        (
+            [ONE],
+            "install",
+            SHORT[:3],
+            [
+                (INFO, "Received install-key query"),
+                (ERROR, "Failed to install key: key size must be 16, 24 or 32 bytes"),
+            ],
+        ),
+        (
+            [ONE],
+            "use",
+            TWO,
+            [
+                (INFO, "Received use-key query"),
+                (ERROR, "Failed to change primary key: Requested key is not in the keyring"),
+            ],
+        ),
+        (
+            [ONE],
+            "remove",
+            ONE,
+            [
+                (INFO, "Received remove-key query"),
+                (ERROR, "Failed to remove key: Removing the primary key is not allowed"),
+            ],
+        ),
+        ([], "use", ONE, [(ERROR, "No keyring to modify (encryption not enabled)")]),
+        ([], "list", b"", [(ERROR, "Keyring is empty (encryption not enabled)")]),
+    ],
+)
 def test_what_is_asked_of_the_ring_is_in_the_log_in_serfs_words(ring, action, key, lines):
     bench = node(*ring)
     asked(bench, action, encode_key_request(key))
@@ -149,8 +178,11 @@ def test_what_is_asked_of_the_ring_is_in_the_log_in_serfs_words(ring, action, ke
 def sent(bench: SerfBench, action: str, key: bytes, id: int) -> None:
     record = bench.lower.members.get("bea")
     ltime = bench.serf.clocks.query.time
-    bench.hears(encode_query(QueryMessage(
-        ltime, id, record.addr, record.port, "bea", QUERY_OF[action], encode_key_request(key), 10**9)))
+    bench.hears(
+        encode_query(
+            QueryMessage(ltime, id, record.addr, record.port, "bea", QUERY_OF[action], encode_key_request(key), 10**9)
+        )
+    )
 
 
 def test_a_key_is_kept_before_it_counts_and_a_failure_to_keep_it_changes_nothing():
@@ -217,6 +249,7 @@ def test_a_listing_too_long_for_an_answer_is_cut():
 
 # all nodes
 
+
 def answers(bench: SerfBench, source: str, response: KeyResponse | bytes) -> None:
     query = next(q for q in map(decode, bench.gossips()) if isinstance(q, QueryMessage))
     payload = response if isinstance(response, bytes) else encode_key_response(response)
@@ -246,8 +279,9 @@ def test_a_listing_counts_on_how_many_nodes_a_key_is():
     bench.asks(ChangeKeys("list"), 5)
     one, two = (b64encode(key).decode() for key in (ONE, TWO))
     answers(bench, "bea", KeyResponse(True, "note", [two, one], two))
-    assert bench.replies() == [Reply(5, KeyOutcome(2, 2, 0, {"bea": "note"}, {one: 2, two: 1}, {one: 1, two: 1},
-                                                    ["me", "bea"]))]
+    assert bench.replies() == [
+        Reply(5, KeyOutcome(2, 2, 0, {"bea": "note"}, {one: 2, two: 1}, {one: 1, two: 1}, ["me", "bea"]))
+    ]
 
 
 def test_failures_are_counted_with_their_reasons():
@@ -270,8 +304,9 @@ def test_nodes_that_say_nothing_are_missed_at_the_deadline():
     assert reply.error == "1/2 nodes reported success" and reply.result.responses == 1
 
 
-@pytest.mark.parametrize("command", [ChangeKeys("install", bytes(1024)), ChangeKeys("melt", ONE)],
-                         ids=["more than a query takes", "unknown"])
+@pytest.mark.parametrize(
+    "command", [ChangeKeys("install", bytes(1024)), ChangeKeys("melt", ONE)], ids=["more than a query takes", "unknown"]
+)
 def test_what_cannot_be_asked_is_not_asked(command):
     bench = node(ONE)
     with pytest.raises(CommandError):
@@ -279,9 +314,14 @@ def test_what_cannot_be_asked_is_not_asked(command):
     assert bench.gossips() == []
 
 
-@pytest.mark.parametrize(("action", "complaint"), [
-    ("install", "key size must be 16, 24 or 32 bytes"), ("use", "Requested key is not in the keyring"), ("remove", ""),
-])
+@pytest.mark.parametrize(
+    ("action", "complaint"),
+    [
+        ("install", "key size must be 16, 24 or 32 bytes"),
+        ("use", "Requested key is not in the keyring"),
+        ("remove", ""),
+    ],
+)
 def test_a_key_of_no_size_is_asked_of_all_and_each_says_what_serf_says(action, complaint):
     bench = node(ONE)
     bench.asks(ChangeKeys(action, b"short"), 5)

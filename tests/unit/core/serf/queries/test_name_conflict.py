@@ -41,14 +41,18 @@ def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> N
     bench.runs_until(bench.now + 3.3)
 
 
-@pytest.mark.parametrize(("known", "stays"), [
-    ([OURS], True),
-    ([HIGHER], False),
-    ([OURS, OURS, HIGHER], True),
-    ([OURS, HIGHER], False),            # no majority
-    ([OURS, OURS, None, None], False),  # who does not know us does not vote for us
-    ([bytes(10) + b"\xff\xff" + OURS], True),
-], ids=str)
+@pytest.mark.parametrize(
+    ("known", "stays"),
+    [
+        ([OURS], True),
+        ([HIGHER], False),
+        ([OURS, OURS, HIGHER], True),
+        ([OURS, HIGHER], False),  # no majority
+        ([OURS, OURS, None, None], False),  # who does not know us does not vote for us
+        ([bytes(10) + b"\xff\xff" + OURS], True),
+    ],
+    ids=str,
+)
 def test_the_majority_decides(known, stays):
     bench = SerfBench()
     rival(bench)
@@ -106,7 +110,7 @@ def test_alone_with_a_rival_that_goes_by_itself_nobody_else_goes():
     bench = SerfBench()
     for _ in range(4):
         rival(bench, LOWER)
-        bench.runs_until(bench.now + 1.2)       # such a rival is gone once its vote of 3.2 s has ended
+        bench.runs_until(bench.now + 1.2)  # such a rival is gone once its vote of 3.2 s has ended
     bench.runs_until(bench.now + 3600.0)
     assert bench.takes(NameLost) == []
 
@@ -156,7 +160,7 @@ def test_a_rival_that_does_not_answer_is_asked_again_later(monkeypatch):
         rival(bench)
     bench.lower.pings_are_answered = True
     rival(bench)
-    assert bench.gossips() == []        # not at once
+    assert bench.gossips() == []  # not at once
     bench.runs_until(bench.now + PAUSE_S)
     rival(bench)
     assert len(bench.gossips()) == 1
@@ -176,6 +180,7 @@ def test_resolution_can_be_switched_off():
 
 
 # the voters
+
 
 def asked_about(bench: SerfBench, name: bytes) -> list[bytes]:
     record = bench.lower.members.get("bea")

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from gossipd.core.commands import Decline, QueryAnswer, QueryOutcome, Report, Respond, ScriptResult, StartQuery
-from gossipd.core.effects import Part, Reply
+from gossipd.core.effects import PartialResult, Reply
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.messages import (
     ACK_FLAG,
@@ -53,13 +53,15 @@ def sent_query(bench: SerfBench) -> QueryMessage:
     return decode(bench.gossips()[0])
 
 
-def answers(bench: SerfBench, query: QueryMessage, source: str, payload: bytes | None = None,
-            ack: bool = False) -> None:
+def answers(
+    bench: SerfBench, query: QueryMessage, source: str, payload: bytes | None = None, ack: bool = False
+) -> None:
     response = QueryResponse(query.ltime, query.id, source, ACK_FLAG if ack else 0, payload)
     bench.hears(encode_response(response))
 
 
 # answering
+
 
 def test_a_query_is_acked_before_anybody_answers_and_offered_to_users():
     bench = with_peers("bea")
@@ -68,21 +70,21 @@ def test_a_query_is_acked_before_anybody_answers_and_offered_to_users():
     assert bench.events() == [QueryEvent(1, "load", b"p", 1, "bea", bench.now + 1.0)]
 
 
-@pytest.mark.parametrize("may_answer", [True, False])
-def test_the_ack_says_whether_anybody_may_answer(may_answer):
+@pytest.mark.parametrize("may_respond", [True, False])
+def test_the_ack_says_whether_anybody_may_answer(may_respond):
     bench = with_peers("bea")
     asked = []
-    bench.serf.responder.may_answer = lambda query: asked.append(query) or may_answer
+    bench.serf.responder.may_respond = lambda query: asked.append(query) or may_respond
     bench.hears(query_of(bench, "bea", flags=ACK_FLAG))
-    assert bench.sends() == [(("127.0.47.2", 7946), QueryResponse(1, 7, "me", ACK_FLAG, None, not may_answer))]
+    assert bench.sends() == [(("127.0.47.2", 7946), QueryResponse(1, 7, "me", ACK_FLAG, None, not may_respond))]
     assert bench.events() == asked
-    bench.hears(query_of(bench, "bea", id=8))       # no ack is wanted
+    bench.hears(query_of(bench, "bea", id=8))  # no ack is wanted
     assert bench.sends() == [] and len(asked) == 1
 
 
 def test_internal_queries_are_answered_whoever_follows_the_others():
     bench = with_peers("bea")
-    bench.serf.responder.may_answer = lambda query: False
+    bench.serf.responder.may_respond = lambda query: False
     bench.hears(query_of(bench, "bea", flags=ACK_FLAG, name="_serf_list-keys"))
     assert [sent.no_answer for _, sent in bench.sends()] == [False, False]
 
@@ -127,8 +129,9 @@ def test_a_report_needs_nothing_but_the_token_so_that_a_restart_does_no_harm():
     (event,) = bench.events()
     again = with_peers("bea")
     again.asks(Report(event.token, ScriptResult(0, 5.0)))
-    assert again.sends() == [(("127.0.47.2", 7946), QueryResponse(1, 7, "me", 0, None, True,
-                                                                  result=ScriptResult(0, 5.0)))]
+    assert again.sends() == [
+        (("127.0.47.2", 7946), QueryResponse(1, 7, "me", 0, None, True, result=ScriptResult(0, 5.0)))
+    ]
     for token in b"", b"x", encode_leave(LeaveIntent(1, "a")):
         with pytest.raises(CommandError, match="no token of a query"):
             again.asks(Report(token))
@@ -273,6 +276,7 @@ def test_queries_of_one_time_are_bounded():
 
 # what strangers send
 
+
 @pytest.mark.parametrize("case", ["filter_of_zero_bytes", "addr_of_3_bytes"])
 def test_nothing_is_sent_for_a_query_that_cannot_be_answered(case):
     bench = SerfBench()
@@ -280,9 +284,22 @@ def test_nothing_is_sent_for_a_query_that_cannot_be_answered(case):
     assert bench.sends() == []
 
 
-@pytest.mark.parametrize("case", ["str8_and_bin_encodings", "bin_for_a_string_field", "unknown_extra_field",
-                                  "missing_fields", "trailing_bytes", "nil_string", "timeout_zero", "timeout_negative",
-                                  "addr_v4_mapped", "unknown_internal_query", "list_keys_with_empty_payload"])
+@pytest.mark.parametrize(
+    "case",
+    [
+        "str8_and_bin_encodings",
+        "bin_for_a_string_field",
+        "unknown_extra_field",
+        "missing_fields",
+        "trailing_bytes",
+        "nil_string",
+        "timeout_zero",
+        "timeout_negative",
+        "addr_v4_mapped",
+        "unknown_internal_query",
+        "list_keys_with_empty_payload",
+    ],
+)
 def test_what_the_reference_acks_is_acked(case):
     bench = SerfBench()
     assert bench.hears(ROBUSTNESS[case])
@@ -303,10 +320,11 @@ def test_answers_to_strangers_are_few():
         bench.hears(query_of(bench, "bea", ltime=ltime, addr=bytes([127, 0, 99, 9]), flags=ACK_FLAG))
     assert len(bench.sends()) == 50
     bench.hears(query_of(bench, "bea", ltime=201, flags=ACK_FLAG))
-    assert len(bench.sends()) == 1      # members are always answered
+    assert len(bench.sends()) == 1  # members are always answered
 
 
 # relays
+
 
 def test_answers_go_through_as_many_relays_as_were_asked_for():
     bench = with_peers("bea", "cal", "dan", "eve")
@@ -345,14 +363,18 @@ def test_a_relayed_answer_is_passed_on_untouched():
     assert [(sent.to, sent.data) for sent in bench.out] == [(("127.0.47.2", 7946), inner)]
 
 
-@pytest.mark.parametrize("relay", [
-    Relay(bytes([127, 0, 47, 2]), 7946, "bea", b"hello"),
-    Relay(bytes([127, 0, 47, 2]), 7946, "bea", b""),
-    Relay(bytes([127, 0, 47, 2]), 7946, "bea", encode_relay(Relay(bytes(4), 1, "bea", b"\x05\x80"))),
-    Relay(bytes([127, 0, 47, 99]), 7946, "bea", b"\x05\x80"),
-    Relay(bytes([127, 0, 47, 2]), 7947, "bea", b"\x05\x80"),
-    Relay(bytes([127, 0, 47]), 7946, "bea", b"\x05\x80"),
-], ids=["any bytes", "nothing", "a relay", "a stranger", "another port", "a short address"])
+@pytest.mark.parametrize(
+    "relay",
+    [
+        Relay(bytes([127, 0, 47, 2]), 7946, "bea", b"hello"),
+        Relay(bytes([127, 0, 47, 2]), 7946, "bea", b""),
+        Relay(bytes([127, 0, 47, 2]), 7946, "bea", encode_relay(Relay(bytes(4), 1, "bea", b"\x05\x80"))),
+        Relay(bytes([127, 0, 47, 99]), 7946, "bea", b"\x05\x80"),
+        Relay(bytes([127, 0, 47, 2]), 7947, "bea", b"\x05\x80"),
+        Relay(bytes([127, 0, 47]), 7946, "bea", b"\x05\x80"),
+    ],
+    ids=["any bytes", "nothing", "a relay", "a stranger", "another port", "a short address"],
+)
 def test_nothing_else_is_relayed(relay):
     bench = with_peers("bea")
     with pytest.raises(WireError):
@@ -371,18 +393,33 @@ def test_relaying_is_limited_in_rate():
 
 # asking
 
+
 def test_a_question_goes_out_with_our_address_and_answers_come_back_as_parts():
     bench = with_peers("bea", "cal")
-    bench.asks(StartQuery("load", b"p", nodes=["bea", "me"], tags={"role": "b"}, ack=True, relay_factor=1,
-                          timeout_s=2.0), 3)
+    bench.asks(
+        StartQuery("load", b"p", nodes=["bea", "me"], tags={"role": "b"}, ack=True, relay_factor=1, timeout_s=2.0), 3
+    )
     query = sent_query(bench)
-    assert query == QueryMessage(1, query.id, bytes([127, 0, 47, 1]), 7946, "me", "load", b"p", 2 * 10**9,
-                                 encode_filters(["bea", "me"], {"role": "b"}), ACK_FLAG, 1)
+    assert query == QueryMessage(
+        1,
+        query.id,
+        bytes([127, 0, 47, 1]),
+        7946,
+        "me",
+        "load",
+        b"p",
+        2 * 10**9,
+        encode_filters(["bea", "me"], {"role": "b"}),
+        ACK_FLAG,
+        1,
+    )
     assert 0 <= query.id < 1 << 31 and bench.serf.clocks.query.time == 2
     answers(bench, query, "bea", ack=True)
     answers(bench, query, "bea", b"0.5")
-    assert [part.value for part in bench.takes(Part)] == [QueryAnswer("bea", None, True, 1, query.id),
-                                                          QueryAnswer("bea", b"0.5", False, 1, query.id)]
+    assert [part.value for part in bench.takes(PartialResult)] == [
+        QueryAnswer("bea", None, True, 1, query.id),
+        QueryAnswer("bea", b"0.5", False, 1, query.id),
+    ]
     bench.runs_until(bench.now + 1.9)
     assert bench.replies() == []
     bench.runs_until(bench.now + 0.2)
@@ -393,8 +430,10 @@ def test_we_ack_and_answer_our_own_question_without_packets():
     bench = with_peers("bea")
     bench.asks(StartQuery("load", ack=True, relay_factor=1), 3)
     bench.asks(Respond(bench.events()[0].id, b"mine"), 4)
-    assert [(part.value.source, part.value.payload, part.value.ack) for part in bench.takes(Part)] == [
-        ("me", None, True), ("me", b"mine", False)]
+    assert [(part.value.source, part.value.payload, part.value.ack) for part in bench.takes(PartialResult)] == [
+        ("me", None, True),
+        ("me", b"mine", False),
+    ]
     assert bench.sends() == []
 
 
@@ -404,11 +443,11 @@ def test_repeated_late_foreign_and_unwanted_answers_are_dropped():
     query = sent_query(bench)
     answers(bench, query, "bea", b"1")
     answers(bench, query, "bea", b"2")
-    answers(bench, query, "bea", ack=True)          # nobody asked for acks
+    answers(bench, query, "bea", ack=True)  # nobody asked for acks
     answers(bench, QueryMessage(1, query.id + 1, b"", 0, "", "", None, 0), "cal", b"3")
     bench.runs_until(bench.now + 1.0)
     answers(bench, query, "cal", b"4")
-    assert [part.value.payload for part in bench.takes(Part)] == [b"1"]
+    assert [part.value.payload for part in bench.takes(PartialResult)] == [b"1"]
 
 
 def test_forged_names_cannot_fill_the_memory():
@@ -417,7 +456,7 @@ def test_forged_names_cannot_fill_the_memory():
     query = sent_query(bench)
     for number in range(500):
         answers(bench, query, f"forged{number}", b"x")
-    assert len(bench.takes(Part)) == 64
+    assert len(bench.takes(PartialResult)) == 64
 
 
 @pytest.mark.parametrize(("members", "timeout_s"), [(1, 3.2), (9, 3.2), (10, 6.4), (99, 6.4), (100, 9.6)])
@@ -451,10 +490,10 @@ def test_an_early_question_does_not_wait_for_who_says_that_nobody_will_answer():
     bench.hears(encode_response(QueryResponse(query.ltime, query.id, "cal", ACK_FLAG, None, True)))
     bench.runs_until(bench.now + 0.1)
     assert bench.replies() == []
-    bench.hears(encode_response(QueryResponse(query.ltime, query.id, "bea", ACK_FLAG, None, True)))     # after all
+    bench.hears(encode_response(QueryResponse(query.ltime, query.id, "bea", ACK_FLAG, None, True)))  # after all
     bench.runs_until(bench.now)
     assert bench.replies() == [Reply(3, QueryOutcome(["bea", "cal"], [], []))]
-    assert [part.value.source for part in bench.takes(Part)] == ["bea", "cal"]
+    assert [part.value.source for part in bench.takes(PartialResult)] == ["bea", "cal"]
 
 
 def test_who_wants_results_waits_as_long_as_scripts_run_and_for_nobody_else():
@@ -462,8 +501,8 @@ def test_who_wants_results_waits_as_long_as_scripts_run_and_for_nobody_else():
     bench.asks(StartQuery("load", ack=True, early=True, results=True, nodes=["bea", "cal", "dan", "eve"]), 3)
     query = sent_query(bench)
     assert query.results
-    answers(bench, query, "cal", ack=True)      # runs Serf
-    bench.hears(encode_response(QueryResponse(query.ltime, query.id, "eve", ACK_FLAG, None, True)))     # no handler
+    answers(bench, query, "cal", ack=True)  # runs Serf
+    bench.hears(encode_response(QueryResponse(query.ltime, query.id, "eve", ACK_FLAG, None, True)))  # no handler
     began = bench.now
     while bench.now < began + 30.0:
         for name in ("bea", "dan") if bench.now < began + 10.0 else ("bea",):
@@ -474,11 +513,12 @@ def test_who_wants_results_waits_as_long_as_scripts_run_and_for_nobody_else():
     bench.hears(encode_response(end))
     bench.runs_until(bench.now + 2.0)
     assert bench.replies() == [Reply(3, QueryOutcome(["cal", "eve", "bea", "dan"], [], []))]
-    parts = [part.value for part in bench.takes(Part)]
+    parts = [part.value for part in bench.takes(PartialResult)]
     assert [part.source for part in parts if part.running] == ["bea", "dan"]
     assert [part.source for part in parts if part.declined] == ["eve"]
     assert [(part.source, part.payload, part.result) for part in parts if part.result] == [
-        ("bea", b"1", ScriptResult(0, 30.0))]
+        ("bea", b"1", ScriptResult(0, 30.0))
+    ]
 
 
 def test_the_response_of_a_client_does_not_end_the_wait_for_scripts_on_the_same_member():
@@ -504,7 +544,7 @@ def test_a_node_that_restarted_gets_the_results_that_its_query_still_misses():
     bench.hears(encode_response(QueryResponse(4, 7, "bea", 0, b"v2", True, False, ScriptResult(0, 30.0))))
     bench.runs_until(bench.now + 1.0)
     assert bench.replies() == [Reply(3, QueryOutcome([], [], []))]
-    assert [(part.value.source, part.value.payload) for part in bench.takes(Part)] == [("bea", b"v2")]
+    assert [(part.value.source, part.value.payload) for part in bench.takes(PartialResult)] == [("bea", b"v2")]
     bench.asks(StartQuery("next"))
     assert sent_query(bench).ltime > 4
 
@@ -550,14 +590,17 @@ def test_an_early_question_to_nobody_is_over_at_once():
     assert bench.replies() == [Reply(3, QueryOutcome([], [], []))]
 
 
-@pytest.mark.parametrize("tags", [{"role": r"\p{Garay}"}, {"role": "b{1000}?" * 11}, {f"t{n}": "" for n in range(9)}],
-                         ids=["another engine's", "too large", "too many"])
+@pytest.mark.parametrize(
+    "tags",
+    [{"role": r"\p{Garay}"}, {"role": "b{1000}?" * 11}, {f"t{n}": "" for n in range(9)}],
+    ids=["another engine's", "too large", "too many"],
+)
 def test_an_early_question_that_only_others_may_understand_lasts_until_its_deadline(tags):
     bench = with_peers("bea")
     bench.asks(StartQuery("load", tags=tags, early=True, timeout_s=1.0), 3)
     answers(bench, sent_query(bench), "bea", b"1")
     bench.runs_until(bench.now + 0.9)
-    assert bench.replies() == [] and len(bench.takes(Part)) == 1
+    assert bench.replies() == [] and len(bench.takes(PartialResult)) == 1
     bench.runs_until(bench.now + 0.2)
     assert bench.replies() == [Reply(3, QueryOutcome([], ["bea"], None))]
 
@@ -590,13 +633,17 @@ def test_an_early_question_waits_for_who_is_leaving_until_it_has_gone():
     assert bench.replies() == [Reply(3, QueryOutcome([], ["bea"], ["cal"]))]
 
 
-@pytest.mark.parametrize(("command", "settings", "complaint"), [
-    (StartQuery("q", bytes(1024)), {}, "^query exceeds limit of 1024 bytes$"),
-    (StartQuery("q"), {"protocol": 3}, "^Feature not supported$"),
-    (StartQuery("_serf_list-keys"), {}, "cannot contain the '_serf_' prefix"),
-    (StartQuery("_serf_ping", b"x"), {}, "cannot contain the '_serf_' prefix"),
-    (StartQuery("q", relay_factor=256), {}, "relay factor"),
-], ids=["too large", "old protocol", "internal", "ping with payload", "relay factor"])
+@pytest.mark.parametrize(
+    ("command", "settings", "complaint"),
+    [
+        (StartQuery("q", bytes(1024)), {}, "^query exceeds limit of 1024 bytes$"),
+        (StartQuery("q"), {"protocol": 3}, "^Feature not supported$"),
+        (StartQuery("_serf_list-keys"), {}, "cannot contain the '_serf_' prefix"),
+        (StartQuery("_serf_ping", b"x"), {}, "cannot contain the '_serf_' prefix"),
+        (StartQuery("q", relay_factor=256), {}, "relay factor"),
+    ],
+    ids=["too large", "old protocol", "internal", "ping with payload", "relay factor"],
+)
 def test_questions_that_cannot_be_asked(command, settings, complaint):
     bench = SerfBench(**settings)
     with pytest.raises(CommandError, match=complaint):
