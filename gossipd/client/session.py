@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from gossipd.client.calls import ClientError
 from gossipd.client.msgpack import NOTHING, Reader, pack
+from gossipd.cpython import deque
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing these would take longer than the call
-    from collections import deque
     from collections.abc import Callable
 
     from gossipd.client.calls import Body, T
-else:
-    from _collections import deque
 
 WAITING_MAX = 1 << 16
 """Records that wait in a stream while others use the connection; further ones are dropped. They may be 1 KB each."""

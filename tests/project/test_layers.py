@@ -20,6 +20,7 @@ MODULES = {
 
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # folder or file of gossipd/ -> those below it
+    "cpython": (),
     "errors": (),
     "paths": ("errors",),
     "re2": ("errors",),
@@ -28,11 +29,11 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "msgpack_reader": (),
     "core": ("errors", "text", "re2"),
     "config": ("errors", "paths", "core"),
-    "client": ("errors", "text", "paths", "msgpack_reader", "re2"),
+    "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2"),
     "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config"),
-    "ctl": ("errors", "text", "paths", "re2", "panic_threshold", "config", "client"),
+    "ctl": ("cpython", "errors", "text", "paths", "re2", "panic_threshold", "config", "client"),
     "trioclient": ("client",),
-    "serfcli": ("errors", "text", "client", "config", "core", "daemon"),
+    "serfcli": ("cpython", "errors", "text", "client", "config", "core", "daemon"),
     "__main__": ("daemon", "serfcli"),
     "": (),
 }

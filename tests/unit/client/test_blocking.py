@@ -141,7 +141,7 @@ def test_a_name_that_is_not_looked_up_in_time_is_timed_out(monkeypatch):
         stuck.wait(30.0)
         raise socket.gaierror(socket.EAI_AGAIN, "too late")
 
-    monkeypatch.setattr(blocking._socket, "getaddrinfo", slow)
+    monkeypatch.setattr(blocking.socket, "getaddrinfo", slow)
     with pytest.raises(TimedOut, match=r"no reply from db1\.example:7373 within 0\.05 s"):
         Client("db1.example:7373", timeout_s=0.05)
     stuck.set()
