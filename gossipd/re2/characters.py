@@ -1,7 +1,7 @@
-"""What Go knows about characters: Unicode's classes, and which characters differ only in case.
+"""Unicode classes and case folding, as Go's regexp package defines them.
 
-Python's own data would not do: it has no scripts and no simple case folding, and its version of Unicode changes with
-Python's. Each table is decoded once, when an expression first needs it, which takes about 2 ms at most.
+Python's own data is not enough: it has no scripts and no simple case folding, and its Unicode version changes with
+Python's. Each table is decoded when an expression first needs it, which takes at most about 2 ms.
 """
 
 from __future__ import annotations
@@ -13,19 +13,24 @@ from itertools import accumulate
 
 
 def unicode_class(name: str) -> Callable[[str], bool] | None:
-    """Whether a character is in the general category or script `name`, or in "Any". None if there is no such class."""
+    """Return a predicate for the characters in the general category or script `name`, or in the class "Any".
+
+    Returns None if there is no such class.
+    """
     tables = _known_classes().get(name)
     return None if tables is None else _predicate(tables)
 
 
 def case_forms(c: str) -> str:
-    """All characters that simple case folding makes equal to `c`, itself included: four at most."""
+    """Return all characters that equal `c` under simple case folding, including `c`. There are at most four."""
     return _case_groups().get(c, c)
 
 
 @cache
 def _known_classes() -> dict[str, tuple[str, ...]]:
-    """For each name, the tables of which the class consists. `L` consists of `Lu`, `Ll` and so on."""
+    """Return the encoded tables that make up each class, by name. For example, `L` consists of `Lu`, `Ll` and
+    others.
+    """
     from gossipd.re2.unicode_tables import CATEGORIES, SCRIPTS
 
     known: dict[str, tuple[str, ...]] = {"Any": ("0 110000",)}
@@ -37,13 +42,15 @@ def _known_classes() -> dict[str, tuple[str, ...]]:
 
 @cache
 def _predicate(tables: tuple[str, ...]) -> Callable[[str], bool]:
-    """The tables do not overlap, so a character is in one of them if an odd number of edges lies at or below it."""
+    """Decode `tables`, and return a predicate for the characters that are in any of them."""
+    # The tables do not overlap, so a character is in one of them if an odd number of range edges is at or below it.
     edges = sorted(edge for table in tables for edge in accumulate(int(length, 16) for length in table.split()))
     return lambda c: bisect_right(edges, ord(c)) % 2 == 1
 
 
 @cache
 def _case_groups() -> dict[str, str]:
+    """Return a map from each character that has other case forms to a string of all its forms."""
     from gossipd.re2.unicode_tables import FOLDS
 
     by_target: dict[str, str] = {}

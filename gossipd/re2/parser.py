@@ -1,4 +1,4 @@
-"""Compiler of regular expressions as Go's regexp package reads them (RE2 syntax): from text to what `machine` runs."""
+"""Compiles a regular expression in the syntax of Go's regexp package (RE2) into the program that `machine.py` runs."""
 
 from __future__ import annotations
 
@@ -10,45 +10,68 @@ from gossipd.errors import GossipdError
 from gossipd.re2.characters import case_forms, unicode_class
 
 PATTERN_CHARS_MAX = 4096
-REPEAT_MAX = 1000  # Go's limit, for nested repeats their product
-DEPTH_MAX = 1000  # Go's limit for the levels of an expression, see `Part`
-FOLD_WORK = 4  # how much more a character costs where case is ignored
-EMIT_WORK = 1  # steps that compiling an instruction costs
+"""The longest expression that is accepted."""
+REPEAT_MAX = 1000
+"""Go's limit on a repeat count, and on the product of nested counts."""
+DEPTH_MAX = 1000
+"""Go's limit on the nesting of an expression. See `Part.depth`."""
+FOLD_WORK = 4
+"""The factor by which testing a character costs more when case is ignored."""
+EMIT_WORK = 1
+"""The steps charged for each instruction that a repetition copies."""
+UNBOUNDED = -1
+"""The maximum count of a repetition that has none, such as `*`."""
 
 
 class RegexError(GossipdError):
-    """The expression is invalid, or takes too much work. The text is for users."""
+    """The expression is invalid or takes too much work. The text is meant for users."""
 
 
 Predicate = Callable[[str], object]
 CHAR, SPLIT, JUMP, ASSERT, MATCH = range(5)
 Instruction = tuple[int, Any, Any]
-"""(CHAR, predicate, work) (SPLIT, way, way) (JUMP, way, -) (ASSERT, kind, -) (MATCH, -, -). A way leads so many
-instructions ahead, so a part of a program can be copied."""
+"""One instruction of a program: an opcode and two operands.
+
+    (CHAR, predicate, cost)     consume a character that the predicate accepts; testing it costs `cost` steps
+    (SPLIT, offset, offset)     continue at both targets
+    (JUMP, offset, None)        continue at the target
+    (ASSERT, assertion, None)   continue only if the zero-width assertion holds
+    (MATCH, None, None)         report a match
+
+Offsets are relative to their instruction, so a part of a program can be copied or moved unchanged.
+"""
 
 
 class Part(NamedTuple):
-    """What the parser remembers of a subexpression that it has compiled."""
+    """The summary of a subexpression that has been compiled."""
 
     start: int  # the index of its first instruction
-    repeats: int = 1  # the largest product of nested counts in it
+    repeats: int = 1  # the largest product of nested repeat counts in it
     depth: int = 1  # each capturing group, repetition, sequence and alternation adds a level
 
 
 class _Group:
-    """A group whose end has not been read yet. The whole expression is one too."""
+    """A group whose closing parenthesis has not been read yet. The whole expression counts as a group too."""
 
     __slots__ = ("captures", "outer_flags", "branch_start", "parts", "branches")
 
     def __init__(self, start: int, captures: bool, outer_flags: tuple[bool, bool, bool]) -> None:
-        self.captures, self.outer_flags = captures, outer_flags
-        self.branch_start = start  # of the alternative that is being read
-        self.parts: list[Part] = []  # of that alternative
-        self.branches: list[Part] = []  # the alternatives before it
+        self.captures = captures
+        self.outer_flags = outer_flags  # the flags i, m and s to restore at the end of the group
+        self.branch_start = start  # the index of the first instruction of the current alternative
+        self.parts: list[Part] = []  # the parts of the current alternative
+        self.branches: list[Part] = []  # the earlier alternatives
 
 
-BEGIN_TEXT, END_TEXT, BEGIN_LINE, END_LINE, WORD_EDGE, NO_WORD_EDGE = "A", "z", "^", "$", "b", "B"
+# The zero-width assertions. Each value is the character that denotes it in an expression, such as the A of \A.
+BEGIN_TEXT = "A"
+END_TEXT = "z"
+BEGIN_LINE = "^"
+END_LINE = "$"
+WORD_EDGE = "b"
+NO_WORD_EDGE = "B"
 
+# The characters of the named classes, such as \d and [:alpha:], in the syntax of a character class.
 _PERL = {"d": "0-9", "s": "\t\n\f\r ", "w": "0-9A-Za-z_"}
 _POSIX = {
     "alnum": "0-9A-Za-z",
@@ -67,213 +90,271 @@ _POSIX = {
     "xdigit": "0-9A-Fa-f",
 }
 _COUNTS = re.compile(r"\{(0|[1-9][0-9]*)(?:(,)(0|[1-9][0-9]*)?)?\}")
-_FLAGS = re.compile(r"([imsU]*)(?:-([imsU]+))?([:)])")  # U swaps greedy and lazy
+# The flag U swaps greedy and lazy repetition, which does not affect whether a text matches.
+_FLAGS = re.compile(r"([imsU]*)(?:-([imsU]+))?([:)])")
 _ESCAPES = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 
 
-def _spans(text: str) -> Predicate:
-    """A predicate for one of the classes above."""
+def _ascii_class(text: str) -> Predicate:
+    """Return a predicate for the characters and ranges in `text`, which is a value of _PERL or _POSIX."""
     return re.compile(f"[{text}]").match
 
 
 def _not(inner: Predicate) -> Predicate:
+    """Return the negation of the predicate `inner`."""
     return lambda c: not inner(c)
 
 
-def _folded(inner: Predicate) -> Predicate:
-    """`inner` for any case of a character."""
+def _ignoring_case(inner: Predicate) -> Predicate:
+    """Return a predicate that accepts a character if `inner` accepts any of its case forms."""
     return lambda c: any(map(inner, case_forms(c)))
 
 
 class Parser:
-    """Reads the pattern from left to right; the flags i, m and s are those in force at this point.
+    """Compiles one pattern in a single pass from left to right.
 
-    There is one program, and the operand of a repetition is always at its end. So nothing is copied for a group, and
-    open groups are on a stack of their own: Go allows more of them than Python allows calls.
+    All instructions are appended to one program, and the operand of a repetition is always at its end, so a group needs
+    no copying. Open groups are kept on an explicit stack, because Go allows deeper nesting than Python's recursion
+    limit.
+
+    `spend(steps)` charges the work budget, and raises RegexError when it runs out. `size_max` limits the number of
+    instructions.
     """
 
     def __init__(self, pattern: str, spend: Callable[[int], None], size_max: int) -> None:
-        """`spend(steps)` raises RegexError if the expression takes too much work; `size_max`: instructions."""
         if len(pattern) > PATTERN_CHARS_MAX:
             raise RegexError(f"expression longer than {PATTERN_CHARS_MAX} characters")
         if any("\ud800" <= c <= "\udfff" for c in pattern):
-            raise RegexError("expression is not UTF-8")
-        self._pattern, self._spend, self._size_max, self._at = pattern, spend, size_max, 0
-        self._fold = self._multiline = self._dot_all = False
+            raise RegexError("expression is not valid UTF-8")
+        self._pattern = pattern
+        self._spend = spend
+        self._size_max = size_max
+        self._position = 0
+        # The flags i, m and s that are in effect at the current position.
+        self._ignore_case = False
+        self._multiline = False
+        self._dot_all = False
         self._program: list[Instruction] = []
         self._groups: list[_Group] = []
 
     def parse(self) -> list[Instruction]:
+        """Compile the pattern, and return its program. Raises RegexError."""
         self._begin_group(captures=False)
-        while self._at < len(self._pattern):
-            if (span := self._repeat()) is not None:
-                self._repeat_last_part(*span)
+        while self._position < len(self._pattern):
+            if (counts := self._parse_repeat_operator()) is not None:
+                self._repeat_last_part(*counts)
             else:
-                self._token()
+                self._parse_token()
         if len(self._groups) > 1:
             raise RegexError("missing closing )")
         self._end_group()
         self._check_size(0)
         return [*self._program, (MATCH, None, None)]
 
-    def _peek(self, what: str) -> bool:
-        return self._pattern.startswith(what, self._at)
+    def _peek(self, text: str) -> bool:
+        """Return True if `text` comes next in the pattern."""
+        return self._pattern.startswith(text, self._position)
 
-    def _take(self, what: str) -> bool:
-        if self._peek(what):
-            self._at += len(what)
+    def _accept(self, text: str) -> bool:
+        """Consume `text` if it comes next, and return whether it did."""
+        if self._peek(text):
+            self._position += len(text)
             return True
         return False
 
-    def _next(self) -> str:
-        if self._at >= len(self._pattern):
-            raise RegexError("expression ends too early")
-        self._at += 1
-        return self._pattern[self._at - 1]
+    def _next_char(self) -> str:
+        """Consume and return one character. Raises RegexError at the end of the pattern."""
+        if self._position >= len(self._pattern):
+            raise RegexError("unexpected end of expression")
+        self._position += 1
+        return self._pattern[self._position - 1]
 
-    def _until(self, end: str, what: str) -> str:
-        stop = self._pattern.find(end, self._at)
+    def _read_until(self, end: str, construct: str) -> str:
+        """Consume the pattern through the next `end`, and return the text before it.
+
+        Raises RegexError, which names the unterminated `construct`, if there is no `end`.
+        """
+        stop = self._pattern.find(end, self._position)
         if stop < 0:
-            raise RegexError(f"missing {end} after {what}")
-        text, self._at = self._pattern[self._at : stop], stop + len(end)
+            raise RegexError(f"missing {end} after {construct}")
+        text = self._pattern[self._position : stop]
+        self._position = stop + len(end)
         return text
 
-    def _check_size(self, more: int) -> None:
-        if len(self._program) + more >= self._size_max:
+    def _check_size(self, added: int) -> None:
+        """Raise RegexError unless the program has room for `added` more instructions and the final MATCH."""
+        if len(self._program) + added >= self._size_max:
             raise RegexError("expression too large")
 
-    def _token(self) -> None:
-        """Compile anything but a repetition operator."""
-        c = self._next()
+    def _parse_token(self) -> None:
+        """Consume and compile the next token, which must not be a repetition operator."""
+        c = self._next_char()
         if c == "(":
-            self._open()
+            self._parse_group_start()
         elif c == "|":
             self._next_branch()
         elif c == ")":
             if len(self._groups) == 1:
                 raise RegexError("unexpected )")
-            whole = self._end_group()
-            self._groups[-1].parts.append(whole)
-        elif c == "\\" and self._take("Q"):
-            quoted, end, _ = self._pattern[self._at :].partition("\\E")  # the end is optional
-            self._at += len(quoted) + len(end)
-            for one in quoted:
-                self._add(self._literal(one))
+            group = self._end_group()
+            self._groups[-1].parts.append(group)
+        elif c == "\\" and self._accept("Q"):
+            quoted, end, _ = self._pattern[self._position :].partition("\\E")  # \E is optional
+            self._position += len(quoted) + len(end)
+            for character in quoted:
+                self._emit(self._literal(character))
         else:
-            self._add(self._atom(c))
+            self._emit(self._parse_atom(c))
 
-    def _add(self, instruction: Instruction) -> None:
+    def _emit(self, instruction: Instruction) -> None:
+        """Append one instruction to the program, as a new part of the current alternative."""
         self._groups[-1].parts.append(Part(len(self._program)))
         self._program.append(instruction)
 
     # groups and alternatives
 
-    def _open(self) -> None:
-        """After `(`. Flags without a colon begin no group, and hold until the enclosing group ends."""
-        if self._take("?P<"):
-            name = self._until(">", "group name")  # Go allows the same name twice
+    def _parse_group_start(self) -> None:
+        """Parse what follows an opening parenthesis: the start of a group, or a change of flags."""
+        if self._accept("?P<"):
+            name = self._read_until(">", "group name")  # Go allows the same name twice
             if not (name.isascii() and name.replace("_", "a").isalnum()):
                 raise RegexError("invalid named capture")
-        elif self._take("?"):
+        elif self._accept("?"):
             self._set_flags()
             return
         self._begin_group(captures=True)
 
     def _set_flags(self) -> None:
-        found = _FLAGS.match(self._pattern, self._at)
-        if not found:
+        """Parse the flags after `(?`, and apply them.
+
+        `(?i:` opens a non-capturing group with those flags. `(?i)` only sets them for the rest of the current group.
+        """
+        match = _FLAGS.match(self._pattern, self._position)
+        if not match:
             raise RegexError("invalid or unsupported Perl syntax")
-        self._at = found.end()
-        if found[3] == ":":
+        self._position = match.end()
+        flags_to_set, flags_to_clear, terminator = match.groups(default="")
+        if terminator == ":":
             self._begin_group(captures=False)
-        for flags, on in ((found[1], True), (found[2] or "", False)):
-            self._fold = on if "i" in flags else self._fold
-            self._multiline = on if "m" in flags else self._multiline
-            self._dot_all = on if "s" in flags else self._dot_all
+        for flags, enabled in ((flags_to_set, True), (flags_to_clear, False)):
+            if "i" in flags:
+                self._ignore_case = enabled
+            if "m" in flags:
+                self._multiline = enabled
+            if "s" in flags:
+                self._dot_all = enabled
 
     def _begin_group(self, captures: bool) -> None:
-        self._groups.append(_Group(len(self._program), captures, (self._fold, self._multiline, self._dot_all)))
+        """Open a group at the end of the program, and save the current flags for `_end_group`."""
+        self._groups.append(_Group(len(self._program), captures, (self._ignore_case, self._multiline, self._dot_all)))
 
     def _next_branch(self) -> None:
-        group, program = self._groups[-1], self._program
+        """Finish the current alternative at a `|`, and start the next one."""
+        group = self._groups[-1]
+        program = self._program
         program.insert(group.branch_start, (SPLIT, 1, len(program) - group.branch_start + 2))
-        program.append((JUMP, None, None))  # `_end_group` knows where it leads
-        group.branches.append(_joined(group.branch_start, group.parts))
-        group.branch_start, group.parts = len(program), []
+        program.append((JUMP, None, None))  # `_end_group` fills in the target
+        group.branches.append(_combine(group.branch_start, group.parts))
+        group.branch_start = len(program)
+        group.parts = []
 
     def _end_group(self) -> Part:
-        group, program = self._groups.pop(), self._program
-        self._fold, self._multiline, self._dot_all = group.outer_flags
-        branches = [*group.branches, _joined(group.branch_start, group.parts)]
+        """Close the innermost group, point the jumps of its alternatives at its end, and return its summary."""
+        group = self._groups.pop()
+        program = self._program
+        self._ignore_case, self._multiline, self._dot_all = group.outer_flags
+        branches = [*group.branches, _combine(group.branch_start, group.parts)]
         for branch in branches[1:]:
             jump = branch.start - 1
             program[jump] = JUMP, len(program) - jump, None
-        start, repeats, depth = _joined(branches[0].start, branches)
-        return _checked(Part(start, repeats, depth + group.captures))
+        start, repeats, depth = _combine(branches[0].start, branches)
+        if group.captures:
+            depth += 1
+        return _check_limits(Part(start, repeats, depth))
 
     # repetitions
 
-    def _repeat_last_part(self, least: int, most: int) -> None:
-        """After an operator. `(?i)` and `\\Q\\E` are no parts, so an operator after them repeats what came before."""
+    def _repeat_last_part(self, min_count: int, max_count: int) -> None:
+        r"""Apply a repetition operator, which has just been consumed, to the part before it.
+
+        `(?i)` and an empty `\Q\E` are not parts, so an operator after them repeats what precedes them.
+        """
         parts = self._groups[-1].parts
         if not parts:
             raise RegexError("missing argument to repetition operator")
-        self._take("?")  # lazy: whether something matches does not depend on it
-        if self._repeat() is not None:
+        self._accept("?")  # laziness does not affect whether a text matches
+        if self._parse_repeat_operator() is not None:
             raise RegexError("invalid nested repetition operator")
         start, repeats, depth = parts[-1]
-        parts[-1] = _checked(Part(start, repeats * max(1, least, most) if most else 1, depth + 1))
-        self._emit_repetition(start, least, most)
+        repeats = repeats * max(1, min_count, max_count) if max_count else 1
+        parts[-1] = _check_limits(Part(start, repeats, depth + 1))
+        self._emit_repetition(start, min_count, max_count)
 
-    def _emit_repetition(self, start: int, least: int, most: int) -> None:
-        """The operand is the program from `start` on, and stays there as the first copy. `most` is -1 for no limit."""
+    def _emit_repetition(self, start: int, min_count: int, max_count: int) -> None:
+        """Rewrite the instructions from index `start` on so that they match `min_count` to `max_count` times.
+
+        `max_count` may be UNBOUNDED. The existing instructions stay in place as the first copy.
+        """
         program = self._program
-        if most == 0:
+        if max_count == 0:
             del program[start:]
             return
-        size, copies = len(program) - start, max(1, least, most)
+        size = len(program) - start
+        copies = max(1, min_count, max_count)
         if copies > 1:
             self._spend(EMIT_WORK * (size + 1) * copies)
             self._check_size(size * (copies - 1))
             operand = program[start:]
-            program += operand * (least - 1)
-            for left in range(most - max(1, least), 0, -1):
-                program += [(SPLIT, 1, (size + 1) * left), *operand]
-        if most < 0:
+            program += operand * (min_count - 1)
+            for optional_copies in range(max_count - max(1, min_count), 0, -1):
+                program += [(SPLIT, 1, (size + 1) * optional_copies), *operand]
+        if max_count == UNBOUNDED:
             program.append((SPLIT, -size, 1))
-        if least == 0:
+        if min_count == 0:
             program.insert(start, (SPLIT, 1, len(program) - start + 1))
 
-    def _repeat(self) -> tuple[int, int] | None:
-        """Take one of * + ? {n} {n,} {n,m}. Other braces are literal, also those around a number like 01."""
-        if self._take("*"):
-            return 0, -1
-        if self._take("+"):
-            return 1, -1
-        if self._take("?"):
+    def _parse_repeat_operator(self) -> tuple[int, int] | None:
+        """Consume one of `* + ? {n} {n,} {n,m}`, and return its minimum and maximum count, or None if none is next."""
+        if self._accept("*"):
+            return 0, UNBOUNDED
+        if self._accept("+"):
+            return 1, UNBOUNDED
+        if self._accept("?"):
             return 0, 1
-        return self._counted()
+        return self._parse_repeat_counts()
 
-    def _counted(self) -> tuple[int, int] | None:
-        found = _COUNTS.match(self._pattern, self._at)
-        if not found:
+    def _parse_repeat_counts(self) -> tuple[int, int] | None:
+        """Consume `{n}`, `{n,}` or `{n,m}`, and return its minimum and maximum count, or None if none is next.
+
+        Any other braces are literal text, including those around a number with a leading zero.
+        """
+        match = _COUNTS.match(self._pattern, self._position)
+        if not match:
             return None
-        self._at = found.end()
-        low, comma, high = found.groups()
-        least = int(low[:5])
-        most = least if not comma else int(high[:5]) if high else -1
-        if max(least, most) > REPEAT_MAX or 0 <= most < least:
+        self._position = match.end()
+        low, comma, high = match.groups()
+        # Five digits are enough to exceed REPEAT_MAX, so a longer number need not be converted in full.
+        min_count = int(low[:5])
+        if not comma:
+            max_count = min_count
+        elif high:
+            max_count = int(high[:5])
+        else:
+            max_count = UNBOUNDED
+        if max(min_count, max_count) > REPEAT_MAX or 0 <= max_count < min_count:
             raise RegexError("invalid repeat count")
-        return least, most
+        return min_count, max_count
 
     # single characters and assertions
 
-    def _atom(self, c: str) -> Instruction:
-        """What begins with `c`, which has been taken."""
+    def _parse_atom(self, c: str) -> Instruction:
+        """Return the instruction for the character, class or assertion that begins with `c`, which has been
+        consumed.
+        """
         if c == "[":
-            return self._char_class()
+            return self._parse_bracket_class()
         if c == "\\":
-            return self._escape()
+            return self._parse_escape()
         if c == "^":
             return ASSERT, BEGIN_LINE if self._multiline else BEGIN_TEXT, None
         if c == "$":
@@ -283,111 +364,128 @@ class Parser:
         return self._literal(c)
 
     def _literal(self, c: str) -> Instruction:
-        return CHAR, self._cased(lambda other: other == c), self._work(1)
+        """Return the instruction that matches the character `c`, in any case if the flag i is set."""
+        return CHAR, self._apply_case_flag(lambda other: other == c), self._test_cost(1)
 
-    def _escape(self) -> Instruction:
+    def _parse_escape(self) -> Instruction:
+        """Parse what follows a backslash outside brackets, and return its instruction."""
         for kind in (BEGIN_TEXT, END_TEXT, WORD_EDGE, NO_WORD_EDGE):
-            if self._take(kind):
+            if self._accept(kind):
                 return ASSERT, kind, None
-        predicate = self._escaped_class()
-        return self._literal(self._escaped_char()) if predicate is None else (CHAR, predicate, self._work(1))
+        predicate = self._parse_escaped_class()
+        if predicate is None:
+            return self._literal(self._parse_escaped_char())
+        return CHAR, predicate, self._test_cost(1)
 
-    def _escaped_class(self) -> Predicate | None:
-        """After a backslash: \\d, \\pL and their like, or None without taking anything."""
-        c = self._pattern[self._at : self._at + 1]
+    def _parse_escaped_class(self) -> Predicate | None:
+        r"""Parse a class such as `\d` or `\pL` after its backslash, and return its predicate.
+
+        Returns None, and consumes nothing, if the escape sequence is not a class.
+        """
+        c = self._pattern[self._position : self._position + 1]
         if c and c in "dswDSW":
-            self._at += 1
-            spans = _spans(_PERL[c.lower()])
-            return self._cased(spans) if c.islower() else _not(self._cased(spans))
+            self._position += 1
+            spans = _ascii_class(_PERL[c.lower()])
+            return self._apply_case_flag(spans) if c.islower() else _not(self._apply_case_flag(spans))
         if c and c in "pP":
-            self._at += 1
-            return self._property(negated=c == "P")
+            self._position += 1
+            return self._parse_unicode_class(negated=c == "P")
         return None
 
-    def _property(self, negated: bool) -> Predicate:
-        name = self._until("}", "\\p{") if self._take("{") else self._next()
+    def _parse_unicode_class(self, negated: bool) -> Predicate:
+        r"""Parse the name of a Unicode class after `\p` or `\P`, and return its predicate."""
+        name = self._read_until("}", "\\p{") if self._accept("{") else self._next_char()
         if name.startswith("^"):
-            name, negated = name[1:], not negated
+            name = name[1:]
+            negated = not negated
         members = unicode_class(name)
         if members is None:
             raise RegexError(f"unknown character class {name!r}")
-        predicate = self._cased(members)
+        predicate = self._apply_case_flag(members)
         return _not(predicate) if negated else predicate
 
-    def _cased(self, predicate: Predicate) -> Predicate:
-        return _folded(predicate) if self._fold else predicate
+    def _apply_case_flag(self, predicate: Predicate) -> Predicate:
+        """Return `predicate`, made case-insensitive if the flag i is set."""
+        return _ignoring_case(predicate) if self._ignore_case else predicate
 
-    def _escaped_char(self) -> str:
-        """After a backslash: the one character meant."""
-        c = self._next()
+    def _parse_escaped_char(self) -> str:
+        """Parse an escape sequence after its backslash, and return the single character that it stands for."""
+        c = self._next_char()
         if c in _ESCAPES:
             return _ESCAPES[c]
         if c == "x":
-            digits = self._until("}", "\\x{") if self._take("{") else self._next() + self._next()
+            digits = self._read_until("}", "\\x{") if self._accept("{") else self._next_char() + self._next_char()
             return _code_point(digits, 16)
-        if c == "0" or (c in "1234567" and self._pattern[self._at : self._at + 1] in tuple("01234567")):
+        if c == "0" or (c in "1234567" and self._pattern[self._position : self._position + 1] in tuple("01234567")):
             digits = c
-            while len(digits) < 3 and self._pattern[self._at : self._at + 1] in tuple("01234567"):
-                digits += self._next()
+            while len(digits) < 3 and self._pattern[self._position : self._position + 1] in tuple("01234567"):
+                digits += self._next_char()
             return _code_point(digits, 8)
         if c.isascii() and not c.isalnum():
             return c
         raise RegexError(f"invalid escape sequence: backslash and {c!r}")
 
-    def _char_class(self) -> Instruction:
-        negated = self._take("^")
-        pairs: list[tuple[str, str]] = []
+    def _parse_bracket_class(self) -> Instruction:
+        """Parse a character class after its opening bracket, and return its instruction."""
+        negated = self._accept("^")
+        ranges: list[tuple[str, str]] = []
         classes: list[Predicate] = []
-        first = True
+        first = True  # a ] in the first position is a literal
         while first or not self._peek("]"):
             first = False
-            if self._peek("[:") and self._pattern.find(":]", self._at + 2) >= 0:
-                self._at += 2
-                classes.append(self._posix_class())
+            if self._peek("[:") and self._pattern.find(":]", self._position + 2) >= 0:
+                self._position += 2
+                classes.append(self._parse_posix_class())
                 continue
-            if self._take("\\"):
-                named = self._escaped_class()
+            if self._accept("\\"):
+                named = self._parse_escaped_class()
                 if named is not None:
                     classes.append(named)
                     continue
-                low = self._escaped_char()
+                low = self._parse_escaped_char()
             else:
-                low = self._next()
-            pairs.append((low, self._range_end(low)))
-        self._take("]")
-        classes.append(self._cased(lambda c: any(low <= c <= high for low, high in pairs)))
-        return CHAR, lambda c: any(one(c) for one in classes) != negated, self._work(len(classes) + len(pairs))
+                low = self._next_char()
+            ranges.append((low, self._parse_range_end(low)))
+        self._accept("]")
+        classes.append(self._apply_case_flag(lambda c: any(low <= c <= high for low, high in ranges)))
+        cost = self._test_cost(len(classes) + len(ranges))
+        return CHAR, lambda c: any(accepts(c) for accepts in classes) != negated, cost
 
-    def _work(self, predicates: int) -> int:
-        """What it costs to ask so many predicates."""
-        return predicates * (FOLD_WORK if self._fold else 1)
+    def _test_cost(self, predicates: int) -> int:
+        """Return the steps that it costs to test one character against this many predicates."""
+        return predicates * (FOLD_WORK if self._ignore_case else 1)
 
-    def _range_end(self, low: str) -> str:
+    def _parse_range_end(self, low: str) -> str:
+        """Parse the rest of a range that starts at `low`, and return its last character: `low` itself if no range
+        follows.
+        """
         if not self._peek("-") or self._peek("-]"):
             return low
-        self._at += 1
-        high = self._escaped_char() if self._take("\\") else self._next()
+        self._position += 1
+        high = self._parse_escaped_char() if self._accept("\\") else self._next_char()
         if high < low:
             raise RegexError("invalid character class range")
         return high
 
-    def _posix_class(self) -> Predicate:
-        name = self._until(":]", "[:")
+    def _parse_posix_class(self) -> Predicate:
+        """Parse a class such as `[:alpha:]` after its `[:`, and return its predicate."""
+        name = self._read_until(":]", "[:")
         negated = name.startswith("^")
         if name.lstrip("^") not in _POSIX or name.startswith("^^"):
-            raise RegexError(f"invalid character class range, there is no class {name!r}")
-        predicate = self._cased(_spans(_POSIX[name.lstrip("^")]))
+            raise RegexError(f"invalid character class range: unknown class {name!r}")
+        predicate = self._apply_case_flag(_ascii_class(_POSIX[name.lstrip("^")]))
         return _not(predicate) if negated else predicate
 
 
-def _joined(start: int, parts: list[Part]) -> Part:
-    """A sequence or an alternation of `parts`."""
+def _combine(start: int, parts: list[Part]) -> Part:
+    """Return the summary of a sequence or an alternation of `parts` that begins at the index `start`."""
     if len(parts) < 2:
         return parts[0] if parts else Part(start)
     return Part(start, max(part.repeats for part in parts), max(part.depth for part in parts) + 1)
 
 
-def _checked(part: Part) -> Part:
+def _check_limits(part: Part) -> Part:
+    """Return `part`, or raise RegexError if it exceeds Go's limits on repetition or nesting."""
     if part.repeats > REPEAT_MAX:
         raise RegexError("invalid repeat count")
     if part.depth > DEPTH_MAX:
@@ -396,6 +494,7 @@ def _checked(part: Part) -> Part:
 
 
 def _code_point(digits: str, base: int) -> str:
+    """Return the character whose code point is `digits` in `base`. Raises RegexError if there is none."""
     if digits.strip("0123456789abcdefABCDEF") or not digits:
         raise RegexError("invalid escape sequence")
     value = int(digits, base)

@@ -1,14 +1,21 @@
-"""Discovery of cluster members on the local network (RFC 6762): announce this node, send queries and responses.
+"""Finds cluster members on the local network by multicast DNS (RFC 6762). Like the rest of the core, it does no I/O.
 
-Unlike Serf's agent, it announces this node, withdraws the announcement at the end, accepts responses at any time, and
-sends queries less and less often. Queries are sent from a port of their own: responses to port 5353 could go to another
-program that shares it. Serf sends such "legacy" queries, too.
+When a link appears, the node announces its records three times, and starts to query for the other members. The pause
+between queries doubles up to a limit, which is longer while all members are alive. Responses and announcements fill a
+cache of peers, whose addresses go to the daemon to be joined.
+
+Unlike Serf's agent, gossipd announces itself, withdraws the announcement when it stops, accepts responses at any time,
+and backs off its queries.
+
+Queries are sent from a private port, because a response to port 5353 could be delivered to another program that shares
+that port. RFC 6762 calls these "legacy" queries, and Serf sends them too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from ipaddress import ip_address
 from math import inf
 from random import Random
@@ -17,25 +24,47 @@ from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import MDNS_PORT, Link
 from gossipd.core.mdns.messages import PTR, Packet, Question, Record, decode, encode
 from gossipd.core.mdns.peers import Peers
-from gossipd.core.mdns.service import TTL_S, ServiceRecords, folded
+from gossipd.core.mdns.service import TTL_S, ServiceRecords, fold_case
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.errors import WireError
 
-ANNOUNCEMENTS = 3  # after 0, 1 and 3 s (RFC 6762 §8.3)
-FIRST_QUERY_S = (0.02, 0.12)  # random, so that machines that start together spread theirs (RFC 6762 §5.2)
-QUERY_PAUSE_S = 1.0  # doubles up to one of these:
-QUERY_PAUSE_ALONE_S = 60.0  # there are no other members, or some failed: Serf's pause
-QUERY_PAUSE_COMPLETE_S = 300.0  # all members are alive
-RESPONSE_DELAY_S = (0.02, 0.12)  # before responses to the group (RFC 6762 §6)
-RESPONSE_PAUSE_S = 1.0  # between responses to the group
-PACKETS_PER_S, PACKETS_BURST = 100.0, 300.0  # that are decoded
-PACKET_BYTES = 256  # a large packet counts as several of this size
-RESPONSES_PER_S, RESPONSES_BURST = 20.0, 100.0  # to single nodes
+ANNOUNCEMENTS = 3
+"""How often the records are announced: after 0, 1 and 3 s (RFC 6762 §8.3)."""
+FIRST_QUERY_S = (0.02, 0.12)
+"""The range of the random delay before the first query, for machines that start together (RFC 6762 §5.2)."""
+QUERY_PAUSE_S = 1.0
+"""The pause after the first query. It doubles after each query, up to one of the next two limits."""
+QUERY_PAUSE_ALONE_S = 60.0
+"""The longest pause while there are no other members, or some have failed. This is Serf's interval."""
+QUERY_PAUSE_COMPLETE_S = 300.0
+"""The longest pause while all members are alive."""
+RESPONSE_DELAY_S = (0.02, 0.12)
+"""The range of the random delay before a multicast response (RFC 6762 §6)."""
+RESPONSE_PAUSE_S = 1.0
+"""The shortest interval between multicast responses."""
+
+# The token bucket for decoding packets, which bounds the CPU time that a flood can take. A packet costs one token, and
+# one more for every PACKET_BYTES.
+PACKETS_PER_S = 100.0
+PACKETS_BURST = 300.0
+PACKET_BYTES = 256
+
+# The token bucket for unicast responses.
+RESPONSES_PER_S = 20.0
+RESPONSES_BURST = 100.0
+
+
+class _Timer(Enum):
+    """The timers of `Discovery`."""
+
+    ANNOUNCE = auto()  # send the next of the initial announcements
+    QUERY = auto()  # send the next periodic query
+    RESPOND = auto()  # send the delayed multicast response
 
 
 @dataclass(slots=True)
 class SendQuery:
-    """Send a query to the group on `link`, from the private port."""
+    """Send a query to the multicast group on `link`, from the private port."""
 
     link: Link
     data: bytes
@@ -43,7 +72,7 @@ class SendQuery:
 
 @dataclass(slots=True)
 class SendResponse:
-    """Send records to the group on `link`, or to one node, from port 5353."""
+    """Send a response from port 5353 on `link`: to the address `to`, or to the multicast group if that is None."""
 
     link: Link
     data: bytes
@@ -52,7 +81,7 @@ class SendResponse:
 
 @dataclass(slots=True)
 class Found:
-    """All members that announce themselves now."""
+    """Reports the addresses of all peers that are currently announced. It replaces the previous report."""
 
     addresses: list[Address]
 
@@ -61,11 +90,11 @@ Action = SendQuery | SendResponse | Found
 
 
 class Discovery:
-    """`members` counts the other members, those that are alive and those that failed.
+    """The state machine of mDNS discovery. Its methods append the actions for the daemon to `out`.
 
-    `families`: whether the gossip sockets use IPv4 (False), IPv6 (True) or both; other addresses are ignored.
-
-    `count` gets the reason for each packet and address that is ignored.
+    `members` returns the number of other members that are alive, and the number that have failed. `families` has False
+    if the gossip sockets use IPv4, and True if they use IPv6. Addresses of another family are ignored. `count` is
+    called with the reason whenever a packet or an address is rejected.
     """
 
     def __init__(
@@ -78,50 +107,63 @@ class Discovery:
     ) -> None:
         self.service = service
         self.peers = Peers()
-        self.links: dict[Link, None] = {}
-        self._members, self._rng, self._count = members, rng, count
+        self.links: dict[Link, None] = {}  # used as an ordered set
+        self._count_members = members
+        self._rng = rng
+        self._count = count
         self._families = tuple(families)
-        self._timers: TimerQueue[str] = TimerQueue()
+        self._timers: TimerQueue[_Timer] = TimerQueue()
         self._announcement = service.announcement()
-        self._pending: dict[Record, None] = {}  # for the next response to the group
-        self._announcements = self._queries = 0  # since the links last changed
-        self._last_query_at = self._responded = -inf
+        self._pending_records: dict[Record, None] = {}  # the records for the next multicast response, as an ordered set
+        # Both counts restart when a link appears.
+        self._announcements_sent = 0
+        self._queries_sent = 0
+        self._last_query_at = -inf
+        self._last_multicast_at = -inf
         self._last_query = b""
-        self._packets = TokenBucket(PACKETS_PER_S, PACKETS_BURST)
-        self._responses = TokenBucket(RESPONSES_PER_S, RESPONSES_BURST)
+        self._packet_budget = TokenBucket(PACKETS_PER_S, PACKETS_BURST)
+        self._unicast_budget = TokenBucket(RESPONSES_PER_S, RESPONSES_BURST)
 
-    # --- what the shell calls ----------------------------------------------------------------------------------------
+    # --- inputs from the daemon ---
 
     def next_deadline(self) -> float:
+        """Return the time at which `advance` must be called next."""
         return self._timers.next_deadline()
 
     def set_links(self, links: Iterable[Link], now: float) -> None:
-        """The current links. A new one restarts announcements and queries."""
-        before, self.links = self.links, dict.fromkeys(links)
-        if self.links.keys() - before.keys():
-            start = max(now, self._responded + RESPONSE_PAUSE_S)
-            self._announcements = self._queries = 0
-            self._timers.set("announce", start)
-            self._timers.set("query", start + self._rng.uniform(*FIRST_QUERY_S))
+        """Replace the set of links. If any of them is new, restart the announcements and the queries."""
+        previous = self.links
+        self.links = dict.fromkeys(links)
+        if self.links.keys() - previous.keys():
+            start = max(now, self._last_multicast_at + RESPONSE_PAUSE_S)
+            self._announcements_sent = self._queries_sent = 0
+            self._timers.set(_Timer.ANNOUNCE, start)
+            self._timers.set(_Timer.QUERY, start + self._rng.uniform(*FIRST_QUERY_S))
 
     def advance(self, now: float, out: list[Action]) -> None:
-        while (key := self._timers.pop_due(now)) is not None:
-            match key:
-                case "announce":
+        """Run the timers that are due at `now`."""
+        while (timer := self._timers.pop_due(now)) is not None:
+            match timer:
+                case _Timer.ANNOUNCE:
                     self._announce(now, out)
-                case "query":
-                    self._query(now, out)
-                case _:
-                    records, self._pending = [*self._pending], {}  # first: should this raise, others are answered
-                    self._tell_group(encode(Packet(response=True, records=records)), now, out)
+                case _Timer.QUERY:
+                    self._periodic_query(now, out)
+                case _Timer.RESPOND:
+                    records = list(self._pending_records)
+                    # Clear the set first, so that later queries are answered even if encoding raises.
+                    self._pending_records = {}
+                    self._multicast_response(encode(Packet(response=True, records=records)), now, out)
 
     def receive(self, data: bytes, source: Address, link: Link, to_group: bool, now: float, out: list[Action]) -> None:
-        """A packet arrived; `to_group` if it was sent to the multicast group. Never raises."""
+        """Handle a packet that arrived on `link`. `to_group` is true if it was sent to the multicast group.
+
+        Invalid packets are counted, and never raise an exception.
+        """
         if link not in self.links or not self.service.may_concern(data):
             return
         if data in (self._announcement, self._last_query):
-            return  # our own: the group includes the sender
-        if not self._packets.take(now, 1 + len(data) // PACKET_BYTES):
+            return  # multicast delivers our own packets to us too
+        if not self._packet_budget.take(now, 1 + len(data) // PACKET_BYTES):
             self._count("mdns packet dropped")
             return
         try:
@@ -137,89 +179,102 @@ class Discovery:
             self._count("mdns response not from this link")
 
     def query_now(self, now: float, out: list[Action]) -> None:
-        """A user wants a current list: send a query, but at most one a second."""
+        """Send a query for a user who wants a current list, unless one was sent within the last second."""
         if now >= self._last_query_at + QUERY_PAUSE_S:
             self._send_query(now, out)
 
     def move(self, address: Address, now: float, out: list[Action]) -> None:
-        """This node has another address: withdraw its records, and announce the new ones."""
+        """Withdraw this node's records, and announce new ones for its new `address`."""
         self.goodbye(now, out)
         self.service = ServiceRecords(self.service.cluster, self.service.node, address)
-        self._announcement, self._announcements = self.service.announcement(), 0
-        self._timers.set("announce", now)
+        self._announcement = self.service.announcement()
+        self._announcements_sent = 0
+        self._timers.set(_Timer.ANNOUNCE, now)
 
     def goodbye(self, now: float, out: list[Action]) -> None:
         """Withdraw this node's records (RFC 6762 §10.1)."""
-        self._tell_group(self.service.goodbye(), now, out)
+        self._multicast_response(self.service.goodbye(), now, out)
 
-    # --- announcements and queries -----------------------------------------------------------------------------------
+    # --- announcements and queries ---
 
     def _links_to_announce_on(self) -> Iterator[Link]:
-        """A loopback address is announced on loopback interfaces only."""
+        """Return the links on which this node's address is usable: only loopback links if it is a loopback address."""
         loopback = ip_address(self.service.address[0]).is_loopback
         return (link for link in self.links if link.loopback or not loopback)
 
-    def _tell_group(self, data: bytes, now: float, out: list[Action]) -> None:
+    def _multicast_response(self, data: bytes, now: float, out: list[Action]) -> None:
+        """Send the response `data` to the multicast group on every link on which this node is announced."""
         out.extend(SendResponse(link, data) for link in self._links_to_announce_on())
-        self._responded = now
+        self._last_multicast_at = now
 
     def _announce(self, now: float, out: list[Action]) -> None:
-        self._tell_group(self._announcement, now, out)
-        self._announcements += 1
-        if self._announcements < ANNOUNCEMENTS:
-            self._timers.set("announce", now + 2 ** (self._announcements - 1))
+        """Announce this node's records, and schedule the next announcement unless this was the last."""
+        self._multicast_response(self._announcement, now, out)
+        self._announcements_sent += 1
+        if self._announcements_sent < ANNOUNCEMENTS:
+            self._timers.set(_Timer.ANNOUNCE, now + 2 ** (self._announcements_sent - 1))
 
-    def _query(self, now: float, out: list[Action]) -> None:
-        self._timers.set("query", now + QUERY_PAUSE_ALONE_S)  # should this raise
+    def _periodic_query(self, now: float, out: list[Action]) -> None:
+        """Send the periodic query, report the current peers, and schedule the next query."""
+        self._timers.set(_Timer.QUERY, now + QUERY_PAUSE_ALONE_S)  # a fallback, in case the code below raises
         self._send_query(now, out)
-        out.append(Found(self.peers.addresses(now)))  # some may have expired
-        others, failed = self._members()
-        longest = (
-            max(QUERY_PAUSE_COMPLETE_S, 2.0 * others)
-            if others and not failed
-            else max(QUERY_PAUSE_ALONE_S, 1.0 * others)
-        )
-        pause = min(longest, QUERY_PAUSE_S * 2 ** min(self._queries, 20))
-        self._queries += 1
-        self._timers.set("query", now + pause * self._rng.uniform(0.9, 1.1))
+        out.append(Found(self.peers.addresses(now)))  # some records may have expired
+        alive, failed = self._count_members()
+        # Every member responds to every query, so large clusters query less often.
+        if alive and not failed:
+            longest_pause = max(QUERY_PAUSE_COMPLETE_S, 2.0 * alive)
+        else:
+            longest_pause = max(QUERY_PAUSE_ALONE_S, 1.0 * alive)
+        pause = min(longest_pause, QUERY_PAUSE_S * 2 ** min(self._queries_sent, 20))
+        self._queries_sent += 1
+        self._timers.set(_Timer.QUERY, now + pause * self._rng.uniform(0.9, 1.1))
 
     def _send_query(self, now: float, out: list[Action]) -> None:
+        """Send a query for the cluster's service on every link."""
         self._last_query = encode(Packet(id=self._rng.getrandbits(16), questions=[Question(self.service.name, PTR)]))
         self._last_query_at = now
         out.extend(SendQuery(link, self._last_query) for link in self.links)
 
-    # --- received queries --------------------------------------------------------------------------------------------
+    # --- received queries ---
 
     def _receive_query(self, packet: Packet, source: Address, link: Link, now: float, out: list[Action]) -> None:
+        """Respond to a query about this node: by delayed multicast if it came from port 5353, and otherwise by
+        unicast.
+        """
         records = dict.fromkeys(record for question in packet.questions for record in self.service.answer(question))
-        if not records or link not in self._links_to_announce_on() or self._is_known(packet, records):
+        if not records or link not in self._links_to_announce_on() or self._is_known_answer(packet, records):
             return
         if source[1] == MDNS_PORT:
-            if not self._pending:  # one response for all queries that arrive meanwhile
+            if not self._pending_records:  # one response serves all queries that arrive during the delay
                 soonest = now + self._rng.uniform(*RESPONSE_DELAY_S)
-                self._timers.set("respond", max(soonest, self._responded + RESPONSE_PAUSE_S))
-            self._pending |= records
-        elif link.has(source[0]) and self._responses.take(now):  # a legacy query (RFC 6762 §6.7)
-            plain = [replace(record, flush=False) for record in records]
-            out.append(SendResponse(link, encode(Packet(packet.id, True, packet.questions[:1], plain)), source))
+                self._timers.set(_Timer.RESPOND, max(soonest, self._last_multicast_at + RESPONSE_PAUSE_S))
+            self._pending_records |= records
+        elif link.has(source[0]) and self._unicast_budget.take(now):  # a legacy query (RFC 6762 §6.7)
+            legacy_records = [replace(record, flush=False) for record in records]
+            response = Packet(packet.id, response=True, questions=packet.questions[:1], records=legacy_records)
+            out.append(SendResponse(link, encode(response), to=source))
 
-    def _is_known(self, packet: Packet, records: dict[Record, None]) -> bool:
-        """The query lists our record among the known answers, with enough time to live (RFC 6762 §7.1)."""
+    def _is_known_answer(self, packet: Packet, records: dict[Record, None]) -> bool:
+        """Return True if the response `records` is unnecessary because the querier already knows this node.
+
+        That is the case if the query lists this node's PTR record with at least half of its TTL left (RFC 6762 §7.1).
+        """
         known = [
-            folded(record.target, self.service.name)
+            fold_case(record.target, self.service.name)
             for record in packet.records
             if record.type == PTR and 2 * record.ttl >= TTL_S
         ]
-        return self.service.pointer in records and folded(self.service.instance, self.service.name) in known
+        return self.service.ptr_record in records and fold_case(self.service.instance, self.service.name) in known
 
-    # --- received responses ------------------------------------------------------------------------------------------
+    # --- received responses ---
 
     def _receive_response(self, packet: Packet, source: str, link: Link, now: float, out: list[Action]) -> None:
+        """Update the cache from the announcements and withdrawals in a response, and report the current peers."""
         for name in self.service.withdrawn(packet):
             self.peers.forget(name)
         for name, host, server in self.service.announced(packet):
             if not server.port or (":" in host) not in self._families or not link.may_have(host):
                 self._count("mdns address of no use")
             elif (host, server.port) != self.service.address:
-                self.peers.found(name, (host, server.port), server.ttl, source, link.interface, now)
+                self.peers.add(name, (host, server.port), server.ttl, source, link.interface, now)
         out.append(Found(self.peers.addresses(now)))

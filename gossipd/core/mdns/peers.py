@@ -1,4 +1,4 @@
-"""Nodes that announce themselves by mDNS as members of our cluster."""
+"""The cache of nodes that have announced themselves by mDNS as members of this cluster."""
 
 from __future__ import annotations
 
@@ -6,41 +6,50 @@ from dataclasses import dataclass
 
 from gossipd.core.addresses import Address
 
-PEERS_MAX = 2048  # then those are forgotten that were found longest ago
+PEERS_MAX = 2048
+"""The size of the cache. When it is full, the peer with the oldest announcement is evicted."""
 TTL_MAX_S = 4500
+"""The longest time to live that is honoured: the 75 minutes that RFC 6762 §10 recommends for most records."""
 
 
 @dataclass(slots=True, eq=False)
 class Peer:
+    """A node that was announced at one address. All times are in monotonic seconds."""
+
     name: str
     address: Address
-    source: str  # host that sent the last response about it
-    heard: float  # when: seconds, monotonic
+    source: str  # the IP address that sent the latest response about this node
+    heard: float  # when that response arrived
     expires: float
-    interfaces: dict[str, float]  # last response on each
+    interfaces: dict[str, float]  # when the latest response arrived on each interface
 
 
 class Peers:
-    def __init__(self) -> None:
-        self._peers: dict[Address, Peer] = {}  # the latest response last
+    """The announced nodes by address, each kept until its record expires or is withdrawn."""
 
-    def found(self, name: str, address: Address, ttl: int, source: str, interface: str, now: float) -> None:
-        """A response announces this member."""
-        before = self._peers.pop(address, None)
-        interfaces = {**(before.interfaces if before else {}), interface: now}
-        self._peers[address] = Peer(name, address, source, now, now + min(ttl, TTL_MAX_S), interfaces)
+    def __init__(self) -> None:
+        self._peers: dict[Address, Peer] = {}  # ordered by latest announcement, oldest first
+
+    def add(self, name: str, address: Address, ttl: int, source: str, interface: str, now: float) -> None:
+        """Add or refresh the peer at `address`, which a response from `source` has announced for `ttl` seconds."""
+        previous = self._peers.pop(address, None)
+        interfaces = dict(previous.interfaces) if previous else {}
+        interfaces[interface] = now
+        expires = now + min(ttl, TTL_MAX_S)
+        self._peers[address] = Peer(name, address, source, heard=now, expires=expires, interfaces=interfaces)
         if len(self._peers) > PEERS_MAX:
             del self._peers[next(iter(self._peers))]
 
     def forget(self, name: str) -> None:
-        """The node withdrew its announcement."""
+        """Remove all addresses of the node `name`, which has withdrawn its announcement."""
         self._peers = {address: peer for address, peer in self._peers.items() if peer.name != name}
 
     def addresses(self, now: float) -> list[Address]:
-        """Of those whose records have not expired."""
+        """Remove the expired peers, and return the addresses of the others."""
         self._peers = {address: peer for address, peer in self._peers.items() if peer.expires > now}
         return [*self._peers]
 
     def listed(self, now: float) -> list[Peer]:
-        """The same by name."""
-        return sorted(map(self._peers.__getitem__, self.addresses(now)), key=lambda peer: (peer.name, peer.address))
+        """Remove the expired peers, and return the others sorted by name and address."""
+        peers = [self._peers[address] for address in self.addresses(now)]
+        return sorted(peers, key=lambda peer: (peer.name, peer.address))

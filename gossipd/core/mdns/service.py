@@ -1,4 +1,9 @@
-"""The mDNS records of this node, and those of other members."""
+"""The DNS-SD records (RFC 6763) with which this node announces itself, and the parsing of other members' records.
+
+A member is an instance of the service `_serf_CLUSTER._tcp.local`, and has four records. A PTR record leads from the
+service to the instance, an SRV record gives the instance's host name and port, an A or AAAA record gives that host's IP
+address, and a TXT record has a description.
+"""
 
 from __future__ import annotations
 
@@ -23,104 +28,127 @@ from gossipd.core.mdns.messages import (
 )
 from gossipd.text import to_bytes, to_text
 
-HOST_ADDRESSES_MAX = 8  # of one host in a packet: each of its servers is a peer at each
-TTL_S = 120  # Serf's
+HOST_ADDRESSES_MAX = 8
+"""How many addresses of one host are read from a packet. Every pair of an SRV record and an address becomes a peer."""
+TTL_S = 120
+"""The time to live of this node's records, which is the same as Serf's."""
 SERVICES: Name = (b"_services", b"_dns-sd", b"_udp", b"local")
-"""A question for this name asks which services there are (RFC 6763 §9)."""
+"""A question for this name asks for a list of all services (RFC 6763 §9)."""
 
 
 def service_name(cluster: str) -> Name:
-    """Serf's service name for the members of a cluster. A dot in the cluster's name starts a new label, as in Serf."""
+    """Return Serf's service name for `cluster`. As in Serf, a dot in the cluster's name starts a new label."""
     return (*f"_serf_{cluster}".encode().split(b"."), b"_tcp", b"local")
 
 
-def folded(name: Name, service: Name) -> Name:
-    """For comparisons, as DNS ignores letter case. The cluster in a name like `service` keeps its own: Serf's clusters
-    `app` and `App` are two, and its agents join whoever responds."""
-    cluster, end = max(0, len(name) - len(service)), max(0, len(name) - 2)
-    return (*lower(name[:cluster]), *name[cluster:end], *lower(name[max(cluster, end) :]))
+def fold_case(name: Name, service: Name) -> Name:
+    """Return `name` in lower case for comparisons, except for the labels where `service` has the cluster's name.
+
+    DNS ignores case. But `app` and `App` are different clusters to Serf, whose agents join any node that responds.
+    """
+    cluster_start = max(0, len(name) - len(service))
+    cluster_end = max(cluster_start, len(name) - 2)  # the last two labels are _tcp and local
+    return (*_lowercase(name[:cluster_start]), *name[cluster_start:cluster_end], *_lowercase(name[cluster_end:]))
 
 
-def lower(name: Name) -> Name:
+def _lowercase(name: Name) -> Name:
     return tuple(label.lower() for label in name)
 
 
 class ServiceRecords:
-    """`node` at the numeric `address` (what it advertises) is a member of `cluster`.
+    """The records that announce `node`, at its advertised `address`, as a member of `cluster`.
 
-    Its host name is invented, as the machine's own may belong to another responder.
+    The host name in the records is made up, because the machine's real name may belong to another mDNS responder.
     """
 
     def __init__(self, cluster: str, node: str, address: Address) -> None:
-        self.cluster, self.node, self.address = cluster, node, address
+        self.cluster = cluster
+        self.node = node
+        self.address = address
         host, port = address
         self.name = service_name(cluster)
-        self.instance: Name = (_label(node), *self.name)
+        self.instance: Name = (_instance_label(node), *self.name)
         self.host: Name = (f"gossipd-{_checksum(f'{node} {host} {port}')}".encode(), b"local")
-        self.pointer = Record(self.name, PTR, TTL_S, target=self.instance)
-        self.server = Record(self.instance, SRV, TTL_S, target=self.host, port=port, flush=True)
-        self.place = Record(self.host, AAAA if ":" in host else A, TTL_S, host=host, flush=True)
-        about = f"Serf '{cluster}' cluster".encode()
-        self.about = Record(self.instance, TXT, TTL_S, text=bytes((len(about),)) + about, flush=True)
-        self.records = [self.pointer, self.server, self.place, self.about]
-        self._kind = Record(SERVICES, PTR, TTL_S, target=self.name)
-        self._marks = [bytes((len(label),)) + label.lower() for label in (self.name[0], self.host[0], b"_dns-sd")]
+        self.ptr_record = Record(self.name, PTR, TTL_S, target=self.instance)
+        self.srv_record = Record(self.instance, SRV, TTL_S, target=self.host, port=port, flush=True)
+        self.address_record = Record(self.host, AAAA if ":" in host else A, TTL_S, host=host, flush=True)
+        description = f"Serf '{cluster}' cluster".encode()
+        self.txt_record = Record(self.instance, TXT, TTL_S, text=bytes((len(description),)) + description, flush=True)
+        self.records = [self.ptr_record, self.srv_record, self.address_record, self.txt_record]
+        self._enumeration_record = Record(SERVICES, PTR, TTL_S, target=self.name)
+        # Every relevant packet contains one of these encoded labels.
+        self._markers = [bytes((len(label),)) + label.lower() for label in (self.name[0], self.host[0], b"_dns-sd")]
 
     def may_concern(self, data: bytes) -> bool:
-        """A cheap test that ignores most packets of other services. Single labels are never compressed."""
-        data = data.lower()  # lengths and pointers are no letters
-        return any(mark in data for mark in self._marks)
+        """Return False if the encoded packet `data` is certainly not about this service, without decoding it.
+
+        A substring search is enough, because name compression never splits a label.
+        """
+        data = data.lower()  # this leaves the length bytes intact: they are below 64, and so are not letters
+        return any(marker in data for marker in self._markers)
 
     def answer(self, question: Question) -> list[Record]:
-        """The records in Serf's order."""
-        name, kind = folded(question.name, self.name), question.type
+        """Return this node's records that answer `question`, in the order in which Serf sends them."""
+        name = fold_case(question.name, self.name)
+        kind = question.type
         if name == self.name:
             return self.records if kind in (PTR, ANY) else []
-        if name == folded(self.instance, self.name):
-            return {SRV: [self.server, self.place], TXT: [self.about], ANY: [self.server, self.place, self.about]}.get(
-                kind, []
-            )
+        if name == fold_case(self.instance, self.name):
+            records_by_type = {
+                SRV: [self.srv_record, self.address_record],
+                TXT: [self.txt_record],
+                ANY: [self.srv_record, self.address_record, self.txt_record],
+            }
+            return records_by_type.get(kind, [])
         if name == self.host:
-            return [self.place] if kind in (self.place.type, ANY) else []
-        return [self._kind] if lower(question.name) == SERVICES and kind in (PTR, ANY) else []
+            return [self.address_record] if kind in (self.address_record.type, ANY) else []
+        return [self._enumeration_record] if _lowercase(question.name) == SERVICES and kind in (PTR, ANY) else []
 
     def announced(self, packet: Packet) -> Iterator[tuple[str, str, Record]]:
-        """Node name, host address and SRV record of each member. Serf and gossipd send them in one packet."""
+        """Yield the node name, IP address and SRV record for each member address that `packet` announces.
+
+        Records are not combined across packets, because Serf and gossipd send them all in one.
+        """
         hosts: dict[Name, list[str]] = {}
         for record in packet.records:
             if record.type in (A, AAAA) and record.ttl:
-                hosts.setdefault(lower(record.name), []).append(record.host)
+                hosts.setdefault(_lowercase(record.name), []).append(record.host)
         for record in packet.records:
             if record.type == SRV and (name := self._node_name(record.name)):
-                for host in hosts.get(lower(record.target), [])[:HOST_ADDRESSES_MAX]:
+                for host in hosts.get(_lowercase(record.target), [])[:HOST_ADDRESSES_MAX]:
                     yield name, host, record
 
     def withdrawn(self, packet: Packet) -> Iterator[str]:
-        """Names of the nodes that say goodbye: their PTR record has no time to live (RFC 6762 §10.1)."""
+        """Yield the names of the nodes that `packet` withdraws with a PTR record whose TTL is 0 (RFC 6762 §10.1)."""
         for record in packet.records:
-            if record.type == PTR and folded(record.name, self.name) == self.name and not record.ttl:
+            if record.type == PTR and fold_case(record.name, self.name) == self.name and not record.ttl:
                 yield self._node_name(record.target)
 
     def _node_name(self, instance: Name) -> str:
-        """ "" for no instance of this service. Serf does not escape dots, so a node's name may be several labels."""
+        """Return the node name in the name of a service instance, or "" if the instance belongs to another service.
+
+        Serf does not escape dots, so a node name may span several labels.
+        """
         length = len(instance) - len(self.name)
-        if length <= 0 or folded(instance[length:], self.name) != self.name:
+        if length <= 0 or fold_case(instance[length:], self.name) != self.name:
             return ""
         return to_text(b".".join(instance[:length]))
 
     def announcement(self) -> bytes:
+        """Return an encoded response that announces all of this node's records."""
         return encode(Packet(response=True, records=self.records))
 
     def goodbye(self) -> bytes:
-        """The same records with no time to live."""
+        """Return an encoded response that withdraws all of this node's records, by giving them a TTL of 0."""
         return encode(Packet(response=True, records=[replace(record, ttl=0) for record in self.records]))
 
 
-def _label(node: str) -> bytes:
-    """The node's name as one label; a long one is cut, and a checksum makes it unique."""
+def _instance_label(node: str) -> bytes:
+    """Return the node name as one DNS label. A long name is truncated, and gets a checksum to keep it unique."""
     name = to_bytes(node)
     return name if len(name) <= LABEL_BYTES_MAX else name[: LABEL_BYTES_MAX - 9] + f"-{_checksum(node)}".encode()
 
 
 def _checksum(text: str) -> str:
+    """Return the CRC-32 of `text` as eight hexadecimal digits."""
     return f"{crc32(to_bytes(text)):08x}"

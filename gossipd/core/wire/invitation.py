@@ -1,8 +1,11 @@
-"""Invitations: the secret in a pasted line, and the request and the response that it encrypts.
+"""The wire format of invitations: the secret in the pasted line, and the two streams that it encrypts.
 
-Both are encrypted streams like memberlist's own, on the gossip port. The keys of the cluster are encrypted once more,
-by a key agreement of the moment: who has recorded the streams and finds the line later cannot read them. This is the
-pattern NNpsk0 of the Noise protocol framework.
+The invitee sends a request to the inviter's gossip port, and gets one reply. Both look like memberlist's encrypted
+streams, but use keys derived from the secret. Each also carries an ephemeral X25519 public key, and the cluster's keys
+in the reply are encrypted a second time with the result of that key agreement. An attacker who records the streams and
+obtains the line later therefore cannot read the cluster's keys.
+
+The exchange is modelled on the NNpsk0 pattern of the Noise protocol framework, but does not use Noise's key schedule.
 """
 
 from __future__ import annotations
@@ -16,43 +19,59 @@ from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE
 from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, OVERHEAD, KeyPair, Keyring, derive_key, open_once, seal_once
 from gossipd.errors import WireError
 
-REQUEST, RESPONSE = 0x49, 0x4A  # type bytes, inside the encryption
-REQUEST_BYTES_MAX = 4096  # of the whole stream; real ones have about 100
-KEYS_MAX = 1024  # in a response
+# The type bytes of the two messages, which are inside the encryption.
+REQUEST = 0x49
+RESPONSE = 0x4A
+
+REQUEST_BYTES_MAX = 4096
+"""The size limit of a whole request stream. Real ones have about 100 bytes."""
+KEYS_MAX = 1024
+"""The limit on cluster keys in a reply."""
 SECRET_BYTES = 15
-_SECRET_CHARS, _CHECK_CHARS = 24, 2
+"""The length of an invitation's secret: 120 bits, which is exactly 24 characters in base 32."""
+
+_SECRET_CHARS = 24
+_CHECK_CHARS = 2
 _ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"
+"""Crockford's base 32, which omits letters that are easily misread."""
 _LOOK_ALIKE = str.maketrans("ilo", "110", "-")
+"""Maps those letters to the digits that they resemble, and removes hyphens."""
 _INFO = b"gossipd invitation 1 "
+"""The prefix of HKDF's info parameter, which binds all derived keys to version 1 of this protocol."""
 
 Entropy = Callable[[int], bytes]
+"""A function that returns the given number of cryptographically secure random bytes."""
 
 
-# The line
+# The secret as text
 
 
 def secret_text(secret: bytes) -> str:
-    """As in a line, with two characters that reveal typing errors."""
-    return _base32(secret, _SECRET_CHARS) + _base32(_digest(secret)[:2], _CHECK_CHARS)
+    """Return `secret` as it appears in an invitation line: in base 32, followed by two check characters."""
+    return _base32(secret, _SECRET_CHARS) + _base32(_sha256(secret)[:2], _CHECK_CHARS)
 
 
 def read_secret(text: str) -> bytes:
-    """Raises ValueError with a sentence."""
+    """Parse the output of `secret_text`, tolerating upper case, hyphens and look-alike letters.
+
+    Raises ValueError with a message for the user if the text is incomplete or mistyped.
+    """
     text = text.lower().translate(_LOOK_ALIKE)
     length = _SECRET_CHARS + _CHECK_CHARS
     if len(text) != length:
-        raise ValueError(f"the line has {len(text)} characters behind the /, not {length}: is it complete?")
+        raise ValueError(f"the invitation has {len(text)} characters after the /, not {length}: copy the whole line")
     number = 0
     for character in text[:_SECRET_CHARS]:
+        # A character outside the alphabet counts as 0 here, and fails the comparison below.
         number = number << 5 | max(_ALPHABET.find(character), 0)
     secret = number.to_bytes(SECRET_BYTES, "big")
     if secret_text(secret) != text:
-        raise ValueError("the line is mistyped")
+        raise ValueError("the invitation is mistyped: copy the line again")
     return secret
 
 
 def _base32(data: bytes, length: int) -> str:
-    """The last `length` characters, of 5 bits each."""
+    """Return the lowest `5 * length` bits of `data` as `length` characters in base 32."""
     number = int.from_bytes(data, "big")
     return "".join(_ALPHABET[number >> 5 * place & 31] for place in reversed(range(length)))
 
@@ -62,94 +81,117 @@ def _base32(data: bytes, length: int) -> str:
 
 @dataclass(slots=True)
 class Request:
-    key: bytes  # public, new for each newcomer: it tells them apart
-    name: str  # of the newcomer
-    cluster: str  # the name that its settings require, "" for any
-    frame: bytes = field(repr=False)
+    """A decrypted request to use an invitation."""
+
+    key: bytes  # the invitee's ephemeral public key, which also distinguishes invitees from each other
+    name: str  # the invitee's node name
+    cluster: str  # the cluster name that the invitee's settings require, or "" for any
+    frame: bytes = field(repr=False)  # the encrypted stream, to which the reply is bound
 
 
 @dataclass(slots=True)
 class InvitationGrant:
-    """What a newcomer needs."""
+    """The data that an invitee needs in order to join the cluster."""
 
-    cluster: str  # "" for a cluster without a name
-    by: str  # name of the node that invited it
-    keys: list[bytes] = field(repr=False)  # primary first; none for a cluster that is not encrypted
+    cluster: str  # the cluster's name, or "" if it has none
+    by: str  # the name of the inviting node
+    keys: list[bytes] = field(repr=False)  # the primary key first; empty if the cluster is not encrypted
 
 
 class Invitee:
-    """Asks to be let in. `request` may be sent again: that counts as one use."""
+    """The joining side of the exchange, for the node `name` whose settings require `cluster` ("" for any).
+
+    `request` is the stream to send. It may be sent repeatedly, and still counts as one use of the invitation.
+    """
 
     def __init__(self, secret: bytes, name: str, cluster: str, entropy: Entropy) -> None:
-        self._secret, self._pair = secret, KeyPair(entropy(32))
+        self._secret = secret
+        self._pair = KeyPair(entropy(32))
         message = pack({"Key": self._pair.public, "Name": name, "Cluster": cluster})
         self.request = _seal(_ring(secret, b"request"), REQUEST, message, entropy)
 
     def read(self, frame: bytes) -> InvitationGrant | str:
-        """The response, or the reason why there is none. Raises WireError if it is not from who made the line."""
+        """Decrypt the inviter's reply, and return the grant or the text of a refusal.
+
+        Raises WireError if the reply is malformed, or was not made with this invitation's secret.
+        """
         response = unpack_map(_open(_ring(self._secret, b"reply"), RESPONSE, frame))
         if error := take_str(response, b"Error"):
             return error
         key = derive_key(self._secret, self._pair.agree(take_bytes(response, b"Key")), _INFO + b"keys")
-        box = open_once(key, take_bytes(response, b"Box"), _digest(self.request))
+        box = open_once(key, take_bytes(response, b"Box"), _sha256(self.request))
         fields = unpack_map(box, items_max=KEYS_MAX)
         keys = [item for item in take_list(fields, b"Keys") if isinstance(item, bytes) and len(item) in KEY_SIZES]
         if len(keys) != len(take_list(fields, b"Keys")):
             raise WireError(BAD_FIELD, "Keys")
         cluster = take_str(fields, b"Cluster", CLUSTER_MAX)
-        if cluster and cluster.split() != [cluster]:  # the snapshot has lines
+        if cluster and cluster.split() != [cluster]:  # whitespace in the name could forge lines in the snapshot
             raise WireError(BAD_FIELD, "Cluster")
         return InvitationGrant(cluster, take_str(fields, b"By", NAME_MAX), keys)
 
 
 class Inviter:
-    """The side that made the line. Its keys are derived once: strangers may send any number of streams to be tried."""
+    """The inviting side of the exchange, for one invitation.
+
+    Its keys are derived only once, because any host can send any number of streams that have to be tried.
+    """
 
     def __init__(self, secret: bytes, entropy: Entropy) -> None:
-        self._secret, self._entropy = secret, entropy
-        self._requests, self._responses = _ring(secret, b"request"), _ring(secret, b"reply")
+        self._secret = secret
+        self._entropy = entropy
+        self._request_keyring = _ring(secret, b"request")
+        self._reply_keyring = _ring(secret, b"reply")
 
     def read(self, frame: bytes) -> Request:
-        """Raises WireError if it is not from one who has the line."""
-        fields = unpack_map(_open(self._requests, REQUEST, frame))
+        """Decrypt a request. Raises WireError if it is malformed, or was not made with this invitation's secret."""
+        fields = unpack_map(_open(self._request_keyring, REQUEST, frame))
         name = take_str(fields, b"Name", NAME_MAX)
         if not name:
             raise WireError(BAD_FIELD, "Name")
         return Request(take_bytes(fields, b"Key"), name, take_str(fields, b"Cluster", CLUSTER_MAX), frame)
 
-    def welcome(self, request: Request, welcome: InvitationGrant) -> bytes:
-        """The response, which only the sender of the request can read. Raises WireError if its key is unusable."""
+    def welcome(self, request: Request, grant: InvitationGrant) -> bytes:
+        """Return a reply with `grant` that only the sender of `request` can decrypt.
+
+        Raises WireError if the public key in the request is unusable.
+        """
         pair = KeyPair(self._entropy(32))
         key = derive_key(self._secret, pair.agree(request.key), _INFO + b"keys")
-        content = pack({"Cluster": welcome.cluster, "By": welcome.by, "Keys": welcome.keys})
-        box = seal_once(key, content, _digest(request.frame))
-        return self._respond({"Key": pair.public, "Box": box})
+        content = pack({"Cluster": grant.cluster, "By": grant.by, "Keys": grant.keys})
+        box = seal_once(key, content, _sha256(request.frame))
+        return self._seal_reply({"Key": pair.public, "Box": box})
 
     def refuse(self, error: str) -> bytes:
-        return self._respond({"Error": error})
+        """Return a reply that refuses a request, with `error` as the explanation for the invitee's user."""
+        return self._seal_reply({"Error": error})
 
-    def _respond(self, fields: dict[str, object]) -> bytes:
-        return _seal(self._responses, RESPONSE, pack(fields), self._entropy)
+    def _seal_reply(self, fields: dict[str, object]) -> bytes:
+        """Return the encrypted reply stream that contains `fields`."""
+        return _seal(self._reply_keyring, RESPONSE, pack(fields), self._entropy)
 
 
-def _digest(data: bytes) -> bytes:
-    from hashlib import sha256  # loads OpenSSL
+def _sha256(data: bytes) -> bytes:
+    """Return the SHA-256 hash of `data`."""
+    from hashlib import sha256  # imported late because it loads OpenSSL
 
     return sha256(data).digest()
 
 
-def _ring(secret: bytes, use: bytes) -> Keyring:
-    return Keyring([derive_key(secret, b"", _INFO + use)])
+def _ring(secret: bytes, direction: bytes) -> Keyring:
+    """Return a keyring with the key that `secret` yields for one direction: b"request" or b"reply"."""
+    return Keyring([derive_key(secret, b"", _INFO + direction)])
 
 
 def _seal(ring: Keyring, kind: int, message: bytes, entropy: Entropy) -> bytes:
+    """Return an encrypted stream in memberlist's format that contains the type byte `kind` and `message`."""
     plain = bytes([kind]) + message
     header = bytes([ENCRYPT]) + (len(plain) + OVERHEAD).to_bytes(4, "big")
     return header + ring.encrypt(plain, header, entropy(NONCE_SIZE))
 
 
 def _open(ring: Keyring, kind: int, frame: bytes) -> bytes:
+    """Decrypt a stream from `_seal`, and return its message. Raises WireError unless its type byte is `kind`."""
     plain = ring.decrypt(frame[5:], frame[:5])
     if plain[:1] != bytes([kind]):
-        raise WireError(BAD_TYPE, "not of an invitation")
+        raise WireError(BAD_TYPE, "not the expected invitation message")
     return plain[1:]

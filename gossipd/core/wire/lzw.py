@@ -1,4 +1,11 @@
-"""LZW as Go's compress/lzw writes it: least significant bit first, 8-bit literals."""
+"""LZW compression in the variant of Go's compress/lzw that memberlist uses: LSB first, with 8-bit literals.
+
+It is written by hand because Python's standard library has no LZW, and peers need exactly this variant.
+
+The data is a sequence of codes. Codes below 256 stand for single bytes. Each code in the data also defines the next
+free code, as its own string plus the first byte of the following string. Codes start 9 bits wide, and grow to 12 bits
+as the table fills.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +14,25 @@ from array import array
 from gossipd.core.wire.reasons import BAD_LZW, TOO_LARGE
 from gossipd.errors import WireError
 
-_CLEAR = 256
-_EOF = 257
+_CLEAR = 256  # the code that resets the table
+_EOF = 257  # the code that ends the data
 _FIRST = 258  # the first code that stands for more than one byte
-_WIDTH_MIN = 9
+_WIDTH_MIN = 9  # bits per code after a reset
 _WIDTH_MAX = 12
-_LAST = 4095  # the encoder clears when it gets here; the decoder may fill the table up to and with it
-_CODES_PER_STEP = 4096
-_STEP_BYTES_MAX = 256 * 1024  # of plaintext: one code may stand for 4 KB
+_LAST = 4095  # the encoder resets the table when it reaches this code, but the decoder also accepts it as an entry
+_CODES_PER_STEP = 4096  # how many codes `decompress` decodes at a time
+_STEP_BYTES_MAX = 256 * 1024  # a step also ends after this much output, because one code may stand for 4 KB
 
 
 def compress(plain: bytes) -> bytes:
-    """The stream that the reference writes, byte for byte. About 8 MB/s."""
-    table: dict[int, int] = {}
+    """Compress `plain` to exactly the bytes that Go produces. This runs at about 8 MB/s."""
+    table: dict[int, int] = {}  # (code of a string << 8 | next byte) -> code of the longer string
     out = bytearray()
-    pending, pending_bits = _CLEAR, _WIDTH_MIN  # bits not written yet, the first at the bottom
-    width, high = _WIDTH_MIN, _EOF
-    code = -1
+    pending = _CLEAR  # the bits that are not in `out` yet, oldest at the bottom
+    pending_bits = _WIDTH_MIN
+    width = _WIDTH_MIN
+    highest_code = _EOF  # the highest code in use
+    code = -1  # the code of the longest match so far; -1 before the first byte
     for byte in plain:
         if code < 0:
             code = byte
@@ -36,16 +45,17 @@ def compress(plain: bytes) -> bytes:
         pending |= code << pending_bits
         pending_bits += width
         code = byte
-        high += 1
-        if high == 1 << width:
+        highest_code += 1
+        if highest_code == 1 << width:
             width += 1
-        if high == _LAST:
+        if highest_code == _LAST:
             pending |= _CLEAR << pending_bits
             pending_bits += width
-            width, high = _WIDTH_MIN, _EOF
+            width = _WIDTH_MIN
+            highest_code = _EOF
             table = {}
         else:
-            table[key] = high
+            table[key] = highest_code
         if pending_bits >= 32:
             out += (pending & 0xFFFFFFFF).to_bytes(4, "little")
             pending >>= 32
@@ -53,10 +63,10 @@ def compress(plain: bytes) -> bytes:
     if code >= 0:
         pending |= code << pending_bits
         pending_bits += width
-        high += 1
-        if high == 1 << width:
+        highest_code += 1
+        if highest_code == 1 << width:
             width += 1
-        if high == _LAST:
+        if highest_code == _LAST:
             pending |= _CLEAR << pending_bits
             pending_bits += width
             width = _WIDTH_MIN
@@ -66,7 +76,9 @@ def compress(plain: bytes) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:
-    """The whole plaintext. Raises WireError: not such a stream, empty, or more than `limit` bytes."""
+    """Return the decompressed `data`. Raises WireError if it is invalid, or expands to nothing or beyond `limit`
+    bytes.
+    """
     decompressor = Decompressor(data, limit)
     while not decompressor.done:
         decompressor.step(_CODES_PER_STEP)
@@ -74,28 +86,32 @@ def decompress(data: bytes, limit: int) -> bytes:
 
 
 class Decompressor:
-    """Decompresses in steps, for callers that must not block for long.
+    """Decompresses `data` in steps, for callers that must not block for long.
 
-    The table holds no strings, only where each begins in the plaintext: a code stands for the string that was written
-    there and the first byte of the next one. Copies would take up to 8 MB, and fragment the heap.
+    Call `step` until `done` is true. The output is then in `plain`, and is at most `limit` bytes long.
+
+    The table stores only the offset in the output at which each string begins. A code stands for the string that was
+    written there plus the first byte of the next one. Copies of the strings would take up to 8 MB, and would fragment
+    the heap.
     """
 
     __slots__ = ("_bits", "_data", "_limit", "_position", "_starts", "_value", "_width", "done", "plain")
 
     def __init__(self, data: bytes, limit: int) -> None:
         self.plain = bytearray()
-        self.done = False  # EOF was read; what follows it is ignored
+        self.done = False  # the end code has been read; any data after it is ignored
         self._data = data
-        self._limit = limit  # bytes of plaintext
-        self._position = 0  # of the next byte to read
-        self._value, self._bits = 0, 0  # read but not used
+        self._limit = limit
+        self._position = 0  # the offset of the next byte to read
+        self._value = 0  # the bits that have been read but not decoded, oldest at the bottom
+        self._bits = 0  # how many of them there are
         self._width = _WIDTH_MIN
-        self._starts = array("L")  # of the strings since CLEAR, until the table is full
+        self._starts = array("L")  # the offset of each string since the last reset, until the table is full
 
     def step(self, codes: int) -> None:
-        """Add the next `codes` codes or fewer to `plain`, about 256 KB at most. Raises WireError."""
+        """Decode up to `codes` codes into `plain`, stopping early after about 256 KB of output. Raises WireError."""
         try:
-            self._run(codes)
+            self._decode_codes(codes)
         except IndexError:
             raise WireError(BAD_LZW, "a code out of nowhere") from None
         if len(self.plain) > self._limit:
@@ -103,9 +119,16 @@ class Decompressor:
         if self.done and not self.plain:
             raise WireError(BAD_LZW, "an empty stream")
 
-    def _run(self, codes: int) -> None:
-        data, position, value, bits = self._data, self._position, self._value, self._bits
-        plain, starts, width = self.plain, self._starts, self._width
+    def _decode_codes(self, codes: int) -> None:
+        """Do the work of `step`. Raises IndexError for a code that has not been defined yet."""
+        # The loop works on local variables, which are faster than attributes.
+        data = self._data
+        position = self._position
+        value = self._value
+        bits = self._bits
+        plain = self.plain
+        starts = self._starts
+        width = self._width
         stop = min(self._limit, len(plain) + _STEP_BYTES_MAX)
         mask = (1 << width) - 1
         for _ in range(codes):
@@ -125,11 +148,14 @@ class Decompressor:
             if code < _CLEAR:
                 plain.append(code)
             elif code > _EOF:
-                at = code - _FIRST
-                text = plain[starts[at] : start if at + 1 == len(starts) else starts[at + 1] + 1]
-                plain += text
-                if at + 1 == len(starts):  # it is the string before it, and then its first byte
-                    plain.append(text[0])
+                index = code - _FIRST
+                if index + 1 == len(starts):
+                    # The code is used as soon as it is defined: it is the previous string plus its own first byte.
+                    string = plain[starts[index] : start]
+                    plain += string
+                    plain.append(string[0])
+                else:
+                    plain += plain[starts[index] : starts[index + 1] + 1]
             elif code == _CLEAR:
                 del starts[:]
                 width = _WIDTH_MIN
@@ -143,4 +169,7 @@ class Decompressor:
                 if len(starts) + _EOF > mask and width < _WIDTH_MAX:
                     width += 1
                     mask = (1 << width) - 1
-        self._position, self._value, self._bits, self._width = position, value, bits, width
+        self._position = position
+        self._value = value
+        self._bits = bits
+        self._width = width

@@ -1,8 +1,9 @@
-"""memberlist's messages, a class for each. They are never changed once made.
+"""The messages of memberlist's protocol, one class for each. Messages are never modified after construction.
 
-Names are text with `surrogateescape`: on the wire they are bytes, perhaps not UTF-8, and come back unchanged.
+Node names are arbitrary bytes on the wire, and text with `surrogateescape` here (see `gossipd.text`).
 
-`cluster` is our own key "Cluster": the sender's `network.cluster`, "" for none. Serf ignores it.
+Some fields are gossipd's extensions. They travel under extra map keys, which Serf ignores. One of them, `cluster` (the
+key "Cluster"), appears in several messages: it is the sender's `network.cluster` setting, or "" if that is unset.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from dataclasses import dataclass, field
 
 from gossipd.errors import WireError
 
+# The type byte with which each message or layer begins, as memberlist numbers them.
 PING = 0
 INDIRECT_PING = 1
 ACK = 2
@@ -30,20 +32,24 @@ LABEL = 244
 
 @dataclass(slots=True)
 class Ping:
+    """Asks a node for an Ack with the same `seq`."""
+
     seq: int
-    node: str  # the intended target; "" = anyone
-    source_addr: bytes = b""  # the sender's advertised address, 4 or 16 bytes; b"" = not given
+    node: str  # the name of the intended target; "" accepts any node
+    source_addr: bytes = b""  # the sender's advertised IP address (4 or 16 bytes), or b"" if not given
     source_port: int = 0
     source_node: str = ""
 
 
 @dataclass(slots=True)
 class IndirectPing:
+    """Asks a helper to ping the member `node` on the sender's behalf, and to relay the Ack."""
+
     seq: int
-    target: bytes  # the target's address, raw
+    target: bytes  # the member's raw IP address
     port: int
     node: str
-    nack: bool = False
+    nack: bool = False  # the sender wants a Nack if the member does not respond
     source_addr: bytes = b""
     source_port: int = 0
     source_node: str = ""
@@ -51,83 +57,105 @@ class IndirectPing:
 
 @dataclass(slots=True)
 class Ack:
+    """Acknowledges the Ping or IndirectPing with the same `seq`."""
+
     seq: int
-    payload: bytes = b""
-    cluster: str = ""  # only on streams: packets have a nack for it
+    payload: bytes = b""  # data of the Serf layer: the sender's network coordinate
+    cluster: str = ""  # set only on streams; packets carry the name in a Nack
 
 
 @dataclass(slots=True)
 class Nack:
+    """Reports that a helper could not reach the target of the IndirectPing with the same `seq`.
+
+    A Nack with `seq` 0 at the start of a packet has another purpose: it carries the name of the sender's cluster.
+    """
+
     seq: int
-    refused: bool = False  # our own key "Refused": the target's port was refused
-    cluster: str = ""  # the first message of a packet names its sender's cluster so, with `seq` 0
+    refused: bool = False  # extension "Refused": no process listens on the target's port
+    cluster: str = ""
 
 
 @dataclass(slots=True)
 class Err:
+    """Tells the peer why its stream was rejected."""
+
     error: str
 
 
 @dataclass(slots=True)
 class Suspect:
+    """Claims that the member `node` has failed a probe."""
+
     incarnation: int
     node: str
-    source: str  # `From`: the node that suspects it
-    refused: tuple[str, ...] = ()  # our own key "Refused": nodes that saw the port refused
+    source: str  # the key "From": the node that suspects the member
+    refused: tuple[str, ...] = ()  # extension "Refused": the nodes that found the member's port closed
 
 
 @dataclass(slots=True)
 class Dead:
+    """Claims that the member `node` has failed or, if `source` equals `node`, announces that it is leaving."""
+
     incarnation: int
     node: str
-    source: str  # equal to `node`: its own leave message
-    why: str = ""  # our own key "Why": the reason, for people
+    source: str  # the key "From": the node that makes the claim
+    why: str = ""  # extension "Why": the reason, as a sentence
 
 
 @dataclass(slots=True)
 class Alive:
+    """Claims that the member `node` is alive, and gives its address and metadata."""
+
     incarnation: int
     node: str
-    addr: bytes  # kept byte for byte
+    addr: bytes  # the raw IP address, exactly as it was received
     port: int
-    meta: bytes
-    vsn: bytes  # six version numbers
-    stopping: bool = False  # our own key "Stopping": its process ends without leaving, and may soon be back
+    meta: bytes  # the encoded tags
+    vsn: bytes  # the lowest, highest and current protocol version of memberlist, then those of Serf
+    stopping: bool = False  # extension "Stopping": the process is ending without leaving, and may soon return
 
 
 @dataclass(slots=True)
 class User:
-    """Serf's message, its type byte first."""
+    """Carries a message of the Serf layer. `payload` begins with Serf's own type byte."""
 
     payload: bytes
 
 
 @dataclass(slots=True)
 class PushPullEntry:
+    """The state of one member in a PushPull. The fields other than `state` are those of Alive."""
+
     name: str
     addr: bytes
     port: int
     meta: bytes
     incarnation: int
-    state: int  # a MemberState (swim/table.py), or a number that we do not know
+    state: int  # a member state (see swim/table.py), or a number that this version does not know
     vsn: bytes
 
 
 @dataclass(slots=True)
 class PushPull:
-    join: bool
+    """A node's complete view of the cluster. Two nodes exchange theirs on a stream."""
+
+    join: bool  # the exchange is part of a join, not a periodic synchronization
     entries: list[PushPullEntry] = field(default_factory=list)
-    user_state: bytes = b""
+    user_state: bytes = b""  # the encoded state of the Serf layer
     cluster: str = ""
-    named_only: bool = False  # the sender admits no nodes without a cluster name
+    named_only: bool = False  # extension "NamedOnly": the sender rejects nodes that have no cluster name
 
 
 @dataclass(slots=True)
 class UndecryptedStream:
-    """No message of memberlist: a whole encrypted stream that no key of the cluster opens. An invitation might."""
+    """A complete encrypted stream that no cluster key decrypts, but that may be meant for an invitation.
+
+    This is not a memberlist message. `StreamDecoder` produces it only while there are invitations.
+    """
 
     frame: bytes
-    error: WireError  # the answer if none does
+    error: WireError  # the error to reply with if no invitation decrypts the stream either
 
 
 Message = Ping | IndirectPing | Ack | Nack | Err | Suspect | Dead | Alive | User | PushPull | UndecryptedStream

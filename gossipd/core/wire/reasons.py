@@ -1,26 +1,29 @@
-"""Reasons for rejecting what a peer sent: the values of `WireError.reason` in this package."""
+"""The reasons for rejecting a peer's input: the values of `WireError.reason` in this package.
+
+The strings are also counter names and metric labels, so they must not change.
+"""
 
 from __future__ import annotations
 
-GARBAGE = "garbage"  # not MessagePack, or not in the shape the message has
-TRUNCATED = "truncated"  # ends before the message does
-BAD_TYPE = "bad type"  # an unknown message type, or one that is not allowed here
-BAD_FIELD = "bad field"  # a value of the wrong type, out of range or too long
-BAD_CRC = "bad crc"
-BAD_LZW = "bad lzw"
-BAD_ALGORITHM = "bad compression algorithm"
-WRONG_LABEL = "wrong label"
-DECRYPT_FAILED = "decrypt failed"
-PLAINTEXT_REFUSED = "plaintext refused"  # we have a key, the peer did not use one
-OTHER_CLUSTER = "another cluster"  # the peer's cluster has another name than ours, or none
-NO_KEY = "no key"  # the peer used a key, we have none
-TOO_LARGE = "too large"  # one of the caps on bytes, parts or entries
-TOO_DEEP = "too deep"  # layers within layers
-CLOSED = "closed"  # a stream that ended before its first byte
-RESET = "closed by a reset"  # ... or at any time, with an error of the network
+GARBAGE = "garbage"  # the input is not MessagePack, or does not have the structure of the message
+TRUNCATED = "truncated"  # the input ends before the message does
+BAD_TYPE = "bad type"  # the message type is unknown, or is not allowed in this place
+BAD_FIELD = "bad field"  # a value has the wrong type, is out of range or is too long
+BAD_CRC = "bad crc"  # the checksum of a packet does not match
+BAD_LZW = "bad lzw"  # compressed data is invalid
+BAD_ALGORITHM = "bad compression algorithm"  # the compression is not LZW
+WRONG_LABEL = "wrong label"  # the peer's label differs from ours, or only one side has a label
+DECRYPT_FAILED = "decrypt failed"  # none of our keys decrypts the input
+PLAINTEXT_REFUSED = "plaintext refused"  # we have a key, but the peer did not encrypt
+OTHER_CLUSTER = "another cluster"  # the peer's cluster has a different name, or none
+NO_KEY = "no key"  # the peer encrypted, but we have no key
+TOO_LARGE = "too large"  # the input exceeds a limit on bytes, parts or entries
+TOO_DEEP = "too deep"  # layers or containers are nested too deeply
+CLOSED = "closed"  # a stream ended before its first byte
+RESET = "closed by a reset"  # a stream ended with a network error, at any point
 
 KEY_REASONS = (DECRYPT_FAILED, PLAINTEXT_REFUSED, NO_KEY)
-"""The peer has another encryption key than we, or one of us has none."""
+"""The reasons which mean that the peer's encryption key does not match ours, or that only one side has a key."""
 
 SERFS_WORDS = {
     NO_KEY: "Remote state is encrypted and encryption is not configured",
@@ -29,4 +32,4 @@ SERFS_WORDS = {
     RESET: "read: connection reset by peer",
     CLOSED: "EOF",
 }
-"""What Serf's agent responds to clients if a join fails for this reason: some scripts look for it."""
+"""The error text that Serf's agent gives its clients when a join fails for each reason. Some scripts match it."""

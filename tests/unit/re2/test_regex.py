@@ -115,7 +115,7 @@ def larger(inner: st.SearchStrategy[tuple[str, str]]) -> st.SearchStrategy[tuple
 
 @settings(max_examples=400, deadline=None)
 @given(st.recursive(ATOMS, larger, max_leaves=8), st.text("abcAB01_-. \n", max_size=8))
-def test_what_both_dialects_have_matches_as_in_python(expression, text):
+def test_syntax_common_to_both_dialects_matches_as_in_python(expression, text):
     ours, pythons = expression
     assert matches(ours, text) == bool(re.search(pythons, text, re.ASCII)), (ours, text)
 
@@ -266,7 +266,7 @@ def test_large_classes_count_as_the_work_that_they_are(some_class):
     st.lists(st.tuples(st.characters(max_codepoint=300), st.characters(max_codepoint=300)), min_size=1),
     st.characters(max_codepoint=300),
 )
-def test_a_class_of_any_spans_has_what_one_of_them_has(pairs, c):
+def test_a_class_matches_the_union_of_its_ranges(pairs, c):
     spans = [(min(pair), max(pair)) for pair in pairs]
     written = "".join(f"\\x{{{ord(low):x}}}-\\x{{{ord(high):x}}}" for low, high in spans)
     assert matches(f"^[{written}]$", c) is any(low <= c <= high for low, high in spans)
@@ -315,7 +315,7 @@ def test_reading_an_expression_takes_no_longer_than_its_work_allows(pattern):
     assert process_time() - began < 0.1
 
 
-def test_what_was_seen_before_costs_no_work():
+def test_cached_transitions_cost_no_work():
     expression = Regex("^(web|db)-[0-9]+$")
     for i in range(100_000):
         if i % 1000 == 0:

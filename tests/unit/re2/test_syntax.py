@@ -96,5 +96,5 @@ def test_an_expression_may_have_a_thousand_levels(before, after, most):
         Regex(before * (most + 1) + "." + after * (most + 1))
 
 
-def test_a_group_that_does_not_capture_is_no_level():
+def test_a_non_capturing_group_adds_no_level():
     assert Regex("(?:" * 1020 + "a" + ")" * 1020).search("a")

@@ -1,4 +1,4 @@
-"""A machine on a link, and packets of others."""
+"""A Discovery machine in virtual time, and builders for the packets of other nodes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OWN = ("192.0.2.1", 7946)
 
 
 class Host:
-    """A machine under test, with what it did."""
+    """The Discovery machine under test, with a record of its actions in `done`."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class Host:
         seed: int = 1,
         cluster: str = "app",
     ) -> None:
-        self.members = 0, 0  # others that are alive, and failed ones
+        self.members = 0, 0  # the numbers of other members that are alive, and that have failed
         self.counters: Counter[str] = Counter()
         self.machine = Discovery(
             ServiceRecords(cluster, "ann", own),
@@ -49,50 +49,52 @@ class Host:
         return [peer.address for peer in self.machine.peers.listed(self.now)]
 
     def run(self, until: float) -> list[Action]:
-        """What it does up to then."""
+        """Advance the clock to `until`, and return the actions up to then."""
         before = len(self.done)
         while (at := self.machine.next_deadline()) <= until:
             self.now = max(self.now, at)
-            self._note(lambda out: self.machine.advance(self.now, out))
+            self._record(lambda out: self.machine.advance(self.now, out))
         self.now = until
         return [action for _, action in self.done[before:]]
 
-    def hear(
+    def receive(
         self,
         data: bytes,
         source: Address = ("192.0.2.2", 5353),
         link: Link = ETH0,
-        to_all: bool = True,
+        to_group: bool = True,
         at: float | None = None,
     ) -> list[Action]:
+        """Deliver a packet, and return the actions that it causes."""
         self.now = self.now if at is None else at
         before = len(self.done)
-        self._note(lambda out: self.machine.receive(data, source, link, to_all, self.now, out))
+        self._record(lambda out: self.machine.receive(data, source, link, to_group, self.now, out))
         return [action for _, action in self.done[before:]]
 
-    def _note(self, step: Any) -> None:
+    def _record(self, step: Any) -> None:
         out: list[Action] = []
         step(out)
         self.done += [(self.now, action) for action in out]
 
     def when(self, kind: type) -> list[float]:
+        """Return the times of all actions of the class `kind`."""
         return [at for at, action in self.done if isinstance(action, kind)]
 
 
-def of(actions: list[Action], kind: Any) -> list[Any]:
+def of_type(actions: list[Action], kind: Any) -> list[Any]:
     return [action for action in actions if isinstance(action, kind)]
 
 
-def told(actions: list[Action]) -> list[Packet]:
-    return [decode(action.data) for action in of(actions, SendResponse)]
+def responses_in(actions: list[Action]) -> list[Packet]:
+    return [decode(action.data) for action in of_type(actions, SendResponse)]
 
 
-def asked(actions: list[Action]) -> list[Packet]:
-    return [decode(action.data) for action in of(actions, SendQuery)]
+def queries_in(actions: list[Action]) -> list[Packet]:
+    return [decode(action.data) for action in of_type(actions, SendQuery)]
 
 
-def other(number: int = 2, cluster: str = "app", port: int = 7946, host: str = "") -> bytes:
-    """The announcement of node `n<number>`."""
+def announcement_of(number: int = 2, cluster: str = "app", port: int = 7946, host: str = "") -> bytes:
+    """Return the announcement of the node `n<number>`."""
     return ServiceRecords(cluster, f"n{number}", (host or f"192.0.2.{number}", port)).announcement()
 
 

@@ -1,4 +1,4 @@
-"""Announcing, asking, answering and hearing, in virtual time and without sockets."""
+"""Announcements, queries and responses, in virtual time and without sockets."""
 
 from __future__ import annotations
 
@@ -15,7 +15,19 @@ from gossipd.core.mdns.discovery import Found, SendQuery, SendResponse
 from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
 from gossipd.core.mdns.service import HOST_ADDRESSES_MAX, SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
-from tests.unit.core.mdns.fakes import ETH0, ETH0_V6, ETH1, LO, OWN, Host, asked, of, other, packet, told
+from tests.unit.core.mdns.fakes import (
+    ETH0,
+    ETH0_V6,
+    ETH1,
+    LO,
+    OWN,
+    Host,
+    announcement_of,
+    of_type,
+    packet,
+    queries_in,
+    responses_in,
+)
 
 NAME = service_name("app")
 SERF_ASKS = encode(Packet(id=0x1234, questions=[Question(NAME, PTR)]))
@@ -27,15 +39,15 @@ def node(number: int = 2) -> ServiceRecords:
     return ServiceRecords("app", f"n{number}", (f"192.0.2.{number}", 7946))
 
 
-# --- announcing and asking ---
+# --- announcements and queries ---
 
 
 def test_at_start_it_announces_itself_three_times_on_every_link():
     host = Host(ETH0, ETH0_V6)
-    actions = of(host.run(20.0), SendResponse)
+    actions = of_type(host.run(20.0), SendResponse)
     assert host.when(SendResponse) == [0.0, 0.0, 1.0, 1.0, 3.0, 3.0]
     assert [action.link for action in actions] == 3 * [ETH0, ETH0_V6] and {action.to for action in actions} == {None}
-    assert [record.type for record in told(actions)[0].records] == [PTR, SRV, A, TXT]
+    assert [record.type for record in responses_in(actions)[0].records] == [PTR, SRV, A, TXT]
 
 
 def test_after_a_change_of_address_the_old_records_are_withdrawn_and_the_new_ones_announced():
@@ -44,15 +56,15 @@ def test_after_a_change_of_address_the_old_records_are_withdrawn_and_the_new_one
     actions = []
     host.machine.move(("192.0.2.77", 7946), 10.0, actions)
     assert [action.link for action in actions] == [ETH0, ETH1]
-    assert {record.ttl for gone in told(actions) for record in gone.records} == {0}
-    announced = told(of(host.run(20.0), SendResponse))[::2]
+    assert {record.ttl for gone in responses_in(actions) for record in gone.records} == {0}
+    announced = responses_in(of_type(host.run(20.0), SendResponse))[::2]
     assert [record.host for one in announced for record in one.records if record.type == A] == 3 * ["192.0.2.77"]
 
 
-def test_it_asks_at_start_and_less_and_less_often_while_alone():
+def test_queries_start_at_once_and_back_off_while_alone():
     host = Host()
     actions = host.run(400.0)
-    assert set(asked(actions)[0].questions) == {Question(NAME, PTR)}
+    assert set(queries_in(actions)[0].questions) == {Question(NAME, PTR)}
     times = host.when(SendQuery)
     assert 0.02 <= times[0] <= 0.12
     pauses = [later - earlier for earlier, later in pairwise(times)]
@@ -63,7 +75,7 @@ def test_it_asks_at_start_and_less_and_less_often_while_alone():
 
 
 @pytest.mark.parametrize(("members", "longest"), [((1, 0), 300), ((1, 1), 60), ((250, 0), 500), ((250, 1), 250)])
-def test_how_often_it_asks_in_the_long_run_depends_on_the_cluster(members, longest):
+def test_the_longest_query_interval_depends_on_the_cluster(members, longest):
     host = Host()
     host.members = members
     host.run(5000.0)
@@ -71,17 +83,17 @@ def test_how_often_it_asks_in_the_long_run_depends_on_the_cluster(members, longe
     assert 0.9 * longest <= times[-1] - times[-2] <= 1.1 * longest
 
 
-def test_each_question_has_a_number_of_its_own_and_is_the_same_on_all_links():
-    actions = asked(Host(ETH0, ETH1).run(10.0))
+def test_each_query_has_its_own_id_and_is_the_same_on_all_links():
+    actions = queries_in(Host(ETH0, ETH1).run(10.0))
     assert [one.id for one in actions[::2]] == [one.id for one in actions[1::2]]
     assert len({one.id for one in actions}) == len(actions) / 2
 
 
-def test_a_new_link_is_told_and_asked_at_once_and_flapping_ones_are_not():
+def test_a_new_link_is_announced_on_and_queried_at_once_unless_it_flaps():
     host = Host()
     host.run(100.0)
     host.machine.set_links([ETH0, ETH1], 100.0)
-    assert ETH1 in [action.link for action in of(host.run(100.2), SendResponse)]
+    assert ETH1 in [action.link for action in of_type(host.run(100.2), SendResponse)]
     host.run(110.0)
     for flap in range(20):
         host.machine.set_links([ETH0, ETH1][: 1 + flap % 2], 110.0 + flap / 100)
@@ -91,57 +103,57 @@ def test_a_new_link_is_told_and_asked_at_once_and_flapping_ones_are_not():
     assert {type(action) for action in host.run(400.0)} == {Found}
 
 
-def test_a_loopback_address_is_told_and_joined_on_loopback_only():
+def test_a_loopback_address_is_announced_and_joined_on_loopback_only():
     host = Host(ETH0, LO, own=("127.0.0.1", 7946))
-    assert {action.link for action in of(host.run(5.0), SendResponse)} == {LO}
-    assert host.hear(SERF_ASKS, SERF_PORT) == []
-    assert len(host.hear(SERF_ASKS, ("127.0.0.1", 40000), LO)) == 1
-    host.hear(other(host="127.0.0.1", port=7947), ("127.0.0.1", 5353), LO)
+    assert {action.link for action in of_type(host.run(5.0), SendResponse)} == {LO}
+    assert host.receive(SERF_ASKS, SERF_PORT) == []
+    assert len(host.receive(SERF_ASKS, ("127.0.0.1", 40000), LO)) == 1
+    host.receive(announcement_of(host="127.0.0.1", port=7947), ("127.0.0.1", 5353), LO)
     assert host.found == [("127.0.0.1", 7947)]
 
 
-def test_somebody_who_wants_to_know_makes_it_ask_but_once_a_second():
+def test_queries_on_demand_are_limited_to_one_a_second():
     host, out = Host(), []
     host.run(30.0)
     for now in (30.0, 30.1, 30.9, 31.0):
         host.machine.query_now(now, out)
-    assert len(asked(out)) == 2
+    assert len(queries_in(out)) == 2
 
 
-# --- answering ---
+# --- received queries ---
 
 
 def test_serfs_question_is_answered_to_its_port_in_serfs_order():
-    (answer,) = host_answers = of(Host().hear(SERF_ASKS, SERF_PORT), SendResponse)
+    (answer,) = host_answers = of_type(Host().receive(SERF_ASKS, SERF_PORT), SendResponse)
     assert answer.to == SERF_PORT
-    one = told(host_answers)[0]
+    one = responses_in(host_answers)[0]
     assert [record.type for record in one.records] == [PTR, SRV, A, TXT]
     assert (one.id, one.questions) == (0x1234, [Question(NAME, PTR)]), "RFC 6762 §6.7"
     assert b"\x80\x01" not in answer.data, "no bits that only mDNS knows"
 
 
-def test_a_question_by_mdns_is_answered_to_all_after_a_moment_and_once():
+def test_queries_from_port_5353_get_one_delayed_multicast_response():
     host = Host()
     host.run(10.0)
     for source in (("192.0.2.2", 5353), ("192.0.2.3", 5353)):
-        assert host.hear(SERF_ASKS, source) == []
-    answers = of(host.run(10.5), SendResponse)
-    assert [answer.to for answer in answers] == [None] and told(answers)[0].id == 0
+        assert host.receive(SERF_ASKS, source) == []
+    answers = of_type(host.run(10.5), SendResponse)
+    assert [answer.to for answer in answers] == [None] and responses_in(answers)[0].id == 0
     assert 10.02 <= host.when(SendResponse)[-1] <= 10.12
-    host.hear(SERF_ASKS, BOTH)
+    host.receive(SERF_ASKS, BOTH)
     host.run(12.0)
     assert host.when(SendResponse)[-1] >= host.when(SendResponse)[-2] + 1.0, "RFC 6762 §6: once a second"
 
 
-def test_a_defect_costs_one_answer(monkeypatch):
+def test_an_exception_loses_only_one_response(monkeypatch):
     host = Host()
     host.run(10.0)
-    host.hear(SERF_ASKS, BOTH)
+    host.receive(SERF_ASKS, BOTH)
     with monkeypatch.context() as patch, pytest.raises(TypeError):
         patch.setattr(discovery, "encode", None)
         host.run(11.0)
-    host.hear(SERF_ASKS, BOTH)
-    assert len(of(host.run(12.0), SendResponse)) == 1
+    host.receive(SERF_ASKS, BOTH)
+    assert len(of_type(host.run(12.0), SendResponse)) == 1
 
 
 def test_several_questions_have_one_answer_without_repetitions():
@@ -156,30 +168,32 @@ def test_several_questions_have_one_answer_without_repetitions():
             ]
         )
     )
-    answers = told(Host().hear(ask, SERF_PORT))
+    answers = responses_in(Host().receive(ask, SERF_PORT))
     assert [record.type for record in answers[0].records] == [SRV, A, TXT, PTR]
 
 
-def test_who_knows_us_for_long_enough_gets_no_answer():
+def test_a_known_answer_with_enough_ttl_suppresses_the_response():
     host = Host()
-    known = host.machine.service.pointer
+    known = host.machine.service.ptr_record
     for ttl, answers in ((60, 0), (59, 1)):
         ask = encode(Packet(questions=[Question(NAME, PTR)], records=[replace(known, ttl=ttl)]))
-        assert len(host.hear(ask, SERF_PORT)) == answers
-    stranger = encode(Packet(questions=[Question(NAME, PTR)], records=[node().pointer]))
-    assert len(host.hear(stranger, SERF_PORT)) == 1
+        assert len(host.receive(ask, SERF_PORT)) == answers
+    stranger = encode(Packet(questions=[Question(NAME, PTR)], records=[node().ptr_record]))
+    assert len(host.receive(stranger, SERF_PORT)) == 1
 
 
 def test_a_forged_sender_gets_nothing_sent():
-    assert Host().hear(SERF_ASKS, ("203.0.113.9", 40000)) == []
+    assert Host().receive(SERF_ASKS, ("203.0.113.9", 40000)) == []
 
 
-def test_answers_to_single_askers_have_a_limit():
+def test_unicast_responses_are_rate_limited():
     host = Host()
-    answers = sum(len(host.hear(encode(Packet(id=n, questions=[Question(NAME, PTR)])), SERF_PORT)) for n in range(1000))
+    answers = sum(
+        len(host.receive(encode(Packet(id=n, questions=[Question(NAME, PTR)])), SERF_PORT)) for n in range(1000)
+    )
     assert answers == 100
     host.now = 10.0
-    assert len(host.hear(SERF_ASKS, SERF_PORT)) == 1
+    assert len(host.receive(SERF_ASKS, SERF_PORT)) == 1
 
 
 @pytest.mark.parametrize(
@@ -192,19 +206,19 @@ def test_answers_to_single_askers_have_a_limit():
         Question(node().instance, ANY),
     ],
 )
-def test_other_questions_are_not_ours(question):
-    assert Host().hear(encode(Packet(questions=[question])), SERF_PORT) == []
+def test_questions_about_other_names_are_ignored(question):
+    assert Host().receive(encode(Packet(questions=[question])), SERF_PORT) == []
 
 
-# --- hearing ---
+# --- received responses ---
 
 
 def test_all_members_that_are_found_are_joined_until_their_records_expire():
     host = Host()
-    assert host.hear(other(2)) == [Found([("192.0.2.2", 7946)])]
-    assert host.hear(other(3)) == [Found([("192.0.2.2", 7946), ("192.0.2.3", 7946)])]
-    assert of(host.run(119.0), Found)[-1].addresses == host.found != []
-    assert of(host.run(200.0), Found)[-1].addresses == host.found == []
+    assert host.receive(announcement_of(2)) == [Found([("192.0.2.2", 7946)])]
+    assert host.receive(announcement_of(3)) == [Found([("192.0.2.2", 7946), ("192.0.2.3", 7946)])]
+    assert of_type(host.run(119.0), Found)[-1].addresses == host.found != []
+    assert of_type(host.run(200.0), Found)[-1].addresses == host.found == []
 
 
 @pytest.mark.parametrize(
@@ -218,7 +232,7 @@ def test_a_serf_agents_answer_is_understood(name, cluster, link, source, expecte
     vectors = json.loads((ROOT / f"tests/vectors/mdns/{name}.json").read_text())["packets"]
     answer = next(vector for vector in vectors if vector["decoded"]["answers"])
     host = Host(link, cluster=cluster)
-    host.hear(bytes.fromhex(answer["hex"]), (source, 5353), link, to_all=False)
+    host.receive(bytes.fromhex(answer["hex"]), (source, 5353), link, to_group=False)
     assert host.found == [expected]
     (peer,) = host.machine.peers.listed(1.0)
     assert peer.name in ("alpha", "alpha6") and peer.interfaces == {"eth0": 0.0} and peer.source == source
@@ -226,40 +240,45 @@ def test_a_serf_agents_answer_is_understood(name, cluster, link, source, expecte
 
 def test_an_announcement_with_everything_in_additional_records_is_understood():
     """As other responders send it: only the PTR record is an answer, bits of mDNS are set, the TXT record is empty."""
-    records = [*node().records[:3], replace(node().about, text=b"\0")]
+    records = [*node().records[:3], replace(node().txt_record, text=b"\0")]
     data = bytearray(encode(Packet(response=True, records=records)))
     data[6:8], data[10:12] = b"\0\x01", b"\0\x03"
     host = Host()
-    host.hear(bytes(data))
+    host.receive(bytes(data))
     assert host.found == [("192.0.2.2", 7946)]
 
 
 def test_an_announcement_and_a_goodbye_are_understood_in_any_letter_case_and_with_dots_in_names():
     name, there = (b"Bob 1", b"example", NAME[0], b"_TCP", b"Local"), (b"HOST", b"LOCAL")
     host = Host()
-    host.hear(packet(replace(node().server, name=name, target=there), replace(node().place, name=(b"host", b"local"))))
+    host.receive(
+        packet(
+            replace(node().srv_record, name=name, target=there),
+            replace(node().address_record, name=(b"host", b"local")),
+        )
+    )
     assert [peer.name for peer in host.machine.peers.listed(1.0)] == ["Bob 1.example"]
-    host.hear(packet(replace(node().pointer, name=name[2:], target=name, ttl=0)))
+    host.receive(packet(replace(node().ptr_record, name=name[2:], target=name, ttl=0)))
     assert host.found == []
 
 
-def test_of_a_host_with_many_servers_and_addresses_only_some_addresses_count():
-    """All by all would be ten thousand peers of one packet."""
+def test_the_addresses_of_one_host_in_a_packet_are_limited():
+    """Without the limit, one packet could create ten thousand peers."""
     host, there = Host(), (b"h", b"local")
     servers = [Record((b"n%d" % port, *NAME), SRV, 120, there, port) for port in range(1, 101)]
     addresses = [Record(there, A, 120, host=f"192.0.2.{number}") for number in range(2, 102)]
-    host.hear(packet(*servers, *addresses))
+    host.receive(packet(*servers, *addresses))
     assert len(host.found) == 100 * HOST_ADDRESSES_MAX
 
 
-def test_it_does_not_hear_itself():
+def test_a_node_does_not_discover_itself():
     host = Host()
     for second in range(10):
-        for action in of(host.run(float(second)), SendResponse | SendQuery):
-            host.hear(action.data, (OWN[0], 5353 if isinstance(action, SendResponse) else 40000))
-    host.hear(host.machine.service.announcement()[:-1] + b"!", (OWN[0], 5353))  # as another program has it
+        for action in of_type(host.run(float(second)), SendResponse | SendQuery):
+            host.receive(action.data, (OWN[0], 5353 if isinstance(action, SendResponse) else 40000))
+    host.receive(host.machine.service.announcement()[:-1] + b"!", (OWN[0], 5353))  # as another program has it
     assert host.found == []
-    assert len(of([action for _, action in host.done], SendResponse)) == 3, "nor answer itself"
+    assert len(of_type([action for _, action in host.done], SendResponse)) == 3, "nor answer itself"
 
 
 @pytest.mark.parametrize(
@@ -268,23 +287,26 @@ def test_it_does_not_hear_itself():
         ServiceRecords("other", "bob", ("192.0.2.2", 7946)).announcement(),
         ServiceRecords("APP", "bob", ("192.0.2.2", 7946)).announcement(),
         packet(
-            Record((b"Laser", b"_printer", b"_tcp", b"local"), SRV, 120, target=node().host, port=631), node().place
+            Record((b"Laser", b"_printer", b"_tcp", b"local"), SRV, 120, target=node().host, port=631),
+            node().address_record,
         ),
-        packet(Record((b"_serf_app", b"_udp", b"local"), SRV, 120, target=node().host, port=7946), node().place),
-        packet(Record(NAME, SRV, 120, target=node().host, port=7946), node().place),
-        packet(node().server, replace(node().place, name=(b"elsewhere", b"local"))),
-        packet(node().server),
-        packet(node().place),
+        packet(
+            Record((b"_serf_app", b"_udp", b"local"), SRV, 120, target=node().host, port=7946), node().address_record
+        ),
+        packet(Record(NAME, SRV, 120, target=node().host, port=7946), node().address_record),
+        packet(node().srv_record, replace(node().address_record, name=(b"elsewhere", b"local"))),
+        packet(node().srv_record),
+        packet(node().address_record),
         packet(),
-        packet(replace(node().server, port=0), node().place),
-        packet(replace(node().server, ttl=0), node().place),
-        packet(node().server, replace(node().place, ttl=0)),
+        packet(replace(node().srv_record, port=0), node().address_record),
+        packet(replace(node().srv_record, ttl=0), node().address_record),
+        packet(node().srv_record, replace(node().address_record, ttl=0)),
     ],
     ids=range(12),
 )
-def test_nothing_is_joined_that_is_not_a_whole_member_of_this_cluster(data):
+def test_incomplete_announcements_and_other_clusters_are_not_joined(data):
     host = Host()
-    host.hear(data)
+    host.receive(data)
     assert host.found == []
 
 
@@ -314,7 +336,7 @@ def test_nothing_is_joined_that_is_not_a_whole_member_of_this_cluster(data):
 def test_only_addresses_that_a_member_can_have_are_joined(usable, addresses):
     host = Host()
     for address in addresses:
-        host.hear(other(host=address))
+        host.receive(announcement_of(host=address))
     assert host.found == sorted((address, 7946) for address in addresses if usable)
     assert host.counters.get("mdns address of no use", 0) == (0 if usable else len(addresses))
 
@@ -322,13 +344,13 @@ def test_only_addresses_that_a_member_can_have_are_joined(usable, addresses):
 @pytest.mark.parametrize(("families", "expected"), [((False,), "192.0.2.2"), ((True,), "2001:db8::2")])
 def test_addresses_that_our_sockets_cannot_reach_are_not_joined(families, expected):
     host = Host(families=families)
-    host.hear(other(2))
-    host.hear(other(3, host="2001:db8::2"))
+    host.receive(announcement_of(2))
+    host.receive(announcement_of(3, host="2001:db8::2"))
     assert host.found == [(expected, 7946)]
 
 
 @pytest.mark.parametrize(
-    ("source", "to_all", "heard"),
+    ("source", "to_group", "heard"),
     [
         (("192.0.2.2", 5353), False, True),
         (("169.254.7.7", 5353), False, True),
@@ -337,57 +359,57 @@ def test_addresses_that_our_sockets_cannot_reach_are_not_joined(families, expect
         (("192.0.2.2", 40000), True, False),  # not from a responder
     ],
 )
-def test_answers_come_from_the_link_and_from_port_5353(source, to_all, heard):
+def test_answers_come_from_the_link_and_from_port_5353(source, to_group, heard):
     host = Host()
-    host.hear(other(2), source, to_all=to_all)
+    host.receive(announcement_of(2), source, to_group=to_group)
     assert bool(host.found) == heard
     assert host.counters.get("mdns response not from this link", 0) == (not heard)
 
 
-def test_links_that_are_not_ours_do_not_count():
+def test_packets_on_unknown_links_are_ignored():
     host = Host(ETH0)
-    assert host.hear(SERF_ASKS, ("198.51.100.2", 40000), ETH1) == []
-    host.hear(other(2), ("198.51.100.2", 5353), ETH1)
+    assert host.receive(SERF_ASKS, ("198.51.100.2", 40000), ETH1) == []
+    host.receive(announcement_of(2), ("198.51.100.2", 5353), ETH1)
     assert host.found == []
 
 
 @pytest.mark.parametrize(
     "goodbye",
-    [node().goodbye(), packet(replace(node().server, ttl=0), node().place)],
+    [node().goodbye(), packet(replace(node().srv_record, ttl=0), node().address_record)],
     ids=["all records", "the server"],
 )
-def test_who_says_goodbye_is_forgotten(goodbye):
+def test_a_withdrawn_peer_is_forgotten(goodbye):
     host = Host()
-    host.hear(other(2))
-    host.hear(goodbye)
+    host.receive(announcement_of(2))
+    host.receive(goodbye)
     assert host.found == []
 
 
-def test_a_flood_is_looked_into_up_to_a_limit():
+def test_decoding_is_rate_limited_in_a_flood():
     host = Host()
     for number in range(1000):
-        host.hear(packet(replace(node().server, port=1 + number), node().place))
+        host.receive(packet(replace(node().srv_record, port=1 + number), node().address_record))
     assert len(host.found) == 300 and host.counters["mdns packet dropped"] == 700
 
 
 def test_large_packets_count_as_several():
     host = Host()
-    large = packet(node().place, *[replace(node().server, port=port) for port in range(1, 101)])
+    large = packet(node().address_record, *[replace(node().srv_record, port=port) for port in range(1, 101)])
     for _ in range(500):
-        host.hear(large)
+        host.receive(large)
     assert host.counters["mdns packet dropped"] == 500 - 300 // (1 + len(large) // 256) > 400
 
 
-SEEDS = [other(2), SERF_ASKS, node().goodbye(), packet(node().pointer)]
+SEEDS = [announcement_of(2), SERF_ASKS, node().goodbye(), packet(node().ptr_record)]
 
 
 @given(st.sampled_from(SEEDS), st.lists(st.tuples(st.integers(0, 200), st.integers(0, 255)), max_size=6))
-def test_no_packet_can_make_it_raise_or_join_what_is_no_unicast_address(data, changes):
+def test_no_packet_raises_or_yields_an_address_that_is_not_unicast(data, changes):
     changed = bytearray(data)
     for at, value in changes:
         changed[at % len(changed)] = value
     host = Host()
-    host.hear(bytes(changed))
+    host.receive(bytes(changed))
     host.run(1.0)
     for peer in host.machine.peers.listed(1.0):
         assert peer.address[1] > 0 and 0 < int(peer.address[0].split(".")[0]) < 224

@@ -1,4 +1,4 @@
-"""Packets of multicast DNS, with Serf's bytes as the measure (tests/vectors/mdns)."""
+"""Encoding and decoding of mDNS packets, checked against Serf's bytes (tests/vectors/mdns)."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_what_is_written_is_read_again(packet):
     assert decode(encode(packet)) == packet
 
 
-def test_the_top_bit_of_the_class_is_written_and_never_in_the_way():
+def test_the_top_bit_of_the_class_is_encoded_but_ignored_when_decoding():
     record = Record(SERVICE, SRV, 120, target=(b"h", b"local"), port=7946, flush=True)
     data = encode(Packet(response=True, records=[record]))
     assert b"\x00\x21\x80\x01" in data
@@ -126,7 +126,7 @@ QUERY = encode(Packet(questions=[Question(SERVICE, PTR)]))
         ),
     ],
 )
-def test_what_is_no_mdns_packet_is_refused(data):
+def test_a_malformed_packet_is_refused(data):
     with pytest.raises(WireError):
         decode(data)
 

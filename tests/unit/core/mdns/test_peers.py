@@ -1,4 +1,4 @@
-"""What is remembered of those that announce themselves."""
+"""The cache of nodes that have announced themselves."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from gossipd.core.mdns.peers import PEERS_MAX, Peers
 BEA = ("192.0.2.2", 7946)
 
 
-def test_it_remembers_where_each_was_heard():
+def test_a_peer_records_each_interface_on_which_it_was_announced():
     peers = Peers()
     for interface, now in (("eth0", 1.0), ("eth1", 2.0), ("eth0", 3.0)):
-        peers.found("bea", BEA, 120, BEA[0], interface, now)
+        peers.add("bea", BEA, 120, BEA[0], interface, now)
     assert [peer.interfaces for peer in peers.listed(3.0)] == [{"eth0": 3.0, "eth1": 2.0}]
 
 
-def test_of_too_many_those_are_forgotten_that_were_heard_longest_ago():
+def test_a_full_cache_evicts_the_oldest_announcement():
     peers = Peers()
     crowd = [(f"10.0.{number >> 8}.{number & 255}", 7946) for number in range(PEERS_MAX)]
     for address in (*crowd, crowd[0], BEA):
-        peers.found("x", address, 120, address[0], "eth0", 0.0)
+        peers.add("x", address, 120, address[0], "eth0", 0.0)
     assert {peer.address for peer in peers.listed(0.0)} == {*crowd, BEA} - {crowd[1]}
 
 
-def test_a_time_to_live_is_believed_up_to_a_limit():
+def test_the_time_to_live_is_capped():
     peers = Peers()
-    peers.found("bea", BEA, 2**31, BEA[0], "eth0", 0.0)
+    peers.add("bea", BEA, 2**31, BEA[0], "eth0", 0.0)
     assert peers.listed(4499.0) and not peers.listed(4501.0)

@@ -1,4 +1,4 @@
-"""What a node tells of itself by mDNS: Serf's table of questions and answers."""
+"""This node's mDNS records, and Serf's table of questions and answers."""
 
 from __future__ import annotations
 
@@ -50,16 +50,16 @@ def test_each_question_has_serfs_answers(name, kind, expected):
         ((b"_Services", b"_DNS-SD", b"_udp", b"local"), PTR),
     ],
 )
-def test_names_do_not_depend_on_letter_case_but_for_the_cluster(name, kind):
+def test_names_are_case_insensitive_except_for_the_cluster(name, kind):
     assert answers(name, kind) == answers(tuple(label.lower() for label in name), kind) != []
     assert SERVICE.may_concern(encode(Packet(questions=[Question(name, kind)])))
 
 
-def test_an_ipv6_address_is_told_as_such():
+def test_an_ipv6_address_is_announced_in_an_aaaa_record():
     assert answers(IPV6.host, AAAA, IPV6) == [AAAA] and answers(IPV6.host, A, IPV6) == []
 
 
-def test_the_records_say_where_we_are():
+def test_the_records_contain_the_advertised_address():
     pointer, server, place, about = SERVICE.records
     assert pointer.target == server.name == about.name == (b"ann", b"_serf_app", b"_tcp", b"local")
     assert (server.port, server.target) == (7946, place.name)
@@ -85,12 +85,12 @@ def test_any_name_of_node_and_cluster_fits_into_a_packet(node, cluster):
     assert pointer.name == service_name(cluster) and len(pointer.target[0]) <= 63
 
 
-def test_long_names_that_begin_alike_stay_two():
+def test_long_names_with_a_common_prefix_stay_distinct():
     one, other = (ServiceRecords("app", "x" * 70 + end, ("192.0.2.1", 7946)) for end in "ab")
     assert one.instance != other.instance
 
 
-def test_foreign_packets_are_told_apart_at_a_glance():
+def test_packets_of_other_services_are_filtered_without_decoding():
     assert SERVICE.may_concern(SERVICE.announcement())
     assert SERVICE.may_concern(ServiceRecords("app", "bob", ("192.0.2.2", 7946)).announcement())
     assert not SERVICE.may_concern(ServiceRecords("application", "bob", ("192.0.2.2", 7946)).announcement())

@@ -1,4 +1,4 @@
-"""How much hypothesis does here. No deadline: the machine that runs the tests may be busy with other things."""
+"""Hypothesis settings for the wire tests. There is no deadline, because the machine may be busy."""
 
 from __future__ import annotations
 

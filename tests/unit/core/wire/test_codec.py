@@ -184,7 +184,7 @@ def test_zero_and_one_count_as_booleans(value, nack):
     ],
     ids=lambda text: text[:24],
 )
-def test_what_is_no_map_is_refused(body, reason):
+def test_a_message_that_is_not_a_map_is_refused(body, reason):
     assert refusal(bytes.fromhex("00" + body)) == reason
 
 
@@ -196,10 +196,10 @@ def test_names_and_metadata_have_limits():
     assert refusal(encode(Suspect(1, "n" * 513, "me"))) == BAD_FIELD
 
 
-# Our own keys
+# gossipd's extensions
 
 
-def test_our_own_keys_travel_and_are_left_out_when_empty():
+def test_extensions_round_trip_and_are_omitted_when_empty():
     assert decode(encode(Suspect(1, "t", "me", ("a", "b")))) == Suspect(1, "t", "me", ("a", "b"))
     assert decode(encode(Nack(1, True))) == Nack(1, True)
     assert decode(encode(Dead(1, "t", "me", "port refused"))) == Dead(1, "t", "me", "port refused")
@@ -211,7 +211,7 @@ def test_our_own_keys_travel_and_are_left_out_when_empty():
 
 
 @pytest.mark.parametrize("value", [None, 5, True, b"text", {b"a": 1}, [1, [], None], {(): 1}, ["x" * 513]])
-def test_another_idea_of_our_own_keys_does_not_cost_the_message(value):
+def test_an_unusable_extension_does_not_invalidate_the_message(value):
     accusation = {"From": b"me", "Incarnation": 1, "Node": b"t"}
     assert decode(b"\x03" + codec.pack(accusation | {"Refused": value})) == Suspect(1, "t", "me")
     if value != b"text":
@@ -223,7 +223,7 @@ def test_another_idea_of_our_own_keys_does_not_cost_the_message(value):
         assert decode(b"\x04" + codec.pack(fields | {b"Stopping": value})) == an_alive()
 
 
-def test_our_own_keys_are_cut_to_their_limits():
+def test_extensions_are_truncated_to_their_limits():
     suspect = decode(encode(Suspect(1, "t", "me", tuple("abcdefghijklmnopqrstuvwxyz"))))
     assert isinstance(suspect, Suspect) and suspect.refused == tuple("abcdefghijklmnop")
     dead = decode(encode(Dead(1, "t", "me", "w" * 300)))
@@ -263,7 +263,7 @@ def test_a_refused_number_leaves_nothing_behind_in_the_next_message():
     ],
     ids=lambda bomb: bomb[:12].hex(),
 )
-def test_lengths_are_not_believed(bomb):
+def test_announced_lengths_are_not_trusted(bomb):
     tracemalloc.start()
     try:
         with pytest.raises(WireError):
@@ -276,7 +276,7 @@ def test_lengths_are_not_believed(bomb):
 # Helpers for the layer above
 
 
-def test_the_front_of_two_structs_leaves_the_second():
+def test_unpack_front_returns_the_second_struct_as_the_rest():
     assert codec.unpack_front(b"\x81\xa1a\x01\x06rest") == ({b"a": 1}, b"\x06rest")
     assert codec.unpack_front(b"\x92\x01\x02\x06rest", (b"a", b"b")) == ({b"a": 1, b"b": 2}, b"\x06rest")
     assert codec.unpack_front(b"\xc0") == ({}, b"")

@@ -1,4 +1,4 @@
-"""Invitations on the wire: only who has the line can ask, and only who asked can read the keys."""
+"""The wire format of invitations: a request needs the secret, and only its sender can read the keys in the reply."""
 
 from __future__ import annotations
 
@@ -26,25 +26,25 @@ from gossipd.errors import WireError
 
 SECRET, OTHER = bytes(range(SECRET_BYTES)), bytes(SECRET_BYTES)
 TEXT = "000g40r40m30e209185gr38e3h"
-WELCOME = InvitationGrant("shop", "web1", [b"k" * 32, b"o" * 16])
+GRANT = InvitationGrant("shop", "web1", [b"k" * 32, b"o" * 16])
 
 
 def entropy(seed: int = 1):  # type: ignore[no-untyped-def]
     return Random(seed).randbytes
 
 
-def a_newcomer(secret: bytes = SECRET, seed: int = 1) -> Invitee:
+def an_invitee(secret: bytes = SECRET, seed: int = 1) -> Invitee:
     return Invitee(secret, "web2", "shop", entropy(seed))
 
 
-def a_host(secret: bytes = SECRET) -> Inviter:
+def an_inviter(secret: bytes = SECRET) -> Inviter:
     return Inviter(secret, entropy(2))
 
 
 # the line
 
 
-def test_a_secret_is_24_characters_and_two_that_reveal_mistakes():
+def test_a_secret_has_24_characters_and_two_check_characters():
     assert secret_text(SECRET) == TEXT
     digest = int.from_bytes(sha256(SECRET).digest()[:2], "big") & 1023
     alphabet = "0123456789abcdefghjkmnpqrstvwxyz"
@@ -54,7 +54,7 @@ def test_a_secret_is_24_characters_and_two_that_reveal_mistakes():
         assert read_secret(secret_text(secret)) == secret
 
 
-def test_it_may_be_written_as_people_write():
+def test_a_secret_tolerates_upper_case_hyphens_and_look_alikes():
     typed = TEXT.upper().replace("0", "O", 1)
     assert read_secret("-".join(typed[at : at + 5] for at in range(0, 26, 5))) == SECRET
     text = next(text for seed in range(100) if "1" in (text := secret_text(entropy(seed)(SECRET_BYTES))))
@@ -63,7 +63,7 @@ def test_it_may_be_written_as_people_write():
 
 @pytest.mark.parametrize("text", ["", TEXT[:23], TEXT + "0"])
 def test_a_line_that_is_not_complete_says_so(text):
-    error = f"^the line has {len(text)} characters behind the /, not 26: is it complete[?]$"
+    error = f"^the invitation has {len(text)} characters after the /, not 26: copy the whole line$"
     with pytest.raises(ValueError, match=error):
         read_secret(text)
 
@@ -78,26 +78,26 @@ def test_a_wrong_character_is_found():
             read_secret(text)
             missed += 1
         except ValueError as error:
-            assert str(error) == "the line is mistyped"
+            assert str(error) == "the invitation is mistyped: copy the line again"
     assert missed == 0
 
 
 # the exchange
 
 
-def test_a_newcomer_gets_name_and_keys_of_the_cluster():
-    newcomer, host = a_newcomer(), a_host()
-    request = host.read(newcomer.request)
+def test_an_invitee_gets_the_name_and_keys_of_the_cluster():
+    invitee, inviter = an_invitee(), an_inviter()
+    request = inviter.read(invitee.request)
     assert (request.name, request.cluster, len(request.key)) == ("web2", "shop", 32)
-    response = host.welcome(request, WELCOME)
-    assert newcomer.read(response) == WELCOME
-    assert (len(newcomer.request), len(response)) < (200, 300)
-    assert newcomer.read(host.welcome(request, InvitationGrant("", "web1", []))) == InvitationGrant("", "web1", [])
+    response = inviter.welcome(request, GRANT)
+    assert invitee.read(response) == GRANT
+    assert (len(invitee.request), len(response)) < (200, 300)
+    assert invitee.read(inviter.welcome(request, InvitationGrant("", "web1", []))) == InvitationGrant("", "web1", [])
 
 
 def test_a_refusal_says_why():
-    newcomer, host = a_newcomer(), a_host()
-    assert newcomer.read(host.refuse("this invitation was revoked")) == "this invitation was revoked"
+    invitee, inviter = an_invitee(), an_inviter()
+    assert invitee.read(inviter.refuse("this invitation was revoked")) == "this invitation was revoked"
 
 
 def test_the_formats_are_those_of_the_specification():
@@ -106,8 +106,8 @@ def test_the_formats_are_those_of_the_specification():
     def key(use: bytes, salt: bytes = b"") -> bytes:
         return derive_key(SECRET, salt, b"gossipd invitation 1 " + use)
 
-    newcomer = a_newcomer()
-    frame = newcomer.request
+    invitee = an_invitee()
+    frame = invitee.request
     assert frame[:1] == b"\x0a" and int.from_bytes(frame[1:5], "big") == len(frame) - 5 and frame[5] == 1
     plain = Keyring([key(b"request")]).decrypt(frame[5:], frame[:5])
     assert plain[:1] == b"\x49"
@@ -115,33 +115,33 @@ def test_the_formats_are_those_of_the_specification():
     shared = pair.agree(unpack_map(plain[1:])[b"Key"])  # type: ignore[arg-type]
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    content = pack({"Cluster": "shop", "By": "web1", "Keys": WELCOME.keys, "Later": 1})
+    content = pack({"Cluster": "shop", "By": "web1", "Keys": GRANT.keys, "Later": 1})
     box = AESGCM(key(b"keys", shared)).encrypt(bytes(12), content, sha256(frame).digest())
     message = b"\x4a" + pack({"Key": pair.public, "Box": box, "More": [1]})
     header = b"\x0a" + (len(message) + 29).to_bytes(4, "big")
     response = header + Keyring([key(b"reply")]).encrypt(message, header, b"n" * 12)
-    assert newcomer.read(response) == WELCOME
+    assert invitee.read(response) == GRANT
 
 
 # attackers
 
 
-def test_who_recorded_the_exchange_and_finds_the_line_later_gets_no_key():
-    """All that the line opens is the name of the newcomer."""
-    newcomer, host = a_newcomer(), a_host()
-    response = host.welcome(host.read(newcomer.request), WELCOME)
+def test_a_recorded_exchange_and_the_secret_do_not_reveal_the_keys():
+    """The secret reveals only the name of the invitee."""
+    invitee, inviter = an_invitee(), an_inviter()
+    response = inviter.welcome(inviter.read(invitee.request), GRANT)
     opened = _ring(SECRET, b"reply").decrypt(response[5:], response[:5])
-    assert not any(key in opened for key in WELCOME.keys) and b"web1" not in opened
-    finder = a_newcomer(seed=3)  # with a key pair of his own, and the recorded request
-    finder.request = newcomer.request
+    assert not any(key in opened for key in GRANT.keys) and b"web1" not in opened
+    attacker = an_invitee(seed=3)  # with a key pair of its own, and the recorded request
+    attacker.request = invitee.request
     with pytest.raises(WireError):
-        finder.read(response)
+        attacker.read(response)
 
 
 def test_a_change_of_any_byte_is_noticed():
-    newcomer, host = a_newcomer(), a_host()
-    response = host.welcome(host.read(newcomer.request), WELCOME)
-    for read, frame in ((host.read, newcomer.request), (newcomer.read, response)):
+    invitee, inviter = an_invitee(), an_inviter()
+    response = inviter.welcome(inviter.read(invitee.request), GRANT)
+    for read, frame in ((inviter.read, invitee.request), (invitee.read, response)):
         for at in range(len(frame)):
             with pytest.raises(WireError):
                 read(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :])
@@ -149,16 +149,16 @@ def test_a_change_of_any_byte_is_noticed():
             read(frame[:-1])
 
 
-def test_a_stream_cannot_be_reflected_or_given_to_another_newcomer():
-    newcomer, host, other = a_newcomer(), a_host(), a_newcomer(seed=3)
-    response = host.welcome(host.read(newcomer.request), WELCOME)
-    for read, frame in ((newcomer.read, newcomer.request), (host.read, response), (other.read, response)):
+def test_a_stream_cannot_be_reflected_or_given_to_another_invitee():
+    invitee, inviter, other = an_invitee(), an_inviter(), an_invitee(seed=3)
+    response = inviter.welcome(inviter.read(invitee.request), GRANT)
+    for read, frame in ((invitee.read, invitee.request), (inviter.read, response), (other.read, response)):
         with pytest.raises(WireError):
             read(frame)
 
 
 def sealed(kind: int, message: bytes, use: bytes = b"request") -> bytes:
-    """By one who has the line."""
+    """Return a stream as a holder of the secret would encrypt it."""
     return _seal(_ring(SECRET, use), kind, message, entropy(5))
 
 
@@ -166,9 +166,9 @@ KEY = KeyPair(bytes(32)).public
 
 
 @pytest.mark.parametrize("kind", [0, PUSH_PULL, RESPONSE, 255])
-def test_the_line_opens_the_door_for_requests_only(kind):
+def test_the_secret_admits_only_invitation_requests(kind):
     with pytest.raises(WireError):
-        a_host().read(sealed(kind, pack({"Key": KEY, "Name": "web2"})))
+        an_inviter().read(sealed(kind, pack({"Key": KEY, "Name": "web2"})))
 
 
 @pytest.mark.parametrize(
@@ -188,22 +188,22 @@ def test_the_line_opens_the_door_for_requests_only(kind):
 )
 def test_a_request_without_its_fields_is_refused(message):
     with pytest.raises(WireError):
-        a_host().read(sealed(REQUEST, message))
+        an_inviter().read(sealed(REQUEST, message))
 
 
 @pytest.mark.parametrize("key", [b"", bytes(31), bytes(32), b"\x01" + bytes(31), bytes(33)])
 def test_a_public_key_that_agrees_with_anything_is_refused(key):
-    host = a_host()
-    request = host.read(sealed(REQUEST, pack({"Key": key, "Name": "eve"})))
+    inviter = an_inviter()
+    request = inviter.read(sealed(REQUEST, pack({"Key": key, "Name": "eve"})))
     with pytest.raises(WireError):
-        host.welcome(request, WELCOME)
+        inviter.welcome(request, GRANT)
 
 
 @pytest.mark.parametrize("keys", [7, [7], [b"short"], [[]], {"a": "b"}])
-def test_a_newcomer_takes_only_keys_for_aes(keys):
-    newcomer, host = a_newcomer(), a_host()
+def test_an_invitee_accepts_only_aes_keys(keys):
+    invitee, inviter = an_invitee(), an_inviter()
     with pytest.raises(WireError):
-        newcomer.read(host.welcome(host.read(newcomer.request), InvitationGrant("", "web1", keys)))
+        invitee.read(inviter.welcome(inviter.read(invitee.request), InvitationGrant("", "web1", keys)))
 
 
 @pytest.mark.parametrize(
@@ -217,20 +217,20 @@ def test_a_newcomer_takes_only_keys_for_aes(keys):
         pack({"Error": 7}),
     ],
 )
-def test_a_response_without_its_fields_is_no_response(message):
+def test_a_reply_without_its_fields_is_refused(message):
     with pytest.raises(WireError):
-        a_newcomer().read(sealed(RESPONSE, message, b"reply"))
+        an_invitee().read(sealed(RESPONSE, message, b"reply"))
 
 
 def test_neither_secret_nor_keys_are_shown():
-    host, newcomer = a_host(), a_newcomer()
-    shown = repr([WELCOME, host.read(newcomer.request), host, newcomer])
+    inviter, invitee = an_inviter(), an_invitee()
+    shown = repr([GRANT, inviter.read(invitee.request), inviter, invitee])
     assert "kkk" not in shown and TEXT not in shown and repr(SECRET) not in shown
 
 
 @pytest.mark.parametrize("name", ["x\nleave", "x y", " ", "\n"])
-def test_a_cluster_has_no_name_that_could_forge_lines_in_the_snapshot(name):
-    newcomer, host = a_newcomer(), a_host()
-    response = host.welcome(host.read(newcomer.request), InvitationGrant(name, "web1", []))
+def test_a_cluster_name_that_could_forge_snapshot_lines_is_refused(name):
+    invitee, inviter = an_invitee(), an_inviter()
+    response = inviter.welcome(inviter.read(invitee.request), InvitationGrant(name, "web1", []))
     with pytest.raises(WireError):
-        newcomer.read(response)
+        invitee.read(response)

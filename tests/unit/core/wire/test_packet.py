@@ -1,4 +1,4 @@
-"""Datagram layers: put on as the reference does, taken off within bounds."""
+"""The layers of a packet: they are added as memberlist adds them, and removed within limits."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_what_is_sealed_opens_again(sealer, parts, crc):
     assert opened(sealer.seal(message, crc), sealer) == parts
 
 
-def test_the_layers_lie_in_the_order_of_the_reference():
+def test_the_layers_are_in_memberlists_order():
     sealed = envelope(KEY, label=b"blue", compress=True).seal(LONG, crc=True)
     assert sealed[:6] == b"\xf4\x04blue"
     plain = Keyring([KEY]).decrypt(sealed[6:], b"blue")
@@ -162,7 +162,7 @@ def test_parts_before_the_end_are_kept_and_the_rest_is_reported():
     assert messages == [PING, PING] and [error.reason for error in errors] == [TRUNCATED]
 
 
-def test_an_unusable_part_does_not_cost_the_others():
+def test_an_unusable_part_does_not_affect_the_others():
     bad = b"\x09" + codec.pack({b"Algo": 1, b"Buf": b"\0\3\2"})
     messages, errors = envelope().open(raw_compound(PING, bad, b"\x07", LONG))
     assert messages == [PING, LONG]

@@ -66,7 +66,7 @@ def test_the_first_key_added_becomes_the_primary():
     assert ring.primary == B and ring
 
 
-def test_what_is_no_key_is_refused_and_changes_nothing():
+def test_an_invalid_key_is_refused_and_changes_nothing():
     ring = Keyring([A, B])
     for key in (b"short", b"x" * 33):
         with pytest.raises(ValueError):

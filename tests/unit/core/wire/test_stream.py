@@ -135,7 +135,7 @@ def test_a_label_is_refused_where_none_is_configured_and_in_a_response():
     closes(refusal(b"\xf4\x04blue\x02\x80", envelope(label=b"blue"), dialled=True), BAD_TYPE)
 
 
-# What the outer layers get an answer for
+# Failures that are reported to the peer
 
 
 def test_failures_of_the_outer_layers_are_answered():
@@ -196,7 +196,7 @@ def test_later_failures_just_close():
     closes(refusal(encode_stream_user(b"hello")[:-1], eof=True), TRUNCATED)
 
 
-def test_closing_before_the_first_byte_is_a_case_of_its_own():
+def test_closing_before_the_first_byte_has_its_own_reason():
     closes(refusal(b"", eof=True), CLOSED)
 
 
@@ -266,7 +266,7 @@ def test_a_large_state_is_decoded_in_slices_without_a_long_one():
     assert seen > 0 and decoder.message == PushPull(False, [], bytes(300_000))
 
 
-def test_plaintext_behind_an_encrypted_message_is_no_part_of_it():
+def test_plaintext_after_an_encrypted_message_is_not_part_of_it():
     count = stream._ENTRIES_PER_SLICE + 1
     data = encode_push_pull(False, [an_entry()] * count, b"")
     missing = len(stream.encode_entry(an_entry()))
