@@ -1,14 +1,18 @@
-"""The exceptions that gossipd raises on purpose. Any other exception that is not caught is a bug."""
+"""The exceptions that gossipd raises on purpose. Any other uncaught exception is a bug."""
 
 from __future__ import annotations
 
 
 class GossipdError(Exception):
-    """Base class of all of them."""
+    """The base class of all exceptions that gossipd raises on purpose."""
 
 
 class WireError(GossipdError):
-    """A peer sent bytes that cannot be used. `reason` is one of a small set of words, for counting."""
+    """A peer sent bytes that cannot be used.
+
+    `reason` is one of a small set of phrases (see `core/wire/reasons.py`), and serves as the name of a counter.
+    `detail` describes the individual case.
+    """
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
@@ -17,9 +21,10 @@ class WireError(GossipdError):
 
 
 class CommandError(GossipdError):
-    """A request that cannot be carried out. The text is Serf's, if Serf has one for this error.
+    """A request cannot be carried out.
 
-    `detail` adds what only gossipd knows, for the log and for clients made for gossipd.
+    The text is Serf's if Serf has one for this error. `detail` adds what only gossipd knows. It is shown in the log and
+    to clients that were written for gossipd.
     """
 
     def __init__(self, text: str, detail: str = "") -> None:
@@ -28,19 +33,20 @@ class CommandError(GossipdError):
 
     @property
     def full(self) -> str:
-        """For a person: text and detail."""
+        """The text followed by the detail, for display to a person."""
         return f"{self}: {self.detail}" if self.detail else str(self)
 
 
 class ConfigError(GossipdError):
-    """A setting that cannot be used: the text names file, key and what was expected."""
+    """A setting cannot be used. The text names the file, the key and what was expected."""
 
 
 def how_to_get_access(right: str, group: str) -> str:
-    """For the error of a user without this right on the RPC socket. `group`: one that has it and no more, "" for none."""
+    """Return advice for a user who lacks the permission `right` ("read", "event" or "admin") on the RPC socket.
+
+    The advice continues a sentence about that user, such as "user deploy may not list members: ". `group` is a Unix
+    group that grants this permission and no higher one, or "" if there is none.
+    """
     if group:
-        return f"run it as root, or add the user to the group {group} (usermod -aG {group} USER), then log in again"
-    return (
-        f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, '
-        "then type: gossipctl reload"
-    )
+        return f"add it to the group {group} (usermod -aG {group} USER) and log in again, or run this as root"
+    return f'add it to "{right}" under [rpc] in a file in /etc/gossipd and run "gossipctl reload", or run this as root'

@@ -1,8 +1,15 @@
-"""Which members belong in a file that follows the cluster.
+"""Selects the members for generated files: failed members are dropped, unless most members have failed at once.
 
-Members that left or failed do not. But if most of them fail together, probably the network has failed and not they, and
-removing them would turn that into an outage. So failed members stay if each failed within TOGETHER_S of the one before,
-and they outnumber those that are alive. One that has been out for longer than TOGETHER_S stays out until it is alive.
+A file such as a load balancer's server list should contain only members that are up. But if most members fail together,
+the fault is probably in the network, and removing them all would turn it into an outage. Load balancers call this
+exception a panic threshold. The rules are:
+
+* A member that has left is always dropped. So is a failed member whose address now belongs to a live one.
+* Failures form a group if each follows the previous one within TOGETHER_S. The members of a group stay in the file if
+  they outnumber the selected members that are alive. Otherwise they are dropped.
+* A member that has been out of the file for longer than TOGETHER_S returns only when it is alive again.
+* A member that failed before the daemon started belongs to no group. It stays only if the file already lists it and no
+  selected member is alive.
 """
 
 from __future__ import annotations
@@ -12,12 +19,19 @@ from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
 TOGETHER_S = 15.0
-SAME_TIME_S = 1.0  # the daemon converts its times to the wall clock anew for each request
+"""The longest gap between two failures of one group, and how long a dropped member may return while still failed."""
+SAME_TIME_S = 1.0
+"""Failure times this close are the same failure: the daemon converts them to wall time anew for each request."""
 GONE = ("failed", "left")
+"""The statuses of members that do not count as alive."""
 
 
 class ListedMember(Protocol):
-    """A member, as the daemon or a client has it."""
+    """The attributes of a member that this module reads. The daemon's and the client's member classes both have them.
+
+    `since` is the time of the last status change, or None from Serf's agent. `incarnation` is 0 for a member that is
+    known only from the snapshot.
+    """
 
     @property
     def name(self) -> str: ...
@@ -35,19 +49,22 @@ M = TypeVar("M", bound=ListedMember)
 
 
 class Failure(NamedTuple):
-    """What has to be remembered of a failed member from one version of a file to the next."""
+    """The state of one failed member that is carried from one version of a file to the next."""
 
-    failed_at: float | None  # None: before the daemon started
-    out_since: float | None  # None: it is in the file
+    failed_at: float | None  # None if the member failed before the daemon started
+    out_since: float | None  # when the member was dropped from the file; None while it is listed
 
 
 def without_displaced(members: Iterable[M], everyone: Iterable[ListedMember]) -> list[M]:
-    """The members without those that left, and without failed ones whose address now belongs to a live one."""
-    taken = {member.address for member in everyone if member.status not in GONE}
+    """Return `members` without those that have left, and without failed ones whose address a live member now has.
+
+    `everyone` is the whole cluster, which is searched for those live members.
+    """
+    live_addresses = {member.address for member in everyone if member.status not in GONE}
     return [
         member
         for member in members
-        if member.status != "left" and not (member.status == "failed" and member.address in taken)
+        if member.status != "left" and not (member.status == "failed" and member.address in live_addresses)
     ]
 
 
@@ -58,59 +75,78 @@ def serving_members(
     now: float,
     in_file: Container[str] = (),
 ) -> tuple[list[M], dict[str, Failure]]:
-    """The `selected` members that belong in the file, and what to pass as `before` the next time.
+    """Return the members that belong in the file, and the state to pass as `before` in the next call.
 
-    `in_file`: members that the file is known to hold now. It matters for those that are not in `before`.
+    `selected` has the members that match the file's filters, and `everyone` the whole cluster. `now` is on the same
+    clock as the members' `since`. `in_file` names the members that the file is known to list now. It is consulted only
+    for failures that are not recorded in `before`.
     """
     candidates = without_displaced(selected, everyone)
     failures = {
-        member.name: _failure(member, before.get(member.name), now, member.name in in_file)
+        member.name: _current_failure(member, before.get(member.name), now, in_file=member.name in in_file)
         for member in selected
         if member.status == "failed"
     }
-    alive = sum(member.status not in GONE for member in selected)
-    ends = sorted(
+    alive_count = sum(member.status not in GONE for member in selected)
+    departure_times = sorted(
         member.since for member in selected if member.status in GONE and member.since is not None and member.incarnation
     )
-    # whether these failed together is unknown, so they only keep the file from becoming empty
-    staying = {member.name for member in candidates if not alive and failures.get(member.name) == Failure(None, None)}
-    for group in _groups({member.name: failures[member.name] for member in candidates if member.name in failures}):
-        times = [time for time, _ in group]
-        for time, name in group:
+    candidate_failures = {member.name: failures[member.name] for member in candidates if member.name in failures}
+
+    staying: set[str] = set()
+    if not alive_count:
+        # Members that failed before the daemon started may not have failed together. They only keep the file from
+        # becoming empty.
+        listed_with_unknown_time = Failure(failed_at=None, out_since=None)
+        staying.update(name for name, failure in candidate_failures.items() if failure == listed_with_unknown_time)
+    for group in _group_by_time(candidate_failures):
+        failure_times = [failed_at for failed_at, _ in group]
+        for failed_at, name in group:
             out_since = failures[name].out_since
             if out_since is None:
-                stays = len(group) > alive
+                stays = len(group) > alive_count
             else:
-                # Had the group outnumbered the living before this member's time was over? The file may be new.
-                limit = time + TOGETHER_S
-                alive_then = alive + len(ends) - bisect_right(ends, limit)
-                stays = bisect_right(times, limit) > alive_then and now - out_since <= TOGETHER_S
+                # A dropped member returns if its group outnumbered the live members within TOGETHER_S of its failure.
+                # That moment is reconstructed, because the file may be new or may have missed some changes.
+                cutoff = failed_at + TOGETHER_S
+                failed_by_cutoff = bisect_right(failure_times, cutoff)
+                alive_at_cutoff = alive_count + len(departure_times) - bisect_right(departure_times, cutoff)
+                stays = failed_by_cutoff > alive_at_cutoff and now - out_since <= TOGETHER_S
             if stays:
                 staying.add(name)
-    after = {
-        name: Failure(failed_at, None if name in staying else now if out_since is None else out_since)
-        for name, (failed_at, out_since) in failures.items()
-    }
+
+    after = {}
+    for name, failure in failures.items():
+        if name in staying:
+            after[name] = failure._replace(out_since=None)
+        elif failure.out_since is None:
+            after[name] = failure._replace(out_since=now)
+        else:
+            after[name] = failure
     return [member for member in candidates if member.status != "failed" or member.name in staying], after
 
 
-def _failure(member: ListedMember, recorded: Failure | None, now: float, in_file: bool) -> Failure:
-    """The recorded failure if it is still the same one, or else a new one."""
+def _current_failure(member: ListedMember, recorded: Failure | None, now: float, in_file: bool) -> Failure:
+    """Return `recorded` if it describes the current failure of `member`, and otherwise a new record."""
     out_since = None if in_file else now
-    if member.since is None:  # Serf's agent does not say when
+    if member.since is None:  # Serf's agent does not report when a member failed
         return recorded or Failure(now, out_since)
-    if not member.incarnation:  # it is known only from the snapshot
+    if not member.incarnation:  # the member is known only from the snapshot
         return recorded or Failure(None, out_since)
     if recorded and recorded.failed_at is not None and abs(recorded.failed_at - member.since) <= SAME_TIME_S:
         return recorded
     return Failure(member.since, out_since)
 
 
-def _groups(failures: Mapping[str, Failure]) -> list[list[tuple[float, str]]]:
-    """Time and name of the members that failed together, in the order of time."""
+def _group_by_time(failures: Mapping[str, Failure]) -> list[list[tuple[float, str]]]:
+    """Return the groups of members that failed together, each as (time, name) pairs in chronological order.
+
+    Members whose failure time is unknown are in no group.
+    """
+    timeline = sorted((failure.failed_at, name) for name, failure in failures.items() if failure.failed_at is not None)
     groups: list[list[tuple[float, str]]] = []
-    for time, name in sorted((one.failed_at, name) for name, one in failures.items() if one.failed_at is not None):
-        if not groups or time - groups[-1][-1][0] > TOGETHER_S:
+    for failed_at, name in timeline:
+        if not groups or failed_at - groups[-1][-1][0] > TOGETHER_S:
             groups.append([])
-        groups[-1].append((time, name))
+        groups[-1].append((failed_at, name))
     return groups

@@ -1,9 +1,15 @@
-"""Names, tags and payloads are bytes by nature: as text, they keep what is not UTF-8, and come back unchanged."""
+"""Lossless conversion between bytes and text.
+
+Names, tags and payloads are arbitrary bytes on the wire. As text, bytes that are not valid UTF-8 become lone surrogates
+(`surrogateescape`), so converting back restores the original bytes.
+"""
 
 
 def to_bytes(text: str) -> bytes:
+    """Encode `text` as UTF-8, turning lone surrogates back into the bytes that they stand for."""
     return text.encode("utf-8", "surrogateescape")
 
 
 def to_text(raw: bytes) -> str:
+    """Decode `raw` as UTF-8, keeping invalid bytes as lone surrogates."""
     return raw.decode("utf-8", "surrogateescape")

@@ -1,19 +1,25 @@
-"""Regular expressions that must match a whole value. Daemons search for those of a query anywhere in a tag."""
+"""Anchors regular expressions, because daemons match a query's tag filter anywhere in the tag's value."""
 
 from __future__ import annotations
 
 
 def whole(expression: str) -> str:
-    """An expression that matches only the values that `expression` matches in full. An invalid one stays invalid."""
-    anchored = f"^(?:{expression})$"
-    if ")" not in expression and "\\Q" not in expression:  # nothing in it can interfere with the group
-        return anchored
+    """Return an RE2 expression that matches only the values that `expression` matches in full.
+
+    An invalid expression stays invalid.
+    """
+    wrapped = f"^(?:{expression})$"
+    if ")" not in expression and "\\Q" not in expression:  # nothing in the expression can interfere with the group
+        return wrapped
     if _is_valid(expression):
-        return anchored if _is_valid(anchored) else f"^(?:{expression}\\E)$"  # \Q needs no end of its own
-    return expression if _is_valid(anchored) else anchored  # the group would balance a)|(b
+        # An unterminated \Q is valid, but would quote the end of the group as well.
+        return wrapped if _is_valid(wrapped) else f"^(?:{expression}\\E)$"
+    # The group would balance the parentheses of an invalid expression such as a)|(b.
+    return expression if _is_valid(wrapped) else wrapped
 
 
 def _is_valid(expression: str) -> bool:
+    """Return True if `expression` compiles. The compiler is imported here because few commands need it."""
     from gossipd.re2.machine import Regex
     from gossipd.re2.parser import RegexError
 

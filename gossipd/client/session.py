@@ -1,4 +1,10 @@
-"""One client's session with a daemon, without the connection: bytes to send, replies and records received."""
+"""The client's side of an RPC session, without I/O: it encodes requests and routes what the daemon sends back.
+
+In Serf's RPC protocol, every request and every reply is a header, optionally followed by a body. Both are MessagePack
+maps. A reply carries the sequence number of its request. After replying to a streaming request (events, log lines or a
+query), the daemon sends any number of records with the same number, each again a header and a body. A header does not
+say whether a body follows, so the client has to know that from the command and the error.
+"""
 
 from __future__ import annotations
 
@@ -13,96 +19,132 @@ if TYPE_CHECKING:  # importing these would take longer than the call
     from gossipd.client.calls import Body, T
 
 WAITING_MAX = 1 << 16
-"""Records that wait in a stream while others use the connection; further ones are dropped. They may be 1 KB each."""
+"""How many unread records a stream queues. Further ones are dropped, because each may take 1 KB of memory."""
 HEADER_ONLY = ("Authentication required", "Unsupported command")
-DENIED = "Permission denied: "  # gossipd's error on the unix socket for what this user may not do
+"""Serf's errors for rejected requests. Their replies never have a body."""
+DENIED = "Permission denied: "
+"""The start of gossipd's error for a request that this Unix user may not make. Its reply has no body either."""
+
+
+def _is_rejection(error: str) -> bool:
+    """Return True if `error` means that the daemon did not run the command, and so sends no body.
+
+    These texts are part of the protocol, which has no error codes.
+    """
+    return error in HEADER_ONLY or error.startswith(DENIED)
 
 
 class Reply:
-    """The reply to one request; `error` and `body` are valid once it is `done`."""
+    """The reply to one request. `error` and `body` are valid once `done` is true."""
 
     __slots__ = ("has_body", "error", "body", "done")
 
     def __init__(self, has_body: bool) -> None:
-        self.has_body, self.error, self.done = has_body, "", False
+        self.has_body = has_body  # whether replies to this command normally have a body
+        self.error = ""
         self.body: Body = {}
+        self.done = False
 
     def take(self, body: Body) -> None:
-        self.body, self.done = body, True
+        """Store the body, which completes the reply."""
+        self.body = body
+        self.done = True
 
 
 class Records:
-    """The records that follow the reply to request `seq`, in order of arrival."""
+    """The queue of records that follow the reply to the streaming request `seq`, in order of arrival."""
 
     __slots__ = ("seq", "waiting", "wanted")
 
     def __init__(self) -> None:
-        self.seq, self.wanted = 0, True
+        self.seq = 0  # assigned when the request is made
+        self.wanted = True
         self.waiting: deque[Body] = deque()
 
     def take(self, record: Body) -> None:
+        """Queue a record, or drop it if the queue is full or the stream is being ignored."""
         if self.wanted and len(self.waiting) < WAITING_MAX:
             self.waiting.append(record)
 
     def ignore(self) -> None:
-        """Drop the records that wait and those to come."""
+        """Drop the queued records and all future ones."""
         self.wanted = False
         self.waiting.clear()
 
 
 class Session:
+    """Numbers the requests of one connection, and routes replies and records to the objects that wait for them.
+
+    `address` is used only in error messages.
+    """
+
     def __init__(self, address: str) -> None:
         self._address = address
         self._reader = Reader()
         self._seq = 0
-        self._replies: dict[int, Reply] = {}
-        self._followed: dict[int, Records] = {}
-        self._next: Reply | Records | None = None  # takes the next body
+        self._pending_replies: dict[int, Reply] = {}
+        self._streams: dict[int, Records] = {}
+        self._body_receiver: Reply | Records | None = None  # None while the next object is a header
 
     def request(self, command: str, body: Body | None, has_body: bool, records: Records | None) -> tuple[bytes, Reply]:
-        """What to send, and the reply to wait for. `records` takes what follows the reply."""
-        self._seq = seq = self._seq + 1
-        reply = self._replies[seq] = Reply(has_body)
+        """Register a request, and return the bytes to send and the Reply to wait for.
+
+        `has_body` says whether the reply will have a body. For a streaming request, `records` receives what follows.
+        """
+        self._seq += 1
+        seq = self._seq
+        reply = self._pending_replies[seq] = Reply(has_body)
         if records is not None:
-            records.seq, self._followed[seq] = seq, records
-        header = pack({"Command": command, "Seq": seq})
-        return header if body is None else header + pack(body), reply
+            records.seq = seq
+            self._streams[seq] = records
+        data = pack({"Command": command, "Seq": seq})
+        if body is not None:
+            data += pack(body)
+        return data, reply
 
     def feed(self, data: bytes) -> None:
+        """Process bytes from the daemon, completing replies and queueing records. Raises ClientError if invalid."""
         self.read(self._feed, data)
 
     def read(self, make: Callable[..., T], *data: object) -> T:
-        """`make(*data)`. Raises ClientError for data that neither gossipd nor Serf sends."""
+        """Return `make(*data)`, where `make` parses something that the daemon sent.
+
+        Raises ClientError if parsing fails, which means that the peer is neither gossipd nor Serf.
+        """
         try:
             return make(*data)
         except (ValueError, TypeError, KeyError, AttributeError, IndexError):
-            raise ClientError(f"{self._address}: not gossipd or Serf") from None
+            raise ClientError(f"{self._address}: unexpected reply: this is not gossipd or Serf") from None
 
     def _feed(self, data: bytes) -> None:
+        """Decode `data`, and treat each complete object as a header or as the body that a header announced."""
         self._reader.feed(data)
         while (value := self._reader.next()) is not NOTHING:
             if not isinstance(value, dict):
                 raise ValueError("not a map")
-            taker, self._next = self._next, None
-            if taker is None:
-                self._next = self._take_header(value)
+            receiver = self._body_receiver
+            if receiver is None:
+                self._body_receiver = self._handle_header(value)
                 continue
-            taker.take(value)
-            if isinstance(taker, Records) and value.get("Type") == "done":
-                del self._followed[taker.seq]  # the query has ended
+            self._body_receiver = None
+            receiver.take(value)
+            if isinstance(receiver, Records) and value.get("Type") == "done":
+                del self._streams[receiver.seq]  # the query has ended
 
-    def _take_header(self, header: Body) -> Reply | Records | None:
-        """What takes the body behind this header; None if there is none."""
-        seq, error = header.get("Seq") or 0, header.get("Error") or ""
-        reply = self._replies.pop(seq, None)
+    def _handle_header(self, header: Body) -> Reply | Records | None:
+        """Match a header to its request. Return the receiver of the body that follows, or None if no body follows."""
+        seq = header.get("Seq") or 0
+        error = header.get("Error") or ""
+        reply = self._pending_replies.pop(seq, None)
         if reply is None:
-            if seq not in self._followed and not error:
+            if seq not in self._streams and not error:
                 raise ValueError("a reply without a request")
-            return self._followed.get(seq)  # None: Serf read the body of a refused request as another request
+            # An error with an unknown number is ignored: Serf reads the body of a rejected request as another request.
+            return self._streams.get(seq)
         if error:
-            self._followed.pop(seq, None)
+            self._streams.pop(seq, None)
         reply.error = error
-        if reply.has_body and error not in HEADER_ONLY and not error.startswith(DENIED):
+        if reply.has_body and not _is_rejection(error):
             return reply
         reply.done = True
         return None

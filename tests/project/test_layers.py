@@ -1,4 +1,4 @@
-"""Imports point down only, everywhere in a file: `docs/architecture.md`, "Who may import whom"."""
+"""The import rules of `docs/architecture.md`. They also apply to imports inside functions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MODULES = {
 }
 
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
-    # folder or file of gossipd/ -> those below it
+    # Each package or module of gossipd/, and the others that it may import.
     "cpython": (),
     "errors": (),
     "paths": ("errors",),
@@ -39,9 +39,9 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
 }
 LAYERS_OF_CORE = ("wire", "swim", "serf", "node")  # each may import those before it, and what no layer owns
 
-# what computes is given time, chance and bytes: it may import no module that could fetch them
-COMPUTES = ("core", "re2")
-WORLD = (
+# These packages get time, randomness and bytes as arguments, and may not import a module that could fetch them.
+WITHOUT_IO = ("core", "re2")
+IO_MODULES = (
     "trio",
     "os",
     "time",
@@ -66,7 +66,7 @@ USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
 
 @cache
 def imports(path: Path) -> list[tuple[int, str]]:
-    """(line, module) of everything that a file imports, in functions and under TYPE_CHECKING too."""
+    """Return (line, module) for every import in a file, including those in functions and under TYPE_CHECKING."""
     return list(_imports(path))
 
 
@@ -78,13 +78,14 @@ def _imports(path: Path) -> Iterator[tuple[int, str]]:
             assert node.level == 0, f"{path}:{node.lineno}: relative import"
             module = node.module or ""
             for alias in node.names:
-                whole = f"{module}.{alias.name}"
-                yield node.lineno, whole if whole in MODULES else module
+                qualified = f"{module}.{alias.name}"
+                yield node.lineno, qualified if qualified in MODULES else module
 
 
 def within(module: str, parts: tuple[str, ...]) -> bool:
+    """Return True if `module` is one of `parts` (given without "gossipd."), or is inside one."""
     inner = module.removeprefix("gossipd").removeprefix(".")
-    return any(inner == one or inner.startswith(one + ".") for one in parts)
+    return any(inner == part or inner.startswith(part + ".") for part in parts)
 
 
 def test_a_module_imports_only_what_lies_below_it():
@@ -108,30 +109,36 @@ def test_a_layer_of_the_core_imports_no_layer_above_it():
     ] == []
 
 
-def test_what_computes_cannot_touch_the_world():
-    wrong = []
+def test_the_core_imports_no_module_that_does_io():
+    violations = []
     for name, path in MODULES.items():
-        forbidden = WORLD if within(name, COMPUTES) else () if within(name, USES_TRIO) else ("trio",)
-        wrong += [f"{path}:{line}: {target}" for line, target in imports(path) if target.partition(".")[0] in forbidden]
-    assert wrong == []
+        if within(name, USES_TRIO):
+            continue
+        forbidden = IO_MODULES if within(name, WITHOUT_IO) else ("trio",)
+        violations += [
+            f"{path}:{line}: {target}" for line, target in imports(path) if target.partition(".")[0] in forbidden
+        ]
+    assert violations == []
 
 
-def test_chance_is_handed_in_never_taken_from_the_random_module():
-    wrong = []
+def test_randomness_is_passed_in_and_not_taken_from_the_random_module():
+    violations = []
     for name, path in MODULES.items():
         if within(name, ("daemon", "ctl", "client")):
             continue
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "random":
-                wrong += [f"{path}:{node.lineno}: random.{node.attr}"] if node.attr != "Random" else []
+                violations += [f"{path}:{node.lineno}: random.{node.attr}"] if node.attr != "Random" else []
             elif isinstance(node, ast.ImportFrom) and node.module == "random":
-                wrong += [f"{path}:{node.lineno}: {alias.name}" for alias in node.names if alias.name != "Random"]
-    assert wrong == []
+                violations += [f"{path}:{node.lineno}: {alias.name}" for alias in node.names if alias.name != "Random"]
+    assert violations == []
 
 
 def test_nothing_of_gossipd_imports_the_client_for_trio():
-    found = [name for name, path in MODULES.items() if "gossipd.client.trio" in {target for _, target in imports(path)}]
-    assert found == ["gossipd.trioclient"], "its older name"
+    importers = [
+        name for name, path in MODULES.items() if "gossipd.client.trio" in {target for _, target in imports(path)}
+    ]
+    assert importers == ["gossipd.trioclient"], "its older name"
 
 
 def test_no_two_modules_import_each_other():
@@ -168,7 +175,7 @@ def test_importing_a_package_imports_nothing_else():
 
 
 def test_only_one_module_starts_tasks():
-    """It keeps their exceptions from ending the daemon."""
+    """That module keeps a task's exception from ending the daemon."""
     starters = {
         name
         for name, path in MODULES.items()

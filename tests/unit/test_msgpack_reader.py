@@ -83,12 +83,12 @@ def test_many_short_replies_are_read_whole_and_do_not_count_as_a_long_one(monkey
     assert read_all(b"".join(map(pack, replies)), step) == replies
 
 
-def test_more_than_any_reply_is_a_value_error():
+def test_an_oversized_reply_raises_value_error():
     with pytest.raises(ValueError, match="too long"):
         read_all(b"\xc6" + (1 << 30).to_bytes(4, "big") + bytes(101 << 20))
 
 
-def test_what_waits_is_what_came_behind_the_last_object():
+def test_waiting_holds_the_bytes_after_the_last_complete_object():
     unpacker = Unpacker(bytes)
     unpacker.feed(msgpack.packb([1, "a", None]) + b"\x93\x01\x02")
     assert list(unpacker) == [[1, b"a", None]] and unpacker.waiting == b"\x93\x01\x02"

@@ -1,4 +1,4 @@
-"""Which failed members stay in a file. A story is a list of what happens, each with its time in seconds."""
+"""The failed members that stay in a generated file. A story is a list of steps, each with its time in seconds."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ class Member:
 
 
 def files(names: str, story: str, runs: bool = True) -> list[str]:
-    """The names in the file after each step; without `runs`, only after the last, in a new file."""
+    """Return the names in the file after each step of `story`. If `runs` is false, generate only the last file,
+    anew.
+    """
     everyone = {name: Member(name, name) for name in names}
-    selected, failures, found = set(names), {}, []
+    selected, failures, contents = set(names), {}, []
     steps = [step.split() for step in story.split(", ")]
     for step in steps:
         time, what, *who = step
@@ -40,8 +42,8 @@ def files(names: str, story: str, runs: bool = True) -> list[str]:
             chosen, failures = serving_members(
                 [everyone[name] for name in sorted(selected)], everyone.values(), failures, now
             )
-            found.append("".join(member.name for member in chosen))
-    return found
+            contents.append("".join(member.name for member in chosen))
+    return contents
 
 
 TIMES_ALONE_TELL = [
@@ -72,7 +74,7 @@ TIMES_ALONE_TELL = [
     ],
 )
 def test_failed_members_stay_only_if_they_failed_together_and_outnumber_the_living(names, story, expected):
-    assert [found or "-" for found in files(names, story)] == expected.split()
+    assert [contents or "-" for contents in files(names, story)] == expected.split()
 
 
 @pytest.mark.parametrize(("names", "story", "expected"), TIMES_ALONE_TELL)
@@ -96,7 +98,7 @@ def test_with_serfs_agent_a_member_has_failed_when_that_is_first_seen():
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_whatever_happens_a_member_that_was_out_for_long_returns_only_alive(seed):
+def test_a_member_that_was_dropped_long_ago_returns_only_when_alive(seed):
     rng, now, steps, status = Random(seed), 0, [], dict.fromkeys("abcde", "alive")
     for _ in range(40):
         now += rng.choice((2, 10, 20))

@@ -1,3 +1,5 @@
+"""The default locations of the RPC socket."""
+
 from __future__ import annotations
 
 import os
@@ -8,14 +10,14 @@ from gossipd import paths
 from gossipd.daemon.rpc.listeners import bind_rpc_unix
 
 
-def test_a_daemon_without_rights_uses_the_users_runtime_directory(monkeypatch):
+def test_an_unprivileged_daemon_uses_the_users_runtime_directory(monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", "/run/user/7")
     assert paths.user_socket() == "/run/user/7/gossipd/rpc.sock"
 
 
 @pytest.fixture
 def shared(monkeypatch, tmp_path_factory):
-    """What stands for /tmp, for a user without XDG_RUNTIME_DIR; and /run/user is empty."""
+    """Return a stand-in for /tmp, for a user who has neither XDG_RUNTIME_DIR nor a directory in /run/user."""
     tmp_path = tmp_path_factory.mktemp("s")  # the path of a socket may have 107 bytes
     monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
     for name, constant in (("user", "RUNTIME_DIRS"), ("tmp", "SHARED_DIR")):
@@ -36,12 +38,12 @@ def test_without_the_variable_it_uses_the_users_runtime_directory_if_there_is_on
         assert paths.user_socket() == f"{own}/gossipd/rpc.sock"
 
 
-def test_else_it_uses_a_directory_in_tmp(shared):
+def test_without_a_runtime_directory_it_uses_a_directory_in_tmp(shared):
     assert paths.user_socket() == f"{shared}/gossipd-{os.getuid()}/rpc.sock"
 
 
-def test_who_makes_that_directory_first_cannot_keep_a_daemon_from_its_socket(shared):
-    """Anybody may write to what somebody else made: here that stands for another owner."""
+def test_another_user_cannot_block_the_daemon_by_creating_its_directory(shared):
+    """A world-writable directory stands in for one that another user owns."""
     theirs = shared / f"gossipd-{os.getuid()}"
     theirs.mkdir()
     theirs.chmod(0o777)
@@ -70,7 +72,7 @@ def test_the_packaged_daemon_comes_first_and_is_named_if_there_is_none(shared):
     listener.close()
 
 
-def test_a_socket_beside_that_directory_needs_no_private_one(shared):
+def test_a_socket_outside_the_default_directory_need_not_be_private(shared):
     usual = f"{shared}/gossipd-{os.getuid()}"
     assert [
         name

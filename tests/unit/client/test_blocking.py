@@ -1,4 +1,4 @@
-"""The Python client, beyond what gossipctl shows of it."""
+"""The blocking client, where the tests of gossipctl do not cover it."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ GREETED = pack({"Error": "", "Seq": 1}) + pack({"Error": "", "Seq": 2})
 
 
 def a_server(tmp_path, *answers):
-    """Accepts once; sends each answer after one more chunk of request, then hangs until the client goes."""
+    """Start a server for one connection. It sends an answer after each chunk that it receives, then waits for EOF."""
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(str(tmp_path / "bad"))
     listener.listen()
@@ -124,17 +124,17 @@ def test_garbage_among_events_is_a_client_error(tmp_path, record):
         next(client.events())
 
 
-def test_a_daemon_that_hangs_up_is_connection_lost(tmp_path):
+def test_a_daemon_that_hangs_up_raises_connection_lost(tmp_path):
     with Client(a_server(tmp_path, None)) as client, pytest.raises(ConnectionLost):
         client.members()
 
 
-def test_a_daemon_that_does_not_answer_is_timed_out(tmp_path):
+def test_a_daemon_that_does_not_reply_raises_timed_out(tmp_path):
     with Client(a_server(tmp_path, b"\x82\xa5Error\xa0"), timeout_s=0.05) as client, pytest.raises(TimedOut):
         client.members()
 
 
-def test_a_name_that_is_not_looked_up_in_time_is_timed_out(monkeypatch):
+def test_slow_name_resolution_raises_timed_out(monkeypatch):
     stuck = threading.Event()
 
     def slow(*question):
@@ -157,14 +157,14 @@ def test_a_daemon_is_found_by_the_name_of_its_host():
         assert client.address.startswith("localhost:")
 
 
-def test_the_longest_timeouts_are_long(tmp_path):
-    with Client(a_server(tmp_path, b""), timeout_s=2**32 / 1000 + 0.05) as client:  # in 32 bits 50 ms
+def test_a_huge_timeout_does_not_overflow(tmp_path):
+    with Client(a_server(tmp_path, b""), timeout_s=2**32 / 1000 + 0.05) as client:  # 50 ms if it wraps at 32 bits
         threading.Timer(0.2, client._socket.shutdown, [socket.SHUT_RDWR]).start()
         with pytest.raises(ConnectionLost):
             client.members()
 
 
-def test_after_a_call_that_timed_out_nothing_late_is_taken_for_an_answer(tmp_path):
+def test_a_late_reply_is_not_mistaken_for_that_of_the_next_call(tmp_path):
     late = pack({"Error": "", "Seq": 2})
     with Client(a_server(tmp_path, pack({"Error": "", "Seq": 1}), late), timeout_s=0.05) as client:
         client.greet()
@@ -194,7 +194,7 @@ def test_after_a_call_that_timed_out_nothing_late_is_taken_for_an_answer(tmp_pat
         "/" + "x" * 300,
     ],
 )
-def test_an_address_that_is_none_is_unreachable(address):
+def test_an_invalid_address_raises_unreachable(address):
     with pytest.raises(Unreachable):
         Client(address)
 
@@ -211,7 +211,7 @@ def test_a_socket_whose_queue_is_full_is_waited_for(tmp_path):
         Client(path, timeout_s=10.0).close()
 
 
-def test_a_socket_in_a_directory_of_somebody_else_is_not_trusted(monkeypatch):
+def test_a_socket_in_another_users_directory_is_not_trusted(monkeypatch):
     monkeypatch.setattr("gossipd.client.blocking.default_socket", lambda: "/tmp/gossipd-0/rpc.sock")
     monkeypatch.setattr("gossipd.client.calls.is_private", lambda directory: False)
     monkeypatch.setattr("gossipd.client.calls.is_in_shared_dir", lambda path: True)
@@ -238,7 +238,7 @@ def test_calls_may_be_made_while_events_are_followed(daemon):
     assert daemon.backend.commands == [Respond(900, b"0.5"), Respond(900, None)]
 
 
-def test_several_things_are_followed_at_the_same_time(daemon):
+def test_several_streams_can_be_open_at_once(daemon):
     daemon.events, daemon.hangs_up = [DEPLOY, LOAD], False
     daemon.backend.parts = [QueryAnswer("alpha", ack=True), QueryAnswer("beta", b"1")]
     with Client(daemon.path) as client:
@@ -251,7 +251,7 @@ def test_several_things_are_followed_at_the_same_time(daemon):
         assert client.stats()
 
 
-def test_what_is_not_followed_any_more_disturbs_nobody(daemon):
+def test_an_abandoned_stream_does_not_disturb_other_calls(daemon):
     daemon.events, daemon.hangs_up = [DEPLOY], False
     with Client(daemon.path) as client:
         client.events("user")  # never looked at
@@ -263,7 +263,7 @@ def test_what_is_not_followed_any_more_disturbs_nobody(daemon):
         assert client.stats()
 
 
-def test_a_query_tells_who_did_what(daemon):
+def test_a_query_lists_the_members_by_outcome(daemon):
     daemon.backend.parts = [QueryAnswer("alpha", ack=True), QueryAnswer("beta", b"1")]
     daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], ["beta"], ["gamma"]), ""
     with Client(daemon.path) as client:
@@ -277,16 +277,16 @@ def test_a_query_tells_who_did_what(daemon):
     assert daemon.backend.commands == [StartQuery("load", b"x", ["alpha"], {"role": "^(?:w)$"}, True, 2, 1.5, True)]
 
 
-def test_of_queries_that_are_over_nothing_is_kept(daemon):
+def test_finished_queries_leave_no_state_in_the_session(daemon):
     daemon.backend.parts = [QueryAnswer("alpha", ack=True)]
     daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], [], []), ""
     with Client(daemon.path) as client:
         assert [[answer.node for answer in client.query("load")] for _ in range(2)] == [["alpha"], ["alpha"]]
-        client.query("load")  # and nobody looks at what is said
-        assert client.stats() and not client._session._followed
+        client.query("load")  # its answers are never read
+        assert client.stats() and not client._session._streams
 
 
-def test_records_that_nobody_takes_are_dropped_newest_first():
+def test_a_full_stream_queue_drops_new_records():
     records = Records()
     for number in range(WAITING_MAX + 5):
         records.take({"number": number})

@@ -56,7 +56,7 @@ def daemon(tmp_path):
 
 @pytest.fixture
 def run(daemon, monkeypatch, capsys):
-    """Run an example, all of whose addresses are the daemon's; what goes on for ever ends after a while."""
+    """Return a function that runs an example against the fake daemon, and cuts its endless iterations short."""
 
     class Client(gossipd.client.blocking.Client):
         def __init__(self, address=None, **options):
@@ -103,7 +103,7 @@ def test_an_event_a_query_keys_and_coordinates(run, daemon):
     assert daemon.backend.commands[2] == ChangeKeys("install", bytes(range(16)))
 
 
-def test_what_is_wrong_and_an_invitation(run, daemon):
+def test_health_and_an_invitation(run, daemon):
     daemon.backend.troubles = [
         {"Cause": "crash", "Members": ["gamma"], "Since": 1.7e9, "Reason": "it does not run", "Advice": "start it"}
     ]
@@ -111,7 +111,7 @@ def test_what_is_wrong_and_an_invitation(run, daemon):
     assert run(EXAMPLES[2]).splitlines() == ["['gamma'] it does not run start it", line]
 
 
-def test_an_answer_and_the_log(run, daemon):
+def test_a_response_and_the_log(run, daemon):
     assert run(EXAMPLES[3]).splitlines() == ["a line of level 30", "another"]
     assert [command for command in daemon.backend.commands if isinstance(command, Respond)] == [Respond(77, b"0.5")]
 

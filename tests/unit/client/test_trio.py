@@ -25,7 +25,7 @@ OK = {"Error": "", "Seq": 1}
 
 
 def run(test):  # type: ignore[no-untyped-def]
-    """`test` under trio, for a while: these are real sockets."""
+    """Run `test` under trio with a real-time limit, because it uses real sockets."""
 
     async def in_time(*args):  # type: ignore[no-untyped-def]
         with trio.fail_after(20):
@@ -35,8 +35,8 @@ def run(test):  # type: ignore[no-untyped-def]
 
 
 @contextmanager
-def a_stranger(path, *answers):
-    """Takes one connection, and answers its first request with the first of `answers`, and so on."""
+def a_fake_server(path, *answers):
+    """Serve one connection, replying to each request with the next of `answers`."""
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         listener.listen()
@@ -136,7 +136,7 @@ def test_lines_of_the_log(tmp_path):
         run(main)(daemon.path)
 
 
-def test_other_calls_and_streams_go_on_between_events_and_a_closed_stream_is_over(daemon):
+def test_calls_work_between_events_and_a_closed_stream_stops(daemon):
     daemon.events, daemon.hangs_up = [UserEvent("e", None, n, False) for n in range(3)], False
 
     async def main():
@@ -153,7 +153,7 @@ def test_other_calls_and_streams_go_on_between_events_and_a_closed_stream_is_ove
     run(main)()
 
 
-def test_a_query_that_never_ends_times_out_and_the_connection_goes_on(tmp_path):
+def test_a_query_that_never_ends_times_out_and_leaves_the_connection_usable(tmp_path):
     async def main(daemon):
         async with Client(daemon.path, timeout_s=0.05) as client:
             query = await client.query("load", timeout_s=0.05)
@@ -166,7 +166,7 @@ def test_a_query_that_never_ends_times_out_and_the_connection_goes_on(tmp_path):
         run(main)(daemon)
 
 
-def test_nothing_is_kept_for_who_was_cancelled_before_the_reply(tmp_path):
+def test_no_records_are_queued_for_a_call_cancelled_before_its_reply(tmp_path):
     async def main(path):
         async with Client(path) as client:
             with trio.move_on_after(0.05) as scope:
@@ -174,11 +174,11 @@ def test_nothing_is_kept_for_who_was_cancelled_before_the_reply(tmp_path):
             assert scope.cancelled_caught
             client.timeout_s = 10
             assert (await client.stats())["agent"]["name"] == "alpha"
-            assert not any(records.waiting for records in client._session._followed.values())
+            assert not any(records.waiting for records in client._session._streams.values())
 
     event = pack(OK | {"Seq": 2}) + pack({"Event": "user", "Name": "e"})
     stats = pack(OK | {"Seq": 3}) + pack({"agent": {"name": "alpha"}})
-    with a_stranger(tmp_path / "s", pack(OK), b"", pack(OK | {"Seq": 2}) + 3 * event + stats) as path:
+    with a_fake_server(tmp_path / "s", pack(OK), b"", pack(OK | {"Seq": 2}) + 3 * event + stats) as path:
         run(main)(path)
 
 
@@ -229,7 +229,7 @@ def test_many_tasks_share_a_connection_and_each_gets_its_own_answer(daemon):
     run(main)()
 
 
-def test_who_reads_for_others_may_be_cancelled_and_a_late_answer_is_nobodys(tmp_path):
+def test_the_reading_task_can_be_cancelled_and_its_late_reply_is_dropped(tmp_path):
     async def main(path):
         async with Client(path, timeout_s=0.2) as client:
             with trio.move_on_after(0.05) as scope:  # reads, and gets nothing
@@ -260,13 +260,13 @@ def test_who_reads_for_others_may_be_cancelled_and_a_late_answer_is_nobodys(tmp_
         return pack({"Error": "", "Seq": seq}) + pack({"agent": {"name": name}})
 
     late = stats(2, "first") + stats(3, "second") + pack({"Error": "", "Seq": 4}) + pack({"Ok": False})
-    with a_stranger(
+    with a_fake_server(
         tmp_path / "s", pack(OK), b"", b"", b"", late + stats(5, "third"), pack({"Error": "no", "Seq": 6})
     ) as path:
         run(main)(path)
 
 
-def test_who_is_not_let_in_hears_it_on_entering(tmp_path):
+def test_a_rejected_session_raises_on_entering(tmp_path):
     async def main(path):
         with pytest.raises(ClientError, match="^Invalid authentication token$"):
             async with Client(path, auth_key="wrong"):
@@ -283,7 +283,7 @@ def test_who_is_not_let_in_hears_it_on_entering(tmp_path):
         run(main)(daemon.path)
 
 
-def test_what_happens_inside_comes_out_as_it_is(daemon):
+def test_an_exception_in_the_block_is_not_wrapped(daemon):
     async def main():
         with pytest.raises(KeyError):  # no group around it
             async with Client(daemon.path):
@@ -293,7 +293,7 @@ def test_what_happens_inside_comes_out_as_it_is(daemon):
 
 
 @pytest.mark.parametrize("address", ["/nowhere/rpc.sock", "127.0.0.1:1", "nonsense", "127.0.0.1:x"])
-def test_an_address_where_nobody_answers_is_unreachable(address):
+def test_an_address_without_a_daemon_raises_unreachable(address):
     async def main():
         with pytest.raises(Unreachable, match=address.split(":")[0]):
             async with Client(address):
@@ -311,27 +311,27 @@ def test_an_address_where_nobody_answers_is_unreachable(address):
         (pack({"Error": "", "Seq": [1]}), ConnectionLost),
     ],
 )
-def test_what_is_no_daemon_is_found_out(tmp_path, answer, error):
+def test_a_server_that_is_not_a_daemon_raises_an_error(tmp_path, answer, error):
     async def main(path):
         with pytest.raises(error, match="not gossipd or Serf"):
             async with Client(path):
                 raise AssertionError("entered")
 
-    with a_stranger(tmp_path / "s", answer) as path:
+    with a_fake_server(tmp_path / "s", answer) as path:
         run(main)(path)
 
 
-def test_a_silent_daemon_is_timed_out(tmp_path):
+def test_a_silent_daemon_raises_timed_out(tmp_path):
     async def main(path):
         with pytest.raises(TimedOut, match=r"within 0\.05 s"):
             async with Client(path, timeout_s=0.05):
                 raise AssertionError("entered")
 
-    with a_stranger(tmp_path / "s", b"") as path:
+    with a_fake_server(tmp_path / "s", b"") as path:
         run(main)(path)
 
 
-def test_closing_wakes_whoever_waits(tmp_path):
+def test_closing_wakes_the_waiting_tasks(tmp_path):
     async def main(path):
         async with Client(path) as client, trio.open_nursery() as nursery:
 
@@ -344,5 +344,5 @@ def test_closing_wakes_whoever_waits(tmp_path):
             await trio.testing.wait_all_tasks_blocked()
             client.close()
 
-    with a_stranger(tmp_path / "s", pack(OK), b"") as path:
+    with a_fake_server(tmp_path / "s", pack(OK), b"") as path:
         run(main)(path)
