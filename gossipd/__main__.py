@@ -1,22 +1,25 @@
-"""The program `gossipd`, also `python -m gossipd`. Started by the name `serf`, it is Serf's command line."""
+"""The entry point of `gossipd` and `python -m gossipd`. When invoked as `serf`, it runs the `serf` command instead."""
 
 from __future__ import annotations
 
 import gc
 import sys
 
-gc.disable()  # until the daemon runs: start-up makes no garbage worth looking for
+# Start-up creates little garbage, so collecting would only cost time. The collector is enabled once the daemon runs.
+gc.disable()
 
 
 def main() -> int:
+    """Run the daemon and return its exit status. If the program's name is `serf`, run that command and exit instead."""
     if sys.argv[0].rpartition("/")[2] == "serf":
         from gossipd.serfcli.main import run
 
         run()
-    import signal
+    import signal  # imported here because it is slow to load and the `serf` command does not need it
 
-    signal.signal(signal.SIGHUP, lambda number, frame: None)  # there is nothing to reload yet
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # ends the program without a traceback, until the daemon handles it
+    # These handlers apply until the daemon installs its own. Loading it takes a while, so they are set first.
+    signal.signal(signal.SIGHUP, lambda number, frame: None)  # There is nothing to reload yet.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # Exit without a traceback.
     from gossipd.daemon.main import main as run_gossipd
 
     return run_gossipd()

@@ -1,23 +1,28 @@
-"""What people see of an encryption key."""
+"""Fingerprints, which identify an encryption key in output and logs without revealing it."""
 
 from __future__ import annotations
 
 from binascii import a2b_base64
 
 DIGITS = 16
-NO_KEY = "invalid"
+"""The length of a fingerprint in hexadecimal digits."""
+INVALID_KEY = "invalid"
+"""Shown in place of the fingerprint of a key that cannot be decoded."""
 
 
 def fingerprint(key: bytes) -> str:
-    """The first digits of its SHA-256, hexadecimal."""
-    from hashlib import sha256
+    """Return the first `DIGITS` hexadecimal digits of the key's SHA-256 hash."""
+    from hashlib import sha256  # imported here so that gossipctl commands that show no fingerprint start faster
 
     return sha256(key).hexdigest()[:DIGITS]
 
 
 def fingerprint_of_text(key: str) -> str:
-    """The same for a key in base64, which may come from another node."""
+    """Return the fingerprint of a base64 key, or `INVALID_KEY` if it cannot be decoded.
+
+    The text may come from another node, so it is not assumed to be valid.
+    """
     try:
         return fingerprint(a2b_base64(key))
     except ValueError:
-        return NO_KEY
+        return INVALID_KEY

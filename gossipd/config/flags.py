@@ -1,96 +1,131 @@
-"""The command line of gossipd: flags for the common settings, which override the files."""
+"""The command line of gossipd. Its flags cover the most common settings and override the settings files."""
 
 from __future__ import annotations
 
 import argparse
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from gossipd import __version__
 from gossipd.config.source import ConfigSource
 
-FLAGS: dict[str, tuple[str, str, str, str]] = {
-    # flag: section, key, placeholder of the value, help
-    "--node": ("node", "name", "NAME", "name of this node (default: the host name)"),
-    "--tag": ("node", "tags", "KEY=VALUE", "tag of this node; repeatable"),
-    "--bind": ("network", "bind", "ADDR", "address of the gossip sockets (default: all, port 7946)"),
-    "--advertise": ("network", "advertise", "ADDR", "address that other members use for this node"),
-    "--profile": ("network", "profile", "NAME", "timing for lan (default), wan or local"),
-    "--join": ("join", "seeds", "ADDR", "member to join at start; repeatable"),
-    "--discover": ("discovery", "cluster", "NAME", "name of the cluster to find and join by multicast DNS"),
-    "--rpc-socket": ("rpc", "socket", "PATH", "unix socket for gossipctl"),
-    "--rpc-addr": ("rpc", "tcp", "HOST:PORT", "TCP address for Serf clients"),
-    "--snapshot": ("snapshot", "path", "FILE", "file that keeps members and clocks across restarts"),
-    "--encrypt-key": ("encryption", "key", "BASE64", "encryption key; visible to other users of this machine"),
-    "--label": ("encryption", "label", "TEXT", "label of the cluster: packets with another label are rejected"),
-    "--log-level": ("log", "level", "LEVEL", "least severe level to log: debug, info (default), warning or error"),
-    "--log-format": ("log", "format", "FORMAT", "auto (default), text, journal or json"),
+
+class SettingFlag(NamedTuple):
+    """A command-line flag that sets the setting `section.key`."""
+
+    section: str
+    key: str
+    metavar: str  # the placeholder for the value in the help text
+    help: str
+    repeatable: bool = False  # if true, the values of all occurrences are collected; otherwise the last one wins
+
+
+FLAGS: dict[str, SettingFlag] = {
+    "--node": SettingFlag("node", "name", "NAME", "name of this node (default: the host name)"),
+    "--tag": SettingFlag("node", "tags", "KEY=VALUE", "tag of this node", repeatable=True),
+    "--bind": SettingFlag("network", "bind", "ADDR", "address of the gossip sockets (default: all, port 7946)"),
+    "--advertise": SettingFlag("network", "advertise", "ADDR", "address that other members use to reach this node"),
+    "--profile": SettingFlag("network", "profile", "NAME", "timing profile: lan (default), wan or local"),
+    "--join": SettingFlag("join", "seeds", "ADDR", "member to join at start-up", repeatable=True),
+    "--discover": SettingFlag("discovery", "cluster", "NAME", "name of the cluster to find and join by multicast DNS"),
+    "--rpc-socket": SettingFlag("rpc", "socket", "PATH", "unix socket for gossipctl"),
+    "--rpc-addr": SettingFlag("rpc", "tcp", "HOST:PORT", "TCP address for Serf clients"),
+    "--snapshot": SettingFlag("snapshot", "path", "FILE", "file that keeps members and clocks across restarts"),
+    "--encrypt-key": SettingFlag(
+        "encryption", "key", "BASE64", "encryption key; visible to other users of this machine"
+    ),
+    "--label": SettingFlag("encryption", "label", "TEXT", "cluster label; packets with a different label are rejected"),
+    "--log-level": SettingFlag("log", "level", "LEVEL", "lowest level to log: debug, info (default), warning or error"),
+    "--log-format": SettingFlag("log", "format", "FORMAT", "log format: auto (default), text, journal or json"),
 }
 
 
 @dataclass(slots=True)
 class Arguments:
-    """The parsed command line."""
+    """The parsed command line of gossipd."""
 
-    paths: list[str]  # of --config, in order
-    check_only: bool
-    flags: ConfigSource
+    paths: list[str]  # the values of --config, in order
+    check_only: bool  # true with --check
+    flags: ConfigSource  # the settings that the other flags give
 
 
 class FlagSource(ConfigSource):
-    specs_where = "--event-handler"
+    """The settings given on the command line. Error messages refer to each by its flag."""
 
-    def where(self, section: str, key: str = "", table: int = 0) -> str:
-        return next(flag for flag, about in FLAGS.items() if about[:2] == (section, key))
+    handler_specs_location = "--event-handler"
+
+    def origin(self, section: str, key: str) -> str:
+        """Return the flag that sets `section.key`."""
+        return next(name for name, flag in FLAGS.items() if (flag.section, flag.key) == (section, key))
+
+    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
+        """Return the flag that sets `section.key`, as the prefix of an error message."""
+        return self.origin(section, key)
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    """Build the parser for gossipd's command line. Shell completion reads the options from it too."""
+    argument_parser = argparse.ArgumentParser(
         prog="gossipd",
         allow_abbrev=False,
         description="Cluster membership, failure detection and events by gossip, compatible with Serf.",
-        epilog="Signals: INT leaves the cluster and stops, TERM stops at once, HUP reads the "
-        "settings again. See gossipd(8) and gossipd.toml(5).",
+        epilog="Signals: SIGINT leaves the cluster and stops the daemon, SIGTERM stops it immediately, and SIGHUP "
+        "reloads the settings. See gossipd(8) and gossipd.toml(5).",
     )
-    made.add_argument(
+    argument_parser.add_argument(
         "--config",
         action="append",
         default=[],
         metavar="FILE|DIR",
-        help="TOML file with settings, or a directory of *.toml files; repeatable, later values win",
+        help="TOML settings file, or a directory of *.toml files; repeatable, later values override earlier ones",
     )
-    made.add_argument("--check", action="store_true", help="check the settings and exit")
-    made.add_argument("--version", action="version", version=f"gossipd {__version__}")
-    for flag, (section, key, value, text) in FLAGS.items():
-        action = "append" if "repeatable" in text else "store"
-        made.add_argument(flag, action=action, dest=f"{section}.{key}", metavar=value, help=text)
-    made.add_argument(
+    argument_parser.add_argument("--check", action="store_true", help="check the settings and exit")
+    argument_parser.add_argument("--version", action="version", version=f"gossipd {__version__}")
+    for name, flag in FLAGS.items():
+        argument_parser.add_argument(
+            name,
+            action="append" if flag.repeatable else "store",
+            dest=f"{flag.section}.{flag.key}",
+            metavar=flag.metavar,
+            help=f"{flag.help}; repeatable" if flag.repeatable else flag.help,
+        )
+    argument_parser.add_argument(
         "--event-handler",
         action="append",
         default=[],
         metavar="SPEC",
-        help="script to run on events, as in Serf: [EVENT[,EVENT]=]SCRIPT; repeatable",
+        help="script to run on events, in Serf's notation: [EVENT[,EVENT]=]SCRIPT; repeatable",
     )
-    return made
+    return argument_parser
 
 
 def parse(argv: Sequence[str]) -> Arguments:
-    """`argv` without the program's name. Prints and raises SystemExit for --help, --version (0) and bad flags (2)."""
-    made = parser()
-    given = vars(made.parse_args(argv))
+    """Parse gossipd's command line. `argv` does not include the program name.
+
+    For --help and --version this prints the text and raises SystemExit(0). For an invalid flag it prints the error and
+    raises SystemExit(2). The values of the settings are checked later, by the loader.
+    """
+    argument_parser = parser()
+    parsed = vars(argument_parser.parse_args(argv))
     values: dict[str, dict[str, Any]] = {}
-    for section, key, _, _ in FLAGS.values():
-        value = given[f"{section}.{key}"]
-        if value is not None:
-            values.setdefault(section, {})[key] = _tags(value, made) if key == "tags" else value
-    return Arguments(given["config"], given["check"], FlagSource(values, given["event_handler"]))
+    for flag in FLAGS.values():
+        value = parsed[f"{flag.section}.{flag.key}"]
+        if value is None:
+            continue
+        if flag.key == "tags":
+            value = _parse_tags(value, argument_parser)
+        values.setdefault(flag.section, {})[flag.key] = value
+    flags = FlagSource(values, handler_specs=parsed["event_handler"])
+    return Arguments(paths=parsed["config"], check_only=parsed["check"], flags=flags)
 
 
-def _tags(pairs: list[str], made: argparse.ArgumentParser) -> dict[str, str]:
+def _parse_tags(pairs: list[str], argument_parser: argparse.ArgumentParser) -> dict[str, str]:
+    """Convert the KEY=VALUE arguments of --tag to a dict. Exit with a usage error if one is malformed."""
     tags = {}
     for pair in pairs:
-        key, equals, tags[key] = pair.partition("=")
+        key, equals, value = pair.partition("=")
         if not key or not equals:
-            made.error(f"argument --tag: expected KEY=VALUE, not {pair!r}")
+            argument_parser.error(f"argument --tag: expected KEY=VALUE, not {pair!r}")
+        tags[key] = value
     return tags

@@ -1,132 +1,165 @@
-"""Loading settings: files and flags become one checked Config, or one error that lists all mistakes."""
+"""Loads settings files and flags into one checked `Config`, or raises one error that lists everything that is wrong.
+
+Each file, and the command line, becomes a `ConfigSource` with raw values. `merge` checks those values against the
+schema and combines them in order. The checks are written by hand so that every error can name its file and line, which
+neither tomllib nor pydantic reports for a value.
+"""
 
 from __future__ import annotations
 
 import os
+import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from gossipd.config.conflicts import conflict_errors
 from gossipd.config.handlers import Handler, parse_spec
 from gossipd.config.schema import (
     HANDLER,
     HANDLER_SETTINGS,
+    OBSOLETE,
     SETTINGS,
-    WITHOUT_EFFECT,
     Config,
     Given,
     Setting,
-    build,
-    contradictions,
+    build_config,
     is_secret,
 )
 from gossipd.config.serf_json import MEANINGS, SERFS_RPC, SerfFile, SerfSettings, apply_role
 from gossipd.config.source import ConfigSource, did_you_mean, read_text
-from gossipd.config.syntax_errors import wrong_toml
+from gossipd.config.syntax_errors import toml_syntax_error
 from gossipd.config.tags_file import restore_tags
 from gossipd.config.value_types import got_suffix
 from gossipd.core.events import MEMBERS
 from gossipd.errors import ConfigError
 
-OURS, SERFS = ".toml", ".json"
-MISTAKES_MAX = 50  # reported at once: to find the line and the setting that was meant takes time for each
+TOML_SUFFIX = ".toml"
+"""The file name suffix of gossipd's own settings files."""
+SERFS = ".json"
+"""The file name suffix of Serf's settings files."""
+ERRORS_MAX = 50
+"""Checking of keys stops after this many errors, because finding the line and a suggestion for each takes time."""
 
 
-class File(ConfigSource):
-    """One TOML file. Raises ConfigError if it is not TOML."""
+class TomlFile(ConfigSource):
+    """The settings in one TOML file. The constructor raises ConfigError if `text` is not valid TOML."""
 
     def __init__(self, path: str, text: str) -> None:
-        import tomllib  # takes 5 ms, and only files need it
-
-        self.path, self._text = path, text.replace("\r\n", "\n").replace("\r", "\n")
+        self.path = path
+        self._text = text.replace("\r\n", "\n").replace("\r", "\n")
         try:
             super().__init__(tomllib.loads(self._text))
         except ValueError as error:
-            raise wrong_toml(path, self._text, error) from None
+            raise toml_syntax_error(path, self._text, error) from None
         except RecursionError:
-            raise ConfigError(f"{path}: is nested too deep") from None
+            raise ConfigError(f"{path}: is nested too deeply") from None
 
-    def where(self, section: str, key: str = "", table: int = 0) -> str:
-        line = find_line(self._text, section, key, table)
-        return (
-            f"{self.path}:{line}: {super().where(section, key)}"
-            if line
-            else f"{self.path}: {super().where(section, key)}"
-        )
+    def origin(self, section: str, key: str, table_number: int = 0) -> str:
+        """Return `FILE:LINE` for a setting, or only the file if the line cannot be found."""
+        line = find_line(self._text, section, key, table_number)
+        return f"{self.path}:{line}" if line else self.path
+
+    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
+        """Return `FILE:LINE: SECTION.KEY`, as the prefix of an error message."""
+        return f"{self.origin(section, key, table_number)}: {super().where(section, key)}"
 
 
 def load(paths: Iterable[str], flags: ConfigSource | None = None) -> Config:
-    """The settings of the files in order, then of the flags. Later values win; tags and handlers add up.
+    """Read the settings files or directories in `paths` in order, apply `flags` on top, and check the result.
 
-    With one of Serf's files, the RPC address defaults to Serf's. A tags file that exists replaces the tags. Raises
-    ConfigError with a line for each mistake: file, line, key and what was expected.
+    Later values override earlier ones, but tags and handlers accumulate. If any file is in Serf's format, the RPC
+    address defaults to Serf's. If a tags file is set and exists, it supplies the tags.
+
+    Raises ConfigError with one line for each error, which names the file, the line, the key and what was expected.
     """
     sources: list[ConfigSource] = []
     errors: list[str] = []
-    unread: list[str] = []
+    skipped_json_files: list[str] = []
     for path in paths:
         try:
-            names = config_files(path)
+            files = config_files(path)
         except ConfigError as error:
             errors.append(str(error))
             continue
-        if not names:
-            sources.append(ConfigSource({}, notices=[f"{path}: no settings files, *{OURS} or Serf's *{SERFS}"]))
-        elif names != [path] and names[0].endswith(OURS):
-            unread += files_in(path, SERFS)
-        for name in names:
+        if not files:
+            notice = f"{path}: contains no settings files (*{TOML_SUFFIX}, or Serf's *{SERFS})"
+            sources.append(ConfigSource({}, notices=[notice]))
+        elif files != [path] and files[0].endswith(TOML_SUFFIX):
+            skipped_json_files += files_in(path, SERFS)
+        for file in files:
             try:
-                sources.append(opened_settings(name))
+                sources.append(read_source(file))
             except ConfigError as error:
                 errors.append(str(error))
     if any(isinstance(source, SerfFile) for source in sources):
         sources.insert(0, ConfigSource({"rpc": {"tcp": SERFS_RPC}}))
-    config = merge([*sources, flags] if flags else sources, errors)
-    return restore_tags(replace(config, notices=(*_about_unread(unread, config.node.tags_file), *config.notices)))
+    if flags:
+        sources.append(flags)
+    config = merge(sources, errors)
+    notices = (*_skipped_file_notices(skipped_json_files, config.node.tags_file), *config.notices)
+    return restore_tags(replace(config, notices=notices))
 
 
-def opened_settings(path: str) -> ConfigSource:
-    """A file of ours or of Serf's, whatever its name: no TOML begins with a brace. Raises ConfigError."""
+def read_source(path: str) -> ConfigSource:
+    """Read and parse one settings file. Raises ConfigError.
+
+    The file is taken to be in Serf's format if its name ends in .json or its text starts with a brace, which TOML never
+    does.
+    """
     text = read_text(path)
     if text.lstrip().startswith("{") or path.lower().endswith(SERFS):
         return SerfFile(path, text)
-    return File(path, text)
+    return TomlFile(path, text)
 
 
 def config_files(path: str) -> list[str]:
-    """The file itself, or of a directory its `*.toml` files, else its `*.json` files, by name. Raises ConfigError."""
+    """Return the settings files that `path` stands for.
+
+    A file stands for itself. A directory stands for its `*.toml` files or, if it has none, its `*.json` files, sorted
+    by name. Raises ConfigError if the directory cannot be listed.
+    """
     if not os.path.isdir(path):
         return [path]
-    return files_in(path, OURS) or files_in(path, SERFS)
+    return files_in(path, TOML_SUFFIX) or files_in(path, SERFS)
 
 
-def _about_unread(names: list[str], tags_file: str) -> Iterator[str]:
-    """A notice about each of Serf's settings files in a directory with our own. Others may be lists of keys or tags."""
-    for name in names:
-        with suppress(ConfigError):
-            if os.path.realpath(name) != os.path.realpath(tags_file) and opened_settings(name).values:
-                yield f"{name}: not read, since there are *{OURS} files: convert it with gossipctl migrate"
+def _skipped_file_notices(json_files: list[str], tags_file: str) -> Iterator[str]:
+    """Yield a warning for each of the skipped `json_files` that contains Serf settings.
 
-
-def files_in(path: str, ending: str) -> list[str]:
-    """The files in a directory with this ending, by name, without hidden ones: Emacs locks `x.toml` by a link
-    `.#x.toml` to nowhere. Raises ConfigError."""
-    try:
-        names = sorted(os.listdir(path), key=os.fsencode)
-    except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}") from None
-    found = [os.path.join(path, name) for name in names if name.endswith(ending) and not name.startswith(".")]
-    return [name for name in found if not os.path.isdir(name)]
-
-
-def merge(sources: Iterable[ConfigSource], errors: Iterable[str] = (), rpc_needs_key: bool = True) -> Config:
-    """One Config of all sources. `errors` are those found before; raises ConfigError with them and its own.
-
-    `rpc_needs_key`: an RPC address that other hosts can reach is an error without a key.
+    Other JSON files, such as a keyring or the tags file, may be kept next to the TOML files without a warning.
     """
-    found = list(errors)
+    for path in json_files:
+        with suppress(ConfigError):
+            if os.path.realpath(path) != os.path.realpath(tags_file) and read_source(path).values:
+                yield (
+                    f"{path}: ignored because the directory has *{TOML_SUFFIX} files. "
+                    f"To convert it, run: gossipctl migrate {path}"
+                )
+
+
+def files_in(directory: str, suffix: str) -> list[str]:
+    """Return the paths of the files in `directory` that end in `suffix`, sorted by name. Raises ConfigError.
+
+    Hidden files are skipped, because Emacs locks `x.toml` with a dangling symlink named `.#x.toml`.
+    """
+    try:
+        names = sorted(os.listdir(directory), key=os.fsencode)
+    except OSError as error:
+        raise ConfigError(f"{directory}: {error.strerror}") from None
+    paths = [os.path.join(directory, name) for name in names if name.endswith(suffix) and not name.startswith(".")]
+    return [path for path in paths if not os.path.isdir(path)]
+
+
+def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), rpc_needs_key: bool = True) -> Config:
+    """Check the values of all sources and combine them into one Config. Later sources override earlier ones.
+
+    If `rpc_needs_key` is true, an RPC address that other hosts can reach requires a key. Raises a ConfigError that
+    lists `earlier_errors` and the errors found here, if there are any.
+    """
+    errors = list(earlier_errors)
     given: dict[tuple[str, str], Given] = {}
     handlers: list[Handler] = []
     notices: list[str] = []
@@ -134,126 +167,166 @@ def merge(sources: Iterable[ConfigSource], errors: Iterable[str] = (), rpc_needs
     apply_role([source for source in sources if isinstance(source, SerfSettings)])
     for source in sources:
         notices += source.notices
-        handlers += _handlers(source, found)
-        for section, table in source.values.items():
+        handlers += _read_handlers(source, errors)
+        for section in source.values:
             if section == HANDLER:
                 continue
-            if section not in SETTINGS:
-                found.append(f"{source.where(section)}: unknown section{_meant(section, [*SETTINGS, HANDLER])}")
-            elif not isinstance(table, dict):
-                found.append(f"{source.where(section)}: expected a table, [{section}]")
-            else:
-                past = [key for key in table if (section, key) in WITHOUT_EFFECT]
-                notices += [f"{source.where(section, key)}: has no effect any more" for key in past]
-                table = {key: value for key, value in table.items() if key not in past}
-                for key, value in _read(SETTINGS[section], table, partial(source.where, section), found).items():
-                    before = given.get((section, key))
-                    combined = _combined(before.value, value, source.lists_add_up) if before else value
-                    given[section, key] = Given(combined, source)
-    if not found:
-        config = build(given, tuple(handlers), tuple(notices))
-        for section, key, wrong in contradictions(config, rpc_needs_key):
-            found.append(f"{config.where(section, key)}: {wrong}")
-    if found:
-        raise ConfigError("\n".join(found))
+            for key, value in _read_section(source, section, errors, notices).items():
+                earlier = given.get((section, key))
+                if earlier:
+                    value = _combine_values(earlier.value, value, source.appends_lists)
+                given[section, key] = Given(value, source)
+    if not errors:
+        config = build_config(given, tuple(handlers), tuple(notices))
+        errors += conflict_errors(config, rpc_needs_key)
+    if errors:
+        raise ConfigError("\n".join(errors))
     return config
 
 
-def _combined(before: object, value: object, lists_add_up: bool) -> object:
-    if isinstance(value, dict) and isinstance(before, dict):
-        return before | value
-    if lists_add_up and isinstance(value, tuple) and isinstance(before, tuple):
-        return before + value
-    return value
+def _combine_values(earlier: object, later: object, append_lists: bool) -> object:
+    """Return the value of a setting that two sources set.
+
+    Tables are merged, and lists are concatenated if `append_lists` is true. Otherwise the later value wins.
+    """
+    if isinstance(later, dict) and isinstance(earlier, dict):
+        return earlier | later
+    if append_lists and isinstance(later, tuple) and isinstance(earlier, tuple):
+        return earlier + later
+    return later
 
 
-def _read(
+def _read_section(source: ConfigSource, section: str, errors: list[str], notices: list[str]) -> dict[str, Any]:
+    """Check one section of `source` and return its valid values by key.
+
+    Errors are appended to `errors`, and warnings about obsolete settings to `notices`.
+    """
+    table = source.values[section]
+    if section not in SETTINGS:
+        errors.append(f"{source.where(section)}: unknown section{_suggestion(section, [*SETTINGS, HANDLER])}")
+        return {}
+    if not isinstance(table, dict):
+        errors.append(f"{source.where(section)}: expected a table, written as [{section}]")
+        return {}
+    obsolete = [key for key in table if (section, key) in OBSOLETE]
+    notices += [f"{source.where(section, key)}: no longer has any effect" for key in obsolete]
+    current = {key: value for key, value in table.items() if key not in obsolete}
+    return _read_table(SETTINGS[section], current, partial(source.where, section), errors)
+
+
+def _read_table(
     settings: dict[str, Setting], table: dict[str, Any], where: Callable[[str], str], errors: list[str]
 ) -> dict[str, Any]:
-    """The valid settings of a table; errors of others are appended to `errors`."""
-    chosen = {}
+    """Check the raw values in `table` against `settings`, and return the valid ones, converted.
+
+    A message for each unknown key or invalid value is appended to `errors`, with `where(key)` as its prefix.
+    """
+    values = {}
     for key, raw in table.items():
-        if len(errors) >= MISTAKES_MAX:
+        if len(errors) >= ERRORS_MAX:
             break
         if key not in settings:
-            errors.append(f"{where(key)}: unknown setting{_meant(key, settings)}")
+            errors.append(f"{where(key)}: unknown setting{_suggestion(key, settings)}")
             continue
         try:
-            chosen[key] = settings[key].kind.read(raw)
+            values[key] = settings[key].kind.read(raw)
         except ValueError as error:
-            errors.append(f"{where(key)}: expected {error}{'' if is_secret(key) else got_suffix(raw)}")
-    return chosen
+            got = "" if is_secret(key) else got_suffix(raw)
+            errors.append(f"{where(key)}: expected {error}{got}")
+    return values
 
 
-def handlers_in(name: str) -> list[Handler]:
-    """The handlers of one file; its other settings need not be valid. Raises ConfigError."""
+def handlers_in(path: str) -> list[Handler]:
+    """Return the handlers that one settings file defines, without checking the values of its other settings.
+
+    Raises ConfigError if the file cannot be parsed or a handler is invalid.
+    """
     errors: list[str] = []
-    handlers = list(_handlers(opened_settings(name), errors))
+    handlers = list(_read_handlers(read_source(path), errors))
     if errors:
         raise ConfigError("\n".join(errors))
     return handlers
 
 
-def _handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]:
-    """The handlers of a source; errors are appended to `errors`."""
+def _read_handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]:
+    """Yield the handlers of `source`: first its [[handler]] tables, then those in Serf's notation.
+
+    Errors are appended to `errors`. The handlers must not be used if there are any.
+    """
     tables = source.values.get(HANDLER, [])
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
-        errors.append(f"{source.where(HANDLER)}: expected tables, [[{HANDLER}]]")
+        errors.append(f"{source.where(HANDLER)}: expected tables, each written as [[{HANDLER}]]")
         return
+    defaults = {key: setting.default for key, setting in HANDLER_SETTINGS.items()}
     for number, table in enumerate(tables, 1):
-        chosen = _read(HANDLER_SETTINGS, table, partial(source.where, HANDLER, table=number), errors)
+        where = partial(source.where, HANDLER, table_number=number)
+        values = defaults | _read_table(HANDLER_SETTINGS, table, where, errors)
         if "run" not in table:
-            errors.append(f"{source.where(HANDLER, table=number)}: run is missing, a command for /bin/sh")
-        handler = {key: chosen.get(key, about.default) for key, about in HANDLER_SETTINGS.items()}
-        if "interval" in table and (MEMBERS, "") not in handler["on"]:
-            errors.append(f'{source.where(HANDLER, "interval", number)}: is only for handlers with on = ["{MEMBERS}"]')
+            errors.append(f'{where()}: missing key "run" (the command for /bin/sh)')
+        if "interval" in table and (MEMBERS, "") not in values["on"]:
+            errors.append(f'{where("interval")}: is only for handlers with on = ["{MEMBERS}"]')
         yield Handler(
-            handler["on"],
-            handler["run"],
-            handler["timeout"],
-            handler["unsafe_names"],
-            handler["user"],
-            handler["queue"],
-            handler["interval"],
+            filters=values["on"],
+            script=values["run"],
+            timeout_s=values["timeout"],
+            unsafe_names=values["unsafe_names"],
+            user=values["user"],
+            queue=values["queue"],
+            interval_s=values["interval"],
         )
-    for spec in source.specs:
+    for spec in source.handler_specs:
         try:
             yield from parse_spec(spec)
         except ConfigError as error:
-            errors.append(f"{source.specs_where}: {error}")
+            errors.append(f"{source.handler_specs_location}: {error}")
 
 
-def _meant(word: str, known: Iterable[str]) -> str:
-    """The end of the error for a name that is not `known` at its place; it may be a setting of another section, or
-    Serf's."""
-    homes = [f"{section}.{word}" for section, settings in SETTINGS.items() if word in settings]
-    if word in MEANINGS and not homes:
-        homes = [MEANINGS[word]]
-    return f"; did you mean {' or '.join(homes)}?" if homes else did_you_mean(word, known)
+def _suggestion(name: str, valid_names: Iterable[str]) -> str:
+    """Return a suffix for the error about an unknown section or key that suggests what to write instead.
+
+    A setting with this name in another section is preferred, then gossipd's equivalent of a Serf key with this name,
+    and then the most similar of `valid_names`.
+    """
+    candidates = [f"{section}.{name}" for section, settings in SETTINGS.items() if name in settings]
+    if name in MEANINGS and not candidates:
+        candidates = [MEANINGS[name]]
+    if candidates:
+        return f"; did you mean {' or '.join(candidates)}?"
+    return did_you_mean(name, valid_names)
 
 
-def find_line(text: str, section: str, key: str = "", nth: int = 0) -> int:
-    """The line of a section or setting, from 1; 0 if this simple search fails. `nth`: in which [[section]], from 1."""
+def find_line(text: str, section: str, key: str = "", table_number: int = 0) -> int:
+    """Return the number of the line in a TOML document that defines `section.key`, or `section` if `key` is empty.
+
+    `table_number` selects one of several [[section]] tables. Lines and tables count from 1. This is a line-by-line
+    search, not a parser. It returns 0 if it finds nothing, for example for a key in an inline table.
+    """
     wanted = f"{section}.{key}" if key else section
-    table = quotes = ""
-    for number, line in enumerate(text.splitlines(), 1):
-        line, inside = line.strip(), quotes
-        for mark in (quotes,) if quotes else ("'''", '"""'):
-            if line.count(mark) % 2:  # a text of several lines begins or ends
-                quotes = "" if quotes else mark
-        if inside:
+    current_table = ""
+    tables_seen = 0
+    open_quotes = ""  # the delimiter of the multi-line string that is open, if any
+    for line_number, line in enumerate(text.splitlines(), 1):
+        line = line.strip()
+        starts_in_string = bool(open_quotes)
+        for delimiter in (open_quotes,) if open_quotes else ("'''", '"""'):
+            if line.count(delimiter) % 2:
+                open_quotes = "" if open_quotes else delimiter
+        if starts_in_string:
             continue
         if line.startswith("["):
-            name = table = _dotted(line.strip("[").partition("]")[0])
-            nth -= name == section
+            current_table = _normalize_key(line.strip("[").partition("]")[0])
+            name = current_table
+            if name == section:
+                tables_seen += 1
         elif "=" in line and not line.startswith("#"):
-            name = ".".join(filter(None, (table, _dotted(line.partition("=")[0]))))
+            name = ".".join(filter(None, (current_table, _normalize_key(line.partition("=")[0]))))
         else:
             continue
-        if nth <= 0 and (name == wanted or name.startswith(wanted + ".")):
-            return number
+        if tables_seen >= table_number and (name == wanted or name.startswith(wanted + ".")):
+            return line_number
     return 0
 
 
-def _dotted(name: str) -> str:
-    return ".".join(part.strip().strip("\"'") for part in name.split("."))
+def _normalize_key(dotted_key: str) -> str:
+    """Remove the spaces and quotes around each part of a dotted TOML key."""
+    return ".".join(part.strip().strip("\"'") for part in dotted_key.split("."))

@@ -1,30 +1,33 @@
-"""Serf's configuration files, read as gossipd's settings."""
+"""Reads Serf's JSON configuration files and translates their keys and values to gossipd's settings.
+
+The values are only translated here. `loader.merge` checks them like those from any other source.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import json
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
-from gossipd.config.schema import COUNT_MAX
-from gossipd.config.source import ConfigSource, NotUtf8, did_you_mean, in_line, read_text
-from gossipd.config.syntax_errors import wrong_json
+from gossipd.config.setting import COUNT_MAX
+from gossipd.config.source import ConfigSource, NotUtf8, did_you_mean, printable_name, read_text
+from gossipd.config.syntax_errors import json_syntax_error
 from gossipd.config.value_types import got_suffix, is_address, read_duration
 from gossipd.core.addresses import ANY_IP4, WILDCARDS, format_address, parse_address
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.errors import ConfigError
 
 SERFS_RPC = "127.0.0.1:7373"
-"""The default address of Serf's agent for clients."""
-MDNS = "mdns"
-HANDLERS = "event_handlers"
-SEEDS = ("start_join", "retry_join")
+"""The address on which a Serf agent accepts clients by default."""
+MDNS_KEY = "mdns"
+HANDLERS_KEY = "event_handlers"
+SEED_KEYS = ("start_join", "retry_join")
 
 MEANINGS: dict[str, str] = {
-    # Serf's key: gossipd's setting
     "node_name": "node.name",
     "protocol": "node.protocol",
     "tags": "node.tags",
-    "role": "node.tags",  # after tags: it wins over them
+    "role": "node.tags",  # This must come after "tags", because it overrides them.
     "tags_file": "node.tags_file",
     "bind": "network.bind",
     "interface": "network.interface",
@@ -57,116 +60,147 @@ MEANINGS: dict[str, str] = {
     "query_size_limit": "serf.query_size_limit",
     "user_event_size_limit": "serf.user_event_size_limit",
 }
-NO_EFFECT = ("enable_compression", "disable_coordinates", "validate_node_names", "msgpackusenewtimeformat")
-"""Keys without effect in Serf too."""
-IGNORED = {
+"""The gossipd setting that corresponds to each Serf key."""
+NO_EFFECT_KEYS = ("enable_compression", "disable_coordinates", "validate_node_names", "msgpackusenewtimeformat")
+"""Keys that are accepted silently, because they have no effect in Serf either."""
+UNSUPPORTED_KEYS = {
     "enable_syslog": "the log goes to standard error",
     "syslog_facility": "the log goes to standard error",
     "statsd_addr": "gossipd sends nothing to statsd",
     "statsite_addr": "gossipd sends nothing to statsite",
 }
-KEYS = (*MEANINGS, HANDLERS, *NO_EFFECT, *IGNORED)
-SERFS_NAMES = {setting: name for name, setting in reversed(MEANINGS.items())}
-"""By our names. Of several, the first in `MEANINGS`."""
+"""Keys that are ignored with a warning, and the reason that the warning gives."""
+KEYS = (*MEANINGS, HANDLERS_KEY, *NO_EFFECT_KEYS, *UNSUPPORTED_KEYS)
+"""All keys that a Serf file may contain."""
+SERF_KEY_BY_SETTING = {setting: serf_key for serf_key, setting in reversed(MEANINGS.items())}
+"""The inverse of `MEANINGS`. If several Serf keys map to one setting, this has the first of them."""
 
 
-def _inverted(value: Any) -> Any:
+def _negate(value: Any) -> Any:
+    """Negate a boolean, for a Serf key that disables what gossipd's setting enables."""
     return not value if isinstance(value, bool) else value
 
 
-def _bind(value: Any) -> Any:
+def _convert_bind(value: Any) -> Any:
+    """Expand `:PORT` to that port on all IPv4 addresses."""
     return f"{ANY_IP4}{value}" if str(value).startswith(":") else value
 
 
-def _advertise(value: Any) -> Any:
-    """Without a port, Serf advertises its default port and not the one it is bound to."""
+def _convert_advertise(value: Any) -> Any:
+    """Add the default port to an address without one, and return None for a wildcard address.
+
+    If no port is given, Serf advertises its default port, whereas gossipd would advertise the bind port.
+    """
     try:
         address = parse_address(value, DEFAULT_PORT)
     except (AttributeError, ValueError):
-        return value  # reported where all settings are checked
+        return value
     return None if address[0] in WILDCARDS else format_address(address)
 
 
-def _count(value: Any) -> Any:
-    """Serf cuts off decimal places."""
+def _clamp_count(value: Any) -> Any:
+    """Clamp a number to the range 0 to `COUNT_MAX`, and drop its fractional part as Serf does."""
     return int(max(0, min(value, COUNT_MAX))) if type(value) in (int, float) else value
 
 
-def _positive(value: Any) -> Any:
-    return _count(value) or None
+def _clamp_positive_count(value: Any) -> Any:
+    """Clamp a number like `_clamp_count`, but return None instead of 0."""
+    return _clamp_count(value) or None
 
 
-def _duration(value: Any, least_s: float = 0.01) -> Any:
+def _clamp_duration(value: Any, minimum_s: float = 0.01) -> Any:
+    """Raise a positive duration to at least `minimum_s`. Return None for a zero or negative duration."""
     seconds = read_duration(value)
-    if seconds is None or seconds >= least_s:
+    if seconds is None or seconds >= minimum_s:
         return value
-    return least_s if seconds > 0 else None
+    return minimum_s if seconds > 0 else None
 
 
-def _long_duration(value: Any) -> Any:
-    """Serf raises these to 1 s, too."""
-    return _duration(value, 1.0)
+def _clamp_duration_to_second(value: Any) -> Any:
+    """Raise a positive duration to at least one second, for the keys where Serf does the same."""
+    return _clamp_duration(value, minimum_s=1.0)
 
 
 CONVERSIONS: dict[str, Callable[[Any], Any]] = {
     "role": lambda value: {"role": value},
-    "bind": _bind,
-    "advertise": _advertise,
-    "protocol": _positive,
+    "bind": _convert_bind,
+    "advertise": _convert_advertise,
+    "protocol": _clamp_positive_count,
     "mdns.interface": lambda value: [value],
-    "mdns.disable_ipv4": _inverted,
-    "mdns.disable_ipv6": _inverted,
-    **dict.fromkeys(SEEDS, lambda value: list(filter(is_address, value))),
-    "retry_interval": _long_duration,
-    "broadcast_timeout": _long_duration,
-    "retry_max_attempts": _count,
-    "skip_leave_on_interrupt": _inverted,
-    "disable_name_resolution": _inverted,
-    "reconnect_interval": _duration,
-    "reconnect_timeout": _duration,
-    "tombstone_timeout": _duration,
-    "query_response_size_limit": _count,
-    "query_size_limit": _count,
-    "user_event_size_limit": _positive,
+    "mdns.disable_ipv4": _negate,
+    "mdns.disable_ipv6": _negate,
+    **dict.fromkeys(SEED_KEYS, lambda value: list(filter(is_address, value))),
+    "retry_interval": _clamp_duration_to_second,
+    "broadcast_timeout": _clamp_duration_to_second,
+    "retry_max_attempts": _clamp_count,
+    "skip_leave_on_interrupt": _negate,
+    "disable_name_resolution": _negate,
+    "reconnect_interval": _clamp_duration,
+    "reconnect_timeout": _clamp_duration,
+    "tombstone_timeout": _clamp_duration,
+    "query_response_size_limit": _clamp_count,
+    "query_size_limit": _clamp_count,
+    "user_event_size_limit": _clamp_positive_count,
 }
-"""Serf starts with values that gossipd refuses: they become the nearest valid ones, or None for the default."""
+"""The function that converts the value of each Serf key, for the keys that need one.
+
+Serf starts with some values that gossipd would reject. These become the nearest valid value, or None to keep the
+default. A malformed value is passed through, so that the loader reports it.
+"""
 
 
 class SerfSettings(ConfigSource):
-    """Settings by Serf's names. Empty, zero and false values change nothing: they do not undo an earlier file."""
+    """Settings given by Serf's keys. `given` has the original values, and `values` has their translation.
 
-    lists_add_up = True
+    As in Serf, an empty, zero or false value is treated as unset, so it does not override an earlier file.
+    """
+
+    appends_lists = True
 
     def __init__(self, given: Mapping[str, Any]) -> None:
-        super().__init__({}, given.get(HANDLERS) or ())
+        super().__init__({}, handler_specs=given.get(HANDLERS_KEY) or ())
         self.given = given
-        self._names: dict[str, str] = {}  # Serf's name of a setting
-        for name, setting in MEANINGS.items():
-            value = given.get(name)
-            if value and (value := CONVERSIONS.get(name, lambda value: value)(value)) is not None:
-                self._set(name, setting, value)
+        self._serf_keys: dict[str, str] = {}  # the Serf key that last set each setting
+        for serf_key, setting in MEANINGS.items():
+            value = given.get(serf_key)
+            if not value:
+                continue
+            if serf_key in CONVERSIONS:
+                value = CONVERSIONS[serf_key](value)
+            if value is not None:
+                self._store(serf_key, setting, value)
 
-    def _set(self, name: str, setting: str, value: Any) -> None:
+    def _store(self, serf_key: str, setting: str, value: Any) -> None:
+        """Store `value` for `setting` ("section.key"), merged with a table or list that another Serf key put there."""
         section, _, key = setting.partition(".")
-        chosen = self.values.setdefault(section, {})
-        before = chosen.get(key)
-        if isinstance(value, dict) and isinstance(before, dict):
-            value = before | value
-        elif isinstance(value, list) and isinstance(before, list):
-            value = before + value
-        chosen[key] = value
-        self._names[setting] = name
+        table = self.values.setdefault(section, {})
+        earlier = table.get(key)
+        if isinstance(value, dict) and isinstance(earlier, dict):
+            value = earlier | value
+        elif isinstance(value, list) and isinstance(earlier, list):
+            value = earlier + value
+        table[key] = value
+        self._serf_keys[setting] = serf_key
 
-    def where(self, section: str, key: str = "", table: int = 0) -> str:
+    def serf_key_of(self, section: str, key: str) -> str:
+        """Return the Serf key that set `section.key` in this source, or gossipd's name if none did."""
         setting = super().where(section, key)
-        return self._names.get(setting, setting)
+        return self._serf_keys.get(setting, setting)
 
-    def name(self, section: str, key: str) -> str:
-        return SERFS_NAMES.get(f"{section}.{key}", key)
+    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
+        """Return the Serf key that set `section.key`, as the prefix of an error message."""
+        return self.serf_key_of(section, key)
+
+    def spelling(self, section: str, key: str) -> str:
+        """Return Serf's key for `section.key`, even if this source does not set it."""
+        return SERF_KEY_BY_SETTING.get(f"{section}.{key}", key)
 
 
 def apply_role(sources: Sequence[SerfSettings]) -> None:
-    """Serf applies its old key `role` after the tags of all files and flags."""
+    """Overwrite the tag "role" in all `sources` with the last value of Serf's deprecated `role` key, if there is one.
+
+    Serf applies that key after the tags of all files and flags, so it wins even over a later file.
+    """
     roles = [source.given["role"] for source in sources if source.given.get("role")]
     for source in sources:
         tags = source.values.get("node", {}).get("tags")
@@ -175,82 +209,113 @@ def apply_role(sources: Sequence[SerfSettings]) -> None:
 
 
 class SerfFile(SerfSettings):
-    """One file. Raises ConfigError if it is not JSON, or has an unknown key."""
+    """The settings in one of Serf's JSON files."""
 
-    def __init__(self, path: str, text: str | None = None) -> None:
-        """Without a `text`, the file is read as Serf reads it, which replaces what is not UTF-8; a notice says so."""
+    def __init__(self, path: str, text: str | None = None, handled_keys: Collection[str] = ()) -> None:
+        """Parse `text`, or read the file at `path` if `text` is None.
+
+        When the file is read here, invalid UTF-8 is replaced as in Serf, with a warning. `handled_keys` are those of
+        `UNSUPPORTED_KEYS` that the caller implements itself, and that therefore cause no warning.
+
+        Raises ConfigError if the file is not valid JSON or has an unknown key.
+        """
         notices = []
         if text is None:
             try:
                 text = read_text(path)
             except NotUtf8 as error:
-                text, notices = read_text(path, errors="replace"), [str(error)]
-        self.path, self._text = path, text
-        given = _flat(_first_value(self._text, path))
-        unknown = [f"{self._where(name)}: unknown key{_meant(name)}" for name in given if name not in KEYS]
+                text = read_text(path, errors="replace")
+                notices.append(str(error))
+        self.path = path
+        self._text = text
+        given = _flatten_keys(_parse_first_object(text, path))
+        unknown = [f"{self._locate(key)}: unknown key{_suggestion(key)}" for key in given if key not in KEYS]
         if unknown:
             raise ConfigError("\n".join(unknown))
         if not isinstance(given.get("role") or "", str):
-            raise ConfigError(f"{self._where('role')}: expected a string{got_suffix(given['role'])}")
-        for name in (HANDLERS, *SEEDS):
-            items = given.get(name) or []
+            raise ConfigError(f"{self._locate('role')}: expected a string{got_suffix(given['role'])}")
+        for key in (HANDLERS_KEY, *SEED_KEYS):
+            items = given.get(key) or []
             if not isinstance(items, list) or not all(isinstance(item, str | None) for item in items):
-                raise ConfigError(f"{self._where(name)}: expected a list of strings")
-            given[name] = [item or "" for item in items]
+                raise ConfigError(f"{self._locate(key)}: expected a list of strings")
+            given[key] = [item or "" for item in items]
         super().__init__(given)
-        self.specs_where = self._where(HANDLERS)
-        notices += [f"{self._where(name)}: ignored, {why}" for name, why in IGNORED.items() if given.get(name)]
+        self.handler_specs_location = self._locate(HANDLERS_KEY)
         notices += [
-            f"{self._where(name)}: {seed!r} is not an address"
-            for name in SEEDS
-            for seed in given[name]
+            f"{self._locate(key)}: ignored, {reason}"
+            for key, reason in UNSUPPORTED_KEYS.items()
+            if given.get(key) and key not in handled_keys
+        ]
+        notices += [
+            f"{self._locate(key)}: {seed!r} is not an address"
+            for key in SEED_KEYS
+            for seed in given[key]
             if not is_address(seed)
         ]
         self.notices = notices
 
-    def where(self, section: str, key: str = "", table: int = 0) -> str:
-        return self._where(super().where(section, key, table))
+    def origin(self, section: str, key: str) -> str:
+        """Return `FILE:LINE` for a setting, or only the file if the line cannot be found."""
+        return self._file_and_line(self.serf_key_of(section, key))
 
-    def _where(self, name: str) -> str:
-        word = f'"{name.rpartition(".")[2]}"'
-        line = next((number for number, line in enumerate(self._text.splitlines(), 1) if word in line.lower()), 0)
-        return f"{self.path}:{line}: {in_line(name)}" if line else f"{self.path}: {in_line(name)}"
+    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
+        """Return `FILE:LINE: SERF_KEY` for a setting, as the prefix of an error message."""
+        return self._locate(self.serf_key_of(section, key))
+
+    def _locate(self, serf_key: str) -> str:
+        """Return `FILE:LINE: SERF_KEY` for a Serf key, as the prefix of an error message."""
+        return f"{self._file_and_line(serf_key)}: {printable_name(serf_key)}"
+
+    def _file_and_line(self, serf_key: str) -> str:
+        """Return `FILE:LINE` for the first line that contains `serf_key` in quotes, or only the file if none does."""
+        quoted_key = f'"{serf_key.rpartition(".")[2]}"'
+        for line_number, line in enumerate(self._text.splitlines(), 1):
+            if quoted_key in line.lower():
+                return f"{self.path}:{line_number}"
+        return self.path
 
 
-def _meant(name: str) -> str:
-    """The end of the message about an unknown key, which may be one of ours."""
-    ours = [serfs for setting, serfs in SERFS_NAMES.items() if name in (setting, setting.partition(".")[2])]
-    return f"; did you mean {ours[0]}?" if ours else did_you_mean(name, KEYS, "; see gossipd-from-serf(7)")
+def _suggestion(unknown_key: str) -> str:
+    """Return a suffix for the error about an unknown key that suggests a Serf key.
+
+    If the unknown key is the name of a gossipd setting, the suggestion is Serf's key for that setting.
+    """
+    for setting, serf_key in SERF_KEY_BY_SETTING.items():
+        if unknown_key in (setting, setting.partition(".")[2]):
+            return f"; did you mean {serf_key}?"
+    return did_you_mean(unknown_key, KEYS, fallback="; see gossipd-from-serf(7)")
 
 
-def _first_value(document: str, path: str) -> dict[str, Any]:
-    """The object at the beginning of the file; Serf ignores the rest."""
-    import json  # takes 2 ms, and only Serf's files need it
+def _parse_first_object(document: str, path: str) -> dict[str, Any]:
+    """Parse the JSON object at the start of `document`, and ignore any text after it as Serf does.
 
+    `null` counts as an empty object. Raises ConfigError for a syntax error or any other kind of value.
+    """
     try:
         start = len(document) - len(document.lstrip(" \t\r\n"))
-        value, _ = json.JSONDecoder(object_hook=_without_null).raw_decode(document, start)
-        text = json.dumps(value, ensure_ascii=False)  # perhaps with half a surrogate pair, which Serf replaces, too
+        value, _ = json.JSONDecoder(object_hook=_replace_nulls).raw_decode(document, start)
+        # A round trip through UTF-16 replaces unpaired surrogates with U+FFFD, as Serf does.
+        text = json.dumps(value, ensure_ascii=False)
         value = json.loads(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace"))
     except (ValueError, RecursionError) as error:
-        raise wrong_json(path, document, error) from None
+        raise json_syntax_error(path, document, error) from None
     if not isinstance(value, dict | None):
         raise ConfigError(f"{path}: expected an object")
     return value or {}
 
 
-def _without_null(given: dict[str, Any]) -> dict[str, Any]:
-    """`null` counts as an empty value."""
-    return {key: "" if value is None else value for key, value in given.items()}
+def _replace_nulls(json_object: dict[str, Any]) -> dict[str, Any]:
+    """Return the object with each `null` value replaced by the empty string."""
+    return {key: "" if value is None else value for key, value in json_object.items()}
 
 
-def _flat(given: dict[str, Any]) -> dict[str, Any]:
-    """Keys in lower case, as Serf accepts any; those in `mdns` as `mdns.KEY`."""
-    found: dict[str, Any] = {}
-    for key, value in given.items():
+def _flatten_keys(json_object: dict[str, Any]) -> dict[str, Any]:
+    """Return the object with its keys in lower case, since Serf ignores case, and those in `mdns` as `mdns.KEY`."""
+    flat: dict[str, Any] = {}
+    for key, value in json_object.items():
         name = key.lower()
-        if name == MDNS and isinstance(value, dict):
-            found |= {f"{MDNS}.{inner.lower()}": item for inner, item in value.items()}
-        elif name != MDNS or value:
-            found[name] = value
-    return found
+        if name == MDNS_KEY and isinstance(value, dict):
+            flat |= {f"{MDNS_KEY}.{inner_key.lower()}": item for inner_key, item in value.items()}
+        elif name != MDNS_KEY or value:
+            flat[name] = value
+    return flat

@@ -1,85 +1,133 @@
-"""Where a parser of TOML or JSON stopped, and why, for people who seldom write such files."""
+"""Turns syntax errors from Python's TOML and JSON parsers into advice for people who rarely write such files.
+
+The parsers report the cause of an error only as English text, and tomllib reports the position that way too. This
+module therefore has to match their wording. All of those patterns are in the `_PARSER_` constants below and nowhere
+else. If a new Python version rewords a message, the user sees the parser's own message instead of the advice.
+"""
 
 from __future__ import annotations
 
 import re
+from json import JSONDecodeError
+from typing import NamedTuple
 
 from gossipd.errors import ConfigError
 
-LINE_SHOWN_MAX = 80  # characters
-_PLACE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)$")
-_TABLE = re.compile(r"^[ \t]*\[+[ \t]*([\w.-]+)", re.MULTILINE)
-_SECRET = re.compile("key|auth", re.IGNORECASE)
-_OTHER_QUOTES = "“”„‟‘’‚‛«»`´'"
-_BARE = re.compile(r"[^\s,;=\[\]{}\"'#]+")
-_WORD = ', as in "'  # what follows in a message is a word of the file
-_NO_VALUE = re.compile("'='|Invalid statement")  # where the parser expected a setting
-_UNCLOSED = re.compile("character ('|at)|Expected \"'\"|Unterminated string")
-_SWITCHES = ("true", "false", "yes", "no", "on", "off")
+# The wording of tomllib and json.
+_PARSER_POSITION = re.compile(r" \(at (?:line (?P<line>\d+), column (?P<column>\d+)|end of document)\)$")
+_PARSER_EXPECTED_KEY = re.compile("'='|Invalid statement")
+_PARSER_EXPECTED_COMMA = re.compile("',' delimiter|Unclosed")
+_PARSER_IN_INLINE_TABLE = re.compile("key part|inline table")
+_PARSER_UNCLOSED_STRING = re.compile("character ('|at)|Expected \"'\"|Unterminated string")
+_PARSER_UNCLOSED_LITERAL_STRING = re.compile('^Expected "\'"')
+
+LINE_SHOWN_MAX = 80
+"""The number of characters of the offending line that an error message quotes."""
+_TABLE_HEADER = re.compile(r"^[ \t]*\[+[ \t]*([\w.-]+)", re.MULTILINE)
+_MAY_BE_SECRET = re.compile("key|auth", re.IGNORECASE)
+"""A line is not quoted if it or the line above it matches this."""
+_WRONG_QUOTES = "“”„‟‘’‚‛«»`´'"
+_UNQUOTED_WORD = re.compile(r"[^\s,;=\[\]{}\"'#]+")
+_BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 
-def wrong_toml(path: str, text: str, error: Exception) -> ConfigError:
-    """`error`: of tomllib.loads, for a `text` whose lines end in LF."""
-    place = _PLACE.search(str(error))
-    if not place:
-        return ConfigError(f"{path}: {error}")  # a number that is too long for Python
-    lines = text.split("\n")
-    position = sum(len(line) + 1 for line in lines[: int(place[1]) - 1]) + int(place[2]) - 1 if place[1] else len(text)
-    if str(error).startswith('Expected "\'"'):  # which it looked for up to the end of the file
+class _Advice(NamedTuple):
+    """The explanation of a syntax error."""
+
+    text: str
+    example: str = ""  # the corrected value; it comes from the file, so it is left out if it may be a secret
+
+
+def toml_syntax_error(path: str, text: str, error: Exception) -> ConfigError:
+    """Convert the `error` that `tomllib.loads(text)` raised to a ConfigError. The lines of `text` must end in LF."""
+    match = _PARSER_POSITION.search(str(error))
+    if not match:
+        # A number with too many digits for Python is reported without a position.
+        return ConfigError(f"{path}: {error}")
+    parser_message = str(error)[: match.start()]
+    if _PARSER_UNCLOSED_LITERAL_STRING.search(parser_message):
+        # The parser searched for the closing quote up to the end of the file. Point at the line that opened it.
         position = f"{text}\n".find("\n", text.rfind("'"))
-    tables = _TABLE.findall(text, 0, position)
-    return _wrong(path, text, position, str(error)[: place.start()], tables[-1:] == ["encryption"])
+    elif match["line"]:
+        lines_above = text.split("\n")[: int(match["line"]) - 1]
+        position = sum(len(line) + 1 for line in lines_above) + int(match["column"]) - 1
+    else:
+        position = len(text)
+    tables = _TABLE_HEADER.findall(text, 0, position)
+    return _error_at(path, text, position, parser_message, secret=tables[-1:] == ["encryption"])
 
 
-def wrong_json(path: str, text: str, error: Exception, secret: bool = False) -> ConfigError:
-    """`error`: of the module json. `secret`: show nothing of the file."""
-    from json import JSONDecodeError
+def json_syntax_error(path: str, text: str, error: Exception, secret: bool = False) -> ConfigError:
+    """Convert the `error` that the json module raised for `text` to a ConfigError.
 
-    if isinstance(error, JSONDecodeError) and text.strip():
-        return _wrong(path, text, error.pos, error.msg, secret)
-    return ConfigError(f"{path}: is not JSON: {error if text.strip() else 'it is empty'}")
+    If `secret` is true, the message quotes nothing from the file.
+    """
+    if not text.strip():
+        return ConfigError(f"{path}: is not valid JSON: the file is empty")
+    if isinstance(error, JSONDecodeError):
+        return _error_at(path, text, error.pos, error.msg, secret)
+    return ConfigError(f"{path}: is not valid JSON: {error}")
 
 
-def _wrong(path: str, text: str, position: int, parsers_words: str, secret: bool) -> ConfigError:
-    """`FILE:LINE: TEXT OF THE LINE: CAUSE`, without a text that may be a key."""
+def _error_at(path: str, text: str, position: int, parser_message: str, secret: bool) -> ConfigError:
+    """Build the error `FILE:LINE: QUOTED LINE: ADVICE` for the character offset `position` in `text`.
+
+    The line is not quoted if `secret` is true or if it may contain a key.
+    """
     position = min(position, len(text.rstrip()))
     before = text[:position].rstrip()
     if before.endswith(",") and text[position : position + 1] in ("]", "}"):
-        position = len(before) - 1  # where Python 3.13 and later see the mistake
-    cause = _cause(text, position, parsers_words)
-    number = text.count("\n", 0, position) + 1
-    above, line = ["", *text.split("\n")][number - 1 : number + 1]
-    if secret or _SECRET.search(above + line):
-        return ConfigError(f"{path}:{number}: {cause.partition(_WORD)[0]}")
-    shown = "".join(char if char.isprintable() else " " for char in line[:LINE_SHOWN_MAX]).strip()
-    return ConfigError(f"{path}:{number}: {shown}: {cause}")
+        position = len(before) - 1  # Point at the trailing comma itself, as Python 3.13 and later do.
+    advice = _advice_for(text, position, parser_message)
+    line_number = text.count("\n", 0, position) + 1
+    line_above, line = ["", *text.split("\n")][line_number - 1 : line_number + 1]
+    if secret or _MAY_BE_SECRET.search(line_above + line):
+        return ConfigError(f"{path}:{line_number}: {advice.text}")
+    quoted_line = "".join(char if char.isprintable() else " " for char in line[:LINE_SHOWN_MAX]).strip()
+    example = f", as in {advice.example}" if advice.example else ""
+    return ConfigError(f"{path}:{line_number}: {quoted_line}: {advice.text}{example}")
 
 
-def _cause(text: str, position: int, parsers_words: str) -> str:
-    """What to write instead, else the parser's words."""
-    start = text.rfind("\n", 0, position) + 1
-    line, column = text[start:].partition("\n")[0].rstrip("\r"), position - start
-    char = line[column : column + 1]
+def _advice_for(text: str, position: int, parser_message: str) -> _Advice:
+    """Recognize a common error at the offset `position` and say how to fix it. Fall back to `parser_message`."""
+    line_start = text.rfind("\n", 0, position) + 1
+    line = text[line_start:].partition("\n")[0].rstrip("\r")
+    column = position - line_start
     if line.strip().startswith("```"):
-        return "this line is not part of the settings"  # but of the page that they were copied from
-    if not char and "{" in line and ("key part" in parsers_words or "inline table" in parsers_words):
-        return "{ and } must be on one line"
-    if not char and _UNCLOSED.search(parsers_words):
-        return "the closing quote is missing"
-    if char and char in "\"'" and ("',' delimiter" in parsers_words or "Unclosed" in parsers_words):
-        return "a quote is missing or one too many" if line.count(char) % 2 else "a comma is missing before this"
-    if char and char in _OTHER_QUOTES:
-        return f'text needs plain quotes, " instead of {char}'
-    if char and not char.isprintable():
-        return f"an invisible character, U+{ord(char):04X}; type a blank instead"
+        return _Advice("remove this line: it is a Markdown code fence, not a setting")
+    if column >= len(line):
+        if "{" in line and _PARSER_IN_INLINE_TABLE.search(parser_message):
+            return _Advice("{ and } must be on the same line")
+        if _PARSER_UNCLOSED_STRING.search(parser_message):
+            return _Advice("missing closing quote")
+        return _Advice(parser_message)
+
+    char = line[column]
+    if char in "\"'" and _PARSER_EXPECTED_COMMA.search(parser_message):
+        return _Advice("unbalanced quotes" if line.count(char) % 2 else "missing comma")
+    if char in _WRONG_QUOTES:
+        return _Advice(f'strings need straight double quotes: use " instead of {char}')
+    if not char.isprintable():
+        return _Advice(f"invisible character U+{ord(char):04X}: replace it with a space")
     if line.startswith(("//", "/*", "#"), column):
-        return "comments are not possible here"
-    if char and char in ",;":
-        is_last = char == "," and text[position + 1 :].lstrip().startswith(("]", "}"))
-        return "the last comma is one too many" if is_last else f"unexpected {char}"
-    for bare in _BARE.finditer(line):
-        is_value = line[: bare.start()].rstrip().endswith(("=", "[", ",", ":")) or not line[: bare.start()].strip()
-        if bare.start() <= column < bare.end() and is_value and not _NO_VALUE.search(parsers_words):
-            word = bare[0][line[: bare.start()].endswith('"') :]  # without the colon after a key in JSON
-            return "write true or false" if word.lower() in _SWITCHES else f'text needs plain quotes{_WORD}{word}"'
-    return parsers_words
+        return _Advice("comments are not allowed here")
+    if char == "," and text[position + 1 :].lstrip().startswith(("]", "}")):
+        return _Advice("trailing comma")
+    if char in ",;":
+        return _Advice(f"unexpected {char}")
+    word = _unquoted_value_at(line, column)
+    if word is None or _PARSER_EXPECTED_KEY.search(parser_message):
+        return _Advice(parser_message)
+    if word.lower() in _BOOLEAN_WORDS:
+        return _Advice("a boolean must be true or false")
+    return _Advice("strings must be quoted", example=f'"{word}"')
+
+
+def _unquoted_value_at(line: str, column: int) -> str | None:
+    """Return the unquoted word that covers `column`, or None if there is none or a value cannot start there."""
+    for match in _UNQUOTED_WORD.finditer(line):
+        before = line[: match.start()]
+        is_value = not before.strip() or before.rstrip().endswith(("=", "[", ",", ":"))
+        if is_value and match.start() <= column < match.end():
+            return match[0]
+    return None

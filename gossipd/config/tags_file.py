@@ -1,18 +1,22 @@
-"""The tags file: a JSON object of strings, rewritten by the daemon when its tags change."""
+"""The format of the tags file: a JSON object of strings, which the daemon rewrites when its tags change."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import replace
 
 from gossipd.config.schema import Config, Given
 from gossipd.config.source import MissingFile, SideFileSource, read_json
-from gossipd.config.value_types import no_string
+from gossipd.config.value_types import non_string_suffix
 from gossipd.errors import ConfigError
 
 
 def restore_tags(config: Config) -> Config:
-    """`config` with the tags of its tags file, if there is one. Raises ConfigError."""
+    """Return `config` with the tags from its tags file, or unchanged if no such file is set or exists.
+
+    Raises ConfigError if the file is invalid.
+    """
     path = config.node.tags_file
     tags = read_tags(path) if path else None
     if tags is None:
@@ -22,22 +26,21 @@ def restore_tags(config: Config) -> Config:
 
 
 def read_tags(path: str) -> dict[str, str] | None:
-    """None if there is no file. Raises ConfigError."""
+    """Return the tags in a tags file, or None if the file does not exist. Raises ConfigError if it is invalid."""
     try:
         tags = read_json(path)
     except MissingFile:
         return None
     if not isinstance(tags, dict | None):
         raise ConfigError(f"{path}: expected an object of strings")
-    tags = {key: "" if value is None else value for key, value in (tags or {}).items()}  # as Serf reads null
+    # Serf reads null as an empty value, both for the whole file and for a single tag.
+    tags = {key: "" if value is None else value for key, value in (tags or {}).items()}
     for key, value in tags.items():
         if not isinstance(value, str):
-            raise ConfigError(f"{path}: expected an object of strings{no_string(key, value)}")
+            raise ConfigError(f"{path}: expected an object of strings{non_string_suffix(key, value)}")
     return tags
 
 
 def tags_text(tags: Mapping[str, str]) -> str:
-    """The file's content for these tags."""
-    import json
-
+    """Return the contents of a tags file that holds `tags`."""
     return json.dumps(dict(sorted(tags.items())), indent=2)

@@ -1,55 +1,70 @@
-"""Types of settings: each checks a TOML value and converts it, or says what it expected."""
+"""The types of setting values. Each type checks a raw TOML value, converts it, and formats it as TOML again.
+
+These classes are written by hand so that one table of settings can drive the checks, the manual page and the example
+file. pydantic is no alternative: Debian 12 ships version 1.10, PyPI has version 2, and neither reports line numbers.
+
+gossipctl imports this module to parse durations and keys, so modules that are slow to load are imported where they are
+used.
+"""
 
 from __future__ import annotations
 
 import re
 import socket
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from binascii import a2b_base64, b2a_base64
+from collections.abc import Iterable, Mapping
 
-from gossipd.config.source import did_you_mean, in_line
+from gossipd.config.source import did_you_mean, printable_name
 from gossipd.core.addresses import ANY_IP6, parse_address
 from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
 
-_UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-INTERFACE_BYTES_MAX = 15  # linux/if.h, IFNAMSIZ
-DURATION_MAX_S = float(1 << 63) / 1e9  # in Go nanoseconds in a signed 64-bit number
+INTERFACE_BYTES_MAX = 15
+"""The longest name of a network interface (IFNAMSIZ in linux/if.h, minus the terminating NUL)."""
+DURATION_MAX_S = float(1 << 63) / 1e9
+"""The limit of a duration in Go, which counts nanoseconds in a signed 64-bit integer."""
+_VALUE_SHOWN_MAX = 60
+"""An error message quotes a rejected value only if that takes at most this many characters."""
+_SECONDS_PER_UNIT = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_NUMBER_AND_UNIT = r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)"
 _HOST_NAME = re.compile(r"(?=.*[^.-])[^\s\0-,/:-@\[-^`{-\x7f]+")
-"""Of ASCII only letters, digits, dots, dashes and underscores. Others may be part of an international name."""
-_STEP = r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)"
+"""Matches letters, digits, dots, dashes and underscores, plus non-ASCII characters for international names."""
 
 
 class ValueType(ABC):
-    """One kind of value. `expected` completes "expected ..."; `limits` is a sentence about the allowed range."""
+    """The type of a setting's value."""
 
     expected = ""
+    """A description of valid values that completes the error message "expected ..."."""
     limits = ""
+    """A sentence for the manual that states the allowed range, or "" if there is none."""
 
     @abstractmethod
     def read(self, value: object) -> object:
-        """The value as the program keeps it. Raises ValueError with what was expected."""
+        """Check a raw value and convert it to the form that the program uses.
+
+        Raises ValueError if the value is invalid. Its message starts with `expected`.
+        """
 
     def show(self, value: object) -> str:
-        """The value in TOML; the inverse of `read`."""
-        if isinstance(value, tuple):
-            return "[" + ", ".join(map(self.show, value)) + "]"
-        if isinstance(value, dict):
-            return (
-                "{ " + ", ".join(f"{quote(key)} = {quote(text)}" for key, text in value.items()) + " }"
-                if value
-                else "{}"
-            )
-        return str(value).lower() if isinstance(value, int) else quote(str(value))
+        """Format a value that `read` returned as TOML, on one line."""
+        return _inline_toml(value)
 
 
 class Text(ValueType):
-    """A string without NULs, which neither paths nor environments can hold; it must match `pattern` as a whole."""
+    """A string that matches all of `pattern` and has at most `bytes_max` bytes in UTF-8 (0 means no limit).
+
+    NUL characters are always rejected, because neither paths nor environment variables can hold them.
+    """
 
     def __init__(self, expected: str = "a string", bytes_max: int = 0, pattern: str = ".*") -> None:
-        self.expected, self._bytes_max, self._pattern = expected, bytes_max, pattern
+        self.expected = expected
+        self._bytes_max = bytes_max
+        self._pattern = pattern
 
     def read(self, value: object) -> str:
+        """Return the string unchanged, or raise ValueError if it is invalid."""
         if (
             not isinstance(value, str)
             or "\0" in value
@@ -60,6 +75,7 @@ class Text(ValueType):
         return value
 
     def _fits(self, value: str) -> bool:
+        """Return True if `value` can be encoded as UTF-8 within the size limit."""
         try:
             return len(value.encode()) <= self._bytes_max
         except UnicodeError:
@@ -67,16 +83,17 @@ class Text(ValueType):
 
 
 class InterfaceText(Text):
-    """The name of a network interface, or a network that its address is in."""
+    """A network interface, given by its name or by a network in CIDR notation that contains its address."""
 
     def __init__(self) -> None:
         super().__init__(
             'the name of a network interface such as "eth0", or a network such as "10.0.0.0/8"',
-            INTERFACE_BYTES_MAX,
-            r"\S*",
+            bytes_max=INTERFACE_BYTES_MAX,
+            pattern=r"\S*",
         )
 
     def read(self, value: object) -> str:
+        """Return the name or network unchanged, or raise ValueError if it is invalid."""
         if not isinstance(value, str) or "/" not in value:
             return super().read(value)
         from ipaddress import ip_network
@@ -89,163 +106,195 @@ class InterfaceText(Text):
 
 
 class Choice(ValueType):
-    """One of a few words, in any case. `others` are synonyms."""
+    """One of a fixed set of words, ignoring case. `synonyms` maps further accepted words to one of `words`."""
 
-    def __init__(self, *words: str, others: Mapping[str, str] | None = None) -> None:
+    def __init__(self, *words: str, synonyms: Mapping[str, str] | None = None) -> None:
         self.words = words
-        self._meaning = {**{word: word for word in words}, **(others or {})}
-        self.expected = "one of " + ", ".join(quote(word) for word in words)
+        self._canonical = {**{word: word for word in words}, **(synonyms or {})}
+        self.expected = "one of " + ", ".join(f'"{word}"' for word in words)
         self.limits = self.expected.capitalize() + "."
 
     def read(self, value: object) -> str:
-        meaning = self._meaning.get(value.lower()) if isinstance(value, str) else None
-        if meaning is None:
+        """Return the entry of `words` that `value` stands for, or raise ValueError if there is none."""
+        word = self._canonical.get(value.lower()) if isinstance(value, str) else None
+        if word is None:
             raise ValueError(self.expected)
-        return meaning
+        return word
 
 
 class Boolean(ValueType):
+    """A TOML boolean. Numbers and strings are not converted."""
+
     expected = "true or false"
 
     def read(self, value: object) -> bool:
+        """Return the boolean unchanged, or raise ValueError for any other type."""
         if not isinstance(value, bool):
             raise ValueError(self.expected)
         return value
 
 
 class Integer(ValueType):
-    """A whole number from `low` to `high`."""
+    """An integer from `minimum` to `maximum`, inclusive. `unit` appears only in messages and in the manual."""
 
-    def __init__(self, low: int, high: int, unit: str = "") -> None:
-        self._low, self._high = low, high
-        self.expected = f"a whole number from {low} to {high}" + (f" ({unit})" if unit else "")
-        self.limits = f"Allowed: {low} to {high}" + (f" {unit}" if unit else "") + "."
+    def __init__(self, minimum: int, maximum: int, unit: str = "") -> None:
+        self._minimum = minimum
+        self._maximum = maximum
+        span = f"{minimum} to {maximum}"
+        self.expected = f"an integer from {span} ({unit})" if unit else f"an integer from {span}"
+        self.limits = f"The range is {span} {unit}." if unit else f"The range is {span}."
 
     def read(self, value: object) -> int:
-        if not isinstance(value, int) or isinstance(value, bool) or not self._low <= value <= self._high:
+        """Return the integer unchanged, or raise ValueError if it is out of range or has another type."""
+        if not isinstance(value, int) or isinstance(value, bool) or not self._minimum <= value <= self._maximum:
             raise ValueError(self.expected)
         return value
 
 
 class Seconds(ValueType):
-    """A duration of at least `low` seconds; with `off`, zero is allowed too and disables something."""
+    """A duration of at least `minimum_s` seconds. With `allow_zero`, zero is valid too and turns a feature off."""
 
-    def __init__(self, low: float, off: bool = False) -> None:
-        self._low, self._off = low, off
-        least = f" of at least {show_duration(low)}" if low > 0 else ""
-        zero = ', or "0s"' if off else ""
-        self.limits = f"At least {show_duration(low)}{zero}." if low > 0 else ""
-        self.expected = f'a duration{least} such as "1.5s", "200ms" or "1h30m"{zero}, or a number of seconds'
+    def __init__(self, minimum_s: float, allow_zero: bool = False) -> None:
+        self._minimum_s = minimum_s
+        self._allow_zero = allow_zero
+        at_least = f" of at least {show_duration(minimum_s)}" if minimum_s > 0 else ""
+        or_zero = ', or "0s"' if allow_zero else ""
+        self.limits = f"Must be at least {show_duration(minimum_s)}{or_zero}." if minimum_s > 0 else ""
+        self.expected = f'a duration{at_least} such as "1.5s", "200ms" or "1h30m"{or_zero}, or a number of seconds'
 
     def read(self, value: object) -> float:
+        """Return the duration in seconds, or raise ValueError if it is malformed or too short."""
         seconds = read_duration(value)
-        if seconds is None or not (seconds >= self._low or (self._off and seconds == 0)):
+        if seconds is None or not (seconds >= self._minimum_s or (self._allow_zero and seconds == 0)):
             raise ValueError(self.expected)
         return seconds
 
     def show(self, value: object) -> str:
+        """Format a number of seconds as a TOML string such as "1h30m"."""
         assert isinstance(value, float | int)
         return quote(show_duration(value))
 
 
 class Durations(ValueType):
-    """A list of durations, rising; exactly `count` of them if given."""
+    """A non-empty list of durations that never decrease. If `count` is not 0, the list must have that length."""
 
     def __init__(self, count: int = 0) -> None:
         self._count = count
-        many = f"{count} durations" if count else "at least one duration"
-        self.expected = f'a list of {many}, none shorter than the one before, such as ["0s", "10ms"]'
+        how_many = f"{count} durations" if count else "one or more durations"
+        self.expected = f'a list of {how_many} in ascending order, such as ["0s", "10ms"]'
 
     def read(self, value: object) -> tuple[float, ...]:
-        items = [read_duration(item) for item in value] if isinstance(value, list) else []
-        seconds = [item for item in items if item is not None and item >= 0]
-        right = len(seconds) == len(items) == (self._count or max(1, len(items)))
-        if not right or seconds != sorted(seconds):
-            wrong = [item for item in value if read_duration(item) is None] if isinstance(value, list) else []
-            raise ValueError(self.expected + (got_suffix(wrong[0]) if wrong else ""))
-        return tuple(seconds)
+        """Return the durations in seconds, or raise ValueError if the list or one of its items is invalid."""
+        if not isinstance(value, list) or not value:
+            raise ValueError(self.expected)
+        durations = []
+        for item in value:
+            seconds = read_duration(item)
+            if seconds is None:
+                raise ValueError(self.expected + got_suffix(item))
+            durations.append(seconds)
+        has_wrong_length = self._count and len(durations) != self._count
+        if has_wrong_length or min(durations) < 0 or durations != sorted(durations):
+            raise ValueError(self.expected)
+        return tuple(durations)
 
     def show(self, value: object) -> str:
+        """Format numbers of seconds as a TOML array of strings."""
         assert isinstance(value, tuple)
-        return "[" + ", ".join(quote(show_duration(item)) for item in value) + "]"
+        return toml_array(map(show_duration, value))
 
 
 class AddressText(ValueType):
-    """`host`, `host:port`, `[v6]:port` or bare IPv6, kept as text; empty unless `needed`.
+    """An address, kept as text: `host`, `host:port`, `[IPv6]:port` or a bare IPv6 address.
 
-    With `port_needed`, a port alone means all addresses.
+    The empty string is valid unless `required` is true. With `port_required`, an address must have a port, and `:port`
+    alone means that port on all addresses.
     """
 
-    def __init__(self, needed: bool = False, port_needed: bool = False) -> None:
-        self._needed, self._port_needed = needed, port_needed
-        self.expected = (
-            'an address such as "192.0.2.10:7946"'
-            if port_needed
-            else 'an address such as "192.0.2.10", "192.0.2.10:7946" or "[2001:db8::1]:7946"'
-        )
+    def __init__(self, required: bool = False, port_required: bool = False) -> None:
+        self._required = required
+        self._port_required = port_required
+        if port_required:
+            self.expected = 'an address such as "192.0.2.10:7946"'
+        else:
+            self.expected = 'an address such as "192.0.2.10", "192.0.2.10:7946" or "[2001:db8::1]:7946"'
 
     def read(self, value: object) -> str:
-        if not isinstance(value, str) or (self._needed and not value):
+        """Return the address without resolving it, or raise ValueError if it is malformed."""
+        if not isinstance(value, str) or (self._required and not value):
             raise ValueError(self.expected)
-        if self._port_needed and value.startswith(":"):
+        if self._port_required and value.startswith(":"):
             value = f"[{ANY_IP6}]{value}"
         if value:
+            no_port = -1
             try:
-                host, port = parse_address(value, -1)
+                host, port = parse_address(value, no_port)
                 check_host(host)
             except (OSError, ValueError):
                 raise ValueError(self.expected) from None
-            if port < 0 and self._port_needed:
+            if port == no_port and self._port_required:
                 raise ValueError(self.expected)
         return value
 
 
 class SeedText(ValueType):
-    """An address, or where to find addresses."""
+    """One seed: an address, or a DNS name, file or command that yields addresses."""
 
     expected = 'an address, "dns:NAME", "srv:NAME", "file:/PATH" or "exec:/PATH ARGUMENT"'
 
     def read(self, value: object) -> str:
-        kind, rest = split_seed(value) if isinstance(value, str) else ("", "")
-        if kind in ("file", "exec"):
-            right = rest.startswith("/") and "\0" not in rest
-        else:
-            try:
-                AddressText(needed=True).read(rest)
-                right = kind != "srv" or ":" not in rest
-            except ValueError:
-                right = False
-        if not right:
+        """Return the seed unchanged, or raise ValueError if it is malformed."""
+        if not isinstance(value, str):
             raise ValueError(self.expected)
-        return str(value)
+        scheme, target = split_seed(value)
+        if scheme in ("file", "exec"):
+            is_valid = target.startswith("/") and "\0" not in target
+        elif scheme == "srv":
+            is_valid = is_address(target) and ":" not in target  # The SRV records supply the ports.
+        else:
+            is_valid = is_address(target)
+        if not is_valid:
+            raise ValueError(self.expected)
+        return value
 
 
 def split_seed(text: str) -> tuple[str, str]:
-    """("dns", "srv", "file" or "exec", the rest); ("", text) for an address. Only digits after the colon are a port."""
-    kind, colon, rest = text.partition(":")
-    is_address = not colon or (rest.isascii() and rest.isdigit()) or kind not in ("dns", "srv", "file", "exec")
-    return ("", text) if is_address else (kind, rest)
+    """Split a seed into its scheme ("dns", "srv", "file" or "exec") and the text after the colon.
+
+    Returns ("", text) for a plain address. If only digits follow the colon, they are a port: "dns:7946" is a host
+    named dns.
+    """
+    scheme, colon, target = text.partition(":")
+    is_port = target.isascii() and target.isdigit()
+    if colon and not is_port and scheme in ("dns", "srv", "file", "exec"):
+        return scheme, target
+    return "", text
 
 
 def is_address(text: str) -> bool:
+    """Return True if `text` is a well-formed host name or IP address, with or without a port."""
     try:
-        return bool(AddressText(needed=True).read(text))
+        AddressText(required=True).read(text)
     except ValueError:
         return False
+    return True
 
 
 def seeds_in(text: str) -> list[tuple[int, str]]:
-    """Line, from 1, and text of each address: blanks, commas or new lines are between them, comments begin with #."""
+    """Split the text of a seed file into (line number, address) pairs. Lines count from 1.
+
+    Addresses are separated by whitespace or commas, and `#` starts a comment. The addresses are not checked.
+    """
     return [
-        (number, word)
-        for number, line in enumerate(text.splitlines(), 1)
+        (line_number, word)
+        for line_number, line in enumerate(text.splitlines(), 1)
         for word in line.partition("#")[0].replace(",", " ").split()
     ]
 
 
 def check_host(host: str) -> None:
-    """Raises OSError or ValueError for what is neither a numeric address nor a possible name."""
-    host = host.rpartition("/")[2]  # members may be written NAME/HOST, as in Serf
+    """Raise OSError or ValueError unless `host` is an IP address or has the form of a host name."""
+    host = host.rpartition("/")[2]  # A member may be written NAME/HOST, as in Serf.
     if ":" in host:
         socket.inet_pton(socket.AF_INET6, host.partition("%")[0])
     elif host.replace(".", "").isdigit():
@@ -255,154 +304,197 @@ def check_host(host: str) -> None:
 
 
 class ListOf(ValueType):
-    """A list of values of one kind, none of them empty."""
+    """A list of non-empty values that all have the type `item_type`."""
 
-    def __init__(self, each: ValueType, expected: str) -> None:
-        self._each, self.expected = each, expected
+    def __init__(self, item_type: ValueType, expected: str) -> None:
+        self._item_type = item_type
+        self.expected = expected
 
     def read(self, value: object) -> tuple[object, ...]:
+        """Return the items unconverted, or raise a ValueError that names the first invalid one."""
         if not isinstance(value, list):
             raise ValueError(self.expected)
         for item in value:
             try:
-                self._each.read(item or None)
+                self._item_type.read(item or None)  # No type accepts None, so this rejects empty items.
             except ValueError:
                 raise ValueError(self.expected + got_suffix(item)) from None
         return tuple(value)
 
 
 class SeedList(ListOf):
-    """A list of seeds. A text may hold several addresses, as a line of a file of seeds does."""
+    """A list of seeds. One string may hold several addresses, like a line in a seed file."""
 
     def __init__(self) -> None:
         super().__init__(
             SeedText(),
-            'a list of addresses such as ["192.0.2.10", "db1.example:7946"], also "dns:NAME", '
+            'a list of addresses such as ["192.0.2.10", "db1.example:7946"], or of "dns:NAME", '
             '"srv:NAME", "file:/PATH" or "exec:/PATH ARGUMENT"',
         )
 
     def read(self, value: object) -> tuple[object, ...]:
+        """Return the seeds, one for each item of the result, or raise ValueError if one is invalid."""
         if not isinstance(value, list):
             raise ValueError(self.expected)
-        return super().read([seed for item in value for seed in self._parts(item)])
+        return super().read([seed for item in value for seed in self._split_item(item)])
 
     @staticmethod
-    def _parts(item: object) -> list[object]:
-        whole = not isinstance(item, str) or split_seed(item)[0] in ("file", "exec")
-        return [item] if whole else [seed for _, seed in seeds_in(str(item))] or [item]
+    def _split_item(item: object) -> list[object]:
+        """Split one list item into the seeds that it holds.
+
+        File and command seeds stay intact, because they may contain spaces. So does an item that holds no seed, which
+        the caller then reports as invalid.
+        """
+        if not isinstance(item, str) or split_seed(item)[0] in ("file", "exec"):
+            return [item]
+        return [seed for _, seed in seeds_in(item)] or [item]
 
 
 class Tags(ValueType):
+    """A table whose values are all strings."""
+
     expected = 'a table of strings such as { role = "web" }'
 
     def read(self, value: object) -> dict[str, str]:
+        """Return a copy of the table, or raise a ValueError that names the first value that is not a string."""
         if not isinstance(value, dict):
             raise ValueError(self.expected)
-        for key, text in value.items():
-            if not isinstance(text, str):
-                raise ValueError(self.expected + no_string(key, text))
+        for key, tag_value in value.items():
+            if not isinstance(tag_value, str):
+                raise ValueError(self.expected + non_string_suffix(key, tag_value))
         return dict(value)
 
 
 def tags_in_list(key: str, value: str) -> dict[str, str]:
-    """The tags that were probably meant if this one looks like `a=1,b=2`; else none."""
+    """Return the separate tags that the user probably intended if the tag `key=value` looks like `a=1,b=2`.
+
+    Returns an empty dict if it looks like a single tag.
+    """
     pairs = re.split(r"\s*,\s*(?=[\w.-]+=)", f"{key}={value}")
-    return dict(pair.partition("=")[::2] for pair in pairs) if len(pairs) > 1 else {}
+    if len(pairs) == 1:
+        return {}
+    return {name: text for name, _, text in (pair.partition("=") for pair in pairs)}
 
 
 class Key(ValueType):
-    """An encryption key in base64, perhaps with line breaks; empty for none. It never appears in a message."""
+    """An encryption key in base64, which may contain line breaks. The empty string means no key."""
 
     expected = "16, 24 or 32 bytes in base64"
     _lengths = (16, 24, 32)
 
     def read(self, value: object) -> bytes:
-        from binascii import Error, a2b_base64
-
+        """Return the decoded key, or raise a ValueError whose message does not contain the value."""
+        if not isinstance(value, str):
+            raise ValueError(self.expected)
         try:
-            key = a2b_base64("".join(value.splitlines()), strict_mode=True) if isinstance(value, str) else b"?"
-        except (Error, ValueError):
-            key = b"?"
+            key = a2b_base64("".join(value.splitlines()), strict_mode=True)
+        except ValueError:
+            raise ValueError(self.expected) from None
         if key and len(key) not in self._lengths:
             raise ValueError(self.expected)
         return key
 
     def show(self, value: object) -> str:
-        from binascii import b2a_base64
-
+        """Format a key as a TOML string in base64."""
         assert isinstance(value, bytes)
         return quote(b2a_base64(value, newline=False).decode())
 
 
 class Filters(ValueType):
-    """The events that a handler runs for."""
+    """A non-empty list of event filters, which select the events that run a handler."""
 
     expected = 'a list of events such as ["member-join", "user:deploy", "query:load"], or ["*"]'
 
     def read(self, value: object) -> tuple[EventFilter, ...]:
+        """Return the parsed filters, or raise a ValueError that names the invalid one and suggests a correction."""
         if not isinstance(value, list) or not value:
             raise ValueError(self.expected)
-        for word in value:
-            if not isinstance(word, str) or self._meant(word) != [word]:
-                raise ValueError(self.expected + got_suffix(word) + (self._hint(word) if isinstance(word, str) else ""))
+        for item in value:
+            if not isinstance(item, str):
+                raise ValueError(self.expected + got_suffix(item))
+            if self._intended_filters(item) != [item]:
+                raise ValueError(self.expected + got_suffix(item) + self._suggestion(item))
         return tuple(map(parse_filter, value))
 
     @staticmethod
-    def _meant(word: str) -> list[str]:
-        """The events in a text without the blanks around them; none if one is unknown."""
+    def _intended_filters(text: str) -> list[str]:
+        """Return the filters that `text` probably stands for, split at commas and with stray spaces removed.
+
+        Returns an empty list if one of them names an unknown kind of event.
+        """
         try:
-            parse_filter(word)
-            words = [word]  # a name may have commas
+            parse_filter(text)
+            parts = [text]  # A valid filter is not split, because an event name may contain commas.
         except CommandError:
-            words = word.split(",")
-        words = [":".join(map(str.strip, part.split(":", 1))) for part in words]
+            parts = text.split(",")
+        parts = [":".join(map(str.strip, part.split(":", 1))) for part in parts]
         try:
-            return [part for part in words if parse_filter(part)]
+            return [part for part in parts if parse_filter(part)]
         except CommandError:
             return []
 
-    def _hint(self, word: str) -> str:
-        meant = self._meant(word)
-        return f"; did you mean {', '.join(map(quote, meant))}?" if meant else did_you_mean(word, KINDS)
+    def _suggestion(self, text: str) -> str:
+        """Return a suffix for the error about the invalid filter `text` that suggests what to write instead."""
+        intended = self._intended_filters(text)
+        if intended:
+            return f"; did you mean {', '.join(map(quote, intended))}?"
+        return did_you_mean(text, KINDS)
 
     def show(self, value: object) -> str:
+        """Format parsed filters as a TOML array of strings."""
         assert isinstance(value, tuple)
-        return "[" + ", ".join(quote(f"{kind}:{name}" if name else kind) for kind, name in value) + "]"
+        return toml_array(f"{kind}:{name}" if name else kind for kind, name in value)
 
 
 def got_suffix(value: object) -> str:
-    """`, not VALUE` as the end of a message, unless it is long or a list."""
-    if not isinstance(value, str | int | float) or (isinstance(value, int) and value.bit_length() > 64):
-        return ""  # Python does not show thousands of digits
+    """Return `, not VALUE` to append to an "expected ..." message, or "" if the value is long or not a scalar."""
+    text = _short_repr(value)
+    return f", not {text}" if text else ""
+
+
+def non_string_suffix(key: str, value: object) -> str:
+    """Return a suffix for the error about a table of strings in which the value of `key` is not a string."""
+    suffix = f"; the value of {printable_name(key)} must be a string"
+    text = _short_repr(value)
+    return f"{suffix}: put quotes around {text}" if text else suffix
+
+
+def _short_repr(value: object) -> str:
+    """Format a string, number or boolean for an error message. Return "" for other types and for long values."""
+    if not isinstance(value, str | int | float):
+        return ""
+    if isinstance(value, int) and value.bit_length() > 64:
+        return ""  # repr() raises ValueError for an integer with thousands of digits.
     text = repr(value).lower() if isinstance(value, bool) else repr(value)
-    return f", not {text}" if len(text) <= 60 else ""
-
-
-def no_string(key: str, value: object) -> str:
-    """The end of a message about a table of strings that has another value."""
-    shown = got_suffix(value).removeprefix(", not ")
-    return f"; {in_line(key)} needs quotes around {shown}" if shown else f"; {in_line(key)} is none"
+    return text if len(text) <= _VALUE_SHOWN_MAX else ""
 
 
 def read_duration(value: object) -> float | None:
-    """Seconds, from a number or from a string such as "1h30m", "1.5s" or "0"; None for anything else."""
+    """Convert a number of seconds, or a string in Go's syntax such as "1h30m", "1.5s" or "0", to seconds.
+
+    The result may be negative. Returns None if the value is malformed or too large.
+    """
     if isinstance(value, bool):
         return None
     if isinstance(value, int | float):
-        return float(value) if abs(value) < DURATION_MAX_S else None  # no infinity, no nan
+        return float(value) if abs(value) < DURATION_MAX_S else None  # This also rejects infinity and NaN.
     if not isinstance(value, str):
         return None
-    sign, digits = (-1.0, value[1:]) if value.startswith("-") else (1.0, value.removeprefix("+"))
-    if digits == "0":
+    is_negative = value.startswith("-")
+    unsigned = value[1:] if is_negative else value.removeprefix("+")
+    if unsigned == "0":
         return 0.0
-    if not re.fullmatch(f"(?:{_STEP})+", digits, re.ASCII):
+    if not re.fullmatch(f"(?:{_NUMBER_AND_UNIT})+", unsigned, re.ASCII):
         return None
-    seconds = sum(float(number) * _UNITS[unit] for number, unit in re.findall(_STEP, digits, re.ASCII))
-    return sign * round(seconds, 9) if seconds < DURATION_MAX_S else None
+    parts = re.findall(_NUMBER_AND_UNIT, unsigned, re.ASCII)
+    seconds: float = sum(float(number) * _SECONDS_PER_UNIT[unit] for number, unit in parts)
+    if seconds >= DURATION_MAX_S:
+        return None
+    return round(-seconds if is_negative else seconds, 9)
 
 
 def show_duration(seconds: float) -> str:
-    """A duration as people write it: 0.2 is "200ms", 5400 is "1h30m"."""
+    """Format a number of seconds in the syntax that `read_duration` accepts: 0.2 is "200ms" and 5400 is "1h30m"."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:.6g}ms"
     if seconds < 60 or seconds % 60:
@@ -412,6 +504,28 @@ def show_duration(seconds: float) -> str:
 
 
 def quote(text: str) -> str:
-    """A TOML basic string."""
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\t", "\\t")
-    return '"' + "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped) + '"'
+    """Format `text` as a TOML string that is safe to print on a terminal."""
+    return _inline_toml(text)
+
+
+def toml_array(strings: Iterable[str]) -> str:
+    """Format strings as a TOML array on one line."""
+    return _inline_toml(tuple(strings))
+
+
+def _inline_toml(value: object) -> str:
+    """Format a scalar, tuple or dict as a TOML value on one line, with unprintable characters escaped.
+
+    tomli_w formats the scalars. It would spread arrays and tables over several lines, so those are joined here.
+    """
+    import tomli_w
+
+    if isinstance(value, tuple):
+        return "[" + ", ".join(map(_inline_toml, value)) + "]"
+    if isinstance(value, dict):
+        pairs = ", ".join(f"{_inline_toml(key)} = {_inline_toml(item)}" for key, item in value.items())
+        return f"{{ {pairs} }}" if pairs else "{}"
+    literal = tomli_w.dumps({"value": value}).removeprefix("value = ").removesuffix("\n")
+    # tomli_w escapes only what TOML requires. It leaves tabs, non-ASCII control characters, which a terminal would
+    # interpret, and surrogates, which cannot be encoded.
+    return "".join(char if char.isprintable() else f"\\U{ord(char):08x}" for char in literal.replace("\t", "\\t"))

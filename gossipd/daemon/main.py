@@ -1,92 +1,100 @@
-"""gossipd: read the settings, set up the log, run."""
+"""The main function of gossipd: parses the command line, reads the settings, sets up logging and starts the daemon."""
 
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr
 from functools import partial
 from io import StringIO
+from traceback import format_exc
 
 from gossipd.config.flags import Arguments, parse
 from gossipd.config.schema import Config
-from gossipd.daemon.check import read_settings, report
+from gossipd.daemon.check import read_settings, run_check
+from gossipd.daemon.log import output as logs
 from gossipd.daemon.system.pid1 import fork_if_pid1
 from gossipd.errors import ConfigError, GossipdError
 
-EXIT_OK, EXIT_FAILED = 0, 1
-EXIT_CONFIG = 78  # sysexits.h; service managers are told not to try again
+EXIT_OK = 0
+EXIT_FAILED = 1
+EXIT_CONFIG = 78
+"""EX_CONFIG from sysexits.h. The systemd unit does not restart the daemon after this status."""
+_JOURNAL_ERROR_PREFIX = "<3>"
+"""Gives a line on stderr the priority "error" in the journal, whose default is "info"."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """The exit code: 0 after a graceful leave, 78 for bad settings, 2 for bad flags (SystemExit), else 1."""
+    """Run gossipd with the arguments `argv` (by default `sys.argv[1:]`) and return its exit status.
+
+    The status is 0 after a normal stop or a successful --check, 78 for invalid settings, 3 after a lost name conflict,
+    and 1 for other failures. Invalid flags raise SystemExit(2).
+    """
     open_standard_files()
-    gc.disable()  # start-up makes no garbage worth looking for, and looking costs 3 ms
+    gc.disable()  # Start-up creates little garbage, and collecting it would take 3 ms.
     try:
         arguments = parse_flags(sys.argv[1:] if argv is None else argv)
         if arguments.check_only:
-            report(arguments)
+            run_check(arguments)
             return EXIT_OK
-        return run(partial(read_settings, arguments.paths, arguments.flags))
+        return run_daemon(partial(read_settings, arguments.paths, arguments.flags))
     except ConfigError as error:
         print_fatal(f"gossipd: {error}")
         return EXIT_CONFIG
     except GossipdError as error:
         print_fatal(f"gossipd: {error}")
         return EXIT_FAILED
-    except Exception:  # a defect, or a package that is missing
-        from traceback import format_exc
-
+    except Exception:  # This is a bug or a missing package.
         print_fatal(format_exc())
         return EXIT_FAILED
 
 
 def parse_flags(argv: Sequence[str]) -> Arguments:
-    """As `parse`, but an error is printed like other fatal ones."""
+    """Parse the command line, passing argparse's error output through `print_fatal`. May raise SystemExit."""
     try:
-        with redirect_stderr(StringIO()) as error:
+        with redirect_stderr(StringIO()) as captured:
             return parse(argv)
     finally:
-        if error.getvalue():
-            print_fatal(error.getvalue())
+        if captured.getvalue():
+            print_fatal(captured.getvalue())
 
 
 def print_fatal(text: str) -> None:
-    """Write to stderr. If that is the journal, mark each line as an error: by default it would count as `info`."""
-    from gossipd.daemon.log.output import stderr_is_journal
-
-    prefix = "<3>" if stderr_is_journal() else ""
+    """Print an error message to stderr. If stderr is the journal, mark each line as an error."""
+    prefix = _JOURNAL_ERROR_PREFIX if logs.stderr_is_journal() else ""
     print("\n".join(prefix + line for line in text.rstrip("\n").split("\n")), file=sys.stderr)
 
 
 def open_standard_files() -> None:
-    """Open /dev/null for each missing standard file: otherwise the next opened files would get their numbers."""
-    while (number := os.open(os.devnull, os.O_RDWR)) <= 2:
-        os.set_inheritable(number, True)
-    os.close(number)
+    """Open /dev/null in place of stdin, stdout or stderr if they are closed.
+
+    Otherwise the next files that the daemon opens would get the descriptors 0 to 2.
+    """
+    while (fd := os.open(os.devnull, os.O_RDWR)) <= 2:
+        os.set_inheritable(fd, True)
+    os.close(fd)
     if sys.stdout is None:
         sys.stdout = os.fdopen(1, "w", closefd=False)
     if sys.stderr is None:
         sys.stderr = os.fdopen(2, "w", closefd=False)
 
 
-def run(read: Callable[[], Config]) -> int:
-    """`read` reads the settings, now and for each reload."""
-    config = read()
+def run_daemon(read_config: Callable[[], Config]) -> int:
+    """Run the daemon until it stops, and return its exit status. `read_config` is called now and on each reload."""
+    config = read_config()
     fork_if_pid1()
 
-    import logging
-
+    # These load trio, which takes 100 ms. Neither --check nor a start with invalid settings should wait for that.
     from gossipd.daemon import app
     from gossipd.daemon.frontend import Frontend
-    from gossipd.daemon.log import output as logs
 
     ring = logs.set_up(config.log.level, config.log.format)
     for notice in config.notices:
         logging.getLogger("gossipd.settings").warning("%s", notice)
-    return app.start(config, ring, Frontend(read))
+    return app.start(config, ring, Frontend(read_config))
 
 
 if __name__ == "__main__":

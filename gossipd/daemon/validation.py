@@ -1,4 +1,4 @@
-"""Reasons to refuse settings that the schema cannot see: the size of the tags, the keyring, users and groups."""
+"""Checks of the settings that the schema cannot make: the encoded size of the tags, the keyring, users and groups."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gossipd.errors import CommandError, ConfigError, GossipdError
 
 
 def validate(config: Config) -> None:
-    """Raises ConfigError."""
+    """Raise ConfigError if the tags are too large to send, or if the keyring file is unreadable or invalid."""
     serf = config.serf_config()
     try:
         encode_tags(serf.tags, serf.protocol)
@@ -23,7 +23,7 @@ def validate(config: Config) -> None:
 
 
 def permissions_in(config: Config) -> Permissions:
-    """Raises ConfigError for users and groups that do not exist."""
+    """Resolve the users and groups in the [rpc] section. Raises ConfigError if one of them does not exist."""
     try:
         return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
     except GossipdError as error:

@@ -1,4 +1,4 @@
-"""python -m gossipd.serfcli"""
+"""Runs the `serf` command as `python -m gossipd.serfcli`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The client commands of `serf`."""
+"""The client commands of `serf`: all commands except `agent` and `version`.
+
+Each `run_` function implements one command and returns its exit status. It raises UsageError, CommandFailed or
+ClientError for `main.py` to print. Scripts parse the output, so its wording must stay as it is.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,15 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.client.calls import nothing
 from gossipd.client.session import Records
 from gossipd.serfcli.flags import Flags
-from gossipd.serfcli.output import EXIT_FAILED, EXIT_OK, Failed, Misused, columns, say, say_json
+from gossipd.serfcli.output import (
+    EXIT_FAILED,
+    EXIT_OK,
+    CommandFailed,
+    UsageError,
+    format_columns,
+    print_json,
+    print_out,
+)
 from gossipd.text import to_bytes, to_text
 
 TYPE_CHECKING = False
@@ -19,11 +31,16 @@ if TYPE_CHECKING:
 
 DEFAULT_ADDRESS = "127.0.0.1:7373"
 CONNECT_TIMEOUT_S = 10.0
-NO_TIMEOUT_S = 20 * 86400.0  # Serf's client waits without limit; sockets take 24 days at most
+NO_TIMEOUT_S = 20 * 86400.0
+"""Serf's client waits without a limit. This stands in for that, because a socket timeout can be at most 24 days."""
 
 
 class SerfClient(Client):
-    """A client that authenticates at once, has no timeout afterwards, and gets what Serf's agent would show."""
+    """An RPC client that behaves like Serf's.
+
+    It authenticates as soon as it connects, has no timeout after that, and asks for the data as a Serf agent would show
+    it.
+    """
 
     def __init__(self, address: str, auth_key: str) -> None:
         super().__init__(address, auth_key=auth_key, timeout_s=CONNECT_TIMEOUT_S, own_view=False)
@@ -31,73 +48,82 @@ class SerfClient(Client):
         self.timeout_s = NO_TIMEOUT_S
 
     def follow(self, *streams: tuple[str, dict[str, Any]]) -> Iterator[tuple[int, dict[str, Any]]]:
-        """Records of several (command, body) requests as they come: (the request's place, record)."""
-        opened = [Records() for _ in streams]
-        for (command, body), records in zip(streams, opened, strict=True):
+        """Open a stream for each (command, body) request, and yield (index of the request, record) as records arrive.
+
+        The iterator never ends by itself. It raises ConnectionLost when the agent closes the connection.
+        """
+        buffers = [Records() for _ in streams]
+        for (command, body), records in zip(streams, buffers, strict=True):
             self._ask(command, body, nothing, records)
         self._set_timeout(None)
         while True:
-            for place, records in enumerate(opened):
+            for index, records in enumerate(buffers):
                 while records.waiting:
-                    yield place, records.waiting.popleft()
+                    yield index, records.waiting.popleft()
             self._receive()
 
 
 def connect(flags: Flags) -> SerfClient:
-    """Connect to the agent that flags or environment name. Raises Failed."""
+    """Connect to the agent named by -rpc-addr or $SERF_RPC_ADDR, or to the default address. Raises CommandFailed."""
     address = flags.get("rpc-addr", "") or os.environ.get("SERF_RPC_ADDR") or DEFAULT_ADDRESS
     auth_key = flags.get("rpc-auth", "") or os.environ.get("SERF_RPC_AUTH", "")
     try:
         return SerfClient(f"127.0.0.1{address}" if address.startswith(":") else address, auth_key)
     except ClientError as error:
-        raise Failed(f"Error connecting to Serf agent: {error}") from None
+        raise CommandFailed(f"Error connecting to Serf agent: {error}") from None
 
 
-# the agent and its cluster
+# The agent and its cluster
 
 
 def run_join(flags: Flags) -> int:
-    if not flags.words:
-        raise Misused("At least one address to join must be specified.")
+    """Run `serf join`: make the agent join the members at the given addresses."""
+    if not flags.positional:
+        raise UsageError("At least one address to join must be specified.")
     with connect(flags) as client:
-        count = client.join(flags.words, replay=flags.get("replay", False))
-    say(f"Successfully joined cluster by contacting {count} nodes.")
+        count = client.join(flags.positional, replay=flags.get("replay", False))
+    print_out(f"Successfully joined cluster by contacting {count} nodes.")
     return EXIT_OK
 
 
 def run_leave(flags: Flags) -> int:
+    """Run `serf leave`: make the agent leave the cluster and stop."""
     with connect(flags) as client:
         client.leave()
-    say("Graceful leave complete")
+    print_out("Graceful leave complete")
     return EXIT_OK
 
 
 def run_force_leave(flags: Flags) -> int:
-    if len(flags.words) != 1:
-        raise Misused("A node name must be specified to force leave.")
+    """Run `serf force-leave`: mark a failed member as left and, with -prune, remove it from the member list."""
+    if len(flags.positional) != 1:
+        raise UsageError("A node name must be specified to force leave.")
     with connect(flags) as client:
-        client.force_leave(flags.words[0], prune=flags.get("prune", False))
+        client.force_leave(flags.positional[0], prune=flags.get("prune", False))
     return EXIT_OK
 
 
 def run_tags(flags: Flags) -> int:
-    changes, delete = flags.pairs("set"), flags.texts("delete")
+    """Run `serf tags`: set and delete tags of the agent."""
+    changes = flags.get_tags("set")
+    delete = flags.get_list("delete")
     if not (changes or delete):
-        raise Misused("")
+        raise UsageError("")
     with connect(flags) as client:
         client.change_tags(changes, delete)
-    say("Successfully updated agent tags")
+    print_out("Successfully updated agent tags")
     return EXIT_OK
 
 
 def run_info(flags: Flags) -> int:
+    """Run `serf info`: print the agent's statistics, sorted by section and key."""
     with connect(flags) as client:
         stats = client.stats()
     sections = {name: dict(sorted(stats[name].items())) for name in sorted(stats)}
     if wants_json(flags):
-        say_json(sections)
+        print_json(sections)
         return EXIT_OK
-    say(
+    print_out(
         "\n".join(
             f"{name}:" + "".join(f"\n\t{key} = {value}" for key, value in section.items())
             for name, section in sections.items()
@@ -107,17 +133,18 @@ def run_info(flags: Flags) -> int:
 
 
 def wants_json(flags: Flags) -> bool:
-    """Does -format ask for JSON? Raises Failed."""
+    """Return True for -format=json and False for text. Raises CommandFailed for any other format."""
     format = flags.get("format", "text")
     if format not in ("text", "json"):
-        raise Failed(f'Encoding error: Invalid output format "{format}"')
+        raise CommandFailed(f'Encoding error: Invalid output format "{format}"')
     return format == "json"
 
 
 def run_rtt(flags: Flags) -> int:
-    names = list(flags.words)
+    """Run `serf rtt`: print the estimated round-trip time between two members, or between one and the agent."""
+    names = list(flags.positional)
     if len(names) not in (1, 2):
-        raise Misused("One or two node names must be specified")
+        raise UsageError("One or two node names must be specified")
     with connect(flags) as client:
         if len(names) == 1:
             names.append(client.stats()["agent"]["name"])
@@ -125,91 +152,101 @@ def run_rtt(flags: Flags) -> int:
         for name in names:
             coordinate = client.coordinate(name)
             if coordinate is None:
-                raise Failed(f'Could not find a coordinate for node "{name}"')
+                raise CommandFailed(f'Could not find a coordinate for node "{name}"')
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
-    say(f"Estimated {names[0]} <-> {names[1]} rtt: {rtt_ms:.3f} ms")
+    print_out(f"Estimated {names[0]} <-> {names[1]} rtt: {rtt_ms:.3f} ms")
     return EXIT_OK
 
 
-# members
+# Members
 
 DEPRECATED_ROLE = "Deprecation warning: 'Role' has been replaced with 'Tags'"
 
 
 def run_members(flags: Flags) -> int:
+    """Run `serf members`: list the members that match the filters, as a table or as JSON."""
     role = {"role": flags.get("role", "")} if flags.get("role", "") else {}
     if role:
-        say(DEPRECATED_ROLE)
-    tags = flags.pairs("tag") | role
+        print_out(DEPRECATED_ROLE)
+    tags = flags.get_tags("tag") | role
     with connect(flags) as client:
         members = client.members(
             status=flags.get("status", ""), name=flags.get("name", ""), tags=tags, whole_values=False
         )
     if wants_json(flags):
-        say_json({"members": [_record(member) for member in members] or None})
+        print_json({"members": [_member_json(member) for member in members] or None})
     else:
-        say(columns([_line(member, flags.get("detailed", False)) for member in members]))
+        print_out(format_columns([_member_row(member, flags.get("detailed", False)) for member in members]))
     return EXIT_OK
 
 
-def _line(member: Member, detailed: bool) -> str:
+def _member_row(member: Member, detailed: bool) -> str:
+    """Return a member's row in the table of `serf members`, with its cells separated by "|"."""
     tags = ",".join(f"{key}={member.tags[key]}" for key in sorted(member.tags))
     cells = [member.name, member.address, member.status, tags]
     if detailed:
-        lowest, highest, spoken = member.protocol
-        cells += [f"Protocol Version: {spoken}", f"Available Protocol Range: [{lowest}, {highest}]"]
+        lowest, highest, current = member.protocol
+        cells += [f"Protocol Version: {current}", f"Available Protocol Range: [{lowest}, {highest}]"]
     return "|".join(cells)
 
 
-def _record(member: Member) -> dict[str, object]:
-    lowest, highest, spoken = member.protocol
+def _member_json(member: Member) -> dict[str, object]:
+    """Return a member's object in the output of `serf members -format=json`."""
+    lowest, highest, current = member.protocol
     return {
         "name": member.name,
         "addr": member.address,
         "port": member.port,
         "tags": dict(sorted(member.tags.items())),
         "status": member.status,
-        "protocol": {"max": highest, "min": lowest, "version": spoken},
+        "protocol": {"max": highest, "min": lowest, "version": current},
     }
 
 
-# events and queries
+# Events and queries
 
 RELAY_FACTOR_MAX = 255
+"""Serf's protocol stores the relay factor in one byte."""
 
 
 def run_event(flags: Flags) -> int:
+    """Run `serf event`: send a user event to all members."""
     name, payload = _name_and_payload(flags, "An event")
     coalesce = flags.get("coalesce", True)
     with connect(flags) as client:
         client.send_event(name, payload, coalesce=coalesce)
-    say(f"Event '{name}' dispatched! Coalescing enabled: {str(coalesce).lower()}")
+    print_out(f"Event '{name}' dispatched! Coalescing enabled: {str(coalesce).lower()}")
     return EXIT_OK
 
 
-def _name_and_payload(flags: Flags, what: str) -> tuple[str, bytes | None]:
-    """Raises Misused."""
-    words = flags.words
+def _name_and_payload(flags: Flags, subject: str) -> tuple[str, bytes | None]:
+    """Return the name and the optional payload from the positional arguments.
+
+    Raises UsageError unless there are one or two. `subject` ("An event" or "A query") starts the error message.
+    """
+    words = flags.positional
     if not words:
-        raise Misused(f"{what} name must be specified.")
+        raise UsageError(f"{subject} name must be specified.")
     if len(words) > 2:
-        raise Misused("Too many command line arguments. Only a name and payload must be specified.")
+        raise UsageError("Too many command line arguments. Only a name and payload must be specified.")
     return words[0], to_bytes(words[1]) if len(words) == 2 else None
 
 
 def run_query(flags: Flags) -> int:
-    tags = flags.pairs("tag")
+    """Run `serf query`: send a query and print the acks and responses until its deadline."""
+    tags = flags.get_tags("tag")
     name, payload = _name_and_payload(flags, "A query")
     relay_factor = flags.get("relay-factor", 0)
     if not 0 <= relay_factor <= RELAY_FACTOR_MAX:
-        raise Failed(f"Relay factor must be between 0 and {RELAY_FACTOR_MAX}")
-    ack, show = not flags.get("no-ack", False), _show_json if wants_json(flags) else _show_text
+        raise CommandFailed(f"Relay factor must be between 0 and {RELAY_FACTOR_MAX}")
+    ack = not flags.get("no-ack", False)
+    print_results = _print_query_json if wants_json(flags) else _print_query_text
     with connect(flags) as client:
         query = client.query(
             name,
             payload,
-            nodes=flags.texts("node"),
+            nodes=flags.get_list("node"),
             tags=tags,
             ack=ack,
             relay_factor=relay_factor,
@@ -217,48 +254,53 @@ def run_query(flags: Flags) -> int:
             whole_values=False,
         )
         try:
-            show(name, query, ack)
+            print_results(name, query, ack)
         except KeyboardInterrupt:
             return EXIT_FAILED
     return EXIT_OK
 
 
-def _answers(query: Query) -> Iterator[Answer]:
-    """Responses until the query ends, or the agent."""
+def _answers_until_disconnect(query: Query) -> Iterator[Answer]:
+    """Yield the query's acks and responses until it ends or the connection to the agent is lost."""
     try:
         yield from query
     except ConnectionLost:
         pass
 
 
-def _show_text(name: str, query: Query, ack: bool) -> None:
-    say(f"Query '{name}' dispatched")
-    for answer in _answers(query):
+def _print_query_text(name: str, query: Query, ack: bool) -> None:
+    """Print each ack and response as it arrives, and then the totals. `ack` says whether acks were requested."""
+    print_out(f"Query '{name}' dispatched")
+    for answer in _answers_until_disconnect(query):
         if answer.ack:
-            say(f"Ack from '{answer.node}'")
+            print_out(f"Ack from '{answer.node}'")
         else:
-            say(f"Response from '{answer.node}': {_payload_text(answer).removesuffix(chr(10))}")
+            payload = _payload_text(answer).removesuffix("\n")
+            print_out(f"Response from '{answer.node}': {payload}")
     if ack:
-        say(f"Total Acks: {len(query.acked)}")
-    say(f"Total Responses: {len(query.answered)}")
+        print_out(f"Total Acks: {len(query.acked)}")
+    print_out(f"Total Responses: {len(query.answered)}")
 
 
-def _show_json(name: str, query: Query, ack: bool) -> None:
-    responses = {answer.node: _payload_text(answer) for answer in _answers(query) if not answer.ack}
-    say_json({"Acks": list(query.acked) or None, "Responses": dict(sorted(responses.items()))})
+def _print_query_json(name: str, query: Query, ack: bool) -> None:
+    """Wait for the query to end, and then print its acks and responses as one JSON object."""
+    responses = {answer.node: _payload_text(answer) for answer in _answers_until_disconnect(query) if not answer.ack}
+    print_json({"Acks": list(query.acked) or None, "Responses": dict(sorted(responses.items()))})
 
 
 def _payload_text(answer: Answer) -> str:
+    """Return the payload of a response as text, or "" if it has none."""
     payload = answer.payload or b""
     return payload if isinstance(payload, str) else to_text(payload)
 
 
-# reachability
+# Reachability
 
-PING = "_serf_ping"  # acknowledged by every member, answered by none
-WHY_LESS = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue."
-WHY_MORE = "Members considered failed have responded: the network may disturb failure detection."
-TIPS = """
+PING_QUERY = "_serf_ping"
+"""Serf's internal query that every member acknowledges and none responds to."""
+MISSING_ACKS_HINT = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue."
+EXTRA_ACKS_HINT = "Members considered failed have responded: the network may disturb failure detection."
+TROUBLESHOOTING_TIPS = """
 Troubleshooting tips:
 * Ensure that the bind addr:port is accessible by all other nodes
 * If an advertise address is set, ensure it routes to the bind address
@@ -268,47 +310,58 @@ Troubleshooting tips:
 
 
 def run_reachability(flags: Flags) -> int:
+    """Run `serf reachability`: ping all members with a query, and compare the acks with the live members."""
     verbose = flags.get("verbose", False)
     with connect(flags) as client:
         members = client.members()
         live = [member.name for member in members if member.status == "alive"]
-        say(f"Total members: {len(members)}, live members: {len(live)}")
-        begun = last = monotonic()
+        print_out(f"Total members: {len(members)}, live members: {len(live)}")
+        started_at = last_ack_at = monotonic()
         reached: list[str] = []
         try:
-            say("Starting reachability test...")
-            for answer in _answers(client.query(PING)):
-                last = monotonic()
+            print_out("Starting reachability test...")
+            for answer in _answers_until_disconnect(client.query(PING_QUERY)):
+                last_ack_at = monotonic()
                 if verbose:
-                    say(f"\tAck from '{answer.node}'")
+                    print_out(f"\tAck from '{answer.node}'")
                 reached.append(answer.node)
         except KeyboardInterrupt:
-            say("Test interrupted")
+            print_out("Test interrupted")
             return EXIT_FAILED
     if verbose:
-        say(f"Query time: {monotonic() - begun:.2f} sec, time to last response: {last - begun:.2f} sec")
-    return _verdict(live, reached)
+        print_out(
+            f"Query time: {monotonic() - started_at:.2f} sec, time to last response: {last_ack_at - started_at:.2f} sec"
+        )
+    return _report_reachability(live, reached)
 
 
-def _verdict(live: list[str], reached: list[str]) -> int:
+def _report_reachability(live: list[str], reached: list[str]) -> int:
+    """Print the result of the reachability test and return the exit status.
+
+    `live` are the names of the live members, and `reached` the senders of the acks. The test passes if their numbers
+    are equal.
+    """
     if len(reached) == len(live):
-        say("Successfully contacted all live nodes")
+        print_out("Successfully contacted all live nodes")
         return EXIT_OK
     if len(reached) > len(live):
-        say("Received more acks than live nodes! Acks from non-live nodes:")
-        names, why = [name for name in reached if name not in live], WHY_MORE
+        print_out("Received more acks than live nodes! Acks from non-live nodes:")
+        names = [name for name in reached if name not in live]
+        hint = EXTRA_ACKS_HINT
     else:
-        say("Received less acks than live nodes! Missing acks from:")
-        names, why = [name for name in live if name not in reached], WHY_LESS
-    say("\n".join((*(f"\t{name}" for name in names), why, TIPS)))
+        print_out("Received less acks than live nodes! Missing acks from:")
+        names = [name for name in live if name not in reached]
+        hint = MISSING_ACKS_HINT
+    print_out("\n".join((*(f"\t{name}" for name in names), hint, TROUBLESHOOTING_TIPS)))
     return EXIT_FAILED
 
 
-# keys
+# Keys
 
 KEY_BYTES = 32
-_ACTIONS = {
-    # flag: said before, after success, before an error
+"""The size of the key that `serf keygen` generates."""
+_KEY_ACTIONS = {
+    # flag: (message before the request, message after success, prefix of an error)
     "install": ("Installing key on all members", "Successfully installed key!", "Error installing key"),
     "use": ("Changing primary key on all members", "Successfully changed primary key!", "Error changing primary key"),
     "remove": ("Removing key on all members", "Successfully removed key!", "Error removing key"),
@@ -321,68 +374,81 @@ _ACTIONS = {
 
 
 def run_keys(flags: Flags) -> int:
-    chosen = [name for name in _ACTIONS if flags.given.get(name)]
+    """Run `serf keys`: install, use, remove or list encryption keys on all members."""
+    chosen = [name for name in _KEY_ACTIONS if flags.given.get(name)]
     if not chosen:
-        raise Misused("")
+        raise UsageError("")
     if len(chosen) > 1:
-        raise Failed("Only one of -install, -use, -remove, or -list allowed")
+        raise CommandFailed("Only one of -install, -use, -remove, or -list allowed")
     action = chosen[0]
-    begin, end, prefix = _ACTIONS[action]
+    start_message, success_message, error_prefix = _KEY_ACTIONS[action]
     with connect(flags) as client:
-        say(f"==> {begin}...")
+        print_out(f"==> {start_message}...")
         change = {"install": client.install_key, "use": client.use_key, "remove": client.remove_key}
         try:
             result = client.list_keys() if action == "list" else change[action](flags.get(action, ""))
         except ClientError as error:
-            raise Failed(f"\n{prefix}: {error}") from None
+            raise CommandFailed(f"\n{error_prefix}: {error}") from None
     if result.error:
         if result.messages:
-            say(columns([f"failed: | {node} | {result.messages[node]}" for node in sorted(result.messages)]))
-        raise Failed(f"\n{prefix}: {result.error}")
-    say(f"==> {end}")
+            print_out(
+                format_columns([f"failed: | {node} | {result.messages[node]}" for node in sorted(result.messages)])
+            )
+        raise CommandFailed(f"\n{error_prefix}: {result.error}")
+    print_out(f"==> {success_message}")
     if action == "list":
-        say("\n" + columns([f"{key} | [{count}/{result.nodes}]" for key, count in sorted(result.keys.items())]))
+        print_out(
+            "\n" + format_columns([f"{key} | [{count}/{result.nodes}]" for key, count in sorted(result.keys.items())])
+        )
     return EXIT_OK
 
 
 def run_keygen() -> int:
+    """Run `serf keygen`: print a new random encryption key in base64."""
     from binascii import b2a_base64
 
-    say(b2a_base64(os.urandom(KEY_BYTES), newline=False).decode())
+    print_out(b2a_base64(os.urandom(KEY_BYTES), newline=False).decode())
     return EXIT_OK
 
 
-# monitor
+# Monitor
 
-GONE = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed."
+MONITOR_ENDED = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed."
 
 
 def run_monitor(flags: Flags) -> int:
+    """Run `serf monitor`: print the agent's log and events until Ctrl-C is pressed or the agent goes away."""
     level = flags.get("log-level", "INFO").upper()
     with connect(flags) as client:
         try:
-            for is_log, record in client.follow(("stream", {"Type": "*"}), ("monitor", {"LogLevel": level})):
-                say(str(record.get("Log") or "").removesuffix("\n") if is_log else _block(record))
+            for index, record in client.follow(("stream", {"Type": "*"}), ("monitor", {"LogLevel": level})):
+                if index == 0:
+                    print_out(_format_event(record))
+                else:
+                    print_out(str(record.get("Log") or "").removesuffix("\n"))
         except KeyboardInterrupt:
             return EXIT_OK
         except ConnectionLost:
-            say(GONE)
+            print_out(MONITOR_ENDED)
     return EXIT_FAILED
 
 
-def _block(record: dict[str, Any]) -> str:
-    from json import dumps  # takes 2 ms, and most commands do not need it
+def _format_event(record: dict[str, Any]) -> str:
+    """Format an event record as the "Event Info:" block of `serf monitor`, with each value in JSON."""
+    from json import dumps  # This import takes 2 ms, and most commands do not need it.
 
-    return "\n".join(["Event Info:", *(f"\t{key}: {dumps(value, default=_text)}" for key, value in record.items())])
+    return "\n".join(
+        ["Event Info:", *(f"\t{key}: {dumps(value, default=_bytes_to_text)}" for key, value in record.items())]
+    )
 
 
-def _text(value: bytes) -> str:
-    """Payloads and addresses are bytes, which JSON does not have."""
+def _bytes_to_text(value: bytes) -> str:
+    """Convert a payload or address to text for JSON, which has no bytes type. Invalid UTF-8 is escaped."""
     return value.decode("utf-8", "backslashreplace")
 
 
 COMMANDS = {
-    # name: what runs it, and what Serf says before the error of a call
+    # command: (its function, Serf's prefix for the message of a failed RPC call)
     "event": (run_event, "Error sending event"),
     "force-leave": (run_force_leave, "Error force leaving"),
     "info": (run_info, "Error querying agent"),

@@ -1,4 +1,4 @@
-"""Output of Serf's command line, and its exit codes."""
+"""The output functions, exit statuses and errors of the `serf` command."""
 
 from __future__ import annotations
 
@@ -7,41 +7,49 @@ import sys
 from gossipd.errors import GossipdError
 from gossipd.text import to_bytes
 
-EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN = 0, 1, 127
+EXIT_OK = 0
+EXIT_FAILED = 1
+EXIT_UNKNOWN = 127
+"""The exit status for an unknown command, as in Serf."""
 
 
-class Misused(Exception):
-    """Wrong arguments: the text, if any, is shown above the usage."""
+class UsageError(Exception):
+    """The command's arguments are invalid. The message, which may be empty, is printed above the usage text."""
 
 
-class Failed(GossipdError):
-    """The command failed; the text says why."""
+class CommandFailed(GossipdError):
+    """The command failed. The message is printed as it is, without the usage text."""
 
 
-def say(text: str) -> None:
-    """Print results and errors, which Serf both writes to stdout."""
+def print_out(text: str) -> None:
+    """Print a line to stdout and flush it. Serf prints both results and errors there."""
     sys.stdout.write(text + "\n")
     sys.stdout.flush()
 
 
-def say_json(value: object) -> None:
-    from json import dumps  # takes 2 ms, and most commands do not need it
+def print_json(value: object) -> None:
+    """Print `value` to stdout as indented JSON. Bytes that are not valid UTF-8 become U+FFFD."""
+    from json import dumps  # This import takes 2 ms, and most commands do not need it.
 
-    # Tags may hold any bytes; JSON must be UTF-8.
-    say(to_bytes(dumps(value, indent=2, ensure_ascii=False)).decode("utf-8", "replace"))
+    # Tags may hold arbitrary bytes, but JSON must be UTF-8.
+    print_out(to_bytes(dumps(value, indent=2, ensure_ascii=False)).decode("utf-8", "replace"))
 
 
-def complain(text: str) -> None:
-    """Print wrong flags, and usage that was asked for, to stderr."""
+def print_err(text: str) -> None:
+    """Print a line to stderr, which Serf uses only for flag errors and requested help."""
     sys.stderr.write(text + "\n")
 
 
-def columns(lines: list[str]) -> str:
-    """Lines of cells, separated by "|", as a table with two blanks between columns."""
-    table = [[cell.strip() for cell in line.split("|")] for line in lines]
-    most = max(map(len, table), default=0)
-    widths = [max(len(cells[column]) for cells in table if column < len(cells)) for column in range(most)]
-    return "\n".join(
-        "  ".join([*(cell.ljust(widths[column]) for column, cell in enumerate(cells[:-1])), cells[-1]])
-        for cells in table
-    ).strip()
+def format_columns(lines: list[str]) -> str:
+    """Format lines of "|"-separated cells as an aligned table, with two spaces between columns.
+
+    As in Serf, a "|" inside a value starts a new column.
+    """
+    rows = [[cell.strip() for cell in line.split("|")] for line in lines]
+    column_count = max(map(len, rows), default=0)
+    widths = [max(len(row[column]) for row in rows if column < len(row)) for column in range(column_count)]
+    formatted = []
+    for *cells, last_cell in rows:
+        padded = [cell.ljust(widths[column]) for column, cell in enumerate(cells)]
+        formatted.append("  ".join([*padded, last_cell]))
+    return "\n".join(formatted).strip()

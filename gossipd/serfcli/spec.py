@@ -1,12 +1,13 @@
-"""The commands of Serf's command line with their flags; those of `serf agent` are in agent/flags.py."""
+"""The commands and flags of the `serf` command, and its usage texts. The flags of `serf agent` are in
+agent/flags.py.
+"""
 
 from __future__ import annotations
 
-from gossipd.serfcli.flags import DURATION, LIST, SWITCH, TEXT, WHOLE
+from gossipd.serfcli.flags import BOOLEAN, DURATION, INTEGER, LIST, TEXT
 
 PROGRAM = "serf"
 ABOUT: dict[str, tuple[str, str]] = {
-    # name: arguments, summary
     "agent": ("[options]", "Run an agent: a member of the cluster"),
     "event": ("[options] name payload", "Send an event to all members"),
     "force-leave": ("[options] name", "Mark a failed member as left"),
@@ -23,30 +24,32 @@ ABOUT: dict[str, tuple[str, str]] = {
     "tags": ("[options] ...", "Change the agent's tags"),
     "version": ("", "Show the version"),
 }
+"""The synopsis of the arguments and the summary of each command."""
 
 Flag = tuple[str, str, str]
-"""Kind, how it is written, help."""
+"""A flag's kind, its example in the usage text, and its help. A NamedTuple would need the slow import of `typing`."""
 
 CONNECTION: dict[str, Flag] = {
     "rpc-addr": (TEXT, "-rpc-addr=127.0.0.1:7373", "Address of the agent; default: $SERF_RPC_ADDR."),
     "rpc-auth": (TEXT, '-rpc-auth=""', "Key of the agent; default: $SERF_RPC_AUTH."),
 }
+"""The flags that every client command has."""
 _FORMAT: Flag = (TEXT, "-format=text", "Output format: text or json.")
 
 FLAGS: dict[str, dict[str, Flag]] = {
-    "event": {"coalesce": (SWITCH, "-coalesce=true", "Listeners may skip all but the latest event of this name.")},
-    "force-leave": {"prune": (SWITCH, "-prune", "Also remove it from the member list.")},
+    "event": {"coalesce": (BOOLEAN, "-coalesce=true", "Listeners may skip all but the latest event of this name.")},
+    "force-leave": {"prune": (BOOLEAN, "-prune", "Also remove it from the member list.")},
     "info": {"format": _FORMAT},
-    "join": {"replay": (SWITCH, "-replay", "Deliver user events from before the join.")},
+    "join": {"replay": (BOOLEAN, "-replay", "Deliver user events from before the join.")},
     "keys": {
         "install": (TEXT, "-install=KEY", "Install this key on all members."),
         "use": (TEXT, "-use=KEY", "Encrypt with this installed key on all members."),
         "remove": (TEXT, "-remove=KEY", "Remove this key, which must not be in use, from all members."),
-        "list": (SWITCH, "-list", "List the keys and the number of members that have each."),
+        "list": (BOOLEAN, "-list", "List the keys and the number of members that have each."),
     },
     "leave": {},
     "members": {
-        "detailed": (SWITCH, "-detailed", "Also show protocol versions."),
+        "detailed": (BOOLEAN, "-detailed", "Also show protocol versions."),
         "format": _FORMAT,
         "name": (TEXT, "-name=REGEX", "Only members whose whole name matches."),
         "role": (TEXT, "-role=REGEX", "Deprecated: -tag role=REGEX."),
@@ -59,43 +62,54 @@ FLAGS: dict[str, dict[str, Flag]] = {
         "node": (LIST, "-node=NAME", "Query only this member; repeatable."),
         "tag": (LIST, "-tag KEY=REGEX", "Query only members whose tag matches; repeatable."),
         "timeout": (DURATION, "-timeout=15s", "Time to wait for responses; 0: the agent's default."),
-        "no-ack": (SWITCH, "-no-ack", "Do not request acks."),
-        "relay-factor": (WHOLE, "-relay-factor=0", "Number of members that relay a copy of each response."),
+        "no-ack": (BOOLEAN, "-no-ack", "Do not request acks."),
+        "relay-factor": (INTEGER, "-relay-factor=0", "Number of members that relay a copy of each response."),
     },
-    "reachability": {"verbose": (SWITCH, "-verbose", "Print each ack, and the time it took.")},
+    "reachability": {"verbose": (BOOLEAN, "-verbose", "Print each ack, and the time it took.")},
     "rtt": {},
     "tags": {
         "set": (LIST, "-set KEY=VALUE", "Set a tag; repeatable."),
         "delete": (LIST, "-delete KEY", "Remove a tag; repeatable."),
     },
 }
+"""The flags of each client command, apart from those in `CONNECTION`."""
 
 
 def flags_of(command: str) -> dict[str, Flag]:
+    """Return all flags of a client command by name, including the connection flags."""
     return {**FLAGS[command], **CONNECTION}
 
 
-def kinds_of(command: str) -> dict[str, str]:
-    return {name: flag[0] for name, flag in flags_of(command).items()}
+def flag_kinds(command: str) -> dict[str, str]:
+    """Return the kind of each flag of a client command, in the form that `parse_flags` takes."""
+    return {name: kind for name, (kind, _, _) in flags_of(command).items()}
 
 
-def usage(command: str) -> str:
-    """The usage text of one command."""
+def command_usage(command: str) -> str:
+    """Return the usage text of one command."""
+    synopsis, summary = ABOUT[command]
+    lines = [f"Usage: {PROGRAM} {command} {synopsis}".rstrip(), "", f"  {summary}."]
+    options = _flag_help(command)
+    if options:
+        width = max(len(example) for example, _ in options)
+        lines += ["", "Options:", ""]
+        lines += [f"  {example:{width}}  {help_text}" for example, help_text in options]
+    return "\n".join(lines)
+
+
+def _flag_help(command: str) -> list[tuple[str, str]]:
+    """Return the example and the help text of each flag of `command`."""
     if command == "agent":
-        from gossipd.serfcli.agent.flags import FLAGS as agent_flags
+        from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS  # The client commands start faster without this.
 
-        flags = [(flag[1], flag[-1]) for flag in agent_flags.values()]
-    else:
-        flags = [(shown, text) for _, shown, text in flags_of(command).values()] if command in FLAGS else []
-    words, what = ABOUT[command]
-    first = f"Usage: {PROGRAM} {command} {words}".rstrip()
-    width = max((len(shown) for shown, _ in flags), default=0)
-    options = [f"  {shown:{width}}  {text}" for shown, text in flags]
-    return "\n".join([first, "", f"  {what}.", *(["", "Options:", "", *options] if options else [])])
+        return [(flag.example, flag.help) for flag in AGENT_FLAGS.values()]
+    if command in FLAGS:
+        return [(example, help_text) for _, example, help_text in flags_of(command).values()]
+    return []
 
 
-def overview() -> str:
-    """The usage text of the program."""
-    lines = [f"    {command:15} {what}" for command, (_, what) in ABOUT.items()]
-    first = f"Usage: {PROGRAM} [--version] [--help] <command> [<args>]"
-    return "\n".join([first, "", "Available commands are:", *lines])
+def program_usage() -> str:
+    """Return the usage text of the program, which lists its commands."""
+    commands = [f"    {command:15} {summary}" for command, (_, summary) in ABOUT.items()]
+    heading = f"Usage: {PROGRAM} [--version] [--help] <command> [<args>]"
+    return "\n".join([heading, "", "Available commands are:", *commands])

@@ -1,4 +1,4 @@
-"""packaging/gossipd.toml has every setting but those of the protocol, as the schema has them."""
+"""packaging/gossipd.toml matches the schema, and lists every setting except those of the protocol."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.paths import ROOT
 EXAMPLE = ROOT / "packaging/gossipd.toml"
 
 
-def test_the_example_is_the_schema():
+def test_the_example_is_up_to_date():
     assert EXAMPLE.read_text() == example(), "python -m tests.support.example_toml > packaging/gossipd.toml"
 
 
@@ -21,7 +21,7 @@ def test_the_example_as_shipped_changes_nothing():
     assert load([str(EXAMPLE)]).core == Config().core == {}
 
 
-def test_the_example_with_everything_switched_on_is_the_defaults(tmp_path):
+def test_uncommenting_the_whole_example_gives_the_defaults(tmp_path):
     file = tmp_path / "all.toml"
     file.write_text(re.sub(r"^#(?! )", "", EXAMPLE.read_text(), flags=re.MULTILINE))
     config = load([str(file)])
@@ -34,7 +34,7 @@ def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):
     tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2]
     assert re.findall(r"^# (\w+) = ", tail, flags=re.MULTILINE) == list(HANDLER_SETTINGS)
     file = tmp_path / "handler.toml"
-    lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)  # that is for another event
+    lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)  # `interval` is only valid for `members`.
     file.write_text("[[handler]]\n" + "".join(f"{line}\n" for line in lines))
     (handler,) = load([str(file)]).handlers
     assert handler.filters == (("member-join", ""), ("user", "deploy")) and handler.timeout_s == 60.0

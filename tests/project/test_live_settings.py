@@ -1,4 +1,4 @@
-"""What the core reads only once, when its objects are made, either needs a restart or is passed on by `configure`."""
+"""A setting that the core reads only in a constructor must either need a restart or be reapplied by `configure`."""
 
 from __future__ import annotations
 
@@ -12,43 +12,47 @@ from tests.support.paths import ROOT
 
 CORE_FILES = ROOT / "gossipd" / "core"
 FIELDS = {*SwimConfig.__dataclass_fields__, *SerfConfig.__dataclass_fields__}
-HARMLESS = {"gossip_interval_s", "tags", "keys"}
-"""The phase of gossip rounds; tags and keys have commands of their own."""
+EXEMPT_FIELDS = {"gossip_interval_s", "tags", "keys"}
+"""The constructor uses the gossip interval only for the phase of the rounds. Tags and keys have their own commands."""
 
 
-def functions() -> Iterator[ast.FunctionDef]:
+def core_functions() -> Iterator[ast.FunctionDef]:
+    """Yield every function definition in the core."""
     for path in CORE_FILES.rglob("*.py"):
         yield from (node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.FunctionDef))
 
 
-def read_in(names: tuple[str, ...]) -> set[str]:
-    """Settings that functions with names like these read themselves, not in functions that they make."""
-    found = set()
-    for function in functions():
+def fields_read_in(names: tuple[str, ...]) -> set[str]:
+    """Return the config fields that are read by functions whose names start with one of `names`.
+
+    Reads in nested functions and lambdas do not count, because they happen later.
+    """
+    fields = set()
+    for function in core_functions():
         if function.name.startswith(names):
-            inner = {
+            nested = {
                 node
                 for other in ast.walk(function)
                 for node in ast.walk(other)
                 if isinstance(other, ast.FunctionDef | ast.Lambda) and other is not function
             }
-            found |= {
+            fields |= {
                 node.attr
                 for node in ast.walk(function)
                 if isinstance(node, ast.Attribute)
-                and node not in inner
+                and node not in nested
                 and node.attr in FIELDS
                 and ast.unparse(node.value).endswith(("config", "swim", "serf"))
             }
-    return found
+    return fields
 
 
 def test_a_setting_that_is_read_once_needs_a_restart_or_is_passed_on():
     names = {
-        about.target.partition(".")[2]: (section, key)
+        setting.target.partition(".")[2]: (section, key)
         for section, settings in CORE.items()
-        for key, about in settings.items()
+        for key, setting in settings.items()
     }
-    once = read_in(("__init__", "_build", "new_queue")) & names.keys()
-    live = {field for field in once if names[field] not in NEEDS_RESTART}
-    assert len(once) > 10 and live - HARMLESS == read_in(("configure",))
+    read_once = fields_read_in(("__init__", "_build", "new_queue")) & names.keys()
+    live = {field for field in read_once if names[field] not in NEEDS_RESTART}
+    assert len(read_once) > 10 and live - EXEMPT_FIELDS == fields_read_in(("configure",))

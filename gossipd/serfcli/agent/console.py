@@ -1,4 +1,4 @@
-"""Stdout of `serf agent`: its own lines, and the log, which is held back until the agent runs."""
+"""The standard output of `serf agent`, which carries both the agent's own messages and its log."""
 
 from __future__ import annotations
 
@@ -7,28 +7,37 @@ import logging
 from gossipd.daemon.log.output import StderrHandler, serf_line
 from gossipd.text import to_bytes
 
-OUTPUT, INFO = "==> ", "    "
+MESSAGE_PREFIX = "==> "
+DETAIL_PREFIX = "    "
 HELD_LINES_MAX = 1000
+"""The number of log lines that are held back during start-up. Further lines are dropped."""
 
 
 class Console(StderrHandler):
-    """Stdout, shared by output and log. A reader that does not read never blocks the agent."""
+    """A log handler that writes to the descriptor `fd`, and also prints the agent's own messages there.
+
+    As in Serf, log lines are held back until `show_log` is called, so that they follow the start-up banner. A reader
+    that stops reading never blocks the agent.
+    """
 
     def __init__(self, fd: int) -> None:
         super().__init__(fd, serf_line)
-        self._held: list[str] | None = []
+        self._held: list[str] | None = []  # None once the log is shown
 
     def say(self, text: str) -> None:
-        """Print output or an error: only the first of several lines has the prefix."""
-        self.put(OUTPUT + text if text else "")
+        """Print a message or an error with the prefix "==> ". Only the first of several lines gets the prefix."""
+        self.put(MESSAGE_PREFIX + text if text else "")
 
     def info(self, text: str) -> None:
-        self.put(INFO + text if text else "")
+        """Print an indented line, such as a row of the banner or a log line."""
+        self.put(DETAIL_PREFIX + text if text else "")
 
     def put(self, text: str) -> None:
+        """Print `text` and a newline, without a prefix."""
         self.write_line(to_bytes(text + "\n"))
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Print a log record, or hold it back if `show_log` has not been called yet."""
         line = self._line(record)
         if self._held is None:
             self.info(line)
@@ -36,7 +45,8 @@ class Console(StderrHandler):
             self._held.append(line)
 
     def show_log(self) -> None:
-        """Print the log lines held back so far, and from now on each at once."""
-        held, self._held = self._held or [], None
+        """Print the log lines that were held back, and print all further ones immediately."""
+        held = self._held or []
+        self._held = None
         for line in held:
             self.info(line)

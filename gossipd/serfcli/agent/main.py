@@ -1,4 +1,6 @@
-"""serf agent: reads Serf's settings and runs the daemon with its own frontend."""
+"""The main function of `serf agent`, which reads Serf's settings and runs the daemon with a frontend that imitates
+Serf.
+"""
 
 from __future__ import annotations
 
@@ -13,37 +15,44 @@ from gossipd.daemon.validation import validate
 from gossipd.errors import GossipdError
 from gossipd.serfcli.agent.console import Console
 from gossipd.serfcli.agent.settings import read
-from gossipd.serfcli.agent.syslog import Syslog
+from gossipd.serfcli.agent.syslog import SerfSyslogHandler
 from gossipd.serfcli.flags import FlagError
-from gossipd.serfcli.output import EXIT_FAILED, Failed, complain
-from gossipd.serfcli.spec import usage
+from gossipd.serfcli.output import EXIT_FAILED, CommandFailed, print_err
+from gossipd.serfcli.spec import command_usage
 
 log = logging.getLogger("gossipd.agent")
 
 
 def run_agent(argv: list[str]) -> int:
-    """The exit code."""
-    gc.disable()  # the start makes no garbage worth collecting
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # ends the program without a traceback, until the daemon runs
-    signal.signal(signal.SIGUSR1, lambda number, frame: None)  # Serf prints gauges; `serf info` has ours
-    signal.signal(signal.SIGPIPE, signal.SIG_IGN)  # clients may close their connection at any time
+    """Run `serf agent` with the arguments `argv` until it stops, print any fatal error, and return the exit status."""
+    gc.disable()  # Start-up creates little garbage, so collecting would only cost time.
+    # Exit without a traceback on Ctrl-C, until the daemon installs its own handler.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    # Serf prints its metrics on SIGUSR1. Ours are in `serf info`, so the signal does nothing.
+    signal.signal(signal.SIGUSR1, lambda number, frame: None)
+    # A client that closes its connection must not kill the agent.
+    signal.signal(signal.SIGPIPE, signal.SIG_IGN)
     console = Console(sys.stdout.fileno())
     ring = install(console, logging.INFO)
     try:
-        return _run(argv, console, ring)
+        return _run_daemon(argv, console, ring)
     except FlagError as error:
         if str(error):
-            complain(str(error))
-        console.say(usage("agent"))
+            print_err(str(error))
+        console.say(command_usage("agent"))
     except GossipdError as error:
         console.say(str(error))
     return EXIT_FAILED
 
 
-def _run(argv: list[str], console: Console, ring: LogRing) -> int:
+def _run_daemon(argv: list[str], console: Console, ring: LogRing) -> int:
+    """Read and check the settings, and run the daemon until it stops. Return its exit status.
+
+    Raises FlagError for an invalid flag, and another GossipdError if the agent cannot start.
+    """
     settings = read(argv)
     if settings.syslog_facility:
-        logging.getLogger("gossipd").addHandler(Syslog(settings.syslog_facility))
+        logging.getLogger("gossipd").addHandler(SerfSyslogHandler(settings.syslog_facility))
     change_level(settings.config.log.level)
     validate(settings.config)
     fork_if_pid1()
@@ -51,7 +60,7 @@ def _run(argv: list[str], console: Console, ring: LogRing) -> int:
     for notice in settings.config.notices:
         log.warning("%s", notice)
 
-    # trio takes 100 ms, which invalid settings need not wait for
+    # These load trio, which takes 100 ms. An error in the settings should be reported without that delay.
     from gossipd.daemon import app
     from gossipd.serfcli.agent.frontend import SerfFrontend
 
@@ -59,4 +68,4 @@ def _run(argv: list[str], console: Console, ring: LogRing) -> int:
     try:
         return app.start(settings.config, ring, SerfFrontend(argv, settings, console))
     except GossipdError as error:
-        raise Failed(f"Failed to start the Serf agent: {error}") from None
+        raise CommandFailed(f"Failed to start the Serf agent: {error}") from None

@@ -17,14 +17,14 @@ def config(*argv: str):
 def test_flags_win_over_files(tmp_path):
     file = tmp_path / "a.toml"
     file.write_text('[node]\nname = "file"\n[log]\nlevel = "debug"\n[node.tags]\nrole = "web"\n')
-    chosen = config("--config", str(file), "--node", "flag", "--tag", "zone=x=y")
-    assert (chosen.node.name, chosen.log.level) == ("flag", "debug")
-    assert chosen.serf_config().tags == {"role": "web", "zone": "x=y"}
+    result = config("--config", str(file), "--node", "flag", "--tag", "zone=x=y")
+    assert (result.node.name, result.log.level) == ("flag", "debug")
+    assert result.serf_config().tags == {"role": "web", "zone": "x=y"}
 
 
-def test_repeatable_flags_gather():
-    chosen = config("--join", "h1", "--join=h2:7000", "--tag", "a=1", "--tag", "b=")
-    assert chosen.join.seeds == ("h1", "h2:7000") and chosen.serf_config().tags == {"a": "1", "b": ""}
+def test_repeatable_flags_accumulate():
+    result = config("--join", "h1", "--join=h2:7000", "--tag", "a=1", "--tag", "b=")
+    assert result.join.seeds == ("h1", "h2:7000") and result.serf_config().tags == {"a": "1", "b": ""}
 
 
 def test_a_bad_value_is_reported_by_its_flag():
@@ -47,5 +47,4 @@ def test_the_version_is_printed(capsys):
 
 @pytest.mark.parametrize("flag", FLAGS)
 def test_every_flag_is_a_setting(flag):
-    section, key, _, _ = FLAGS[flag]
-    assert key in SETTINGS[section]
+    assert FLAGS[flag].key in SETTINGS[FLAGS[flag].section]

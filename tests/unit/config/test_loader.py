@@ -2,8 +2,9 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.loader import MISTAKES_MAX, ConfigSource, config_files, find_line, load, merge
+from gossipd.config.loader import ERRORS_MAX, config_files, find_line, load, merge
 from gossipd.config.schema import SECTIONS, SETTINGS, Config
+from gossipd.config.source import ConfigSource
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import ConfigError
@@ -12,16 +13,16 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
 
 def errors(*sources: dict) -> list[str]:
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as error:
         merge([ConfigSource(values) for values in sources])
-    return str(refusal.value).splitlines()
+    return str(error.value).splitlines()
 
 
 def swim(config: Config) -> SwimConfig:
     return config.swim_config(name="a", addr=bytes(4), port=1, bind_port=2, keys=())
 
 
-def test_nothing_at_all_is_the_lan_profile_with_serfs_defaults():
+def test_the_default_is_the_lan_profile_with_serfs_defaults():
     config = load([])
     assert swim(config) == SwimConfig(name="a", addr=bytes(4), port=1, bind_port=2)
     assert config.serf_config() == SerfConfig()
@@ -73,17 +74,17 @@ def test_settings_that_earlier_versions_had_are_no_error_but_a_warning(tmp_path)
     config = load([str(tmp_path / "a.toml")])
     assert config.serf_config().snapshot_flush_s == 1.0
     assert config.notices == (
-        f"{tmp_path}/a.toml:2: snapshot.clock_interval: has no effect any more",
-        f"{tmp_path}/a.toml:3: snapshot.compact_size: has no effect any more",
+        f"{tmp_path}/a.toml:2: snapshot.clock_interval: no longer has any effect",
+        f"{tmp_path}/a.toml:3: snapshot.compact_size: no longer has any effect",
     )
 
 
 def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
     (tmp_path / "a.toml").write_text('[node]\n\nnmae = "x"\n[node.tags]\nrole = 5\n')
     (tmp_path / "b.toml").write_text('swim.gossip_nodes = "3"\n[loging]\nlevel = "info"\n')
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as error:
         load([str(tmp_path), str(tmp_path / "missing.toml")])
-    missing, *lines = str(refusal.value).splitlines()
+    missing, *lines = str(error.value).splitlines()
     assert missing == f"{tmp_path}/missing.toml: No such file or directory"
     assert [line.partition(": ")[0].removeprefix(f"{tmp_path}/") for line in lines] == [
         "a.toml:3",
@@ -93,23 +94,23 @@ def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
     ]
     assert "node.nmae: unknown setting; did you mean name?" in lines[0]
     assert "node.tags: expected a table of strings" in lines[1]
-    assert "swim.gossip_nodes: expected a whole number from 1 to 100, not '3'" in lines[2]
+    assert "swim.gossip_nodes: expected an integer from 1 to 100, not '3'" in lines[2]
     assert "loging: unknown section; did you mean log?" in lines[3]
 
 
 @pytest.mark.parametrize(
-    ("values", "complaint"),
+    ("values", "message"),
     [
         ({"log": {"bind": "x"}}, "log.bind: unknown setting; did you mean network.bind?"),
         ({"node": {"NAME": "x"}}, "node.NAME: unknown setting; did you mean name?"),
         ({"profile": "wan"}, "profile: unknown section; did you mean network.profile?"),
         ({"rpc_auth": "x"}, "rpc_auth: unknown section; did you mean rpc.auth_key?"),
-        ({"log": {"zzz": 1}}, "log.zzz: unknown setting; there are level, format"),
-        ({"log": "debug"}, "log: expected a table, [log]"),
+        ({"log": {"zzz": 1}}, "log.zzz: unknown setting; valid names are level, format"),
+        ({"log": "debug"}, "log: expected a table, written as [log]"),
     ],
 )
-def test_what_is_in_the_wrong_place_is_told_its_home(values, complaint):
-    assert errors(values) == [complaint]
+def test_a_misplaced_setting_gets_a_suggestion(values, message):
+    assert errors(values) == [message]
 
 
 def test_seeds_may_share_a_text_as_they_share_a_line_of_a_file():
@@ -132,9 +133,9 @@ def test_a_refused_secret_is_not_repeated(values):
 
 
 @pytest.mark.parametrize(
-    ("values", "complaint"),
+    ("values", "message"),
     [
-        ({"swim": {"probe_timeout": "2s"}}, "swim.probe_timeout: 2s is longer than probe_interval, 1s"),
+        ({"swim": {"probe_timeout": "2s"}}, "swim.probe_timeout: 2s is longer than probe_interval (1s)"),
         (
             {"encryption": {"key": KEY, "keyring_file": "k"}},
             "encryption.keyring_file: cannot be combined with encryption.key",
@@ -152,8 +153,8 @@ def test_a_refused_secret_is_not_repeated(values):
         ),
     ],
 )
-def test_settings_that_contradict_each_other_are_refused(values, complaint):
-    assert errors(values) == [complaint]
+def test_settings_that_contradict_each_other_are_refused(values, message):
+    assert errors(values) == [message]
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:7373", "[::1]:7373", "localhost:7373"])
@@ -170,7 +171,7 @@ def test_a_contradiction_names_the_file_that_completed_it(tmp_path):
 
 def test_a_file_nested_too_deep_is_refused_by_name(tmp_path):
     (tmp_path / "deep.toml").write_text("a = " + "[" * 100_000)
-    with pytest.raises(ConfigError, match=r"deep\.toml: is nested too deep"):
+    with pytest.raises(ConfigError, match=r"deep\.toml: is nested too deeply"):
         load([str(tmp_path / "deep.toml")])
 
 
@@ -187,15 +188,15 @@ def test_a_file_nested_too_deep_is_refused_by_name(tmp_path):
 )
 def test_numbers_of_any_length_are_refused_in_a_line(tmp_path, setting, number):
     (tmp_path / "x.toml").write_text(f"{setting} {number}{' ]' if setting.endswith('[') else ''}\n")
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as error:
         load([str(tmp_path / "x.toml")])
-    for line in str(refusal.value).splitlines():
+    for line in str(error.value).splitlines():
         assert line.startswith(f"{tmp_path}/x.toml:") and number not in line
-    assert "expected Exceeds" not in str(refusal.value)
+    assert "expected Exceeds" not in str(error.value)
 
 
 @pytest.mark.parametrize("values", [{"node": {"name": "\udcff"}}, {"encryption": {"label": "\udcff"}}])
-def test_names_that_are_no_text_are_refused_as_any_other(values):
+def test_names_that_are_not_utf8_get_the_usual_error(values):
     (line,) = errors(values)
     assert "expected a " in line and "codec" not in line
 
@@ -252,15 +253,15 @@ def test_what_editors_and_packages_leave_in_a_directory_is_not_read(tmp_path):
         ('[b]\nrun = """x"""\nx = 2\n', "b", "x", 3),
     ],
 )
-def test_the_line_of_a_setting_is_found_by_a_simple_look(text, section, key, line):
+def test_the_line_of_a_setting_is_found(text, section, key, line):
     assert find_line(text, section, key) == line
 
 
-def test_of_very_many_mistakes_the_first_ones_are_reported(tmp_path):
+def test_the_number_of_reported_errors_is_limited(tmp_path):
     (tmp_path / "x.toml").write_text("[node]\n" + "".join(f"x{number} = 1\n" for number in range(9999)))
     with pytest.raises(ConfigError) as refused:
         load([str(tmp_path / "x.toml")])
-    assert len(str(refused.value).splitlines()) == MISTAKES_MAX
+    assert len(str(refused.value).splitlines()) == ERRORS_MAX
 
 
 def test_every_field_of_the_core_can_be_set_or_is_not_a_setting():
@@ -289,11 +290,11 @@ def test_every_setting_can_be_given_at_its_default_and_changes_nothing():
             assert getattr(getattr(config, section), name) == getattr(getattr(Config(), section), name)
 
 
-def test_a_key_of_any_kind_stays_in_its_line(tmp_path):
+def test_unprintable_keys_do_not_break_the_error_line(tmp_path):
     (tmp_path / "x.toml").write_text('"a\\nb" = 1\n[node]\n"\\u0000" = 1\n')
     (tmp_path / "x.json").write_text('{"a\\nb": 1, "mdns": {"\\r": 1}}')
     for name in ("x.toml", "x.json"):
-        with pytest.raises(ConfigError) as refusal:
+        with pytest.raises(ConfigError) as error:
             load([str(tmp_path / name)])
-        lines = str(refusal.value).splitlines()
+        lines = str(error.value).splitlines()
         assert len(lines) == 2 and all(line.startswith(f"{tmp_path}/{name}") for line in lines)

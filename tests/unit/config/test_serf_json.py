@@ -1,4 +1,4 @@
-"""Serf's JSON files. Which of them Serf takes and refuses was recorded: vectors/cli/agent-cfg-*.txt."""
+"""Serf's JSON files. The files that Serf accepts and rejects are recorded in vectors/cli/agent-cfg-*.txt."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossipd.config.serf_json import KEYS, MEANINGS, SERFS_RPC, SerfFile
 from gossipd.errors import ConfigError
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
-SERFS_KEYS = """
+SERF_KEYS_RECORDED = """
     node_name bind advertise interface discover mdns.interface mdns.disable_ipv4 mdns.disable_ipv6 encrypt_key
     keyring_file event_handlers start_join replay_on_join retry_join retry_interval retry_max_attempts
     rejoin_after_leave snapshot_path log_level profile protocol role tags tags_file rpc_addr rpc_auth enable_syslog
@@ -26,7 +26,7 @@ SERFS_KEYS = """
 
 @pytest.fixture
 def read(tmp_path: Path):
-    """Loads values or texts, each a file of Serf's, in their order, and flags after them."""
+    """Return a function that writes each value or text to a Serf file, and loads the files and then the flags."""
 
     def load_all(*contents: object, flags: list[str] | None = None) -> Config:
         paths = []
@@ -41,22 +41,22 @@ def read(tmp_path: Path):
 
 
 @pytest.fixture
-def complaints(read, tmp_path: Path):
-    """The error lines, without the file's directory."""
+def error_lines(read, tmp_path: Path):
+    """Return a function that loads invalid files and returns the error lines, without the directory."""
 
     def refused(*contents: object) -> list[str]:
-        with pytest.raises(ConfigError) as refusal:
+        with pytest.raises(ConfigError) as caught:
             read(*contents)
-        return [line.removeprefix(f"{tmp_path}/") for line in str(refusal.value).splitlines()]
+        return [line.removeprefix(f"{tmp_path}/") for line in str(caught.value).splitlines()]
 
     return refused
 
 
 def test_every_key_of_serf_is_known():
-    assert sorted(KEYS) == sorted(SERFS_KEYS)
+    assert sorted(KEYS) == sorted(SERF_KEYS_RECORDED)
 
 
-def test_what_a_key_means_is_a_setting():
+def test_every_serf_key_maps_to_an_existing_setting():
     assert [
         setting for setting in MEANINGS.values() if setting.partition(".")[2] not in SETTINGS[setting.partition(".")[0]]
     ] == []
@@ -111,7 +111,7 @@ def test_a_usual_file(read):
 
 
 @pytest.mark.parametrize("content", ["null", "{}", ' \n{"node_name": ""} trailing nonsense {', '{"NODE_NAME": null}'])
-def test_a_file_that_says_nothing_changes_nothing_but_where_serfs_clients_look(read, content):
+def test_an_empty_serf_file_changes_only_the_rpc_address(read, content):
     config = read(content)
     assert config.rpc.tcp == SERFS_RPC == "127.0.0.1:7373"
     assert (config.node.name, config.core, config.handlers, config.notices) == ("", {}, (), ())
@@ -123,7 +123,7 @@ def test_keys_in_any_case_are_known(read):
     assert (config.discovery.cluster, config.discovery.ipv4, config.discovery.ipv6) == ("c", False, True)
 
 
-def test_nothing_that_is_empty_or_false_takes_back_what_an_earlier_file_said(read):
+def test_empty_or_false_values_do_not_override_an_earlier_file(read):
     config = read(
         {
             "node_name": "a",
@@ -168,7 +168,7 @@ def test_what_has_no_effect_in_serf_has_none_here(read):
     assert config.core == {} and config.notices == ()
 
 
-def test_what_is_ignored_is_said(read, tmp_path):
+def test_unsupported_keys_cause_a_warning(read, tmp_path):
     config = read({"statsd_addr": "h:8125", "enable_syslog": True, "syslog_facility": ""})
     assert config.notices == (
         f"{tmp_path}/0.json:1: enable_syslog: ignored, the log goes to standard error",
@@ -188,8 +188,8 @@ def test_what_is_ignored_is_said(read, tmp_path):
         ({"node_name": 5}, ["0.json:1: node_name: expected a name of at most 255 bytes, not 5"]),
         ({"leave_on_terminate": "true"}, ["0.json:1: leave_on_terminate: expected true or false"]),
         ({"skip_leave_on_interrupt": "true"}, ["0.json:1: skip_leave_on_interrupt: expected true or false"]),
-        ({"protocol": "4"}, ["0.json:1: protocol: expected a whole number"]),
-        ('{"protocol": 1e999}', ["0.json:1: protocol: expected a whole number"]),
+        ({"protocol": "4"}, ["0.json:1: protocol: expected an integer"]),
+        ('{"protocol": 1e999}', ["0.json:1: protocol: expected an integer"]),
         ({"event_handlers": "x.sh"}, ["0.json:1: event_handlers: expected a list of strings"]),
         ({"start_join": [1]}, ["0.json:1: start_join: expected a list of strings"]),
         ({"retry_join": "a"}, ["0.json:1: retry_join: expected a list of strings"]),
@@ -209,16 +209,16 @@ def test_what_is_ignored_is_said(read, tmp_path):
         ),
         (
             {"tags": {"a": "x", "port": 80}},
-            ['0.json:1: tags: expected a table of strings such as { role = "web" }; port'],
+            ['0.json:1: tags: expected a table of strings such as { role = "web" }; the value of port'],
         ),
-        ('{"node_name": "x" /* why */}', ['0.json:1: {"node_name": "x" /* why */}: comments are not possible here']),
+        ('{"node_name": "x" /* why */}', ['0.json:1: {"node_name": "x" /* why */}: comments are not allowed here']),
         ({"mdns": "eth0"}, ["0.json:1: mdns: "]),
         ({"bind": 1}, ["0.json:1: bind: expected an address"]),
         ({"advertise": 1}, ["0.json:1: advertise: expected an address"]),
         ({"user_event_size_limit": 10000}, ["0.json:1: user_event_size_limit: expected"]),
         ("[1]", ["0.json: expected an object"]),
-        ("", ["0.json: is not JSON: "]),
-        ("[" * 100_000, ["0.json: is not JSON: "]),
+        ("", ["0.json: is not valid JSON: "]),
+        ("[" * 100_000, ["0.json: is not valid JSON: "]),
         ('{\n"a": 1,\n"log_level": "LOUD"}', ["0.json:2: a: unknown key"]),
         (
             '{\n"event_handlers": ["bogus=x.sh"]}',
@@ -229,8 +229,8 @@ def test_what_is_ignored_is_said(read, tmp_path):
         ({"encrypt_key": "secret"}, ["0.json:1: encrypt_key: expected 16, 24 or 32 bytes in base64"]),
     ],
 )
-def test_what_serf_refuses_is_refused_with_file_line_and_serfs_key(complaints, content, lines):
-    found = complaints(content)
+def test_what_serf_refuses_is_refused_with_file_line_and_serfs_key(error_lines, content, lines):
+    found = error_lines(content)
     assert len(found) == len(lines), found
     for line, beginning in zip(found, lines, strict=True):
         assert line.startswith(beginning)
@@ -238,7 +238,7 @@ def test_what_serf_refuses_is_refused_with_file_line_and_serfs_key(complaints, c
 
 @pytest.mark.parametrize("name", ["serf.conf", "SERF.JSON", "serf", "10-serf.toml"])
 @pytest.mark.parametrize("mark", ["", "\ufeff", "\n "])
-def test_a_file_is_serfs_by_what_is_in_it(tmp_path, name, mark):
+def test_a_serf_file_is_recognized_by_its_content(tmp_path, name, mark):
     (tmp_path / name).write_text(mark + json.dumps({"encrypt_key": KEY, "tags": {"role": "web"}}))
     config = load([str(tmp_path / name)])
     assert len(config.encryption.key) == 16 and config.serf_config().tags == {"role": "web"}
@@ -248,12 +248,12 @@ def test_a_file_is_serfs_by_what_is_in_it(tmp_path, name, mark):
 def test_text_in_another_encoding_is_an_error_with_its_line_and_for_serfs_agent_a_warning(tmp_path):
     path = tmp_path / "serf.json"
     path.write_bytes('{"node_name": "x",\n"tags": {"site": "Köln"}}'.encode("latin-1"))
-    complaint = f"{path}:2: is not UTF-8 text: save it as UTF-8"
-    with pytest.raises(ConfigError) as refusal:
+    message = f"{path}:2: is not UTF-8 text: save it as UTF-8"
+    with pytest.raises(ConfigError) as caught:
         load([str(path)])
-    assert str(refusal.value) == complaint
+    assert str(caught.value) == message
     as_serf = SerfFile(str(path))
-    assert as_serf.notices == [complaint] and as_serf.values["node"]["tags"] == {"site": "K\ufffdln"}
+    assert as_serf.notices == [message] and as_serf.values["node"]["tags"] == {"site": "K\ufffdln"}
 
 
 def test_the_old_role_wins_over_the_tags_of_all_of_serfs_files(read):
@@ -273,7 +273,8 @@ def test_a_directory_of_serfs_files_is_read_if_it_has_none_of_ours(tmp_path):
     (tmp_path / "a.json").write_text('{"node_name": "ann"}')
     (tmp_path / "b.json").write_text('["AAECAwQFBgcICQoLDA0ODw=="]')
     assert load([str(tmp_path)]).notices == (
-        f"{tmp_path}/a.json: not read, since there are *.toml files: convert it with gossipctl migrate",
+        f"{tmp_path}/a.json: ignored because the directory has *.toml files. "
+        f"To convert it, run: gossipctl migrate {tmp_path}/a.json",
     )
 
 
@@ -284,7 +285,7 @@ def test_our_files_and_flags_win_over_serfs_like_over_others(read, tmp_path):
     assert (config.rpc.tcp, config.join.seeds, config.node.name) == ("", ("mine",), "y")
 
 
-def test_the_interface_is_bound_and_looked_on(read):
+def test_the_interface_is_used_for_binding_and_discovery(read):
     config = read({"interface": "eth1", "discover": "app"})
     assert (config.network.interface, config.discovery.interfaces) == ("eth1", ("eth1",))
     assert read({"interface": "eth1", "mdns": {"interface": "eth2"}}).discovery.interfaces == ("eth2",)
@@ -301,7 +302,7 @@ def test_tags_come_from_the_tags_file(read, tmp_path):
         read({"tags_file": str(path)})
 
 
-def test_addresses_that_nobody_can_reach_are_reported_and_not_used(read, tmp_path):
+def test_unusable_addresses_are_reported_and_dropped(read, tmp_path):
     config = read({"advertise": "0.0.0.0", "start_join": ["a b", "h1"], "retry_join": ["a:1,b:2", "http://x:1", None]})
     assert (config.network.advertise, config.join.seeds) == ("", ("h1",))
     assert [notice.removeprefix(f"{tmp_path}/0.json:1: ") for notice in config.notices] == [
@@ -312,7 +313,7 @@ def test_addresses_that_nobody_can_reach_are_reported_and_not_used(read, tmp_pat
     ]
 
 
-def test_numbers_that_make_no_sense_are_the_nearest_that_do(read):
+def test_out_of_range_numbers_are_clamped(read):
     config = read(
         {
             "reconnect_timeout": "1ns",
@@ -331,7 +332,7 @@ def test_numbers_that_make_no_sense_are_the_nearest_that_do(read):
     assert (serf.protocol, serf.query_bytes, serf.query_response_bytes) == (4, 0, 1_000_000)
 
 
-def test_durations_and_numbers_of_no_use_leave_the_default(read):
+def test_zero_and_negative_values_keep_the_default(read):
     config = read(
         {
             "reconnect_timeout": "0s",
@@ -363,7 +364,7 @@ def test_a_port_alone_is_one_on_all_addresses(read):
 
 @pytest.mark.parametrize("address", ["9" * 5000 + ".1.1.1", "127.0.0.1:" + "9" * 5000, "9" * 5000])
 @pytest.mark.parametrize("name", ["bind", "advertise", "start_join", "rpc_addr"])
-def test_numbers_of_any_length_in_an_address_are_told_in_a_line(read, name, address):
+def test_huge_numbers_in_an_address_are_reported_in_one_line(read, name, address):
     try:
         notices = read({name: [address] if name == "start_join" else address}).notices
     except ConfigError as error:
@@ -376,3 +377,7 @@ def test_the_tags_file_beside_our_settings_is_not_taken_for_serfs_settings(tmp_p
     (tmp_path / "tags.json").write_text('{"role": "web"}')
     config = load([str(tmp_path)])
     assert (config.value("node", "tags"), config.notices) == ({"role": "web"}, ())
+
+
+def test_the_last_role_wins(read):
+    assert read({"role": "db"}, {"role": "web"}).serf_config().tags == {"role": "web"}

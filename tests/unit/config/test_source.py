@@ -1,4 +1,4 @@
-"""Whatever a path may lead to, reading it ends at once and says what is wrong in one line."""
+"""Reading any kind of file returns promptly, and a failure is reported in one line."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gossipd.config.tags_file import read_tags
 from gossipd.errors import ConfigError
 
 READERS: dict[str, tuple[str, Callable[[str], object]]] = {
-    # a name for the file, and who reads it
+    # description: (file name, function that reads it)
     "settings": ("x.toml", lambda path: load([path])),
     "Serf's settings": ("x.json", SerfFile),
     "keys": ("keyring", read_keyring),
@@ -38,39 +38,39 @@ def a_socket(path: Path) -> None:
         sock.bind(str(path))
 
 
-def one_too_large(path: Path) -> None:
+def a_huge_file(path: Path) -> None:
     with path.open("wb") as file:
         file.truncate(1 << 30)
 
 
-def one_a_little_too_large(path: Path) -> None:
+def a_file_one_byte_too_large(path: Path) -> None:
     path.write_bytes(b" " * (TEXT_BYTES_MAX + 1))
 
 
-def one_with_nuls(path: Path) -> None:
+def a_file_with_nuls(path: Path) -> None:
     path.write_bytes(b"\0{}\0[]\0x = 1\0")
 
 
-def one_in_utf16(path: Path) -> None:
+def a_utf16_file(path: Path) -> None:
     path.write_bytes("[node]".encode("utf-16"))
 
 
-def one_of_garbage(path: Path) -> None:
+def a_binary_file(path: Path) -> None:
     path.write_bytes(b"\xff\xfe\xfd\x80")
 
 
 @pytest.mark.parametrize(
     "make",
-    [a_device, a_pipe, a_socket, one_too_large, one_a_little_too_large, one_with_nuls, one_in_utf16, one_of_garbage],
+    [a_device, a_pipe, a_socket, a_huge_file, a_file_one_byte_too_large, a_file_with_nuls, a_utf16_file, a_binary_file],
 )
 @pytest.mark.parametrize("reader", READERS)
-def test_what_is_no_text_of_ours_is_one_line_with_its_name(tmp_path, reader, make):
+def test_an_unusable_file_is_reported_in_one_line_with_its_path(tmp_path, reader, make):
     name, read = READERS[reader]
     path = tmp_path / name
     make(path)
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as error:
         read(str(path))
-    assert str(refusal.value).startswith(f"{path}: ") and "\n" not in str(refusal.value)
+    assert str(error.value).startswith(f"{path}: ") and "\n" not in str(error.value)
 
 
 CONTENTS = {
@@ -105,7 +105,7 @@ def test_another_encoding_is_named_with_its_line(tmp_path, reader):
         read(str(tmp_path / name))
 
 
-def test_what_must_not_be_read_is_said_so(tmp_path, monkeypatch):
+def test_a_permission_error_is_reported(tmp_path, monkeypatch):
     def refused(path: str, flags: int) -> int:  # root may read everything
         raise PermissionError(13, "Permission denied")
 
@@ -139,12 +139,12 @@ def test_files_that_were_opened_are_closed(tmp_path):
 
 
 @pytest.mark.parametrize("end", [b"\r\n", b"\r"])
-def test_lines_of_ours_may_end_as_elsewhere(tmp_path, end):
+def test_toml_lines_may_end_in_crlf_or_cr(tmp_path, end):
     (tmp_path / "x.toml").write_bytes(end.join([b"[node]", b'name = "x"', b"bogus = 1", b""]))
     with pytest.raises(ConfigError, match=r"x\.toml:3: node\.bogus"):
         load([str(tmp_path / "x.toml")])
 
 
 def test_a_path_with_a_nul_is_an_error_and_no_traceback():
-    with pytest.raises(ConfigError, match="not a path"):
+    with pytest.raises(ConfigError, match="is not a valid path"):
         read_text("a\0b")

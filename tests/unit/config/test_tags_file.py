@@ -41,14 +41,14 @@ def test_serfs_files_are_read(tmp_path, text, tags):
 @pytest.mark.parametrize("text", ["", '["a"]', '"x"', "5", '{"a": 1}', '{"a": {}}', "{}x", "{", 9999 * "["])
 def test_other_files_are_refused_by_name(tmp_path, text):
     (tmp_path / "x.json").write_text(text)
-    with pytest.raises(ConfigError, match=r"x\.json:(1:)? ") as refusal:
+    with pytest.raises(ConfigError, match=r"x\.json:(1:)? ") as error:
         read_tags(str(tmp_path / "x.json"))
-    assert "\n" not in str(refusal.value)
+    assert "\n" not in str(error.value)
 
 
-def test_the_tag_that_is_no_text_is_named(tmp_path):
+def test_a_tag_that_is_not_a_string_is_named(tmp_path):
     (tmp_path / "x").write_text('{"role": "web", "port": 8080}')
-    with pytest.raises(ConfigError, match="; port needs quotes around 8080$"):
+    with pytest.raises(ConfigError, match="; the value of port must be a string: put quotes around 8080$"):
         read_tags(str(tmp_path / "x"))
 
 
@@ -58,7 +58,7 @@ def test_a_file_that_is_not_there_is_no_error_and_leaves_the_tags(tmp_path):
     assert read_tags(path) is None and restore_tags(config) is config
 
 
-def test_the_tags_of_the_file_are_the_nodes(tmp_path):
+def test_the_node_gets_the_tags_from_the_file(tmp_path):
     (tmp_path / "tags").write_text('{"a": "1"}')
     config = replace(Config(), node=NodeSection(tags_file=str(tmp_path / "tags")))
     assert restore_tags(config).serf_config().tags == {"a": "1"}

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import math
+import tomllib
 
 import pytest
 from hypothesis import given
@@ -19,11 +20,12 @@ from gossipd.config.value_types import (
     SeedText,
     Tags,
     Text,
+    quote,
     read_duration,
     show_duration,
 )
 
-ADDRESSES = ListOf(AddressText(needed=True), "a list of addresses")
+ADDRESSES = ListOf(AddressText(required=True), "a list of addresses")
 CLUSTER = SETTINGS["discovery"]["cluster"].kind
 ALL = [(f"{section}.{key}", setting) for section, settings in SETTINGS.items() for key, setting in settings.items()]
 
@@ -105,17 +107,17 @@ def test_durations_are_shown_as_people_write_them(seconds, text):
         (Text(), "x", "x"),
         (Text("short", 3), "abc", "abc"),
         (Choice("lan", "wan"), "WAN", "wan"),
-        (Choice("info", others={"inf": "info"}), "inf", "info"),
+        (Choice("info", synonyms={"inf": "info"}), "inf", "info"),
         (Boolean(), True, True),
         (Integer(1, 5), 5, 5),
         (Seconds(1.0), "1s", 1.0),
-        (Seconds(1.0, off=True), "0s", 0.0),
+        (Seconds(1.0, allow_zero=True), "0s", 0.0),
         (Durations(), ["0s", "10ms"], (0.0, 0.01)),
         (Durations(2), ["2s", 5], (2.0, 5.0)),
         (AddressText(), "", ""),
-        (AddressText(port_needed=True), "[::1]:7373", "[::1]:7373"),
-        (AddressText(port_needed=True), ":7373", "[::]:7373"),
-        (AddressText(port_needed=True), "0.0.0.0:1", "0.0.0.0:1"),
+        (AddressText(port_required=True), "[::1]:7373", "[::1]:7373"),
+        (AddressText(port_required=True), ":7373", "[::]:7373"),
+        (AddressText(port_required=True), "0.0.0.0:1", "0.0.0.0:1"),
         (ADDRESSES, ["a", "b:1", "2001:db8::1"], ("a", "b:1", "2001:db8::1")),
         (ADDRESSES, ["node/a:1", "a_b.example."], ("node/a:1", "a_b.example.")),
         (AddressText(), "fe80::1%eth0", "fe80::1%eth0"),
@@ -142,7 +144,7 @@ def test_durations_are_shown_as_people_write_them(seconds, text):
         (Key(), "AAECAwQFBgcI\r\nCQoLDA0ODw==\n", bytes(range(16))),
     ],
 )
-def test_a_kind_reads_what_it_promises(kind, value, result):
+def test_a_type_accepts_valid_values(kind, value, result):
     assert kind.read(value) == result
 
 
@@ -162,15 +164,15 @@ def test_a_kind_reads_what_it_promises(kind, value, result):
         (Seconds(1.0), "0.5s"),
         (Seconds(1.0), "0s"),
         (Seconds(0.0), "-1s"),
-        (Seconds(1.0, off=True), "0.5s"),
+        (Seconds(1.0, allow_zero=True), "0.5s"),
         (Durations(), []),
         (Durations(2), ["1s"]),
         (Durations(), ["2s", "1s"]),
         (Durations(), ["-1s"]),
         (Durations(), "1s"),
         (AddressText(), ":7373"),
-        (AddressText(port_needed=True), ":x"),
-        (AddressText(port_needed=True), "::1"),
+        (AddressText(port_required=True), ":x"),
+        (AddressText(port_required=True), "::1"),
         *(
             (SeedText(), seed)
             for seed in (
@@ -202,8 +204,8 @@ def test_a_kind_reads_what_it_promises(kind, value, result):
         (ADDRESSES, ["a/b c"]),
         (Text("word", 15, r"[^\s/]*"), "eth 0"),
         (Text("word", 15, r"[^\s/]*"), 16 * "x"),
-        (AddressText(needed=True), ""),
-        (AddressText(port_needed=True), "127.0.0.1"),
+        (AddressText(required=True), ""),
+        (AddressText(port_required=True), "127.0.0.1"),
         (AddressText(), "h:99999"),
         (AddressText(), 7946),
         (ADDRESSES, "a"),
@@ -221,10 +223,10 @@ def test_a_kind_reads_what_it_promises(kind, value, result):
         (Key(), "AAECAwQFBgcICQoLDA0OD===w"),
     ],
 )
-def test_a_kind_refuses_the_rest_and_says_what_it_expected(kind, value):
-    with pytest.raises(ValueError) as refusal:
+def test_a_type_rejects_invalid_values_and_says_what_it_expected(kind, value):
+    with pytest.raises(ValueError) as error:
         kind.read(value)
-    assert str(refusal.value).startswith(kind.expected)
+    assert str(error.value).startswith(kind.expected)
 
 
 @pytest.mark.parametrize(
@@ -234,14 +236,14 @@ def test_a_kind_refuses_the_rest_and_says_what_it_expected(kind, value):
         (ADDRESSES, ["a", 5], ", not 5"),
         (Durations(), ["0s", "10"], ", not '10'"),
         (Durations(), ["2s", "1s"], ""),
-        (Tags(), {"a": "b", "port": 80}, "; port needs quotes around 80"),
-        (Tags(), {"a": {}}, "; a is none"),
+        (Tags(), {"a": "b", "port": 80}, "; the value of port must be a string: put quotes around 80"),
+        (Tags(), {"a": {}}, "; the value of a must be a string"),
     ],
 )
 def test_the_wrong_part_of_a_value_is_named(kind, value, end):
-    with pytest.raises(ValueError) as refusal:
+    with pytest.raises(ValueError) as error:
         kind.read(value)
-    assert str(refusal.value) == kind.expected + end
+    assert str(error.value) == kind.expected + end
 
 
 @pytest.mark.parametrize(("name", "setting"), ALL, ids=[name for name, _ in ALL])
@@ -251,6 +253,22 @@ def test_every_help_text_is_made_of_sentences(name, setting):
 
 @given(st.dictionaries(st.text(min_size=1), st.text()))
 def test_any_tags_survive_being_shown(tags):
-    import tomllib
-
     assert tomllib.loads(f"value = {Tags().show(tags)}")["value"] == tags
+
+
+@pytest.mark.parametrize("char", ["\0", "\t", "\r", "\n", "\x1b", "\x7f", "\x9b", "\u202e", "\u2028", '"', "\\", "é"])
+def test_a_quoted_string_is_printable_and_parses_to_the_same_value(char):
+    text = f"a{char}t\\{char}"
+    assert quote(text).isprintable()
+    assert tomllib.loads(f"value = {quote(text)}")["value"] == text
+
+
+def test_a_surrogate_is_shown_escaped():
+    """TOML cannot hold one, but a flag can, and `gossipctl config` must still be able to print it."""
+    assert quote("a\udcff") == '"a\\U0000dcff"'
+
+
+def test_lists_and_tables_are_shown_on_one_line():
+    assert ADDRESSES.show(("a", "b:1")) == '["a", "b:1"]'
+    assert Tags().show({"a": "1", "b c": ""}) == '{ "a" = "1", "b c" = "" }'
+    assert (ADDRESSES.show(()), Tags().show({})) == ("[]", "{}")

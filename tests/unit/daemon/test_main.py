@@ -1,4 +1,4 @@
-"""The program as users start it."""
+"""The gossipd program: start-up, signals, exit statuses and --check."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from gossipd.daemon.rpc.server import CLIENTS_MAX
 from tests.support.require import ROOT, need_root
 
 COMMAND = [sys.executable, "-m", "gossipd"]
-READ_S = 10.0  # from exec to the end, on a machine that has other things to do
+READ_S = 10.0  # from exec to exit, on a busy machine
 NOBODY = 65534
 
 
 @pytest.fixture(autouse=True)
 def no_service(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`main` would turn these tests into its user, if the service is installed here."""
+    """Keep `main` from switching the test process to the service's user, if that user exists here."""
     monkeypatch.setattr(checks, "SERVICE_USER", "no-such-user")
 
 
 @pytest.fixture
 def gossipd(tmp_path: Path) -> Iterator[list[str]]:
-    """A command line that works."""
+    """Return a command line that starts a daemon on loopback."""
     yield [*COMMAND, "--node", "ann", "--bind", "127.0.0.1:0", "--rpc-socket", str(tmp_path / "rpc.sock")]
 
 
@@ -95,17 +95,17 @@ def test_a_bind_error_is_one_clear_line(gossipd):
 
 
 @pytest.mark.parametrize(
-    "text, complaint",
+    "text, message",
     [
         ("[node.tags]\nrole = '" + 600 * "x" + "'\n", "limit of 512 bytes"),
         ("[encryption]\nkeyring_file = '/nonexistent/keyring'\n", "/nonexistent/keyring"),
     ],
 )
-def test_checking_goes_beyond_the_shape_of_the_file(tmp_path, capsys, text, complaint):
+def test_checking_goes_beyond_the_shape_of_the_file(tmp_path, capsys, text, message):
     path = tmp_path / "gossipd.toml"
     path.write_text(text)
     assert main(["--check", "--config", str(path)]) == EXIT_CONFIG
-    assert complaint in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 # gossipd --check
@@ -128,7 +128,7 @@ def test_without_other_options_the_settings_of_the_service_are_checked(tmp_path,
     out, err = capsys.readouterr()
     assert (out, err) == (
         "no settings files read: no errors, 1 warning\n",
-        f"gossipd: warning: {tmp_path}: no settings files, *.toml or Serf's *.json\n",
+        f"gossipd: warning: {tmp_path}: contains no settings files (*.toml, or Serf's *.json)\n",
     )
     (tmp_path / "a.toml").write_text("")
     (tmp_path / "b.toml").write_text("nmae = 1")
@@ -137,12 +137,12 @@ def test_without_other_options_the_settings_of_the_service_are_checked(tmp_path,
 
 
 @pytest.mark.parametrize(
-    ("run", "why"),
+    ("run", "reason"),
     [
         ("{}/missing", "No such file or directory"),
         (" {}/missing --fast | cat", "No such file or directory"),
-        ("{}/plain", "cannot be executed"),
-        ("{}", "cannot be executed"),
+        ("{}/plain", "is not an executable file"),
+        ("{}", "is not an executable file"),
         ("{}/plain/x", "Not a directory"),
         ("{}/good; exit", ""),
         ("{}/good", ""),
@@ -152,28 +152,28 @@ def test_without_other_options_the_settings_of_the_service_are_checked(tmp_path,
         ("cat {}/missing", ""),
     ],
 )
-def test_a_handler_that_cannot_run_is_a_warning(tmp_path, capsys, run, why):
+def test_a_handler_that_cannot_run_is_a_warning(tmp_path, capsys, run, reason):
     for name, mode in (("plain", 0o644), ("good", 0o755)):
         (tmp_path / name).touch(mode)
     script = run.format(tmp_path)
     (tmp_path / "x.toml").write_text(2 * SCRIPT.format(script))
     assert main(["--check", "--config", str(tmp_path)]) == 0
     out, err = capsys.readouterr()
-    assert err == (f"gossipd: warning: handler {script.split()[0]}: {why}\n" if why else "")
-    assert out.endswith("1 warning\n" if why else "no warnings\n")
+    assert err == (f"gossipd: warning: handler {script.split()[0]}: {reason}\n" if reason else "")
+    assert out.endswith("1 warning\n" if reason else "no warnings\n")
 
 
 @pytest.mark.parametrize("line", [b"#!/bin/sh\r\n", b"\xef\xbb\xbf#!/bin/sh\n"])
 def test_a_handler_that_was_saved_as_on_windows_is_a_warning(tmp_path, capsys, line):
-    """The shell says "not found" about it."""
+    """The shell would only report "not found" for such a script."""
     script = tmp_path / "x.sh"
     script.write_bytes(line + b"exit\n")
     script.chmod(0o755)
     (tmp_path / "x.toml").write_text(SCRIPT.format(script))
     assert main(["--check", "--config", str(tmp_path)]) == 0
     assert (
-        capsys.readouterr().err
-        == f"gossipd: warning: handler {script}: its first line needs a Unix line end, and no byte order mark\n"
+        capsys.readouterr().err == f"gossipd: warning: handler {script}: cannot be executed: "
+        "save it with Unix line endings and without a byte order mark\n"
     )
 
 
@@ -181,11 +181,11 @@ SEEDS = '[join]\nseeds = ["{}:{}"]\n'
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "output"),
     [
         ("# ours, K\xf6ln\n192.0.2.1, db1.example:7946 [2001:db8::1]\n", []),
         (None, [": No such file or directory"]),
-        ("# none\n", [": no addresses"]),
+        ("# none\n", [": contains no addresses"]),
         ("- 192.0.2.1\n", [":1: '-' is not an address"]),
         ("192.0.2.1\n127.032.040.002\n", [":2: '127.032.040.002' is not an address"]),
         (
@@ -194,20 +194,20 @@ SEEDS = '[join]\nseeds = ["{}:{}"]\n'
                 ":2: '<b>' is not an address",
                 ":3: '<c>' is not an address",
                 ":4: '<d>' is not an address",
-                ": 2 more are not addresses",
+                ": invalid addresses not shown: 2",
             ],
         ),
         ("192.0.2.1\n\x1a", [":2: '\\x1a' is not an address"]),
         ("\xff\xfea\0", [": is UTF-16 text: save it as UTF-8"]),
     ],
 )
-def test_a_file_of_seeds_is_checked_and_what_is_wrong_named_with_its_line(tmp_path, capsys, content, said):
+def test_a_file_of_seeds_is_checked_and_what_is_wrong_named_with_its_line(tmp_path, capsys, content, output):
     seeds = tmp_path / "seeds"
     if content is not None:
         seeds.write_bytes(content.encode("latin-1"))
     (tmp_path / "x.toml").write_text(SEEDS.format("file", seeds))
     assert main(["--check", "--config", str(tmp_path)]) == 0
-    assert capsys.readouterr().err.splitlines() == [f"gossipd: warning: seeds {seeds}{one}" for one in said]
+    assert capsys.readouterr().err.splitlines() == [f"gossipd: warning: seeds {seeds}{one}" for one in output]
 
 
 def test_a_command_for_seeds_that_cannot_run_is_a_warning(tmp_path, capsys):
@@ -216,7 +216,7 @@ def test_a_command_for_seeds_that_cannot_run_is_a_warning(tmp_path, capsys):
     assert capsys.readouterr().err == f"gossipd: warning: seeds {tmp_path}/list: No such file or directory\n"
 
 
-def test_a_user_without_account_in_the_rights_is_an_error(tmp_path, capsys):
+def test_an_unknown_user_in_the_permissions_is_an_error(tmp_path, capsys):
     """The daemon would not start."""
     (tmp_path / "x.toml").write_text("[rpc]\nread = ['nobody-like-that']\n")
     assert main(["--check", "--config", str(tmp_path)]) == EXIT_CONFIG
@@ -235,20 +235,20 @@ def test_root_checks_as_the_services_user_and_finds_what_that_one_cannot_read(tm
     assert main(command) == 0  # there is no such user; and now everything is imported
     capfd.readouterr()
     monkeypatch.setattr(checks, "SERVICE_USER", "nobody")
-    said = "checking as nobody, the user of the service, who must be able to read the files\n"
-    assert in_a_child(command) == EXIT_CONFIG
-    assert capfd.readouterr() == (said, f"gossipd: {keys}: Permission denied\n")
+    output = "checking as the service's user, nobody, which must be able to read the files\n"
+    assert run_in_child(command) == EXIT_CONFIG
+    assert capfd.readouterr() == (output, f"gossipd: {keys}: Permission denied\n")
     os.chown(keys, 0, getpwnam("nobody").pw_gid)
     keys.chmod(0o640)
-    assert in_a_child(command) == 0
-    assert capfd.readouterr() == (said + "1 settings file read: no errors, no warnings\n", "")
+    assert run_in_child(command) == 0
+    assert capfd.readouterr() == (output + "1 settings file read: no errors, no warnings\n", "")
     (tmp_path / "x.toml").write_text(SCRIPT.format("x.sh"))
     (tmp_path / "x.toml").chmod(0o666)
-    assert in_a_child(command) == 0
-    assert "warning: no handler of this file will run: " in capfd.readouterr().err
+    assert run_in_child(command) == 0
+    assert "warning: the handlers in this file will not run: " in capfd.readouterr().err
 
 
-def test_handlers_of_other_users_are_checked_only_for_what_everybody_sees(tmp_path, capsys):
+def test_handlers_of_other_users_get_only_the_checks_that_apply_to_every_user(tmp_path, capsys):
     (tmp_path / "a.sh").touch(0o100)
     script = "[[handler]]\nrun = '{}'\nuser = '{}'\n"
     (tmp_path / "x.toml").write_text(
@@ -272,9 +272,10 @@ def test_a_credential_that_the_service_would_refuse_is_an_error(tmp_path, capsys
     assert "credential gossipd.key: expected 16, 24 or 32 bytes" in capsys.readouterr().err
 
 
-def test_a_key_that_every_user_can_read_is_a_warning(tmp_path, capsys):
+@pytest.mark.parametrize("text", ['[encryption]\nkey = "AAECAwQFBgcICQoLDA0ODw=="\n', '[rpc]\nauth_key = "secret"\n'])
+def test_a_key_that_every_user_can_read_is_a_warning(tmp_path, capsys, text):
     file = tmp_path / "x.toml"
-    file.write_text('[encryption]\nkey = "AAECAwQFBgcICQoLDA0ODw=="\n')
+    file.write_text(text)
     file.chmod(0o640)
     assert main(["--check", "--config", str(tmp_path)]) == 0
     assert capsys.readouterr().err == ""
@@ -283,7 +284,7 @@ def test_a_key_that_every_user_can_read_is_a_warning(tmp_path, capsys):
     assert "every user can read the key" in capsys.readouterr().err
 
 
-def in_a_child(command: list[str]) -> int:
+def run_in_child(command: list[str]) -> int:
     child = os.fork()
     if child == 0:
         code = 1
@@ -296,10 +297,12 @@ def in_a_child(command: list[str]) -> int:
 
 
 def test_enough_file_descriptors_are_allowed_for_every_limit_at_once(gossipd, tmp_path):
-    def frugal() -> None:
+    def lower_file_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 
-    with subprocess.Popen(gossipd, cwd=ROOT, stderr=subprocess.DEVNULL, text=True, preexec_fn=frugal) as process:
+    with subprocess.Popen(
+        gossipd, cwd=ROOT, stderr=subprocess.DEVNULL, text=True, preexec_fn=lower_file_limit
+    ) as process:
         wait_for(str(tmp_path / "rpc.sock"), process)
         soft, _ = resource.prlimit(process.pid, resource.RLIMIT_NOFILE)
         process.terminate()

@@ -1,4 +1,4 @@
-"""How `serf` finds an agent, and what it says if it cannot reach it."""
+"""How `serf` finds an agent, from its flags and the environment."""
 
 from __future__ import annotations
 

@@ -13,8 +13,8 @@ import pytest
 
 from gossipd.serfcli.agent import syslog
 from gossipd.serfcli.agent.console import Console
-from gossipd.serfcli.agent.syslog import Syslog
-from gossipd.serfcli.output import Failed
+from gossipd.serfcli.agent.syslog import SerfSyslogHandler
+from gossipd.serfcli.output import CommandFailed
 
 STAMP = re.compile(r"\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ")
 agent = logging.getLogger("gossipd.agent")
@@ -36,8 +36,8 @@ def logger() -> Iterator[logging.Logger]:
 def console(logger: logging.Logger) -> Iterator[tuple[Console, Callable[[], list[str]]]]:
     read_end, write_end = os.pipe()
     os.set_blocking(read_end, False)
-    made = Console(write_end)
-    logger.addHandler(made)
+    handler = Console(write_end)
+    logger.addHandler(handler)
 
     def written() -> list[str]:
         try:
@@ -45,18 +45,27 @@ def console(logger: logging.Logger) -> Iterator[tuple[Console, Callable[[], list
         except BlockingIOError:
             return []
 
-    yield made, written
+    yield handler, written
     os.close(read_end)
     os.close(write_end)
 
 
-def test_the_log_waits_until_it_may_be_seen_and_output_does_not(console):
-    made, written = console
+def test_log_lines_are_held_back_but_messages_are_not(console):
+    handler, written = console
     agent.info("one")
-    made.say("Starting")
+    handler.say("Starting")
     assert written() == ["==> Starting"]
-    made.show_log()
+    handler.show_log()
     agent.info("two")
+    assert written() == ["    [INFO] agent: one", "    [INFO] agent: two"]
+
+
+def test_only_a_limited_number_of_log_lines_is_held_back(console, monkeypatch):
+    monkeypatch.setattr("gossipd.serfcli.agent.console.HELD_LINES_MAX", 2)
+    handler, written = console
+    for text in ("one", "two", "three"):
+        agent.info(text)
+    handler.show_log()
     assert written() == ["    [INFO] agent: one", "    [INFO] agent: two"]
 
 
@@ -84,7 +93,7 @@ def devlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.s
     ],
 )
 def test_syslog_gets_datagrams_without_time_and_level(logger, devlog, facility, level, priority):
-    logger.addHandler(Syslog(facility))
+    logger.addHandler(SerfSyslogHandler(facility))
     agent.log(level, "Received event: member-join")
     line = devlog.recv(1000).decode()
     assert re.fullmatch(
@@ -94,15 +103,48 @@ def test_syslog_gets_datagrams_without_time_and_level(logger, devlog, facility, 
     )
 
 
-def test_syslog_that_goes_away_is_no_harm(logger, devlog):
-    logger.addHandler(Syslog("LOCAL0"))
+def test_logging_does_not_fail_when_syslog_stops(logger, devlog):
+    logger.addHandler(SerfSyslogHandler("LOCAL0"))
     devlog.close()
-    agent.info("nobody hears")
+    agent.info("this line is dropped")
 
 
-def test_a_facility_that_is_none_and_a_syslog_that_is_not_there(monkeypatch, tmp_path):
-    with pytest.raises(Failed, match="invalid syslog facility: BOGUS"):
-        Syslog("BOGUS")
+def test_an_unknown_facility_or_a_missing_syslog_is_an_error(monkeypatch, tmp_path):
+    with pytest.raises(CommandFailed, match="invalid syslog facility: BOGUS"):
+        SerfSyslogHandler("BOGUS")
     monkeypatch.setattr(syslog, "SOCKETS", (str(tmp_path / "no"),))
-    with pytest.raises(Failed, match="Unix syslog delivery error"):
-        Syslog("LOCAL0")
+    with pytest.raises(CommandFailed, match="Unix syslog delivery error"):
+        SerfSyslogHandler("LOCAL0")
+
+
+def test_logging_resumes_after_syslog_restarts(logger, devlog, capfd):
+    logger.addHandler(SerfSyslogHandler("LOCAL0"))
+    path = devlog.getsockname()
+    devlog.close()
+    os.unlink(path)
+    agent.info("dropped")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as restarted:
+        restarted.bind(path)
+        restarted.setblocking(False)
+        agent.info("delivered")
+        assert restarted.recv(1000).endswith(b"agent: delivered\n")
+    assert capfd.readouterr().err == ""
+
+
+def test_a_full_syslog_queue_drops_lines_instead_of_blocking(logger, devlog, capfd):
+    handler = SerfSyslogHandler("LOCAL0")
+    logger.addHandler(handler)
+    sent = int(Path("/proc/sys/net/unix/max_dgram_qlen").read_text()) + 10
+    for _ in range(sent):
+        assert not handler.socket.getblocking()  # This must also hold after the handler has reconnected.
+        agent.info("line")
+    with pytest.raises(BlockingIOError):
+        for _ in range(sent):
+            devlog.recv(1000)
+    assert capfd.readouterr().err == ""
+
+
+def test_syslog_gets_control_characters_and_invalid_utf8_escaped(logger, devlog):
+    logger.addHandler(SerfSyslogHandler("LOG_LOCAL0"))
+    agent.info("%s", "é\udcff\n")
+    assert devlog.recv(1000).endswith("agent: é\\udcff\\n\n".encode())

@@ -1,13 +1,13 @@
-"""Go's flag syntax, as the real program was seen to read it."""
+"""Go's flag syntax, as observed in the real `serf`."""
 
 from __future__ import annotations
 
 import pytest
 
-from gossipd.serfcli.flags import DURATION, LIST, SWITCH, TEXT, WHOLE, FlagError, Flags, parse_flags
-from gossipd.serfcli.output import Failed
+from gossipd.serfcli.flags import BOOLEAN, DURATION, INTEGER, LIST, TEXT, FlagError, Flags, parse_flags
+from gossipd.serfcli.output import CommandFailed
 
-KINDS = {"text": TEXT, "on": SWITCH, "list": LIST, "more": f"{LIST}:list", "whole": WHOLE, "time": DURATION}
+KINDS = {"text": TEXT, "on": BOOLEAN, "list": LIST, "more": f"{LIST}:list", "whole": INTEGER, "time": DURATION}
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ KINDS = {"text": TEXT, "on": SWITCH, "list": LIST, "more": f"{LIST}:list", "whol
 )
 def test_flags_are_read_as_go_reads_them(argv, given, words):
     flags = parse_flags(KINDS, argv)
-    assert (flags.given, flags.words) == (given, words)
+    assert (flags.given, flags.positional) == (given, words)
 
 
 @pytest.mark.parametrize(
@@ -51,17 +51,17 @@ def test_flags_are_read_as_go_reads_them(argv, given, words):
         (["-help"], ""),
     ],
 )
-def test_what_cannot_be_read_is_told_in_gos_words(argv, text):
+def test_invalid_flags_get_gos_error_texts(argv, text):
     with pytest.raises(FlagError) as caught:
         parse_flags(KINDS, argv)
     assert str(caught.value) == text
 
 
 def test_a_pair_is_split_at_its_first_equals_sign():
-    assert Flags({"tag": ["a=b=c", "d="]}, []).pairs("tag") == {"a": "b=c", "d": ""}
+    assert Flags({"tag": ["a=b=c", "d="]}, []).get_tags("tag") == {"a": "b=c", "d": ""}
 
 
 @pytest.mark.parametrize("text", ["=b", "a", ""])
 def test_other_pairs_are_refused(text):
-    with pytest.raises(Failed, match=f"^Error: Invalid tag: '{text}'$"):
-        Flags({"tag": [text]}, []).pairs("tag")
+    with pytest.raises(CommandFailed, match=f"^Error: Invalid tag: '{text}'$"):
+        Flags({"tag": [text]}, []).get_tags("tag")

@@ -1,4 +1,4 @@
-"""What a command line asks for before its command has a word."""
+"""Help flags, misplaced flags and fatal errors of the `serf` command."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ def test_help_is_given_wherever_it_is_asked_for(argv, code, begin, capfd):
 
 
 @pytest.mark.parametrize(
-    "argv, said",
+    "argv, output",
     [
         (["query", "-tag=bad"], ["Error: Invalid tag: 'bad'"]),
         (["members", "-role=x", "-tag=bad"], [DEPRECATED_ROLE, "Error: Invalid tag: 'bad'"]),
     ],
 )
-def test_of_several_mistakes_the_one_is_told_that_serf_tells(argv, said, capfd):
+def test_the_first_of_several_errors_is_the_same_as_in_serf(argv, output, capfd):
     assert main(argv) == 1
-    assert capfd.readouterr().out.splitlines() == said
+    assert capfd.readouterr().out.splitlines() == output
 
 
 def test_a_full_disk_is_an_error_in_one_line():

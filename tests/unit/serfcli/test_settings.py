@@ -10,7 +10,7 @@ import pytest
 from gossipd.config.schema import Config
 from gossipd.errors import ConfigError
 from gossipd.serfcli.agent.settings import OPEN_RPC, read
-from gossipd.serfcli.output import Failed
+from gossipd.serfcli.output import CommandFailed
 
 KEY, KEY_BYTES = "AAECAwQFBgcICQoLDA0ODw==", bytes(range(16))
 
@@ -19,8 +19,8 @@ def config(*argv: str) -> Config:
     return read(list(argv)).config
 
 
-def refusal(*argv: str) -> str:
-    with pytest.raises((ConfigError, Failed)) as caught:
+def error_for(*argv: str) -> str:
+    with pytest.raises((ConfigError, CommandFailed)) as caught:
         read(list(argv))
     return str(caught.value)
 
@@ -31,7 +31,7 @@ def a_file(path: Path, **values: object) -> str:
 
 
 def test_flags_alone():
-    made = config(
+    settings = config(
         "-node=a",
         "-bind=127.0.0.1",
         "-tag",
@@ -50,8 +50,8 @@ def test_flags_alone():
         "ignored",
         "-node=b",
     )
-    assert (made.node.name, made.network.bind, made.network.profile) == ("a", "127.0.0.1", "wan")
-    assert made.core == {
+    assert (settings.node.name, settings.network.bind, settings.network.profile) == ("a", "127.0.0.1", "wan")
+    assert settings.core == {
         "serf.tags": {"a": "1", "b": "x=y", "role": "web"},
         "swim.compress": False,
         "serf.protocol": 4,
@@ -59,14 +59,14 @@ def test_flags_alone():
         "serf.broadcast_timeout_s": 7.0,
         "serf.user_first_at_once": False,
     }
-    assert (made.snapshot.path, made.encryption.key, made.discovery.cluster) == ("/x", KEY_BYTES, "c")
-    assert made.join.replay and made.join.seeds == ()
+    assert (settings.snapshot.path, settings.encryption.key, settings.discovery.cluster) == ("/x", KEY_BYTES, "c")
+    assert settings.join.replay and settings.join.seeds == ()
 
 
-def test_without_flags_an_agent_is_where_serfs_is_found():
-    made = config("-protocol=0")
-    assert (made.rpc.tcp, made.network.bind, made.leave.timeout_s) == ("127.0.0.1:7373", "0.0.0.0", 3.0)
-    assert made.leave.on_interrupt and not made.leave.on_terminate and made.serf_config().protocol == 5
+def test_without_flags_the_agent_has_serfs_defaults():
+    settings = config("-protocol=0")
+    assert (settings.rpc.tcp, settings.network.bind, settings.leave.timeout_s) == ("127.0.0.1:7373", "0.0.0.0", 3.0)
+    assert settings.leave.on_interrupt and not settings.leave.on_terminate and settings.serf_config().protocol == 5
 
 
 def test_later_files_and_flags_win_but_nothing_is_taken_back(tmp_path):
@@ -89,12 +89,12 @@ def test_later_files_and_flags_win_but_nothing_is_taken_back(tmp_path):
         retry_join=["r"],
     )
     (tmp_path / "3.txt").write_text("not read")
-    chosen = read([f"-config-dir={tmp_path}", "-join=z", "-tag=c=3", "-event-handler=user=b.sh"])
-    made = chosen.config
-    assert (made.node.name, made.leave.on_terminate, made.join.retry_max) == ("two", True, 3)
-    assert made.serf_config().tags == {"a": "1", "b": "2", "c": "3"}
-    assert (chosen.start_join, made.join.seeds) == (["x", "y", "z"], ("r",))
-    assert [handler.script for handler in made.handlers] == ["a.sh", "b.sh"]
+    agent = read([f"-config-dir={tmp_path}", "-join=z", "-tag=c=3", "-event-handler=user=b.sh"])
+    settings = agent.config
+    assert (settings.node.name, settings.leave.on_terminate, settings.join.retry_max) == ("two", True, 3)
+    assert settings.serf_config().tags == {"a": "1", "b": "2", "c": "3"}
+    assert (agent.start_join, settings.join.seeds) == (["x", "y", "z"], ("r",))
+    assert [handler.script for handler in settings.handlers] == ["a.sh", "b.sh"]
 
 
 def test_the_order_on_the_command_line_is_the_order_of_files_and_directories(tmp_path):
@@ -125,17 +125,17 @@ def test_compression_is_only_switched_off_by_the_flag(tmp_path):
         (["-config-file=/dev/zero"], "/dev/zero: is not a regular file"),
     ],
 )
-def test_what_is_wrong_is_told_with_the_flag(flags, text):
-    assert refusal(*flags).startswith(text)
+def test_an_invalid_value_is_reported_with_its_flag(flags, text):
+    assert error_for(*flags).startswith(text)
 
 
 def test_an_empty_or_malformed_address_is_tried_like_any_other():
     """Its join fails. Without it, `-join=$SEED` would start a lone node if the variable is not set."""
-    chosen = read(["-join=", "-retry-join=", "-retry-join=foo bar"])
-    assert (chosen.start_join, chosen.config.join.seeds) == ([""], ("", "foo bar"))
+    agent = read(["-join=", "-retry-join=", "-retry-join=foo bar"])
+    assert (agent.start_join, agent.config.join.seeds) == ([""], ("", "foo bar"))
 
 
-def test_an_rpc_address_for_everybody_works_as_in_serf_and_is_a_warning_without_a_key(tmp_path):
+def test_a_public_rpc_address_without_a_key_is_only_a_warning(tmp_path):
     file = a_file(tmp_path / "x", rpc_auth="s3cret")
     assert config("-rpc-addr=0.0.0.0:7373", file).notices == config("-rpc-addr=127.0.0.1:7373").notices == ()
     assert config("-rpc-addr=0.0.0.0:7373").notices == (f"-rpc-addr: {OPEN_RPC}",)
@@ -149,6 +149,12 @@ def test_an_advertised_address_without_a_port_gets_serfs_port():
 def test_the_log_goes_to_syslog_if_that_is_asked_for(tmp_path):
     file = a_file(tmp_path / "x", syslog_facility="LOCAL3", statsd_addr="127.0.0.1:8125")
     assert read([file]).syslog_facility == "" and read(["-syslog"]).syslog_facility == "LOCAL0"
-    chosen = read([file, "-syslog"])
-    assert chosen.syslog_facility == "LOCAL3"
-    assert chosen.config.notices == (f"{tmp_path}/x:1: statsd_addr: ignored, gossipd sends nothing to statsd",)
+    agent = read([file, "-syslog"])
+    assert agent.syslog_facility == "LOCAL3"
+    assert agent.config.notices == (f"{tmp_path}/x:1: statsd_addr: ignored, gossipd sends nothing to statsd",)
+
+
+def test_the_last_syslog_facility_wins(tmp_path):
+    first = a_file(tmp_path / "a", syslog_facility="LOCAL3", enable_syslog=True)
+    agent = read([first, a_file(tmp_path / "b", syslog_facility="LOCAL4")])
+    assert (agent.syslog_facility, agent.config.notices) == ("LOCAL4", ())

@@ -1,0 +1,311 @@
+"""The settings that the daemon itself uses: one dataclass for each TOML section, and the keys of [[handler]].
+
+Two things here are public. Each field name is a TOML key (without the suffix `_s`), so renaming a field breaks users'
+files. Each class docstring is printed in gossipd.toml(5) and in the example file, as are the help texts.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from gossipd.config.handlers import INTERVAL_S, TIMEOUT_S
+from gossipd.config.setting import COUNT_MAX, Setting
+from gossipd.config.value_types import (
+    AddressText,
+    Boolean,
+    Choice,
+    Filters,
+    Integer,
+    InterfaceText,
+    Key,
+    ListOf,
+    Seconds,
+    SeedList,
+    Text,
+    ValueType,
+)
+from gossipd.core.event_filters import ANY
+from gossipd.core.swim.config import DEFAULT_PORT, PROFILES
+
+NAME_BYTES_MAX = 255
+"""The size limit for the name of this node."""
+DISCOVERY_CLUSTER_BYTES_MAX = 57
+"""The size limit for `discovery.cluster`: `_serf_CLUSTER` must fit into a DNS label of 63 bytes."""
+
+
+def _setting(value_type: ValueType, default: Any, help_text: str) -> Any:
+    """Declare a dataclass field that is a setting. Its `Setting` is stored in the field's metadata."""
+    return field(default=default, metadata={"setting": Setting(value_type, default, help_text)})
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class NodeSection:
+    """The name and tags of this node."""
+
+    name: str = _setting(
+        Text("a name of at most 255 bytes", bytes_max=NAME_BYTES_MAX),
+        "",
+        "The name of this node, which must be unique in the cluster. If empty, the host name is used.",
+    )
+    on_name_conflict: str = _setting(
+        Choice("exit", "stay"),
+        "exit",
+        'What this node does when another node has the same name and wins the vote. With "exit", the daemon exits '
+        'with status 3. With "stay", it keeps running, and gossipctl info shows the conflict.',
+    )
+    tags_file: str = _setting(
+        Text("a path"),
+        "",
+        "A JSON file that holds the tags, as in Serf. The daemon reads it at start-up if it exists, and rewrites it "
+        "when a client changes the tags. This setting cannot be combined with tags.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class NetworkSection:
+    """The addresses and timing of gossip traffic."""
+
+    bind: str = _setting(
+        AddressText(required=True),
+        "::",
+        'The address that the UDP and TCP gossip sockets listen on. The default, "::", means all addresses, and '
+        f'"0.0.0.0" means all IPv4 addresses. The port defaults to {DEFAULT_PORT}.',
+    )
+    interface: str = _setting(
+        InterfaceText(),
+        "",
+        "The network interface to use, given by its name or by a network that contains its address, such as "
+        "10.0.0.0/8. If bind is a wildcard, the daemon binds the interface's first address that is not link-local. "
+        "Otherwise, bind must be one of the interface's addresses. If empty, any interface may be used.",
+    )
+    advertise: str = _setting(
+        AddressText(),
+        "",
+        "The address that other members use to reach this node. If empty, the bind address is used. If that is a "
+        "wildcard, the daemon picks a private address of this machine, or else a public one. In that case it waits "
+        "until the machine has an address, and follows when the address changes. The port defaults to the bind port.",
+    )
+    profile: str = _setting(
+        Choice(*PROFILES),
+        "lan",
+        "The set of defaults for the [swim] section. Use lan for a local network, wan for the internet, and "
+        "local for a single machine.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class JoinSection:
+    """The members through which this node joins the cluster."""
+
+    seeds: tuple[str, ...] = _setting(
+        SeedList(),
+        (),
+        "The members to join. Whenever one of them is not alive in the member list, this node keeps trying to reach "
+        "it. All nodes may use the same list. A seed is an address, whose port defaults to the bind port, or one of "
+        "the following: dns:NAME for all addresses of a name; srv:NAME, such as srv:_gossip._tcp.example.com, for DNS "
+        "service records; file:/PATH for a file of addresses; or exec:/PATH ARGUMENT for a command that prints "
+        "addresses. Addresses are separated by spaces, commas or newlines, and # starts a comment. The file or the "
+        "command's output may be up to 1 MiB long. If there are more than 1024 addresses, each attempt uses a random "
+        "sample. Run gossipctl info to see the state of each seed.",
+    )
+    retry_interval_s: float = _setting(Seconds(1.0), 30.0, "The longest delay between two attempts to reach a seed.")
+    retry_max: int = _setting(
+        Integer(0, COUNT_MAX, "attempts"),
+        0,
+        "Exit if no other member has been found after this many attempts, counting one attempt per retry_interval. "
+        "With 0, the daemon never gives up.",
+    )
+    replay: bool = _setting(Boolean(), False, "Deliver user events that were sent before this node joined.")
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class DiscoverySection:
+    """Discovery of members on the local network by multicast DNS, compatible with `serf agent -discover`."""
+
+    cluster: str = _setting(
+        Text(
+            "a name of at most 57 bytes without spaces, backslashes, or leading, trailing or repeated dots",
+            bytes_max=DISCOVERY_CLUSTER_BYTES_MAX,
+            pattern=r"([^\s\\.]+(\.[^\s\\.]+)*)?",
+        ),
+        "",
+        "The cluster name that this node announces. Nodes that announce the same name find and join each other. If "
+        "empty, discovery is off.",
+    )
+    interfaces: tuple[str, ...] = _setting(
+        ListOf(Text(), 'a list of interface names such as ["eth0"]'),
+        (),
+        "The network interfaces to use for discovery. If empty, the daemon uses network.interface if that is an "
+        "interface name, and otherwise all interfaces that support multicast.",
+    )
+    ipv4: bool = _setting(Boolean(), True, "Discover members over IPv4.")
+    ipv6: bool = _setting(Boolean(), True, "Discover members over IPv6.")
+
+
+_USERS_AND_GROUPS = ListOf(Text(), 'a list of users and @groups such as ["ann", "@staff"]')
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class RpcSection:
+    """How gossipctl and other clients connect, and what they may do."""
+
+    socket: str = _setting(
+        Text("a path"),
+        "",
+        "The path of the unix socket for gossipctl. If empty, the daemon uses the first writable location among "
+        "/run/gossipd/rpc.sock, gossipd/rpc.sock in $XDG_RUNTIME_DIR or /run/user/UID, and rpc.sock in a private "
+        "directory in /tmp. gossipctl searches the same locations.",
+    )
+    tcp: str = _setting(
+        AddressText(port_required=True),
+        "",
+        'The TCP address for Serf clients, such as "127.0.0.1:7373". A port alone, as in ":7373", means all '
+        "addresses. If empty, clients cannot connect over TCP.",
+    )
+    auth_key: str = _setting(
+        Text(),
+        "",
+        "The key that TCP clients must send. A client that has the key has all permissions. A key is required unless "
+        "tcp is a loopback address.",
+    )
+    read: tuple[str, ...] = _setting(
+        _USERS_AND_GROUPS,
+        (),
+        "The users and @groups, by name or number, that may read members, events, statistics and coordinates through "
+        "the unix socket. Root and the daemon's own user always have all permissions.",
+    )
+    event: tuple[str, ...] = _setting(
+        _USERS_AND_GROUPS,
+        (),
+        "The users and @groups that may send events and queries and respond to queries, in addition to reading.",
+    )
+    admin: tuple[str, ...] = _setting(
+        _USERS_AND_GROUPS,
+        ("@gossipctl",),
+        "The users and @groups that have all permissions. The group gossipctl does not have to exist.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class EncryptionSection:
+    """Encryption of gossip traffic."""
+
+    key: bytes = _setting(
+        Key(),
+        b"",
+        "The encryption key of the cluster: 16, 24 or 32 bytes in base64. If you set a new key here, this node "
+        "encrypts with it immediately, and members that do not have it reject the node's messages. To change the key "
+        "of a running cluster, run gossipctl keys rotate instead. A key that this node has already replaced is "
+        "ignored. If empty, the packaged service uses the key in /etc/credstore/gossipd.key, or the sealed key in "
+        "/etc/credstore.encrypted/gossipd.sealed-key, which you create with systemd-creds encrypt "
+        "--name=gossipd.sealed-key. If neither exists, the node uses the keys that it had before, or no encryption if "
+        "it had none.",
+    )
+    keyring_file: str = _setting(
+        Text("a path"),
+        "",
+        "A JSON file that holds a list of keys in base64. The first key encrypts, and all keys decrypt. An empty list "
+        "means no encryption. When a key is installed, used or removed, the daemon updates the file and sets its mode "
+        "to 0600. If this setting is empty, the daemon uses the file named keyring in $STATE_DIRECTORY, which systemd "
+        "sets for the packaged service. This setting cannot be combined with key.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class SnapshotSection:
+    """The snapshot file, which keeps members and clocks across restarts."""
+
+    path: str = _setting(
+        Text("a path"),
+        "",
+        "The path of the snapshot. If empty, the daemon uses the file named snapshot in $STATE_DIRECTORY, which "
+        "systemd sets for the packaged service. If that variable is not set either, no snapshot is kept.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class LogSection:
+    """The log, which is written to standard error."""
+
+    level: str = _setting(
+        Choice("debug", "info", "warning", "error", synonyms={"trace": "debug", "warn": "warning", "err": "error"}),
+        "info",
+        "The lowest severity that is logged.",
+    )
+    format: str = _setting(
+        Choice("auto", "text", "journal", "json"),
+        "auto",
+        "The log format: text for people, journal for systemd, or json for programs. The value auto selects "
+        "journal under systemd and text otherwise. In the journal, every line carries its priority and fields, "
+        "whatever the format.",
+    )
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class LeaveSection:
+    """The signals that make this node leave the cluster before it stops. If it stops without leaving, other members
+    consider it failed. Either way, it rejoins the cluster when it is started again."""
+
+    on_interrupt: bool = _setting(Boolean(), True, "Leave the cluster on SIGINT.")
+    on_terminate: bool = _setting(Boolean(), False, "Leave the cluster on SIGTERM.")
+    timeout_s: float = _setting(Seconds(1.0), 10.0, "The time limit for leaving the cluster.")
+
+
+SECTIONS: dict[str, type] = {
+    "node": NodeSection,
+    "network": NetworkSection,
+    "join": JoinSection,
+    "discovery": DiscoverySection,
+    "rpc": RpcSection,
+    "encryption": EncryptionSection,
+    "snapshot": SnapshotSection,
+    "log": LogSection,
+    "leave": LeaveSection,
+}
+"""The dataclass for each section name, in the order of the documentation."""
+
+HANDLER = "handler"
+"""The name of the [[handler]] tables, of which a file may have any number."""
+HANDLER_SETTINGS: dict[str, Setting] = {
+    "on": Setting(
+        Filters(),
+        ((ANY, ""),),
+        "The events that run the script: member-join, member-leave, member-failed, member-update, member-reap, "
+        "isolated, reconnected, user, user:NAME, query or query:NAME. The value * stands for all of these except "
+        "isolated and reconnected. With the value members, the script receives the whole member list, once at "
+        "start-up and again after changes.",
+    ),
+    "run": Setting(
+        Text("a command for /bin/sh", pattern=r".*\S.*"),
+        "",
+        "The command to run with /bin/sh -c. This key is required.",
+    ),
+    "user": Setting(
+        Text("a user name", pattern=r"\S*"),
+        "",
+        "The user to run the script as. If empty, the script runs as the daemon's own user.",
+    ),
+    "queue": Setting(
+        Text("a name", pattern=r"\S*"),
+        "",
+        "Handlers that name the same queue run one at a time, in the order of their events. Without a queue, this "
+        "applies only to handlers that run for the same member. Queries never wait in a queue.",
+    ),
+    "timeout": Setting(
+        Seconds(0.1), TIMEOUT_S, "The time limit for one run. When it expires, the script and its processes are killed."
+    ),
+    "interval": Setting(
+        Seconds(0.1),
+        INTERVAL_S,
+        "The minimum time between two runs of a members handler. The first change runs the script immediately, and "
+        "further changes run it at most once per interval. Other handlers cannot have this key.",
+    ),
+    "unsafe_names": Setting(
+        Boolean(),
+        False,
+        "Also run the script for members whose names begin with - or contain a control character or one of "
+        "/ \\ ; & | < > ( ) $ `. A careless script may execute such a name as a command.",
+    ),
+}
+"""The keys of a [[handler]] table."""
