@@ -127,3 +127,20 @@ def test_bombs_are_malformed(data):
 def test_any_bytes_are_objects_or_malformed(data):
     with suppress(Malformed):
         read_all(data)
+
+
+def test_the_limit_on_elements_applies_to_each_object_separately():
+    unpacker = Unpacker(bytes, elements_max=3)
+    unpacker.feed(pack([1, 2, 3]) * 2)
+    assert list(unpacker) == [[1, 2, 3], [1, 2, 3]]
+    unpacker.feed(pack([1, [2, 3]]))
+    with pytest.raises(Malformed, match="too many elements"):
+        next(unpacker)
+
+
+def test_arrays_may_be_nested_eight_deep():
+    unpacker = Unpacker(bytes)
+    unpacker.feed(b"\x91" * 8 + b"\x01" + b"\x91" * 9 + b"\x01")
+    assert next(unpacker) == [[[[[[[[1]]]]]]]]
+    with pytest.raises(Malformed, match="nested too deeply"):
+        next(unpacker)

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from gossipd.panic_threshold import TOGETHER_S, serving_members
+from gossipd.panic_threshold import TOGETHER_S, Failure, serving_members
 
 
 @dataclass
@@ -114,3 +114,18 @@ def test_a_member_that_was_dropped_long_ago_returns_only_when_alive(seed):
             else:
                 assert status[name] != "alive"
                 out_since.setdefault(name, now)
+
+
+def test_a_member_that_failed_before_the_start_stays_only_if_it_is_in_the_file_and_none_is_alive():
+    failed = [Member(name, name, "failed", incarnation=0) for name in "ab"]
+    for members, expected in ((failed, ["a"]), ([*failed, Member("c", "c")], ["c"])):
+        chosen, _ = serving_members(members, members, {}, 1000.0, in_file={"a"})
+        assert [member.name for member in chosen] == expected
+
+
+def test_a_failure_time_that_drifts_slightly_is_still_the_same_failure():
+    before = {"a": Failure(failed_at=1000.0, out_since=1000.0)}
+    for since, expected in ((1000.5, []), (2000.0, ["a"])):
+        members = [Member("a", "a", "failed", since)]
+        chosen, _ = serving_members(members, members, before, 2000.0)
+        assert [member.name for member in chosen] == expected

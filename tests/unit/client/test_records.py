@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.client import records
-from gossipd.client.records import Answer, Outcome, Record
+from gossipd.client.records import Answer, Coordinate, Outcome, Record
 
 RPC_KEYS = {
     # class -> "attribute=Key ...". `Record` derives most keys from the attribute names, so this table pins both.
@@ -39,3 +39,41 @@ def test_each_attribute_is_read_from_its_rpc_key(name):
         attribute, key = pair.split("=")
         body[key], expected[attribute] = CONVERTED.get(key, (f"value of {key}", f"value of {key}"))
     assert vars(getattr(records, name)(body)) == expected
+
+
+def outcome_of(*received):
+    outcome = Outcome()
+    for record in received:
+        outcome.take(record)
+    return outcome
+
+
+def test_a_result_moves_a_member_out_of_running():
+    outcome = outcome_of(
+        {"Type": "running", "From": "a"}, {"Type": "running", "From": "b"}, {"Type": "result", "From": "a", "Status": 1}
+    )
+    assert (outcome.running, outcome.failed) == (["b"], ["a"])
+
+
+def test_a_query_waits_only_for_members_whose_outcome_is_unknown():
+    outcome = outcome_of(
+        *({"Type": "ack", "From": name} for name in ("answered", "done", "failed", "running", "quiet")),
+        {"Type": "ack", "From": "declined", "Declined": True},
+        {"Type": "response", "From": "answered", "Payload": b"x"},
+        {"Type": "result", "From": "done", "Status": 0},
+        {"Type": "result", "From": "failed", "TimedOut": True},
+        {"Type": "running", "From": "running"},
+    )
+    assert outcome.waiting() == ["running", "quiet"]
+
+
+def test_truncated_output_is_not_a_whole_response():
+    record = {"Type": "result", "From": "a", "Status": 0, "Payload": b"end"}
+    assert Answer(record).whole
+    assert not Answer(record | {"LeftOut": 1}).whole
+
+
+@pytest.mark.parametrize(("adjustment", "rtt_s"), [(-1.0, 4.0), (-3.0, 6.0), (-9.0, 6.0)])
+def test_adjustments_count_only_if_the_round_trip_stays_positive(adjustment, rtt_s):
+    common = {"Height": 0.5, "Adjustment": adjustment, "Error": 1.5}
+    assert Coordinate({"Vec": [0.0, 0.0], **common}).rtt_s(Coordinate({"Vec": [3.0, 4.0], **common})) == rtt_s

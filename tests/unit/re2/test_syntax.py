@@ -98,3 +98,9 @@ def test_an_expression_may_have_a_thousand_levels(before, after, most):
 
 def test_a_non_capturing_group_adds_no_level():
     assert Regex("(?:" * 1020 + "a" + ")" * 1020).search("a")
+
+
+@pytest.mark.parametrize(("flag", "tail", "text"), [("i", "b", "aB"), ("m", "$", "a\nb"), ("s", ".", "a\n")])
+def test_a_flag_ends_with_its_group(flag, tail, text):
+    assert Regex(f"(?{flag}:a{tail})").search(text)
+    assert not Regex(f"(?{flag}:a){tail}").search(text)

@@ -216,3 +216,11 @@ def test_a_bomb_of_compressions_costs_little_memory():
     finally:
         tracemalloc.stop()
     assert messages == [] and {error.reason for error in errors} == {TOO_LARGE}
+
+
+def test_the_plaintext_flag_describes_the_latest_packet():
+    receiver = envelope(KEY, verify_incoming=False)
+    receiver.open(PING)
+    assert receiver.plaintext
+    receiver.open(envelope(KEY).seal(PING, crc=False))
+    assert not receiver.plaintext

@@ -84,3 +84,14 @@ def test_cryptography_is_imported_by_the_first_use_of_a_key_only():
         "assert 'cryptography' in sys.modules"
     )
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_padding_that_is_longer_than_the_plaintext_is_refused():
+    keyring = Keyring([bytes(16)])
+
+    def box_with_padding(length):
+        return b"\0" + keyring.encrypt(bytes([length]) * 16, b"", bytes(12))[1:]
+
+    assert keyring.decrypt(box_with_padding(16), b"") == b""
+    with pytest.raises(WireError, match="bad padding"):
+        keyring.decrypt(box_with_padding(17), b"")

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipd.core.wire import codec, lzw, stream
-from gossipd.core.wire.messages import Ack, Err, Message, Ping, PushPull, User
+from gossipd.core.wire.invitation import REQUEST_BYTES_MAX
+from gossipd.core.wire.messages import ENCRYPT, Ack, Err, Message, Ping, PushPull, User
 from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.reasons import (
     BAD_ALGORITHM,
@@ -354,3 +355,17 @@ def test_a_keyring_that_changes_while_a_stream_arrives_is_the_one_that_decrypts(
     read_stream(decoder, data[:20])
     reader.keyring.add(KEY)
     assert read_stream(decoder, data[20:]) == PING
+
+
+def test_only_a_short_request_is_kept_for_the_invitations():
+    def read(size, dialled):
+        receiver = envelope(KEY)
+        receiver.invitations = ["an invitation"]
+        frame = bytes([ENCRYPT]) + (size - 5).to_bytes(4, "big") + bytes(size - 5)
+        return read_stream(StreamDecoder(receiver, dialled=dialled), frame)
+
+    assert len(read(REQUEST_BYTES_MAX, dialled=False).frame) == REQUEST_BYTES_MAX
+    with pytest.raises(UnwrapError):
+        read(REQUEST_BYTES_MAX + 1, dialled=False)
+    with pytest.raises(UnwrapError):
+        read(100, dialled=True)
