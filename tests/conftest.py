@@ -1,4 +1,4 @@
-"""Shared by all tests: their order, the versions that they ran with, and a last line for what was not tested."""
+"""Hooks for all tests. They order the tests, report the versions of dependencies, and list what was not tested."""
 
 from __future__ import annotations
 
@@ -16,21 +16,23 @@ DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspy
 
 
 SLOW = ("tests/interop/", "tests/processes/", "tests/sim/")
-"""Directories whose tests run first, and in any process unless they share a fixture."""
+"""The tests in these directories run first. They are spread over all workers unless they share a fixture."""
 
 
 def pytest_configure(config: Any) -> None:
-    """Keep pytest-xdist from changing the order of the tests, and know its marker where it is not installed. React to
-    Ctrl-C in any case: tests press it."""
+    """Stop pytest-xdist from reordering tests, and register its marker in case it is not installed.
+
+    Also restore the default SIGINT handler if the signal is ignored, because some tests send it.
+    """
     config.option.loadscopereorder = False
     config.addinivalue_line("markers", "xdist_group(name): tests of one group run in one process")
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # as in background jobs of a script
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # A script's background jobs ignore it.
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
+@pytest.hookimpl(tryfirst=True)  # This must run before pytest-xdist reads the groups.
 def pytest_collection_modifyitems(items: list[Any]) -> None:
-    """Start with the slow tests. Tests of one group run in one process, one after the other."""
+    """Move the slow tests to the front, and group the tests of a file that must run in one worker."""
     for item in items:
         if not item.nodeid.startswith(SLOW) or _shares_fixture(item):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
@@ -38,15 +40,17 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
 
 
 def _shares_fixture(item: Any) -> bool:
+    """Return True if the test uses a fixture with module scope."""
     definitions = item._fixtureinfo.name2fixturedefs.values()
-    return any(found[-1].scope == "module" for found in definitions)
+    return any(overrides[-1].scope == "module" for overrides in definitions)
 
 
 @pytest.fixture(autouse=True)
-def signals_as_before() -> Iterator[None]:
-    """Fail a test that leaves an alarm: it would end a later one, and the whole run.
+def restore_signals() -> Iterator[None]:
+    """Restore the SIGINT handler after each test, and fail a test that leaves an alarm set.
 
-    Two daemons in one process may leave a handler for SIGINT, as they restore the one before in any order.
+    Two daemons in one process can leave a SIGINT handler behind, because they restore handlers in any order. A leftover
+    alarm would kill the worker during a later test.
     """
     before = signal.getsignal(signal.SIGINT)
     yield
@@ -56,8 +60,8 @@ def signals_as_before() -> Iterator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_logreport(report: Any) -> None:
-    """Without the group in a test's name, which Debian's pytest-xdist adds: --last-failed would not find the test."""
-    if hasattr(report, "node"):  # in the process that collects the results
+    """Remove the group that Debian's pytest-xdist appends to a test's ID, so that --last-failed finds the test."""
+    if hasattr(report, "node"):  # Only the controlling process has this attribute.
         report.nodeid = report.nodeid.removesuffix("@" + report.nodeid.partition("::")[0])
 
 
@@ -66,6 +70,7 @@ def pytest_report_header() -> str:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print one line that lists what was skipped, and why."""
     untested = Counter(_reason(report) for report in terminalreporter.stats.get("skipped", []))
     if not untested:
         return

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_see, wait_until_together
 
-JOIN_S, FAIL_S = 15.0, 45.0
-
 
 def in_cluster(lab: Lab, cluster: str, name: str, host: str = "") -> Gossipd:
     settings = {"network": {"cluster": cluster}, "snapshot": {"path": str(lab.directory / f"{name}.snapshot")}}
     return lab.gossipd(name, host, settings=settings)
 
 
-def test_a_serf_agent_takes_part_in_a_named_cluster_and_does_not_lead_another_one_in(lab):
+def test_a_serf_agent_can_join_two_named_clusters_without_merging_them(lab):
     a, b, s = in_cluster(lab, "shop", "a"), in_cluster(lab, "bakery", "b"), lab.serf("s")
     lab.start(a, b, s)
     s.join(a.gossip)
     wait_until_together(a, s)
     s.join(b.gossip)
-    wait_until(lambda: s.statuses() == {"a": "alive", "b": "alive", "s": "alive"}, "Serf knows both", JOIN_S)
-    wait_until(lambda: "another cluster" in a.log_text() + b.log_text(), "they notice each other", JOIN_S)
+    wait_until(lambda: s.statuses() == {"a": "alive", "b": "alive", "s": "alive"}, "Serf knows both")
+    wait_until(lambda: "another cluster" in a.log_text() + b.log_text(), "they notice each other")
     assert a.statuses() == {"a": "alive", "s": "alive"} and b.statuses() == {"b": "alive", "s": "alive"}
-    assert not [line for line in s.log_text().splitlines() if "[ERR]" in line or "[WARN]" in line]
+    assert s.complaints() == []
 
 
 def test_a_node_moves_to_another_cluster_by_its_settings_alone(lab):
@@ -31,10 +29,10 @@ def test_a_node_moves_to_another_cluster_by_its_settings_alone(lab):
     code, _, error = x.ctl("join", b.gossip)
     assert code and "another cluster: node b is in cluster bakery, not in shop" in error
     snapshot = lab.directory / "x.snapshot"
-    wait_until(lambda: snapshot.exists() and "alive: a " in snapshot.read_text(), "the snapshot is written", JOIN_S)
+    wait_until(lambda: snapshot.exists() and "alive: a " in snapshot.read_text(), "the snapshot is written")
     x.kill()
     x = in_cluster(lab, "bakery", "x", x.host)
     x.start([b.gossip])
-    wait_until_all_see([a], {"a": "alive", "x": "failed"}, FAIL_S)
+    wait_until_all_see([a], {"a": "alive", "x": "failed"})
     wait_until_together(b, x)
     assert "this node is now in cluster bakery" in x.log_text()

@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import re
 import socket
-import time
 from collections.abc import Iterator
 from threading import Thread
 from typing import Any
@@ -25,11 +24,11 @@ from tests.support.processes import Agent, Lab, free_host, wait_until
 from tests.support.rpc import Connection, ask
 
 END = 9999
-ANSWER_S = 20.0
+ANSWER_S = 60.0
 AUTH_KEY = "sesame"
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 OTHER = "AAECAwQFBgcICQoLDA0OEA=="
-JOINED_S = 15.0
+
 QUERY_NS = 3_000_000_000
 
 
@@ -144,7 +143,7 @@ def test_greetings_and_unknown_commands(pair, messages, error):
     expect_alike(pair, messages, error)
 
 
-def test_a_key_that_is_asked_for(lab):
+def test_authentication(lab):
     pair = Pair(lab, "auth", ours={"rpc": {"auth_key": AUTH_KEY}}, theirs={"rpc_auth": AUTH_KEY})
     good, required = ask("auth", {"AuthKey": AUTH_KEY}), {"Error": "Authentication required", "Seq": 5}
     wrong, stop = ask("auth", {"AuthKey": "x"}), ask("stop", {"Stop": 1}, 7)
@@ -199,7 +198,7 @@ def test_log_levels(pair, level, error):
     expect_alike(pair, ask("monitor", {"LogLevel": level}), error)
 
 
-def test_two_of_what_there_is_one_of(pair):
+def test_a_duplicate_stream_or_monitor_is_refused(pair):
     stream = ask("stream", {"Type": "user:nobody-sends-this"})
     assert said(pair.ours, stream * 2) == said(pair.theirs, stream * 2)
     assert said(pair.ours, stream * 2)[1] == {"Error": "Stream with given sequence exists", "Seq": 5}
@@ -209,7 +208,7 @@ def test_two_of_what_there_is_one_of(pair):
 
 
 @pytest.mark.parametrize("body", [{"Name": "("}, {"Status": "a**"}, {"Tags": {"a": "["}}, {"Name": "(?=x)"}], ids=str)
-def test_a_bad_expression_closes_the_connection_without_a_word(pair, body):
+def test_a_bad_expression_closes_the_connection_without_a_reply(pair, body):
     expect_alike(pair, ask("members-filtered", body), None)
 
 
@@ -230,7 +229,7 @@ def test_a_bad_expression_closes_the_connection_without_a_word(pair, body):
     ],
     ids=str,
 )
-def test_a_body_that_cannot_be_read_closes_the_connection_without_a_word(pair, command, body):
+def test_a_malformed_body_closes_the_connection_without_a_reply(pair, command, body):
     expect_alike(pair, ask(command, body), None)
 
 
@@ -264,7 +263,7 @@ def test_events_too_large(pair, name, payload, error):
     expect_alike(pair, ask("event", event), error.format(512))
 
 
-def test_events_too_large_for_the_largest_limit_and_what_an_old_protocol_lacks(lab):
+def test_the_largest_event_limit_and_features_that_protocol_3_lacks(lab):
     limit = {"user_event_size_limit": 9216}
     pair = Pair(lab, "old", ours={"serf": limit, "node": {"protocol": 3}}, theirs=limit | {"protocol": 3})
     for payload, error in ((9180, ""), (9200, ENCODED_EVENT), (9216, EVENT), (20000, EVENT)):
@@ -291,11 +290,11 @@ def test_tags_too_large(pair, value, error):
     ],
     ids=lambda one: str(one)[:40],
 )
-def test_queries_that_cannot_be_asked(pair, body, error):
+def test_invalid_queries(pair, body, error):
     expect_alike(pair, ask("query", {"Name": "q", "Timeout": 1} | body), error)
 
 
-def test_answers_that_cannot_be_given(pair):
+def test_invalid_responses(pair):
     sizes = (b"x" * 2000, b"x" * 1024, b"fine", b"again", b"x" * 2000)
     errors = [RESPONSE, RESPONSE, "", "failed to respond to key query: response already sent", RESPONSE]
     unknown = {"Error": "No pending queries matching ID", "Seq": 5}
@@ -311,14 +310,15 @@ def test_answers_that_cannot_be_given(pair):
                 assert talk(answering, ask("respond", {"ID": number, "Payload": b""})) == [unknown]
             while (answer := asking.read()).get("Type") != "done":
                 pass
-            time.sleep(0.1)  # Serf forgets a query with a timer of its own
-            assert talk(answering, ask("respond", {"ID": event["ID"], "Payload": b""})) == [unknown]
+            # Serf forgets the query on a separate timer, slightly after it has reported "done".
+            late = ask("respond", {"ID": event["ID"], "Payload": b""})
+            wait_until(lambda late=late: talk(answering, late) == [unknown], f"{agent} forgets the query", 5.0)
 
 
 # --- joins and leaves ---
 
 
-def test_joins_that_fail_for_a_key(lab, pair):
+def test_joins_with_mismatched_encryption(lab, pair):
     keyed, other = Pair(lab, "one-key", key=KEY), Pair(lab, "another-key", key=OTHER)
     for asked, target, why in (
         (pair, keyed, "Remote state is encrypted and encryption is not configured"),
@@ -331,7 +331,7 @@ def test_joins_that_fail_for_a_key(lab, pair):
             assert said(asked.ours, request) == theirs and why in theirs[0]["Error"]
 
 
-def test_joins_that_end_with_the_connection(lab, pair):
+def test_joins_whose_peer_closes_the_connection(lab, pair):
     with socket.socket() as peer:
         peer.bind((free_host(), 0))
         peer.listen()
@@ -369,7 +369,7 @@ def test_joins_that_end_with_the_connection(lab, pair):
     ],
     ids=lambda one: str(one)[:60],
 )
-def test_joins_that_reach_nobody(pair, addresses):
+def test_joins_that_reach_no_node(pair, addresses):
     ours, theirs = (said(agent, ask("join", {"Existing": addresses})) for agent in pair.both)
     assert ours == theirs
     assert ours[1] == {"Num": 0}
@@ -392,7 +392,7 @@ def test_joins_that_reach_nobody(pair, addresses):
         "[]",
     ],
 )
-def test_what_is_no_address_is_named_and_explained_without_the_words_of_a_go_parser(pair, address):
+def test_a_malformed_address_is_named_in_the_error(pair, address):
     ours, theirs = (said(agent, ask("join", {"Existing": [address]})) for agent in pair.both)
     beginning = f"1 error occurred:\n\t* Failed to resolve {address}: "
     assert ours[0]["Error"].startswith(beginning) and theirs[0]["Error"].startswith(beginning)
@@ -422,15 +422,15 @@ def test_joining_a_memberlist_of_another_program_fails(pair):
         )
 
 
-def test_while_it_leaves_an_agent_joins_nobody_and_leaves_once(lab):
+def test_a_leaving_agent_refuses_joins_and_a_second_leave(lab):
     pair, other = Pair(lab, "leaving"), lab.gossipd("other")
     other.start()
     for agent in pair.both:
         assert agent.join(other.gossip) == 1
-        wait_until(lambda agent=agent: agent.name in other.statuses(), f"{agent} has joined", JOINED_S)
+        wait_until(lambda agent=agent: agent.name in other.statuses(), f"{agent} has joined")
         with Connection(agent) as first, Connection(agent) as second, Connection(agent) as third:
             first.send(ask("leave"))
-            time.sleep(0.3)
+            wait_until(lambda agent=agent: other.statuses()[agent.name] != "alive", f"{agent} has begun to leave")
             assert talk(second, ask("join", {"Existing": [other.gossip]})) == [
                 {"Error": "Serf can't Join after Leave or Shutdown", "Seq": 5},
                 {"Num": 0},

@@ -8,8 +8,10 @@ import pytest
 
 from tests.support.processes import wait_until
 
-EVENT_S = 10.0
-SOON_S = 2.5  # a query of four members that runs to its deadline takes 3.2 s
+# The timeout of a query that runs until its deadline. It leaves a busy machine time to deliver all responses.
+QUERY_S = 2.0
+# The timeout of a query that must end early.
+LONG_QUERY_S = 25.0
 ALL = ["g1", "g2", "s1", "s2"]
 
 
@@ -24,7 +26,6 @@ def test_events_of_every_agent_are_heard_once_by_all_with_payload_and_time(clust
         wait_until(
             lambda watch=watch: {event.name: event.payload for _, event in watch.events} == payloads,
             f"{watch} has all",
-            EVENT_S,
         )
         assert len(watch.events) == len(payloads) and not any(event.coalesce for _, event in watch.events)
     times = [{event.name: event.ltime for _, event in watch.events} for watch in watches]
@@ -32,7 +33,7 @@ def test_events_of_every_agent_are_heard_once_by_all_with_payload_and_time(clust
 
 
 @pytest.mark.parametrize("sender", ["g1", "s1"])
-def test_of_events_that_may_coalesce_the_last_one_is_told(cluster, sender):
+def test_the_last_of_several_coalescing_events_is_delivered(cluster, sender):
     """Serf holds all of them back, gossipd tells the first one at once."""
     watches = [getattr(cluster, name).watch("user:config") for name in ALL]
     with getattr(cluster, sender).client() as client:
@@ -42,7 +43,6 @@ def test_of_events_that_may_coalesce_the_last_one_is_told(cluster, sender):
         wait_until(
             lambda watch=watch: watch.events and watch.events[-1][1].payload == b"2",
             f"{watch} has the last one",
-            EVENT_S,
         )
         assert len(watch.events) <= (1 if watch.agent.kind == "serf" else 2)
         assert all(event.coalesce for _, event in watch.events)
@@ -52,7 +52,7 @@ def test_of_events_that_may_coalesce_the_last_one_is_told(cluster, sender):
 @pytest.mark.parametrize("relay_factor", [0, 2])
 def test_every_agent_gets_every_ack_and_answer_once(cluster, asker, relay_factor):
     with getattr(cluster, asker).client() as client:
-        query = client.query("echo", b"\x00\xffping\n", relay_factor=relay_factor, timeout_s=2.0)
+        query = client.query("echo", b"\x00\xffping\n", relay_factor=relay_factor, timeout_s=2 * QUERY_S)
         answers = list(query)
     assert sorted(query.acked) == ALL
     assert sorted((answer.node, answer.payload) for answer in answers if not answer.ack) == [
@@ -72,18 +72,18 @@ def test_every_agent_gets_every_ack_and_answer_once(cluster, asker, relay_factor
     ],
     ids=str,
 )
-def test_filters_choose_the_same_members_whoever_asks(cluster, asker, filters, expected):
+def test_filters_select_the_same_members_with_both_kinds_of_sender(cluster, asker, filters, expected):
     with getattr(cluster, asker).client() as client:
-        query = client.query("nothing", timeout_s=1.0, whole_values=False, **filters)
+        query = client.query("nothing", timeout_s=QUERY_S, whole_values=False, **filters)
         assert [answer for answer in query if not answer.ack] == []
     assert sorted(query.acked) == expected
 
 
-def test_gossipd_knows_when_everybody_has_answered(cluster):
+def test_gossipd_ends_a_query_when_all_members_have_responded(cluster):
     begun = time.monotonic()
     with cluster.g1.client() as client:
-        query = client.query("who", nodes=["g1", "g2", "s2"])
+        query = client.query("who", nodes=["g1", "g2", "s2"], timeout_s=LONG_QUERY_S)
         answers = {answer.node: answer.payload for answer in query if not answer.ack}
-    assert time.monotonic() - begun < SOON_S
+    assert time.monotonic() - begun < LONG_QUERY_S
     assert answers == {name: f"I am {name}\n".encode() for name in ("g1", "g2", "s2")}
     assert query.silent == []

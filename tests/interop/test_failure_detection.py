@@ -6,7 +6,6 @@ import signal
 
 from tests.support.processes import Serf, wait_until, wait_until_together
 
-JOIN_S, FAIL_S = 15.0, 45.0
 PROBES = 4
 FAILED_PROBE = "Suspect s2 has failed"
 RARELY_PROBES = {"swim": {"probe_interval": "60s"}}
@@ -26,24 +25,28 @@ def test_a_serf_agent_that_gossipd_helps_to_probe_a_hanging_member_stays_healthy
     scores = []
     for _ in range(PROBES):
         wait_until_together(*agents)
-        wait_until(lambda: health_score(prober) == 0, "s1 is healthy", JOIN_S)
+        wait_until(lambda: health_score(prober) == 0, "s1 is healthy")
         failed = prober.log_text().count(FAILED_PROBE)
         hanging.signal(signal.SIGSTOP)
-        wait_until(lambda failed=failed: prober.log_text().count(FAILED_PROBE) > failed, "s1 has probed s2", FAIL_S)
+        wait_until(lambda failed=failed: prober.log_text().count(FAILED_PROBE) > failed, "s1 has probed s2")
         scores.append(health_score(prober))
         hanging.signal(signal.SIGCONT)
     assert scores.count(0) >= PROBES - 1, scores
 
 
-def test_a_serf_agent_takes_the_notice_of_a_stop_for_an_ordinary_alive_message(lab):
-    """It keeps the new incarnation, which the node finds there when it is back, and refutes."""
+def test_a_serf_agent_treats_a_stop_notice_as_an_ordinary_alive_message(lab):
+    """The agent keeps the notice's incarnation. The restarted node learns that incarnation and refutes it."""
     stopping, agent = lab.gossipd("g1", options=["--log-level", "debug"]), lab.serf("s1")
     lab.gather(stopping, agent)
-    stopping.signal(signal.SIGTERM)
-    stopping.wait_for_end(FAIL_S)
-    stopping.start([agent.gossip])
-    wait_until(lambda: "refuting claim='alive'" in stopping.log_text(), "g1 finds its notice", JOIN_S)
-    assert not [line for line in agent.log_text().splitlines() if "[ERR]" in line or "[WARN]" in line]
+    with stopping.quick_restart():
+        # If s1 probed g1 during the restart, g1 would find a suspicion in place of its notice.
+        agent.pause()
+        stopping.signal(signal.SIGTERM)
+        stopping.wait_for_end()
+    agent.resume()
+    stopping.join(agent.gossip)
+    stopping.wait_for_log("refuting claim='alive'")
+    assert agent.complaints() == []
 
 
 def health_score(agent: Serf) -> int:

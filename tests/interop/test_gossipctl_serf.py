@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 from typing import Any
 
@@ -11,11 +12,13 @@ import pytest
 from gossipd.config.fingerprint import fingerprint_of_text
 from tests.interop.conftest import KEY
 from tests.support.jsondocs import wrong
-from tests.support.processes import GOSSIPCTL, ROOT, Agent, wait_until_all_see
+from tests.support.processes import GOSSIPCTL, ROOT, Agent, wait_until, wait_until_all_see, wait_until_together
 
 OTHER_KEY = "EBESExQVFhcYGRobHB0eHw=="
 ALL = ["g1", "g2", "s1", "s2"]
-SEEN_S = 30.0
+SEEN_S = 60.0
+# The timeout of queries. Serf always waits for it, and a busy machine must deliver all responses within it.
+QUERY_S = 2
 
 
 def document(agent: Agent, schema: str, *words: str, variant: str = "all") -> Any:
@@ -41,16 +44,16 @@ def test_members_are_shown_as_gossipd_shows_them(cluster):
 def test_members_and_queries_take_a_tags_whole_value(cluster, expression, names):
     for agent in (cluster.g1, cluster.s1):
         listed = agent.ctl("members", "--tag", f"role={expression}", "-o", "json")[1]
-        asked = agent.ctl("query", "none", "--timeout", "0.5", "--tag", f"role={expression}", "-o", "json")[1]
+        asked = agent.ctl("query", "none", "--timeout", str(QUERY_S), "--tag", f"role={expression}", "-o", "json")[1]
         assert [member["name"] for member in json.loads(listed)["members"]] == names
         assert sorted(json.loads(asked)["acked"]) == names
 
 
-def test_queries_and_reachability_take_their_whole_time_and_name_everybody(cluster):
-    found = document(cluster.s1, "QUERY", "query", "--timeout", "0.5", "who")
+def test_queries_and_reachability_wait_for_the_timeout_and_list_all_members(cluster):
+    found = document(cluster.s1, "QUERY", "query", "--timeout", str(QUERY_S), "who")
     assert (sorted(found["acked"]), sorted(found["answered"]), found["silent"]) == (ALL, ["g1", "g2", "s2"], [])
-    assert found["duration_ms"] >= 500
-    found = document(cluster.s1, "REACHABILITY", "reachability", "--timeout", "0.5")
+    assert found["duration_ms"] >= QUERY_S * 1000
+    found = document(cluster.s1, "REACHABILITY", "reachability", "--timeout", str(QUERY_S))
     assert sorted(one["node"] for one in found["reached"]) == ALL
 
 
@@ -69,6 +72,7 @@ def test_keys_are_listed_and_changed(cluster):
 
 
 def test_round_trips_tags_and_events(cluster, tmp_path):
+    wait_until(lambda: cluster.s1.ctl("rtt", "g1")[0] == 0, "s1 has probed g1")
     assert document(cluster.s1, "RTT", "rtt", "g1")["nodes"] == ["g1", "s1"]
     assert document(cluster.s1, "SENT", "event", "deploy", "v1") == {"name": "deploy"}
     assert cluster.s1.ctl("tags", "set", "rack=r2")[::2] == (0, "")
@@ -79,13 +83,13 @@ def test_round_trips_tags_and_events(cluster, tmp_path):
     assert (tmp_path / "file").read_text().split() == ALL
 
 
-def test_what_serf_cannot_is_said(cluster):
+def test_commands_that_serf_does_not_support_explain_why(cluster):
     code, _, errors = cluster.s1.ctl("respond", "7", "x")
     assert code == 1 and errors.startswith("gossipctl: a Serf agent accepts responses only on the connection")
     assert cluster.s1.ctl("discover") == (1, "", "gossipctl: this daemon has no mDNS discovery\n")
 
 
-def test_its_log_is_followed(cluster):
+def test_monitor_follows_the_log_of_a_serf_agent(cluster):
     following = subprocess.Popen(
         [*GOSSIPCTL, "--rpc-addr", cluster.s1.rpc, "monitor", "--level", "debug"],
         cwd=ROOT,
@@ -97,7 +101,7 @@ def test_its_log_is_followed(cluster):
     assert following.wait(SEEN_S) == 0
 
 
-def test_the_own_address_may_be_one_of_several_and_for_serf_the_only_one(lab):
+def test_joining_only_the_own_address_fails_with_gossipd_but_not_with_serf(lab):
     one, two = lab.serf("one"), lab.gossipd("two")
     lab.start(one, two)
     itself = f"gossipctl: could not join: {two.host} is the address of this node itself"
@@ -110,7 +114,7 @@ def test_the_own_address_may_be_one_of_several_and_for_serf_the_only_one(lab):
     assert two.ctl("join", two.host, one.host) == (0, "joined through 2 of 2 addresses\n", "")
 
 
-def test_it_joins_leaves_and_is_told_to_forget(lab):
+def test_join_force_leave_and_leave_work_with_a_serf_agent(lab):
     one, two, three = lab.serf("one"), lab.gossipd("two"), lab.gossipd("three")
     lab.start(one, two, three)
     assert one.ctl("join", two.gossip) == (0, "joined\n", "")
@@ -118,8 +122,10 @@ def test_it_joins_leaves_and_is_told_to_forget(lab):
     code, _, errors = one.ctl("join", "127.0.0.1:1")
     assert code == 1 and "refused" in errors
     assert one.ctl("force-leave", "nosuch")[0] == 3
-    three.signal(2)
+    wait_until_together(one, two, three)
+    three.signal(signal.SIGINT)
     three.wait_for_end(SEEN_S)
+    wait_until_all_see([one, two], {"one": "alive", "two": "alive", "three": "left"})
     assert one.ctl("force-leave", "--prune", "three")[0] == 0
     assert one.ctl("leave") == (0, "left the cluster for good\n", "")
     assert one.wait_for_end(SEEN_S) == 0

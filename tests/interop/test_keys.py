@@ -9,12 +9,13 @@ import time
 from base64 import b64encode
 from collections.abc import Callable
 
-from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until_together
+from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until, wait_until_gossip_ends, wait_until_together
 from tests.support.require import ROUNDS, need_program
 
-ROTATE_S = 90.0
-KILLED_WITHIN_S = 0.5  # a rotation takes that long
-SPREAD_S = 2.0  # its queries are sent again for that long, and a restarted Serf agent obeys them again
+# A rotation that finds several keys first waits 30 s, in case another rotation is under way.
+ROTATE_S = 180.0
+# How long the steps of a rotation take on an idle machine.
+KILLED_WITHIN_S = 0.5
 FIRST, SECOND, THIRD = (
     b64encode(bytes(range(start, start + size))).decode() for start, size in ((0, 32), (50, 16), (99, 24))
 )
@@ -40,7 +41,7 @@ class Cluster:
         return next(agent for agent in self.agents if agent.name == name)
 
     def keys(self, through: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Serf's own command, with the agent of either kind."""
+        """Run Serf's own `serf keys` against the agent named `through`."""
         program = need_program("serf", "keys of a mixed cluster")
         return subprocess.run(
             [program, "keys", f"-rpc-addr={self.agent(through).rpc}", *arguments], capture_output=True, text=True
@@ -51,7 +52,7 @@ class Cluster:
         assert done.returncode == 0, (arguments, done)
 
     def rotate(self, through: str, meanwhile: Callable[[], None] = lambda: None) -> tuple[int, str]:
-        """Exit code and errors of gossipctl."""
+        """Run `gossipctl keys rotate`, call `meanwhile` while it runs, and return its exit status and stderr."""
         with subprocess.Popen(
             [*GOSSIPCTL, "keys", "rotate", "--rpc-addr", self.agent(through).rpc],
             stdout=subprocess.DEVNULL,
@@ -62,13 +63,31 @@ class Cluster:
             errors = process.communicate(timeout=ROTATE_S)[1]
         return process.returncode, errors
 
+    def kill(self, victim: Agent) -> None:
+        """Kill the agent, but not while a Serf agent is rewriting its keyring file.
+
+        Serf truncates the file before it writes it, and refuses to start with an empty one. gossipd replaces the file
+        atomically, so it may be killed at any moment.
+        """
+
+        def paused_with_keys() -> bool:
+            victim.pause()
+            if self.files[victim.name].stat().st_size > 0:
+                return True
+            victim.resume()
+            return False
+
+        if victim.kind == "serf":
+            wait_until(paused_with_keys, f"{victim} has written its keyring file")
+        victim.kill()
+
     def listed(self, through: str) -> dict[str, str]:
-        """Key -> on how many of how many nodes, as the command prints it."""
+        """Return each key with the count that `serf keys -list` prints for it, such as "[4/4]"."""
         lines = self.keys(through, "-list").stdout.splitlines()
         return dict(line.split(maxsplit=1) for line in lines if line.strip().endswith("]"))
 
-    def the_key(self) -> str:
-        """The only one, in all files."""
+    def only_key(self) -> str:
+        """Return the cluster's key. Raises ValueError unless all keyring files hold this key and no other."""
         (keys,) = {tuple(keys) for keys in self.on_file().values()}
         (key,) = keys
         return key
@@ -97,10 +116,10 @@ def test_keys_are_rotated_from_either_side_and_survive_a_restart(lab):
     lab.gather(*cluster.agents)
 
 
-def test_a_rotation_takes_serfs_agents_along(lab):
+def test_a_rotation_includes_serf_agents_and_stops_if_a_member_is_missing(lab):
     cluster = Cluster(lab)
     assert cluster.rotate("g1") == (0, "")
-    new = cluster.the_key()
+    new = cluster.only_key()
     assert new != FIRST
     wait_until_together(*cluster.agents)
     cluster.agent("s2").kill()
@@ -114,14 +133,16 @@ def test_a_process_killed_during_a_rotation_returns_with_its_keyring_file(lab):
 
     def kill(victim: Agent) -> None:
         time.sleep(rng.uniform(0.0, KILLED_WITHIN_S))
-        victim.kill()
+        cluster.kill(victim)
 
     for _ in range(2 * ROUNDS):
         victim = rng.choice(cluster.agents)
         code, errors = cluster.rotate(rng.choice("g1 g2".split()), lambda victim=victim: kill(victim))
+        # A restarted Serf agent would obey late copies of the rotation's queries.
+        wait_until_gossip_ends(*cluster.agents)
         victim.start()
         victim.join(*(agent.gossip for agent in cluster.agents if agent is not victim))
         wait_until_together(*cluster.agents)
-        time.sleep(SPREAD_S)
+
         assert cluster.rotate("g1") == (0, ""), (victim, code, errors)
-        cluster.the_key()
+        cluster.only_key()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from tests.support.processes import ROOT, alive, free_host, wait_until, wait_until_all_see
+from tests.support.processes import ROOT, WAIT_S, alive, free_host, wait_until, wait_until_all_see
 
 PROGRAM = ROOT / "docs/examples/minimal_agent.py"
 
@@ -17,12 +17,12 @@ def test_the_example_joins_prints_events_and_leaves(lab, monkeypatch):
     example = lab.spawn("mini", [sys.executable, str(PROGRAM), "mini", free_host(), agents[1].host])
     output = lab.directory / "mini.log"
 
-    wait_until_all_see(agents, {**alive(agents), "mini": "alive"}, 15.0)
-    wait_until(lambda: "'ana'" in output.read_text(), output.read_text, 5.0)
+    wait_until_all_see(agents, {**alive(agents), "mini": "alive"})
+    wait_until(lambda: "'ana'" in output.read_text(), output.read_text)
     with agents[1].client() as client:
         client.send_event("deploy", b"v1.2", coalesce=False)
-    wait_until(lambda: "payload=b'v1.2'" in output.read_text(), output.read_text, 5.0)
+    wait_until(lambda: "payload=b'v1.2'" in output.read_text(), output.read_text)
 
     example.send_signal(signal.SIGINT)
-    assert example.wait(10.0) == 0, output.read_text()
-    wait_until_all_see(agents, {**alive(agents), "mini": "left"}, 5.0)
+    assert example.wait(WAIT_S) == 0, output.read_text()
+    wait_until_all_see(agents, {**alive(agents), "mini": "left"})

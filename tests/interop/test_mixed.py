@@ -3,21 +3,32 @@
 from __future__ import annotations
 
 import signal
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.processes import GOSSIPCTL, Agent, Lab, Serf, Watch, alive, wait_until, wait_until_all_see
+from tests.support.processes import (
+    GOSSIPCTL,
+    Agent,
+    Lab,
+    Serf,
+    Watch,
+    alive,
+    wait_until,
+    wait_until_all_see,
+    wait_until_gossip_ends,
+)
 from tests.support.rpc import Connection, ask
 
 KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 TAGS = {"role": "web", "état": "prêt", "empty": ""}
-FAIL_S = 45.0  # Serf takes 5 to 8 s, and a suspicion that nobody confirms 24 s
-LEAVE_S = 20.0
-EVENT_S = 10.0  # until the events that gather are told
-SPREAD_S = 3.0  # a Serf agent that still receives the prune of a member that has returned erases it 6 s later
+# Serf detects a crash in 5 to 8 s, or in 24 s if no other member confirms the suspicion.
+FAIL_S = 90.0
+LEAVE_S = 60.0
+EVENT_S = 60.0
+# How long `force_leave` waits before its second call.
+FIRST_CALL_S = 10.0
 
 
 class Mixed:
@@ -34,7 +45,12 @@ class Mixed:
         self._watches = [agent.watch("*") for agent in (self.g1, self.s1)]
 
     def make_whole(self) -> None:
-        """All four run and see each other. g1 and s1 hold no join back, which would be merged with the next event."""
+        """Restart the agents that an earlier test ended, and wait until all four list each other.
+
+        Also wait until g1 and s1 have reported the joins, which they would otherwise coalesce with the next event.
+        """
+        # A Serf agent erases a member that has returned if it then receives a late copy of that member's prune.
+        wait_until_gossip_ends(*self.agents)
         for agent in self.agents:
             if not agent.running:
                 agent.start()
@@ -59,7 +75,7 @@ class Mixed:
         It may take a second call: an intent that not all have heard of, say of a member that died just then, can have
         the same Lamport time, and the first one heard wins.
         """
-        for within_s in (EVENT_S, LEAVE_S):
+        for within_s in (FIRST_CALL_S, LEAVE_S):
             with through.client() as client:
                 client.force_leave(name, prune=prune)
             try:
@@ -177,12 +193,10 @@ def test_a_failed_member_is_forgotten_by_both_kinds_and_gossipd_confirms_it(clus
             nodes = client.forget("s2")
         assert (sorted(nodes.confirmed), nodes.unconfirmed, nodes.silent) == (["g1", "g2"], ["s1"], [])
         cluster.wait_until_all_see(EVENT_S)
-        loud = [line for line in cluster.s1.log_text().splitlines() if "[WARN]" in line or "[ERR]" in line]
-        assert not [line for line in loud if "serf: " in line or "agent: " in line]
-    time.sleep(SPREAD_S)
+        assert not [line for line in cluster.s1.complaints() if "serf: " in line or "agent: " in line]
 
 
-def test_a_member_that_is_alive_objects_to_a_force_leave(clusters):
+def test_a_live_member_refutes_a_force_leave(clusters):
     """Of either kind, declared left through the other one."""
     for cluster in clusters:
         cluster.force_leave(cluster.g1, "s2", after={})
@@ -200,4 +214,3 @@ def test_force_leave_and_prune_work_between_the_kinds(clusters):
         cluster.force_leave(one, lost, after={lost: "left"})
     for cluster, _, other, lost in plans:
         cluster.force_leave(other, lost, prune=True, after={})
-    time.sleep(SPREAD_S)

@@ -10,7 +10,9 @@ import pytest
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.processes import Lab, wait_until_together
 
-VOTE_S = 20.0  # a vote takes 3.2 s
+VOTE_S = 40.0  # A vote takes 3.2 s.
+# How long gossipd is watched after its rival has exited. By then the vote that it started meanwhile has ended.
+OBSERVE_S = 3.0
 SERF_LOST = 0  # how a Serf agent that lost its name exits
 
 
@@ -24,7 +26,7 @@ def other_lab() -> Iterator[Lab]:
 @pytest.mark.parametrize(
     ("old", "new"), [("gossipd", "gossipd"), ("serf", "gossipd"), ("gossipd", "serf")], ids=lambda kind: kind
 )
-def test_of_two_in_a_cluster_the_newcomer_goes_and_says_why(lab, other_lab, old, new):
+def test_a_newcomer_with_a_members_name_exits_and_logs_why(lab, other_lab, old, new):
     resident, newcomer = lab.agent(old, "x"), other_lab.agent(new, "x")
     cluster = [resident, lab.gossipd("g"), lab.serf("s1"), lab.serf("s2")]
     lab.gather(*cluster)
@@ -38,11 +40,11 @@ def test_of_two_in_a_cluster_the_newcomer_goes_and_says_why(lab, other_lab, old,
 
 
 @pytest.mark.parametrize("gossipd_joins", [True, False], ids=["gossipd joins", "serf joins"])
-def test_alone_with_a_namesake_that_runs_serf_which_goes_by_itself_gossipd_stays(lab, other_lab, gossipd_joins):
+def test_without_voters_the_serf_agent_exits_and_gossipd_keeps_the_name(lab, other_lab, gossipd_joins):
     ours, theirs = lab.gossipd("x"), other_lab.serf("x")
     ours.start()
     theirs.start()
     (ours if gossipd_joins else theirs).join((theirs if gossipd_joins else ours).gossip)
     assert theirs.wait_for_end(3 * VOTE_S) == SERF_LOST
-    time.sleep(3.0)
+    time.sleep(OBSERVE_S)
     assert ours.running and ours.statuses() == {"x": "alive"}

@@ -8,12 +8,12 @@ from tests.support.netns import Network
 from tests.support.processes import wait_until, wait_until_together
 from tests.support.require import ROUNDS, need_iptables
 
-FAIL_S = 45.0
+FAIL_S = 90.0
 STOPPED = 40  # UDP packets of gossipd in a round: several probes, and each would make a suspect
 CONCLUSION = "cannot send probes by UDP, no member is suspected error=EPERM"
 
 
-def test_who_cannot_send_suspects_nobody_whichever_kind_it_is(lab):
+def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
     need_iptables("a node behind a firewall of its own")
     kinds = {"g1": "gossipd", "g2": "gossipd", "s1": "serf", "s2": "serf"}
     net = lab.keep(Network(kinds))

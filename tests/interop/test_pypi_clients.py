@@ -14,7 +14,9 @@ from tests.support.require import need
 CALLS = ROOT / "tests/support/pypi"
 CLIENTS = ROOT / ".venv/clients"  # made by tests/support/prepare
 KINDS = ("gossipd", "serf")
-ALL_SEE_S, CALLS_S, HANDLED_S = 20.0, 60.0, 20.0
+CALLS_S = 120.0
+# The timeout of queries. Their handler starts a Python interpreter, possibly after waiting for another handler.
+QUERY_S = 6.0
 
 
 def interpreter(which: str) -> str:
@@ -73,7 +75,7 @@ def test_serfio(ann: Agent):
 
 
 @pytest.mark.parametrize("package", ["asyncserf", "trio_serf"])
-def test_asyncserf_and_trio_serf_with_the_packages_of_their_time(ann: Agent, package: str):
+def test_asyncserf_and_trio_serf_with_their_old_dependencies(ann: Agent, package: str):
     assert printed("old", "calls_asyncserf.py", package, ann.host) == {
         "members": ["ann", "bea"],
         "filtered": ["ann"],
@@ -81,7 +83,7 @@ def test_asyncserf_and_trio_serf_with_the_packages_of_their_time(ann: Agent, pac
         "answers": [["ack", "ann", None], ["response", "ann", "0.7 now"]],
         "stats": "ann",
     }
-    wait_until(lambda: ann.members()["ann"].tags == {"role": "web", "dc": "east"}, "the tags are changed", ALL_SEE_S)
+    wait_until(lambda: ann.members()["ann"].tags == {"role": "web", "dc": "east"}, "the tags are changed")
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -91,17 +93,23 @@ def test_handlers_made_of_serf_master(lab: Lab, kind: str, tmp_path: Path):
     handler = f"{interpreter('new')} {CALLS / 'handler_serf_master.py'} {said}"
     web, db = agent(lab, kind, "ann", "web", (handler,)), agent(lab, kind, "bea", "db", (handler,))
     lab.start(web)
-    wait_until(lambda: "anyone ann member_join ann\n" in said.read_text(), "ann heard of itself", HANDLED_S)
+    wait_until(lambda: "anyone ann member_join ann\n" in said.read_text(), "ann heard of itself")
     with web.client() as client:
         client.send_event("deploy", b"v1", coalesce=False)
-        wait_until(lambda: "web ann deploy ltime v1\n" in said.read_text(), "deploy is handled", HANDLED_S)
+        wait_until(lambda: "web ann deploy ltime v1\n" in said.read_text(), "deploy is handled")
         client.send_event("unheard", b"v1", coalesce=False)
-        answers = [(answer.node, answer.payload) for answer in client.query("load", b"now") if not answer.ack]
+        answers = [
+            (answer.node, answer.payload)
+            for answer in client.query("load", b"now", timeout_s=QUERY_S)
+            if not answer.ack
+        ]
         assert answers == [("ann", b"0.7 now web")]
         client.change_tags({"dc": "east"})
-        wait_until(lambda: "web ann member_update web\n" in said.read_text(), "the update is handled", HANDLED_S)
+        wait_until(lambda: "web ann member_update web\n" in said.read_text(), "the update is handled")
         lab.start(db)
         db.join(web.gossip)
-        wait_until(lambda: "anyone bea member_join" in said.read_text(), "bea heard of members", HANDLED_S)
-        answers = [(answer.node, answer.payload) for answer in client.query("load", b"") if not answer.ack]
+        wait_until(lambda: "anyone bea member_join" in said.read_text(), "bea heard of members")
+        answers = [
+            (answer.node, answer.payload) for answer in client.query("load", b"", timeout_s=QUERY_S) if not answer.ack
+        ]
         assert answers == [("ann", b"0.7  web")], "the handler of role db knows no load"

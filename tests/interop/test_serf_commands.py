@@ -13,7 +13,7 @@ from tests.support.require import need_program
 from tests.support.transcripts import lines_of
 
 KEY, OTHER_KEY = "BwgJCgsMDQ4PEBESExQVFg==", "AAAAAAAAAAAAAAAAAAAAAA=="
-ANSWER_S, EVENT_S = 60.0, 10.0
+ANSWER_S = EVENT_S = 60.0
 DEADLINE_S = 3.0  # of a query that four members get
 
 
@@ -44,11 +44,11 @@ def in_order(said: tuple[int, str]) -> tuple[int, list[list[str]]]:
         ("members", "-name=s1|g1", "-tag", "role=w.*"),
         ("members", "-role=db"),
         ("members", "-name=("),
-        ("query", "-timeout=1s", "who"),
-        ("query", "-timeout=1s", "-no-ack", "-tag", "role=db", "who"),
-        ("query", "-timeout=1s", "-node=g2", "-node=s1", "-relay-factor=1", "who"),
+        ("query", "-timeout=2s", "who"),
+        ("query", "-timeout=2s", "-no-ack", "-tag", "role=db", "who"),
+        ("query", "-timeout=2s", "-node=g2", "-node=s1", "-relay-factor=1", "who"),
         ("query", "_serf_x"),
-        ("query", "-timeout=1s", "-tag", "role=(", "who"),
+        ("query", "-timeout=2s", "-tag", "role=(", "who"),
         ("reachability", "-verbose"),
         ("keys", f"-install={KEY}"),
         ("keys", "-list"),
@@ -63,7 +63,7 @@ def in_order(said: tuple[int, str]) -> tuple[int, list[list[str]]]:
     ],
     ids=lambda words: " ".join(words)[:40],
 )
-def test_it_says_the_same_with_both_kinds(cluster, words):
+def test_the_output_is_the_same_with_both_kinds(cluster, words):
     assert in_order(serf(cluster.g1, *words)) == in_order(serf(cluster.s1, *words))
 
 

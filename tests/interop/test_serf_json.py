@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import random
 import subprocess
 import sys
 import threading
@@ -14,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from gossipd.daemon.main import EXIT_CONFIG, main
-from tests.support.processes import START_S, Agent, Lab, free_host
+from tests.support.processes import START_S, Agent, Lab, free_host, reserve_port
 from tests.support.require import ROOT, need_program
 
-PORT, RPC_PORT = random.Random().sample(range(20_000, 30_000), 2)  # below those that the system gives away
+PORT = reserve_port()
+RPC_PORT = reserve_port()
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 RUNS = "Serf agent running!"
 
@@ -107,8 +107,8 @@ class Outcomes:
                 argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
             )
         )
-        patience = threading.Timer(START_S, process.kill)
-        patience.start()
+        watchdog = threading.Timer(START_S, process.kill)
+        watchdog.start()
         said = ""
         try:
             assert process.stdout is not None
@@ -117,7 +117,7 @@ class Outcomes:
                 if until in line:
                     break
         finally:
-            patience.cancel()
+            watchdog.cancel()
             process.kill()
             process.wait()
         return said
@@ -284,14 +284,14 @@ TEXTS = [
 
 
 @pytest.mark.parametrize("values", SMALL, ids=lambda values: json.dumps(values).replace(str(PORT), "PORT")[:60])
-def test_gossipd_takes_the_values_that_serf_takes_and_no_others(outcomes, checked, values):
+def test_gossipd_accepts_exactly_the_values_that_serf_accepts(outcomes, checked, values):
     outcomes.file.write_text(json.dumps({**BASE, **values}))
     taken, said = checked(outcomes.file)
     assert (RUNS in outcomes.of_serf()) == taken, said
     assert taken or said.count("\n") == 1
 
 
-def test_only_gossipd_takes_a_byte_order_mark(outcomes, checked):
+def test_only_gossipd_accepts_a_byte_order_mark(outcomes, checked):
     outcomes.file.write_text("\ufeff" + json.dumps(BASE))
     assert checked(outcomes.file) == (True, "") and RUNS not in outcomes.of_serf() and RUNS in outcomes.of_the_alias()
 
@@ -303,7 +303,7 @@ def test_other_encodings_start_both_agents_but_not_gossipd(outcomes, checked):
 
 
 @pytest.mark.parametrize("text", TEXTS)
-def test_gossipd_takes_the_texts_that_serf_takes_and_no_others(outcomes, checked, text):
+def test_gossipd_accepts_exactly_the_json_texts_that_serf_accepts(outcomes, checked, text):
     first, second = outcomes.file, outcomes.file.with_name("x.json")
     second.write_text(text)
     taken, said = checked(second)

@@ -12,10 +12,6 @@ from gossipd.core.serf.snapshot import RestoredState
 from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_together
 from tests.support.serf import replay
 
-JOIN_S = 15.0
-FAIL_S = 45.0
-WRITTEN_S = 10.0
-
 
 def the_file(lab: Lab) -> Path:
     return lab.directory / "snapshot"
@@ -45,7 +41,7 @@ def until_written(lab: Lab, names: set[str], events: int) -> None:
         restored = remembered(lab)
         return set(restored.alive) == names and restored.event_clock >= events
 
-    wait_until(written, lambda: f"{names} and {events} events in the file, which has {remembered(lab)}", WRITTEN_S)
+    wait_until(written, lambda: f"{names} and {events} events in the file, which has {remembered(lab)}")
 
 
 def clocks(agent: Agent) -> dict[str, int]:
@@ -61,10 +57,10 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
     lab.gather(g, s, x)
     send_events(lab, s, 3)
     for kind in (as_gossipd if first is as_serf else as_serf, first):
-        wait_until(lambda x=x: clocks(x)["event_time"] >= 4, "x has heard the events", WRITTEN_S)
+        wait_until(lambda x=x: clocks(x)["event_time"] >= 4, "x has heard the events")
         before = clocks(x)
         x.signal(signal.SIGTERM)  # Serf writes what it holds back
-        x.wait_for_end(10.0)
+        x.wait_for_end()
         until_written(lab, {"g", "s", "x"}, 3)
         assert remembered(lab).warnings == []
         x = kind(lab, x.host)
@@ -79,14 +75,16 @@ def test_serf_skips_what_only_gossipd_writes(lab):
     """Failed members: gossipd remembers them in lines that Serf takes for comments."""
     g, s, x = lab.gossipd("g"), lab.serf("s"), as_gossipd(lab)
     lab.gather(g, s, x)
+    wait_until(lambda: set(remembered(lab).alive) == {"g", "s", "x"}, "all three are in the snapshot")
     s.kill()
-    wait_until(lambda: set(remembered(lab).failed) == {"s"}, "s is remembered as failed", FAIL_S)
+    wait_until(lambda: set(remembered(lab).failed) == {"s"}, "s is remembered as failed")
     x.kill()
     assert "\n# failed: s " in the_file(lab).read_text()
     x = as_serf(lab, x.host)
     x.start()
-    wait_until(lambda: x.statuses().get("g") == "alive", "x has found g", JOIN_S)
-    assert "previously known node: g" in x.log_text() and "previously known node: s" not in x.log_text()
+    wait_until(lambda: x.statuses().get("g") == "alive", "x has found g")
+    x.wait_for_log("previously known node: g")
+    assert "previously known node: s" not in x.log_text()
     assert "nrecognized" not in x.log_text()
 
 
@@ -97,13 +95,13 @@ def test_after_a_leave_neither_kind_rejoins_by_the_others_snapshot(lab):
         the_file(lab).unlink(missing_ok=True)
         x: Agent = writer(lab)
         x.start([g.gossip])
-        wait_until(lambda x=x: x.statuses().get("g") == "alive", "they meet", JOIN_S)
+        wait_until(lambda x=x: x.statuses().get("g") == "alive", "they meet")
         with x.client() as client:
             client.leave()
-        assert x.wait_for_end(10.0) == 0
+        assert x.wait_for_end() == 0
         assert remembered(lab).alive == {} and "\nleave\n" in the_file(lab).read_text()
         x = reader(lab, x.host)
         x.start()
-        wait_until(lambda: remembered(lab).alive.keys() == {"x"}, "it has begun anew", WRITTEN_S)
+        wait_until(lambda: remembered(lab).alive.keys() == {"x"}, "it has begun anew")
         assert x.statuses() == {"x": "alive"}
         x.kill()

@@ -32,13 +32,13 @@ def where(request, cluster) -> Where:
 
 def run(test, *args):  # type: ignore[no-untyped-def]
     async def in_time() -> None:
-        with trio.fail_after(30):
+        with trio.fail_after(60):
             await test(*args)
 
     trio.run(in_time, strict_exception_groups=True)
 
 
-def test_members_tags_statistics_and_what_is_refused(where):
+def test_members_tags_statistics_and_errors(where):
     async def main(agent, address):
         async with Client(address) as client:
             assert [member.name for member in await client.members(status="alive")] == ["g1", "s1"]

@@ -19,8 +19,8 @@ from tests.support.require import need, need_program
 
 UNPACKED = ROOT / ".venv/recipes"
 WHAT = "a recipe in packaging/render"
-SOON_S = 20.0
-RUN_S = 60.0
+SOON_S = 60.0
+RUN_S = 120.0
 USERS = {"root": 0, "haproxy": 901, "www-data": 902, "dnsmasq": 903, "munin": 904, "sshd": 905, "nobody": 65534}
 PATH = f"/run/bin:/usr/sbin:/usr/bin:/sbin:/bin:{UNPACKED}/ansible/bin"
 
@@ -64,7 +64,7 @@ case "$1 $2" in
     "try-reload-or-restart nginx") test -z "$pid" || kill -HUP "$pid" ;;
     "try-restart dnsmasq")
         test -n "$pid" || exit 0
-        kill "$pid" && timeout 10 tail -s 0.02 --pid "$pid" -f /dev/null && systemctl start dnsmasq ;;
+        kill "$pid" && timeout 60 tail -s 0.02 --pid "$pid" -f /dev/null && systemctl start dnsmasq ;;
     *) exit 1 ;;
 esac >>/run/services.log 2>&1"""
 

@@ -9,7 +9,8 @@ import pytest
 from tests.support.netns import Namespace, Network
 from tests.support.processes import Agent, Gossipd, Lab, wait_until, wait_until_together
 
-MOVED_S = 10.0  # 2 s on a quiet machine
+# A new address is known everywhere after 2 s. The deadline is below the 30 s between periodic push/pulls.
+MOVED_S = 25.0
 EVERYWHERE = "[::]"
 
 
@@ -44,9 +45,9 @@ def test_a_node_keeps_its_name_when_its_address_changes(lab: Lab) -> None:
         wait_until_known_at(agents, "ann", "10.47.0.101")
         wait_until(lambda: b"101" in snapshot.read_bytes(), "ann's snapshot has its new address", MOVED_S)
 
-        ann.kill()  # while it does not
-        net["a"].move("10.47.0.102")
-        ann.start()
+        with ann.quick_restart():  # while it is down
+            ann.kill()
+            net["a"].move("10.47.0.102")
         wait_until_known_at(agents, "ann", "10.47.0.102")
         wait_until(
             lambda: "10.47.0.102" in [member.host for _, event in watch.events for member in event.members],
@@ -54,10 +55,11 @@ def test_a_node_keeps_its_name_when_its_address_changes(lab: Lab) -> None:
             MOVED_S,
         )
         assert "member-failed ann" not in watch.told()
-        assert "EventMemberJoin: ann 10.47.0.102" in cal.log_text() and "EventMemberFailed" not in cal.log_text()
+        cal.wait_for_log("EventMemberJoin: ann 10.47.0.102")
+        assert "EventMemberFailed" not in cal.log_text()
 
 
-def test_machines_with_link_local_addresses_alone_are_a_cluster(lab: Lab) -> None:
+def test_machines_with_only_link_local_addresses_form_a_cluster(lab: Lab) -> None:
     """Also by TCP, where the addresses in the member list need the scope of our own."""
 
     def link_local(host: Namespace) -> str:

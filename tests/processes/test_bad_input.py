@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import socket
 import struct
-import time
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -17,8 +16,8 @@ from gossipd.core.wire.packet import wrap_compressed
 from tests.support.processes import GOSSIP_PORT, Lab, wait_until
 
 MB = 1 << 20
-SETTLE_S = 15.0
-ANSWER_S = 2.0  # for `members`, under attack, with two cores for everybody
+# The CPU time that the daemon may spend on the bad input before it replies to `members`.
+REPLY_CPU_S = 2.0
 STREAM_S = 2.0  # tcp_timeout of the daemons here
 GROWTH_BYTES = 64 * MB  # streams may hold 48 MB
 PEAK_BYTES = 128 * MB  # while streams are being read: 48 MB of them, and copies for a moment
@@ -35,11 +34,11 @@ class Target:
         self.gossip = self.agent.host, GOSSIP_PORT
         self.rss_bytes = self.agent.rss_bytes()
 
-    def answers(self) -> None:
-        """It does, and soon."""
-        started = time.monotonic()
+    def check_replies(self) -> None:
+        """Check that the daemon replies to a request without first working through the bad input."""
+        cpu_before_s = self.agent.cpu_s()
         assert self.agent.statuses() == {"target": "alive", "peer": "alive"}
-        assert time.monotonic() - started < ANSWER_S
+        assert self.agent.cpu_s() - cpu_before_s < REPLY_CPU_S
 
     def refused(self) -> dict[str, int]:
         return {reason: int(count) for reason, count in self.agent.stats()["gossipd"].items() if count.isdigit()}
@@ -50,14 +49,21 @@ def target(lab: Lab) -> Target:
     return Target(lab)
 
 
-def test_a_flood_of_datagrams_does_not_silence_it(target):
+def test_the_daemon_replies_during_a_flood_of_datagrams(target):
     data = bytes([HAS_CRC]) + bytes(1000)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        for _ in range(10):
+
+        def flood() -> int:
+            """Send a burst, and return how many datagrams the daemon has refused so far."""
             for _ in range(2000):
                 sock.sendto(data, target.gossip)
-            target.answers()
-    assert target.refused()["bad crc"] >= 2000
+            target.check_replies()
+            return target.refused().get("bad crc", 0)
+
+        for _ in range(10):
+            flood()
+        # The kernel drops most of a burst if the daemon gets no CPU time during it.
+        wait_until(lambda: flood() >= 2000, "the daemon has refused 2000 datagrams")
 
 
 def test_large_streams_that_never_end_share_a_bounded_memory(target):
@@ -73,8 +79,8 @@ def test_large_streams_that_never_end_share_a_bounded_memory(target):
                 with suppress(OSError):
                     sock.sendall(chunk)
             assert target.agent.rss_bytes() < target.rss_bytes + PEAK_BYTES
-            target.answers()
-    wait_until(lambda: target.agent.rss_bytes() < target.rss_bytes + GROWTH_BYTES, "the memory is free again", SETTLE_S)
+            target.check_replies()
+    wait_until(lambda: target.agent.rss_bytes() < target.rss_bytes + GROWTH_BYTES, "the memory is free again")
 
 
 def test_small_streams_that_expand_share_a_bounded_memory(target):
@@ -92,6 +98,6 @@ def test_small_streams_that_expand_share_a_bounded_memory(target):
             sock.bind((f"127.{number % 5}.0.9", 0))
             sock.connect(target.gossip)
             sock.sendall(bomb)
-        wait_until(all_are_refused, "all streams are over", SETTLE_S)
+        wait_until(all_are_refused, "all streams are over")
     assert max(peaks) < RSS_BYTES_MAX, f"{max(peaks) / MB:.0f} MB"
     assert target.refused()["stream displaced"] > 0

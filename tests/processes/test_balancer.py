@@ -19,7 +19,7 @@ from tests.support.require import ROUNDS
 from tests.support.transcripts import SERF
 
 MEMBERS = 5
-FLAP_S, SETTLED_S = 8.0, 60.0
+FLAP_S, SETTLED_S = 8.0, 120.0
 JOINED = r"""while read -r name addr role rest; do [ "$role" = web ] || continue
 sed -i "/^server $name /d" {file}; echo "server $name $addr" >>{file}; done"""
 GONE = """while read -r name rest; do sleep 0.02; sed -i "/^server $name /d" {file}; done"""
@@ -60,7 +60,7 @@ def change(rng: random.Random, webs: list[Agent], lb: Agent) -> None:
         web.launch([lb.gossip])
     else:
         web.signal(rng.choice((signal.SIGKILL, signal.SIGTERM)))
-        web.wait_for_end(20.0)
+        web.wait_for_end()
 
 
 @pytest.mark.parametrize("seed", range(2, 2 + ROUNDS))
@@ -88,7 +88,7 @@ def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kin
             time.sleep(rng.uniform(0.0, 0.4))
         if number:
             lb.signal(number)
-            lb.wait_for_end(10.0)
+            lb.wait_for_end()
             change(rng, webs, lb)  # it must hear of this, too
             lb.start()
 

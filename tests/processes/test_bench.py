@@ -12,10 +12,10 @@ from tests.support.processes import ROOT
 from tests.support.require import need_program
 
 
-def test_it_measures_every_row_for_serf_and_gossipd():
+def test_the_benchmark_measures_every_row_for_serf_and_gossipd():
     need_program("serf", "the benchmark")
     argv = [sys.executable, "-m", "tests.bench", "--rounds", "1", "--sizes", "2", "3", "--seconds", "0.5"]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=90.0)
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=300.0)
     assert done.returncode == 0, done.stderr
     for what, _ in ROWS.values():
         ((serf, gossipd, ratio),) = re.findall(

@@ -24,7 +24,8 @@ from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 SCRIPTS = {"bash": ["gossipctl"], "zsh": ["_gossipctl"], "fish": ["gossipctl.fish", "gossipd.fish"]}
 """Under the names by which each shell finds them."""
 TAB = "\t"
-TAB_WAIT_MAX_S = 4.0  # 1.5 s, and a slow machine
+# Completion gives up after 1.5 s. Without that limit it would wait for gossipctl's usual timeout of 10 s.
+TAB_WAIT_MAX_S = 8.0
 ODD = [
     "a b",
     "a;touch x",
@@ -78,7 +79,7 @@ def offered(shell: Shell, line: str) -> set[str]:
     return set(shell.words(line + ALL)[len(line.split()) :])
 
 
-def test_commands_options_and_values_are_offered_where_they_stand(shell):
+def test_commands_options_and_values_are_offered_by_position(shell):
     assert shell.words("gossipctl memb" + TAB) == ["gossipctl", "members"]
     assert offered(shell, "gossipctl ") == set(COMMANDS)
     assert offered(shell, "gossipctl keys ") == {"rotate", "list", "install", "use", "remove"}
@@ -102,14 +103,14 @@ def test_gossipds_flags_and_their_values_are_offered(shell, tmp_path):
     assert shell.words("gossipd --config=set" + TAB)[1:] == ["--config=set tings.toml"]
 
 
-def test_files_are_offered_where_files_are_meant(shell, tmp_path):
+def test_file_arguments_complete_to_files(shell, tmp_path):
     (tmp_path / "serf $(touch x).json").touch()
     assert shell.words("gossipctl migrate se" + TAB)[2:] == ["serf $(touch x).json"]
     assert shell.words("gossipctl --rpc-socket se" + TAB)[2:] == ["serf $(touch x).json"]
     assert not (tmp_path / "x").exists()
 
 
-def test_members_of_the_daemon_on_the_line_are_offered(shell, tmp_path):
+def test_members_come_from_the_daemon_that_the_line_names(shell, tmp_path):
     path = tmp_path / "other.sock"
     with a_daemon(path, FakeBackend([a_member("web-1", 1), a_member("db-1", 2)])):
         for where in (f"--rpc-socket {path}", f"--rpc-socket='{path}'"):
@@ -118,7 +119,7 @@ def test_members_of_the_daemon_on_the_line_are_offered(shell, tmp_path):
         assert shell.words(f"gossipctl query --rpc-socket {path} --node=w{TAB}")[-1] == "--node=web-1"
 
 
-def test_names_are_quoted_and_never_obeyed(shell, tmp_path):
+def test_member_names_are_quoted_and_never_executed(shell, tmp_path):
     members = [a_member(name, number) for number, name in enumerate([*ODD, *NOT_TO_BE_TYPED])]
     with a_daemon(tmp_path / "rpc.sock", FakeBackend(members)):
         assert offered(shell, "gossipctl rtt ") == set(ODD)
@@ -138,7 +139,7 @@ def test_names_are_quoted_and_never_obeyed(shell, tmp_path):
     assert not (tmp_path / "x").exists()
 
 
-def test_what_the_user_has_typed_is_not_obeyed_either(shell, tmp_path):
+def test_the_typed_line_is_never_executed(shell, tmp_path):
     shell.words(f"gossipctl --rpc-socket '$(touch x)`touch x`' rtt {TAB}")
     shell.words(f"gossipctl '--rpc-socket=$(touch x);touch x' rtt 'a;touch x;{TAB}'")
     assert not (tmp_path / "x").exists()
@@ -150,7 +151,7 @@ def test_without_a_daemon_nothing_is_offered_or_said(shell):
     assert b"gossipctl: " not in shell.shown and b"Traceback" not in shell.shown
 
 
-def test_a_daemon_that_hangs_holds_nobody_up(shell, tmp_path):
+def test_completion_gives_up_on_a_hung_daemon(shell, tmp_path):
     with socket.socket(socket.AF_UNIX) as mute:
         mute.bind(str(tmp_path / "rpc.sock"))
         mute.listen()
@@ -162,4 +163,4 @@ def test_a_daemon_that_hangs_holds_nobody_up(shell, tmp_path):
 
 def run_ctl(*words: str) -> str:
     argv = [sys.executable, "-I", str(ROOT / "packaging/bin/gossipctl"), *words]
-    return subprocess.run(argv, capture_output=True, text=True, timeout=20, check=True).stdout
+    return subprocess.run(argv, capture_output=True, text=True, timeout=60, check=True).stdout

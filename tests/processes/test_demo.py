@@ -21,7 +21,8 @@ from tests.demo import FIRST_CLUSTER
 from tests.support.picture import PICTURE
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, die_with_parent, free_host, wait_until
 
-HALF_A_MINUTE_S = 30.0
+# The deadline for a whole run, which takes 10 s on an idle machine.
+RUN_S = 120.0
 
 
 class Demo:
@@ -63,7 +64,7 @@ class Demo:
         return list(self._directory.iterdir()) == []
 
     def leaves_no_process(self) -> bool:
-        wait_until(lambda: not self.processes(), "nothing of the demo is left running", 5.0)
+        wait_until(lambda: not self.processes(), "nothing of the demo is left running")
         return True
 
 
@@ -82,14 +83,14 @@ def demo(directory: Path) -> Iterator[Demo]:
     demo.process.communicate()
 
 
-def test_it_shows_join_crash_return_and_leave_and_succeeds(directory):
+def test_the_demo_shows_join_crash_return_and_leave(directory):
     with ExitStack() as stack:
         for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):  # the usual address is taken
             sock = stack.enter_context(socket.socket(socket.AF_INET, kind))
             with suppress(OSError):
                 sock.bind(("127.0.0.1", GOSSIP_PORT))
         demo = Demo(directory)
-        output, errors = demo.process.communicate(timeout=HALF_A_MINUTE_S)
+        output, errors = demo.process.communicate(timeout=RUN_S)
     assert (demo.process.returncode, errors) == (0, "")
     shown = [
         "each of them lists all three",
@@ -136,31 +137,31 @@ def test_the_lines_for_a_first_cluster_work_and_are_in_the_readme(directory):
         text=True,
         capture_output=True,
         env={**os.environ, "XDG_RUNTIME_DIR": str(directory)},
-        timeout=HALF_A_MINUTE_S,
+        timeout=RUN_S,
     )
     assert re.findall(r"^(\w+) .* alive", done.stdout, re.M) == ["ana", "bea"], done.stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_it_says_so_by_its_exit_code_and_leaves_nothing_running(demo, number):
+def test_an_interrupted_demo_exits_with_130_and_leaves_nothing_running(demo, number):
     demo.read_until("cal listens")
-    wait_until(lambda: len(demo.processes()) >= 4, "all three run", 5.0)  # the last one may still be in exec
+    wait_until(lambda: len(demo.processes()) >= 4, "all three run")  # the last one may still be in exec
     demo.process.send_signal(number)
-    demo.process.communicate(timeout=10.0)
+    demo.process.communicate(timeout=RUN_S)
     assert demo.process.returncode == 130
     assert demo.leaves_nothing()
 
 
-def test_killed_it_leaves_nothing_running(demo):
+def test_a_killed_demo_leaves_nothing_running(demo):
     demo.read_until("cal listens")
     demo.process.kill()
     assert demo.leaves_no_process()
 
 
-def test_a_step_that_fails_makes_it_fail_with_the_reason_and_the_logs(demo):
+def test_a_failed_step_prints_the_reason_and_the_logs(demo):
     ana = int(demo.read_until("ana listens").split()[-1])
     os.kill(ana, signal.SIGKILL)
-    _, errors = demo.process.communicate(timeout=HALF_A_MINUTE_S)
+    _, errors = demo.process.communicate(timeout=RUN_S)
     assert demo.process.returncode == 1
     assert "the demo failed" in errors and "log of gossipd ana" in errors
     assert demo.leaves_nothing()

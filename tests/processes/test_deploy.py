@@ -11,17 +11,17 @@ import time
 
 import pytest
 
-from tests.support.processes import GOSSIPCTL, ROOT, TOGETHER_S, Gossipd, Lab, wait_until
+from tests.support.processes import GOSSIPCTL, ROOT, TOGETHER_S, Gossipd, Lab, wait_until, wait_until_together
+
+# The timeout of a query that must end early.
+LONG_QUERY_S = 30
 
 
 def cluster(lab: Lab, scripts: dict[str, str]) -> list[Gossipd]:
     """A member for each name, whose script for the query `deploy` this is; none for ""."""
     agents = []
     for name, script in scripts.items():
-        agent = lab.gossipd(
-            name,
-            settings={"network": {"profile": "local"}, "snapshot": {"path": str(lab.directory / f"{name}.snapshot")}},
-        )
+        agent = lab.gossipd(name, settings={"snapshot": {"path": str(lab.directory / f"{name}.snapshot")}})
         if script:
             with agent.config.open("a") as config:
                 config.write(f'[[handler]]\non = ["query:deploy"]\nrun = {json.dumps(script)}\n')
@@ -40,7 +40,7 @@ def fates(output: str) -> dict[str, str]:
     return found
 
 
-def test_it_shows_what_happened_on_each_machine(lab):
+def test_a_query_shows_the_result_of_each_member(lab):
     web1, *_, web4, _ = cluster(
         lab,
         {
@@ -54,7 +54,7 @@ def test_it_shows_what_happened_on_each_machine(lab):
     code, out, err = web1.ctl("query", "--timeout=4", "deploy", "v2")
     assert (code, err) == (4, "")
     assert "answer  web1  deployed v2\n" in out
-    assert re.search(r"^failed  web2  status 1 after 0\.\d s: cp: No space left on device$", out, re.M)
+    assert re.search(r"^failed  web2  status 1 after \d+\.\d s: cp: No space left on device$", out, re.M)
     assert fates(out) == {
         "acked": "db1, web1, web2, web3, web4",
         "answered": "web1",
@@ -64,7 +64,7 @@ def test_it_shows_what_happened_on_each_machine(lab):
         "no handler": "db1",
         "no ack": "",
     }
-    found = json.loads(web1.ctl("query", "-ojson", "--timeout=1", "deploy", "v2")[1])
+    found = json.loads(web1.ctl("query", "-ojson", "--timeout=4", "deploy", "v2")[1])
     assert [found[key] for key in ("answered", "done", "failed", "no_result", "no_handler", "silent")] == [
         ["web1"],
         ["web3"],
@@ -82,21 +82,21 @@ def test_it_shows_what_happened_on_each_machine(lab):
     )
     web4.kill()
     began = time.monotonic()
-    assert web1.ctl("query", "--node=db1", "deploi") == (
+    assert web1.ctl("query", f"--timeout={LONG_QUERY_S}", "--node=db1", "deploi") == (
         3,
         "ack     db1\n\nacked         1  db1\nanswered      0\nno handler    1  db1\nno ack        0\n",
         "gossipctl: no member has a handler for this query\n",
     )
-    assert time.monotonic() - began < 3.0
+    assert time.monotonic() - began < LONG_QUERY_S, "the query ends as soon as db1 has declined it"
 
 
-def test_a_success_that_takes_longer_than_a_query_is_a_success(lab):
+def test_a_script_may_outlast_the_default_query_timeout(lab):
     web1, _ = cluster(lab, {"web1": "sleep 5; echo slow but fine", "web2": "echo quick"})
     code, out, err = web1.ctl("query", "deploy")
     assert (code, err, fates(out)["answered"]) == (0, "", "web1, web2") and "answer  web1  slow but fine\n" in out
 
 
-def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_go_on(lab):
+def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_resume(lab):
     names = [f"web{number}" for number in range(1, 7)]
     broken = lab.directory / "broken"
     broken.touch()
@@ -105,7 +105,7 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_go_on(lab):
         {name: "cat" if name != "web3" else f"! test -e {broken} || {{ echo disk full; exit 1; }}" for name in names},
     )
     code, out, err = web1.ctl(f"--rpc-socket={web1.socket}", "query", "--batch", "1", "deploy", "it's v2")
-    assert code == 4 and "status 1 after 0.0 s: disk full" in out
+    assert code == 4 and re.search(r"status 1 after \d+\.\d s: disk full", out)
     assert fates(out) == {
         "acked": "web1, web2, web3",
         "answered": "web1, web2",
@@ -123,9 +123,10 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_go_on(lab):
 
 
 def test_serfs_members_are_unknown_and_stop_a_rolling_deploy(lab):
-    web1, _ = cluster(lab, {"web1": "echo 1", "web2": "echo 2"})
-    lab.serf("old").start([web1.gossip])
-    wait_until(lambda: len(web1.members()) == 3, "the agent joins", TOGETHER_S)
+    web1, web2 = cluster(lab, {"web1": "echo 1", "web2": "echo 2"})
+    old = lab.serf("old")
+    old.start([web1.gossip])
+    wait_until_together(web1, web2, old)
     code, out, err = web1.ctl("query", "deploy")
     assert (code, fates(out)["unknown"], fates(out)["answered"]) == (0, "old", "web1, web2")
     code, out, err = web1.ctl("query", "--batch=1", "deploy")
@@ -184,10 +185,11 @@ def test_a_member_without_the_handler_stops_a_deploy_only_if_the_handler_is_requ
     assert web1.ctl("query", "--require-handler", "--node=web3", "deploy")[0] == 0
 
 
-def test_a_member_that_reboots_is_missed_also_by_a_daemon_that_has_restarted_until_it_is_forgotten(lab):
+def test_a_member_that_left_stops_a_deploy_even_after_a_restart_until_it_is_forgotten(lab):
     web1, web2, _ = cluster(lab, dict.fromkeys(["web1", "web2", "web3"], "true"))
     web2.signal(signal.SIGINT)
     web2.wait_for_end(TOGETHER_S)
+    wait_until(lambda: web1.statuses()["web2"] == "left", "web1 sees the leave")
     for restart in False, True:
         if restart:
             web1.signal(signal.SIGTERM)
@@ -229,7 +231,7 @@ def test_filters_of_the_python_client_match_whole_values(lab, kind):
     with agents[0].client() as client:
         for expression, expected in ("web", ["web"]), ("web|db", ["db", "web"]), (r"\Qdb", ["db"]), ("", []):
             assert [member.name for member in client.members(tags={"role": expression})] == expected
-            query = client.query("x", tags={"role": expression}, timeout_s=1.0)
+            query = client.query("x", tags={"role": expression}, timeout_s=2.0)
             assert sorted({answer.node for answer in query}) == expected
         assert [member.name for member in client.members(name="web|db")] == ["db", "web"]
         assert len(client.members(tags={"role": "web|db"}, whole_values=False)) == 4

@@ -12,13 +12,13 @@ import pytest
 
 from gossipd.client.blocking import JoinFailed
 from tests.support.pages import commands_in, text_of
-from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until
+from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_together
 
 RESTART = "systemctl restart gossipd"
 CHANGES = ("gossipctl reload", RESTART)
 KEY = re.compile(r"[\w+/]{43}=")
 FINGERPRINT = re.compile(r"\b[0-9a-f]{16}\b")
-WITHIN_S = 15.0
+WITHIN_S = 60.0
 
 
 class Machine:
@@ -85,17 +85,18 @@ def follow(section: str, machines: list[Machine]) -> None:
                     )
 
 
-def test_the_page_shows_what_happens(lab):
+def test_the_commands_on_the_page_print_what_it_shows(lab):
     machines = [Machine(name, lab) for name in ("web1", "web2", "web3")]
-    stranger = lab.gossipd("stranger")
+    outsider = lab.gossipd("outsider")
     for machine in machines:
         machine.start()
     for machine in machines[1:]:
         machine.node.join(machines[0].node.gossip)
-    stranger.start()
+    wait_until_together(*(machine.node for machine in machines))
+    outsider.start()
     follow("From plain to encrypted", machines)
     follow("Change the key", machines)
     with pytest.raises(JoinFailed):
-        stranger.join(machines[0].node.gossip)
+        outsider.join(machines[0].node.gossip)
     follow("Back to plain", machines)
-    assert stranger.join(machines[0].node.gossip) == 1
+    assert outsider.join(machines[0].node.gossip) == 1

@@ -20,7 +20,7 @@ from tests.support.require import ROUNDS
 LIVES = 8 * ROUNDS
 UP_S = 0.5  # a daemon is up by then, mostly
 PAUSE_S = 0.1  # at most, between two signals
-END_S = 20.0
+END_S = 60.0
 SIGINT_BIT = 1 << signal.SIGINT - 1
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import resource
 import socket
 import sys
@@ -15,10 +16,10 @@ from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ping
 from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.secure import Keyring
-from tests.support.processes import GOSSIP_PORT, ROOT, Gossipd, Lab, wait_until, wait_until_together
+from tests.support.processes import GOSSIP_PORT, ROOT, WAIT_S, Gossipd, Lab, wait_until, wait_until_together
 
 KEY, NEW_KEY = bytes(range(32)), bytes(range(32, 64))
-WAIT_S = 15.0
+
 LAUNCHER = """#!{python}
 import os, sys
 sys.path.insert(0, {root!r})
@@ -35,12 +36,28 @@ sys.argv[:3] = ["gossipd"]
 from gossipd.__main__ import main
 sys.exit(main())
 """
+# This launcher delays the imports that the daemon does in threads until the file `flag` exists.
+GATED_LAUNCHER = """#!{python}
+import importlib, os, sys, threading, time
+sys.path.insert(0, {root!r})
+
+def import_later(name, package=None, import_now=importlib.import_module):
+    while threading.current_thread() is not threading.main_thread() and not os.path.exists({flag!r}):
+        time.sleep(0.02)
+    return import_now(name, package)
+
+importlib.import_module = import_later
+sys.argv[:3] = ["gossipd"]
+from gossipd.__main__ import main
+sys.exit(main())
+"""
 
 
-def a_launcher(lab: Lab) -> tuple[str, Path]:
-    """An interpreter for `gossipd`, and the file from whose existence on it imports nothing."""
-    flag, launcher = lab.directory / "gone", lab.directory / "python"
-    launcher.write_text(LAUNCHER.format(python=sys.executable, root=str(ROOT), flag=str(flag)))
+def a_launcher(lab: Lab, template: str) -> tuple[str, Path]:
+    """Write a launcher to use as the daemon's interpreter. Return its path, and the path of its flag file."""
+    flag = lab.directory / "flag"
+    launcher = lab.directory / "python"
+    launcher.write_text(template.format(python=sys.executable, root=str(ROOT), flag=str(flag)))
     launcher.chmod(0o755)
     return str(launcher), flag
 
@@ -66,8 +83,10 @@ def use_everything(ann: Gossipd, bea: Gossipd, script_output: Path) -> None:
     wait_until(lambda: bea.members()["ann"].tags.get("role") == "web", "the new tag is known", WAIT_S)
 
 
-def test_a_daemon_whose_files_are_gone_does_everything_that_it_did_before(lab):
-    python, gone = a_launcher(lab)
+def test_a_daemon_keeps_working_after_its_program_files_are_removed(lab):
+    python, gone = a_launcher(lab, LAUNCHER)
+    # Multicast DNS would find the daemons of another test run that used the same name.
+    discovery = {"cluster": f"late{os.getpid()}"}
     output = lab.directory / "handled"
     keyring = lab.directory / "keyring"
     keyring.write_text(f'["{b64encode(KEY).decode()}"]')
@@ -79,12 +98,12 @@ def test_a_daemon_whose_files_are_gone_does_everything_that_it_did_before(lab):
             "encryption": {"keyring_file": str(keyring)},
             "node": {"tags_file": str(lab.directory / "tags")},
             "snapshot": {"path": str(lab.directory / "snapshot")},
-            "discovery": {"cluster": "late"},
+            "discovery": discovery,
             "rpc": {"auth_key": "secret"},
         },
     )
     ann.config.write_text(ann.config.read_text() + f'[[handler]]\non = ["user:deploy"]\nrun = "touch {output}"\n')
-    bea = lab.gossipd("bea", key=b64encode(KEY).decode(), settings={"discovery": {"cluster": "late"}})
+    bea = lab.gossipd("bea", key=b64encode(KEY).decode(), settings={"discovery": discovery})
     ann.start()
     wait_until(lambda: "modules loaded" in ann.log_text(), "all is loaded", WAIT_S)
     gone.touch()
@@ -101,13 +120,16 @@ def test_a_daemon_whose_files_are_gone_does_everything_that_it_did_before(lab):
     assert "imported late" not in ann.log_text()
 
 
-def test_a_moment_without_file_descriptors_harms_nobody(lab):
+def test_a_daemon_recovers_from_running_out_of_file_descriptors(lab):
     output = lab.directory / "handled"
-    ann, bea = lab.gossipd("ann", key=b64encode(KEY).decode()), lab.gossipd("bea", key=b64encode(KEY).decode())
+    python, may_import = a_launcher(lab, GATED_LAUNCHER)
+    ann = lab.gossipd("ann", key=b64encode(KEY).decode(), python=python)
+    bea = lab.gossipd("bea", key=b64encode(KEY).decode())
     ann.config.write_text(f'[[handler]]\non = ["user:deploy"]\nrun = "touch {output}"\n')
     ann.start()
     usual = resource.prlimit(ann.pid, resource.RLIMIT_NOFILE)
     resource.prlimit(ann.pid, resource.RLIMIT_NOFILE, (3, usual[1]))
+    may_import.touch()
     wait_until(lambda: "cannot load a module" in ann.log_text(), "modules cannot be loaded", WAIT_S)
     assert ann.running, ann.log_tail()
     resource.prlimit(ann.pid, resource.RLIMIT_NOFILE, usual)

@@ -14,13 +14,18 @@ from tests.support.machines import Machines
 from tests.support.manual import MAN
 from tests.support.processes import Agent, Lab, Watch, wait_until, wait_until_together
 
-WHOLE_S = 10.0  # until a cluster is whole again: 1 to 5 s on an idle machine
-LEAVE_S = 10.0
+# The deadline for a cluster to be whole again, which takes 1 to 5 s. It is below the 30 s after which a periodic
+# push/pull or reconnect would repair the cluster anyway.
+WHOLE_S = 20.0
+LEAVE_S = 60.0
 CRASH_S = 15.0
-POWER_CUT_S = 25.0  # until nobody doubts that a silent machine is gone; Serf's agents take longest
-QUIET_S = 1.5  # longer than a member event is held back by others
+# The deadline for all members to declare a silent machine failed. Serf's agents take longest.
+POWER_CUT_S = 60.0
+# How long to watch for something that must not happen. A busy machine cannot make such a check fail.
+OBSERVE_S = 1.5
 MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
-FAST = {"swim": {"probe_interval": "200ms", "probe_timeout": "100ms", "suspicion_mult": 2}}
+# Probes are more frequent than by default, but a suspect still has 3 s to refute, so a starved process stays alive.
+FAST = {"swim": {"probe_interval": "500ms", "probe_timeout": "250ms", "suspicion_mult": 6}}
 
 
 # --- the table in gossipd(8), row by row ---
@@ -45,8 +50,13 @@ class Cluster(Machines):
                 self.victim.start()
             self.victim.join(self.agents[0].gossip)
             self.wait_until_whole(WHOLE_S)
-            time.sleep(QUIET_S)
+            self.catch_up()
         self.watches = {watch: len(watch.told()) for watch in self.watches}
+
+    def catch_up(self) -> None:
+        """Wait until both watches have the events that their agents are holding back."""
+        for watch in self.watches:
+            watch.catch_up(self.lab.agents["g2"])
 
     def expect(self, *told: str, within_s: float) -> None:
         """Both get these events about g4, and no other ones about it."""
@@ -69,8 +79,8 @@ def whole_cluster() -> Iterator[Cluster]:
         cluster = Cluster(lab, "g1", "g2", "g3", "g4", "s1", settings=FAST)
         cluster.gather()
         cluster.victim = lab.agents["g4"]
-        time.sleep(QUIET_S)
         cluster.watches = {lab.agents[name].watch(*MEMBER_EVENTS): 0 for name in ("g1", "s1")}
+        cluster.catch_up()
         yield cluster
 
 
@@ -80,23 +90,29 @@ def cluster(whole_cluster: Cluster) -> Cluster:
     return whole_cluster
 
 
-def test_restart_is_nothing_to_others(lab):
+def test_a_restart_causes_no_event(lab):
     """Row "restart"."""
     watch, victim, machines = watched(lab)
     victim.signal(signal.SIGTERM)
     victim.wait_for_end(LEAVE_S)
     victim.start()
     machines.wait_until_whole(WHOLE_S)
-    time.sleep(QUIET_S)
+    watch.catch_up(machines.agents[1])
     assert watch.told() == []
 
 
 def watched(lab: Lab) -> tuple[Watch, Agent, Machines]:
-    """Three nodes: the events of one, and another one, whose start may take long on a busy machine."""
+    """Start three nodes, and return a watch on g1 that is past their joins, g3, and the machines.
+
+    The settings give g3 a minute to restart, as that can be slow on a busy machine.
+    """
     machines = Machines(lab, "g1", "g2", "g3", settings={"swim": {"suspicion_mult": 100, "refusal_grace": "1m"}})
     machines.gather()
-    time.sleep(QUIET_S)
-    return machines.agents[0].watch(*MEMBER_EVENTS), machines.agents[2], machines
+    observer, bystander, victim = machines.agents
+    watch = observer.watch(*MEMBER_EVENTS)
+    watch.catch_up(bystander)
+    watch.events.clear()
+    return watch, victim, machines
 
 
 def test_stop_is_a_leave_and_start_a_join(cluster):
@@ -108,20 +124,20 @@ def test_stop_is_a_leave_and_start_a_join(cluster):
     cluster.expect("member-leave", "member-join", within_s=WHOLE_S)
 
 
-def test_leave_is_for_good(cluster):
+def test_a_member_that_left_does_not_rejoin_by_itself(cluster):
     """Row "gossipctl leave"."""
     with cluster.victim.client() as client:
         client.leave()
     cluster.expect("member-leave", within_s=LEAVE_S)
     assert cluster.victim.wait_for_end(LEAVE_S) == 0
     cluster.victim.start()
-    time.sleep(QUIET_S)
+    time.sleep(OBSERVE_S)
     assert cluster.victim.statuses() == {"g4": "alive"}
     cluster.victim.join(cluster.agents[0].gossip)
     cluster.expect("member-leave", "member-join", within_s=WHOLE_S)
 
 
-def test_crash_is_a_failure_after_seconds(cluster):
+def test_a_crash_is_reported_as_a_failure(cluster):
     """Row "crash"."""
     cluster.victim.kill()
     cluster.expect("member-failed", within_s=CRASH_S)
@@ -129,7 +145,7 @@ def test_crash_is_a_failure_after_seconds(cluster):
     cluster.expect("member-failed", "member-join", within_s=WHOLE_S)
 
 
-def test_power_cut_is_a_failure_after_more_seconds(cluster):
+def test_a_power_cut_is_reported_as_a_failure(cluster):
     """Row "power cut": no host responds that the port is closed."""
     cluster.unplug("g4")
     cluster.victim.kill()
@@ -175,17 +191,18 @@ def test_new_address_is_no_failure(lab):
 # --- outages after which clusters were not whole: see also test_address.py ---
 
 
-def test_seeds_are_found_when_the_network_is_there_later_than_the_daemons(lab):
+def test_seeds_are_joined_when_the_network_comes_up_late(lab):
     names = "g1", "g2", "s1"
     machines = Machines(lab, *names, seeds=names)
     machines.unplug()
     lab.start(*machines.agents)
+    # Let the first attempts to join fail.
     time.sleep(2.0)
     machines.plug()
     machines.wait_until_whole(WHOLE_S)
 
 
-def test_a_daemon_that_binds_all_addresses_now_is_no_namesake_of_itself(lab):
+def test_changing_the_bind_address_to_the_wildcard_is_no_name_conflict(lab):
     machines = Machines(lab, "g1", "g2", "s1")
     g2 = lab.agents["g2"]
     g2.options = ["--bind", g2.host]
@@ -194,5 +211,5 @@ def test_a_daemon_that_binds_all_addresses_now_is_no_namesake_of_itself(lab):
     g2.options = ["--bind", "0.0.0.0"]
     g2.start()
     machines.wait_until_whole(WHOLE_S)
-    time.sleep(QUIET_S)
+    time.sleep(OBSERVE_S)
     assert "conflict" not in g2.log_text() + machines.agents[0].log_text()

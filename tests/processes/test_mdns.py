@@ -21,7 +21,7 @@ def test_gossipd_and_serf_find_each_other_without_a_seed(lab, options):
 
 
 @pytest.mark.parametrize("finder", ["gossipd", "serf"])
-def test_each_finds_the_other_by_itself(lab, finder):
+def test_discovery_works_in_each_direction_alone(lab, finder):
     """Only one of them can dial, and gossipd hears and speaks mDNS by IPv4. Hosts have both families: without either,
     Serf's agent gives up asking."""
     need_iptables("discovery in one direction")
@@ -35,15 +35,18 @@ def test_each_finds_the_other_by_itself(lab, finder):
         if agent is ours:
             wait_until(lambda: discovered(ours)["links"], "it listens", FIND_S)
     wait_until_together(ours, theirs)
-    told = "joined a discovered node" in ours.log_text(), "agent.mdns: Joined" in theirs.log_text()
-    assert told[0 if finder == "gossipd" else 1]
+    if finder == "gossipd":
+        ours.wait_for_log("joined a discovered node")
+    else:
+        theirs.wait_for_log("agent.mdns: Joined")
 
 
-def test_gossipctl_discover_shows_who_is_heard_and_where(lab):
+def test_gossipctl_discover_lists_nodes_with_their_interfaces(lab):
     net = Bridge(lab, "abc")
     g1, g2, s1 = agents = net.gossipd("g1", "a"), net.gossipd("g2", "b"), net.serf("s1", "c")
     lab.start(*agents)
     wait_until_together(*agents)
+    wait_until(lambda: seen(g1).keys() >= {"g2", "s1"}, "g1 has heard both", FIND_S)
     assert {name: (one["address"], one["interfaces"], one["status"]) for name, one in seen(g1).items()} == {
         "g2": ("10.47.0.2:7946", ["eth0"], "member"),
         "s1": ("10.47.0.3:7946", ["eth0"], "member"),
@@ -51,14 +54,14 @@ def test_gossipctl_discover_shows_who_is_heard_and_where(lab):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_who_ends_says_goodbye_whether_it_leaves_or_not(lab, number):
+def test_a_daemon_sends_an_mdns_goodbye_on_both_leave_and_stop(lab, number):
     net = Bridge(lab, "ab")
     g1, g2 = net.gossipd("g1", "a"), net.gossipd("g2", "b")
     lab.start(g1, g2)
     wait_until_together(g1, g2)
-    assert list(seen(g1)) == ["g2"]
+    wait_until(lambda: list(seen(g1)) == ["g2"], "g1 has heard g2", FIND_S)
     g2.signal(number)
-    g2.wait_for_end(10.0)
+    g2.wait_for_end()
     wait_until(lambda: not seen(g1, "--wait", "0"), "the goodbye is heard", FIND_S)
 
 
@@ -105,7 +108,7 @@ def test_each_socket_receives_from_its_own_link_whatever_port_a_packet_comes_fro
                     sender.sendto(place.link.interface.encode(), group_of(place))
     for interface, sock in received.items():
         with sock:
-            sock.settimeout(5.0)
+            sock.settimeout(FIND_S)
             assert [sock.recv(100) for _ in range(20)] == [interface.encode()] * 20
 
 

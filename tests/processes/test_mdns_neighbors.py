@@ -92,7 +92,7 @@ def sharers(net: Bridge, at: str) -> set[str]:
 
 @pytest.mark.parametrize("first", ["neighbor", "gossipd"])
 @pytest.mark.parametrize("program", [avahi, resolved])
-def test_it_and_gossipd_on_the_same_host_do_not_disturb_each_other(lab, program, first):
+def test_gossipd_shares_the_mdns_port_with_another_responder(lab, program, first):
     def it_answers(v6: bool = False) -> bool:
         found = ask(net, "b", Question(NAME, AAAA if v6 else A), v6)
         return bool(found) and all(record.name == NAME for record in found)
@@ -109,7 +109,7 @@ def test_it_and_gossipd_on_the_same_host_do_not_disturb_each_other(lab, program,
         g2.start()
         wait_until_together(g1, g2)
         assert len(sharers(net, "a")) == 2
-        assert list(seen(g1)) == ["g2"] and list(seen(g2)) == ["g1"]
+        wait_until(lambda: list(seen(g1)) == ["g2"] and list(seen(g2)) == ["g1"], "they have heard each other", FIND_S)
         wait_until(it_answers, "it still answers", FIND_S)
         wait_until(lambda: it_answers(v6=True), "and by IPv6", FIND_S)
         for v6 in (False, True):

@@ -62,7 +62,7 @@ def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
         assert done.stdout == "OK: 1 member, all is well | members=1 failed=0;0;2 troubles=0;0\n"
 
 
-def test_prometheus_takes_the_numbers_and_the_rules(plug_in, tmp_path):
+def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     promtool("check", "metrics", text=plug_in("/usr/bin/gossipctl", "metrics").stdout)
     (tmp_path / "rules").write_text(FILES[RULES])
     assert "SUCCESS: 6 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
@@ -93,7 +93,7 @@ def test_prometheus_takes_the_numbers_and_the_rules(plug_in, tmp_path):
         ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
     ],
 )
-def test_each_alert_is_for_its_trouble_alone(series, alerts, tmp_path):
+def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
     (tmp_path / "rules").write_text(FILES[RULES])
     names = re.findall(r"alert: (\w+)", FILES[RULES])
     assert set(alerts) <= set(names)

@@ -19,7 +19,7 @@ SETTINGS = {"swim": {"refusal_grace": 0}, "serf": {"coalesce_period": 0}}
 UDP = ("-p", "udp", "--dport", "7946", "-j", "REJECT", "--reject-with", "icmp-port-unreachable")
 TCP = ("-p", "tcp", "--dport", "7946", "-j", "REJECT", "--reject-with", "tcp-reset")
 REJECTED = 6  # packets; the verdict would come with the first
-SETTLE_S, FAIL_S, OBSERVE_S = 15.0, 6.0, 40.0
+
 SEEN_BY_ALL = {"one": "alive", "two": "failed", "three": "alive", "four": "alive"}
 
 
@@ -32,7 +32,7 @@ def net(lab) -> Network:
 
 
 @pytest.mark.parametrize("place", ["at the one that asks", "at the one that is asked"])
-def test_what_one_hosts_firewall_rejects_is_not_declared_failed(lab, net, place):
+def test_a_member_that_only_one_host_sees_refused_stays_alive(lab, net, place):
     """The victim's own firewall answers exactly as a host without the process would, but only to one of us."""
     watches = [agent.watch("member-failed") for agent in lab.agents.values()]
     if place == "at the one that asks":
@@ -46,14 +46,14 @@ def test_what_one_hosts_firewall_rejects_is_not_declared_failed(lab, net, place)
         (count,) = re.findall(r"-p udp .*-c (\d+)", firewall.run("iptables", "-vS", rule[0]))
         return int(count)
 
-    wait_until(lambda: rejected() >= REJECTED, "one cannot reach two", OBSERVE_S)
+    wait_until(lambda: rejected() >= REJECTED, "one cannot reach two")
     assert [watch.told() for watch in watches] == [[], [], [], []]
     for agent in lab.agents.values():
-        wait_until(lambda agent=agent: set(agent.states().values()) == {"alive"}, f"{agent} suspects nobody", SETTLE_S)
+        wait_until(lambda agent=agent: set(agent.states().values()) == {"alive"}, f"{agent} suspects nobody")
 
 
 @pytest.mark.parametrize("crash", [False, True], ids=["rejected for all", "killed"])
-def test_what_all_others_see_refused_is_a_crash(lab, net, crash):
+def test_a_member_that_all_hosts_see_refused_has_crashed(lab, net, crash):
     """The same rule for everybody: so the test above does not pass for want of evidence."""
     one, two, *others = lab.agents.values()
     if crash:
@@ -61,5 +61,5 @@ def test_what_all_others_see_refused_is_a_crash(lab, net, crash):
     else:
         for protocol in (TCP, UDP):
             net["two"].run("iptables", "-A", "INPUT", "-i", "eth0", *protocol)
-    wait_until_all_see([one, *others], SEEN_BY_ALL, FAIL_S)
+    wait_until_all_see([one, *others], SEEN_BY_ALL)
     assert "port refused, seen by" in (one.members()["two"].reason or "")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import random
 import re
 import signal
 from collections.abc import Iterator
@@ -11,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import wait_until
+from tests.support.processes import reserve_port, wait_until
 from tests.support.transcripts import (
     END_S,
     Outcome,
@@ -88,7 +87,8 @@ OUTPUT = re.compile(
 WARNING = re.compile("==> (Deprecation warning|Warning|Using interface)")
 ERROR = "==> ERROR"
 NAMES = [name for name in all_names() if name.startswith("agent-") and name not in ELSEWHERE]
-PORT = random.randint(10_000, 20_000)  # of all interfaces; below those that the system gives away
+# For the agents that cannot bind one of the stage's addresses.
+PORT = reserve_port()
 
 
 @pytest.fixture
@@ -176,7 +176,7 @@ def rewrite(stage: Stage, step: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_an_agent_says_what_was_recorded(name, stage):
+def test_an_agent_prints_what_serf_printed(name, stage):
     transcript = read_transcript(name)
     agent = stage.agent(agent_argv(stage, transcript))
     try:

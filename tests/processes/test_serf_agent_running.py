@@ -78,7 +78,7 @@ def test_an_agent_without_handlers_gets_some_by_a_reload(stage, start):
     hang_up(agent)
     with client(stage) as asking:
         wait_until(lambda: asking.stats()["event_handlers"], "handlers are there", END_S)
-        answers = [answer.payload for answer in asking.query("who", ack=False, timeout_s=5.0)]
+        answers = [answer.payload for answer in asking.query("who", ack=False, timeout_s=10.0)]
     assert answers == [b"hello\n"]
 
 
@@ -91,17 +91,18 @@ def test_an_agent_that_other_hosts_can_ask_without_a_key_starts_and_warns(tmp_pa
     try:
         wait_until(lambda: "EventMemberJoin: open" in log.read_text(), log.read_text, END_S)
         assert host.run(*words, "members").startswith("open ")
-        assert f"[WARN] agent: -rpc-addr: {OPEN_RPC}" in log.read_text()
+        wait_until(lambda: f"[WARN] agent: -rpc-addr: {OPEN_RPC}" in log.read_text(), log.read_text, END_S)
     finally:
         agent.kill()
         agent.wait()
         host.close()
 
 
-def test_a_start_join_is_told_before_the_log_begins(stage, start):
+def test_the_initial_join_is_printed_before_the_log_begins(stage, start):
     start()
     agent = start(f"-join={stage.hosts[ALPHA]}", host=BETA)
     agent.wait_for("EventMemberJoin: at-192.0.2.11")
+    agent.wait_for("agent: joined: ")
     lines = agent.stdout.splitlines()
     at = lines.index("==> Joining cluster...(replay: false)")
     assert lines[at + 1 : at + 4] == [
@@ -112,7 +113,7 @@ def test_a_start_join_is_told_before_the_log_begins(stage, start):
     assert any(line.endswith("[INFO] agent: joined: 1 nodes") for line in lines[at + 4 :])
 
 
-def test_two_agents_of_one_name_the_loser_ends_with_0(stage, start):
+def test_the_loser_of_a_name_conflict_exits_with_0(stage, start):
     """Those who knew the first one vote for it."""
     start("-node=same")
     start("-node=other", f"-join={stage.hosts[ALPHA]}", host=BETA)
@@ -122,7 +123,7 @@ def test_two_agents_of_one_name_the_loser_ends_with_0(stage, start):
     assert late.end().code == 0
 
 
-def test_what_scripts_write_is_in_the_log_at_level_debug_and_a_failure_at_any(stage, start):
+def test_script_output_is_logged_at_debug_level_and_failures_as_errors(stage, start):
     agent = start(
         "-log-level=debug", "-event-handler=user=echo no such disk >&2; exit 3", "-event-handler=user=kill -9 $$"
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import select
 import signal
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,7 +13,8 @@ from threading import Thread
 
 import pytest
 
-from tests.support.processes import wait_until
+from gossipd.client.blocking import Client
+from tests.support.processes import RPC_PORT, wait_until
 from tests.support.transcripts import (
     END_S,
     Outcome,
@@ -150,7 +151,8 @@ def cluster(
     directory: Path, hosts: list[str], *flags: str, tags: bool = True
 ) -> Iterator[tuple[Stage, dict[str, RunningAgent]]]:
     """Agents at these addresses, all of them joined."""
-    stage = Stage(directory, words={"no-such-host.invalid": "no..such.host"})  # needs no name server
+    # The invalid name fails without a name server, and the longer timeout lets a busy machine run the handlers.
+    stage = Stage(directory, words={"no-such-host.invalid": "no..such.host", "-timeout=1s": "-timeout=3s"})
     script = directory / "answer.sh"
     script.write_text(ANSWERS)
     script.chmod(0o755)
@@ -162,24 +164,24 @@ def cluster(
             argv += [f"-event-handler={handler}" for handler in HANDLERS.get(host, ())]
             argv += [f"-retry-join={hosts[0]}", "-retry-interval=1s"] if host != hosts[0] else []
             agents[host] = stage.agent([stage.here(word) for word in argv])
-        wait_until(lambda: count(stage, "alive") == len(hosts), "all are members", END_S)
+        for host in hosts:
+            wait_until(lambda host=host: count(stage, "alive", host) == len(hosts), f"{NAMES[host]} lists all", END_S)
         yield stage, agents
     finally:
         for agent in agents.values():
             agent.kill()
 
 
-def members(stage: Stage) -> list[str]:
-    return lines_of(stage.run(Transcript("", {}, ["members"], 0, "", "")).stdout)
-
-
-def count(stage: Stage, status: str) -> int:
-    return sum(f" {status}" in line for line in members(stage))
+def count(stage: Stage, status: str, host: str = ALPHA) -> int:
+    """Return how many members the agent at `host` lists with this status."""
+    listing = stage.run(Transcript("", {}, ["members", f"-rpc-addr={host}:{RPC_PORT}"], 0, "", "")).stdout
+    return len([line for line in lines_of(listing) if f" {status}" in line])
 
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     with cluster(tmp_path_factory.mktemp("three"), [ALPHA, BETA, GAMMA]) as (stage, _):
+        wait_until(lambda: stage.run(read_transcript("rtt-two")).code == 0, "alpha has probed both", END_S)
         yield stage
 
 
@@ -187,12 +189,12 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
 
 
 @pytest.mark.parametrize("name", WITHOUT_AGENT)
-def test_what_needs_no_agent(name, tmp_path):
+def test_transcripts_without_an_agent(name, tmp_path):
     replay(Stage(tmp_path), name)
 
 
 @pytest.mark.parametrize("name", VERSIONS)
-def test_the_version_is_asked_for_anywhere(name, tmp_path):
+def test_the_version_flag_works_in_any_position(name, tmp_path):
     """The first line is our own, of course."""
     outcome = Stage(tmp_path).run(read_transcript(name))
     first, second = outcome.stdout.splitlines()
@@ -210,7 +212,7 @@ def test_a_new_key_has_32_bytes(tmp_path):
 
 
 @pytest.mark.parametrize("name", QUESTIONS)
-def test_what_three_members_answer(three, name):
+def test_transcripts_with_three_members(three, name):
     replay(three, name)
     if name.startswith("tags-"):
         three.run(Transcript("", {}, ["tags", "-set", "role=web", "-delete", "a", "-delete", "b"], 0, "", ""))
@@ -261,7 +263,7 @@ def test_keys_step_by_step(tmp_path):
         assert "\tencrypted = true\n" in stage.run(read_transcript("info-encrypted")).stdout
 
 
-def test_who_has_the_agents_key_may_ask(tmp_path):
+def test_transcripts_with_rpc_authentication(tmp_path):
     stage = Stage(tmp_path)
     (tmp_path / "auth.json").write_text('{"rpc_auth": "s3cret"}')
     agent = stage.agent(
@@ -275,7 +277,7 @@ def test_who_has_the_agents_key_may_ask(tmp_path):
         agent.kill()
 
 
-def test_an_agent_alone(tmp_path):
+def test_transcripts_with_one_member(tmp_path):
     with cluster(tmp_path, [ALPHA], tags=False) as (stage, _):
         for name in ALONE:
             replay(stage, name)
@@ -331,14 +333,14 @@ def test_monitor_shows_log_and_events(tmp_path):
             ["tags", beta, "-set", "x=1", "-delete", "role"],
         ):
             assert stage.popen(words).wait(END_S) == 0
-        wait_until(lambda: any("event: member-update" in line for line in shown), "the update", END_S)
-        time.sleep(0.2)
+        expected = monitor_lines(read_transcript("monitor").stdout)
+        wait_until(lambda: len(monitor_lines("".join(shown))) >= len(expected), lambda: "".join(shown), END_S)
         monitor.send_signal(signal.SIGINT)
         assert monitor.wait(END_S) == 0
         reader.join(END_S)
         host = ", ".join(hex(int(part)) for part in stage.hosts[BETA].split("."))
         text = stage.recorded("".join(shown)).replace(host, "0xc0, 0x0, 0x2, 0xc")
-    assert monitor_lines(text) == monitor_lines(read_transcript("monitor").stdout)
+    assert monitor_lines(text) == expected
 
 
 def monitor_lines(text: str) -> list[str]:
@@ -355,13 +357,17 @@ def monitor_lines(text: str) -> list[str]:
 def test_monitor_says_when_the_agent_is_gone(tmp_path):
     with cluster(tmp_path, [ALPHA]) as (stage, agents):
         transcript = read_transcript("monitor-remote-ended")
+        monitor = stage.popen(transcript.argv, {"SERF_RPC_ADDR": stage.rpc})
 
-        def kill() -> None:
-            time.sleep(2.0)  # for its requests
-            agents[ALPHA].process.kill()
+        def shows_an_event() -> bool:
+            with Client(stage.rpc, timeout_s=END_S) as client:
+                client.send_event("probe", coalesce=False)
+            readable, _, _ = select.select([monitor.stdout], [], [], 0.2)
+            return bool(readable)
 
-        killer = Thread(target=kill)
-        killer.start()
-        outcome = stage.run(transcript)
-        killer.join()
-    assert (outcome.stdout, outcome.stderr, outcome.code) == (transcript.stdout, "", 1)
+        # At this log level, an event is the only sign that the monitor has connected.
+        wait_until(shows_an_event, "the monitor has connected", END_S)
+        agents[ALPHA].kill()
+        stdout, stderr = monitor.communicate(timeout=END_S)
+    without_events = re.sub(r"Event Info:\n(\t.*\n)+", "", stdout)
+    assert (without_events, stderr, monitor.returncode) == (transcript.stdout, "", 1)

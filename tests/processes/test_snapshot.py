@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +12,10 @@ from tests.support.disks import small_disk
 from tests.support.processes import Gossipd, Lab, wait_until, wait_until_together
 from tests.support.serf import replay
 
-FAIL_S, WRITTEN_S = 45.0, 5.0
-HUGE_START_S = 10.0  # 2 s on an idle machine: 200 MB
+# The CPU time that a start with a snapshot of 200 MB may take. It usually takes 2 s.
+HUGE_START_CPU_S = 10.0
+# The deadline for that start, and for replacing the file, on a busy machine.
+HUGE_WAIT_S = 180.0
 HUGE_MEMORY_KB = 100_000
 
 
@@ -22,20 +23,20 @@ def a_gossipd(lab: Lab, name: str, path: Path, **settings: Any) -> Gossipd:
     return lab.gossipd(name, settings={"snapshot": {"path": str(path), **settings}})
 
 
-def test_a_huge_snapshot_is_no_long_wait_and_soon_a_short_one_which_still_has_one_owner(lab):
+def test_a_huge_snapshot_is_read_cheaply_then_compacted_and_stays_locked(lab):
     path = lab.directory / "snapshot"
     with path.open("wb") as file:
         for number in range(1_000_000):
             file.write(b"alive: %080d 127.0.0.1:9\nnot-alive: %080d\n" % (number, number))
     a, b = a_gossipd(lab, "a", path), a_gossipd(lab, "b", path)
-    began = time.monotonic()
-    a.start()
-    assert time.monotonic() - began < HUGE_START_S
-    wait_until(lambda: path.stat().st_size < 1000, "the file is compacted", WRITTEN_S)
+    a.launch()
+    wait_until(lambda: not a.running or path.stat().st_size < 1000, "the file is compacted", HUGE_WAIT_S)
+    a.ready()
+    assert a.cpu_s() < HUGE_START_CPU_S
     peak = Path(f"/proc/{a.pid}/status").read_text().partition("VmHWM:")[2]
     assert int(peak.split()[0]) < HUGE_MEMORY_KB
     b.launch()
-    assert b.wait_for_end(10.0) == 1
+    assert b.wait_for_end() == 1
     assert b.log_text() == f"gossipd: {path}: in use by another process (pid {a.pid})\n"
 
 
@@ -47,30 +48,30 @@ def test_a_huge_snapshot_is_no_long_wait_and_soon_a_short_one_which_still_has_on
     ],
     ids=["full", "read-only"],
 )
-def test_a_disk_that_cannot_be_written_is_told_once_and_used_again_when_it_can(lab, why, spoil, mend):
+def test_an_unwritable_disk_is_logged_once_and_used_again_after_the_repair(lab, why, spoil, mend):
     with small_disk(lab.directory / "disk") as disk:
         path = disk.path / "snapshot"
         a, b = a_gossipd(lab, "a", path, recovery_interval="100ms"), lab.gossipd("b")
         spoil(disk)
         a.start()
-        wait_until(lambda: f"{why}; next attempts" in a.log_text(), "it says so", WRITTEN_S)
+        wait_until(lambda: f"{why}; next attempts" in a.log_text(), "it says so")
         b.start([a.gossip])
-        wait_until(lambda: "b" in a.statuses(), "b has joined", WRITTEN_S)
+        wait_until(lambda: "b" in a.statuses(), "b has joined")
         assert a.stats()["gossipd"]["snapshot failures"] == "1"
         mend(disk)
-        wait_until(lambda: "can be written again" in a.log_text(), "it says so", WRITTEN_S)
+        wait_until(lambda: "can be written again" in a.log_text(), "it says so")
         assert set(replay(path.read_bytes()).alive) == {"a", "b"}
         assert a.log_text().count("next attempts") == 1
 
 
-def test_daemons_killed_one_after_the_other_find_each_other_by_what_the_last_one_remembers(lab):
+def test_a_cluster_that_died_node_by_node_recovers_from_the_last_snapshot(lab):
     """When the last one dies, it knows the others as failed only."""
     snapshots = [lab.directory / f"{name}.snapshot" for name in "abc"]
     a, b, c = agents = [a_gossipd(lab, path.stem, path) for path in snapshots]
     lab.gather(*agents)
     a.kill()
     b.kill()
-    wait_until(lambda: set(replay(snapshots[2].read_bytes()).failed) == {"a", "b"}, "c remembers them", FAIL_S)
+    wait_until(lambda: set(replay(snapshots[2].read_bytes()).failed) == {"a", "b"}, "c remembers them")
     c.kill()
     for path in snapshots[:2]:
         path.unlink()
@@ -88,20 +89,21 @@ def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_r
 
     def ran(name: str, last: str) -> list[str]:
         path = lab.directory / f"{name}.ran"
-        wait_until(lambda: path.exists() and last in path.read_text(), f"{name} runs {last}", FAIL_S)
+        wait_until(lambda: path.exists() and last in path.read_text(), f"{name} runs {last}")
         return path.read_text().split()
 
     a, original, clone = machine("a"), machine("original"), machine("clone")
     lab.gather(a, original)
+    snapshot = lab.directory / "original.snapshot"
+    wait_until(lambda: "a" in replay(snapshot.read_bytes()).alive, "a is in the original's snapshot")
     a.ctl("event", "first")
     ran("original", "first")
     original.kill()
-    shutil.copy(lab.directory / "original.snapshot", lab.directory / "clone.snapshot")
+    shutil.copy(snapshot, lab.directory / "clone.snapshot")
     a.ctl("event", "missed")
     wait_until(
         lambda: a.statuses()["original"] == "failed" and a.stats()["serf"]["event_queue"] == "0",
         "the event is no longer gossiped",
-        FAIL_S,
     )
     lab.start(original, clone)
     wait_until_together(a, original, clone)

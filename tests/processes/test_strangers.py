@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from gossipd.client.blocking import ClientError
-from tests.support.processes import wait_until
 
 KEY, OTHER_KEY = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
-SOON_S = 5.0
+
 LABEL = "label mismatch"
 UNKNOWN_KEY = "it has another encryption key than this node, or none"
 PLAIN = "not encrypted, while this node encrypts"
@@ -34,6 +33,6 @@ def test_both_logs_say_once_what_does_not_match(lab, ours, theirs, we_say, they_
             a.join(b.gossip)
     # whoever is dialled sees an address of the machine, not the one that is bound
     for agent, source, hint in ((a, f" to={b.gossip} ", we_say), (b, " source=127.", they_say)):
-        wait_until(lambda agent=agent, hint=hint: hint in agent.log_text(), f"{agent} says: {hint}", SOON_S)
+        agent.wait_for_log(hint)
         lines = [line for line in agent.log_text().splitlines() if "hint=" in line]
         assert len(lines) == 1 and source in lines[0], agent.log_text()

@@ -22,8 +22,8 @@ from tests.support.require import need_iptables
 KEY, OTHER_KEY = "MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="
 OBSERVERS = ("g1", "g2", "g3")
 SPARE = "spare"  # a machine without an agent
-KNOWN_S = 40.0  # 2 to 18 s
-MENDED_S = 30.0  # 1 to 12 s
+KNOWN_S = 90.0  # A cause is usually known after 2 to 18 s.
+MENDED_S = 50.0  # A trouble usually ends 1 to 12 s after the repair.
 POLL_S = 0.5
 OF_THIS_MACHINE = "own overload"  # true, perhaps, where tests run
 
@@ -49,7 +49,7 @@ class Cluster(Network):
 
     def stop(self, name: str) -> None:
         self.agents[name].signal(signal.SIGTERM)
-        self.agents[name].wait_for_end(10.0)
+        self.agents[name].wait_for_end()
 
     def restart(self, name: str, key: str = KEY) -> None:
         self.stop(name)
@@ -174,7 +174,7 @@ def wait_for(expected, within_s):
 
 
 @pytest.mark.parametrize("cases", ROUNDS.values(), ids=ROUNDS)
-def test_every_member_names_the_cause_and_soon_after_the_repair_all_is_well(clusters, cases):
+def test_status_names_each_cause_and_clears_it_after_the_repair(clusters, cases):
     for cluster, case in zip(clusters, cases.values(), strict=True):
         case.begin(cluster)
     wait_for(
@@ -196,8 +196,9 @@ def test_every_member_names_the_cause_and_soon_after_the_repair_all_is_well(clus
 def test_a_restart_is_no_trouble(clusters):
     cluster = clusters[0]
     before = {name: len(cluster.agents[name].log_text()) for name in ("g1", "g2")}
-    cluster.restart("g3")
-    cluster.agents["g3"].ready()
+    # The others wait only 6 s for a member that has announced its stop.
+    with cluster.agents["g3"].quick_restart():
+        cluster.stop("g3")
     wait_until_together(*cluster.agents.values())
     wait_for({("restart", name, cluster): [] for name in OBSERVERS}, 0.0)
     for name, length in before.items():

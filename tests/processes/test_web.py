@@ -11,20 +11,18 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.browser import Browser
-from tests.support.processes import GOSSIPCTL, ROOT, Gossipd, Lab, die_with_parent, wait_until
+from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, Gossipd, Lab, die_with_parent, wait_until
 
 HOSTILE = "<img src=x onerror=alert(1)>"
-SHOWN_S = 3.0  # from the moment when `gossipctl members` has it
+# A visible page polls every 2 s. The deadline is below the 20 s between the polls of a hidden one.
+SHOWN_S = 15.0
 
 
 @pytest.fixture(scope="module")
 def members() -> Iterator[list[Gossipd]]:
     with Lab() as lab:
-        found = [
-            lab.gossipd(name, settings={"network": {"profile": "local"}}, tags={"role": f"<b>{name[:1]}</b>"})
-            for name in ("ana", "bea", "cleo")
-        ]
-        found.append(lab.gossipd("hostile", settings={"network": {"profile": "local"}}))
+        found = [lab.gossipd(name, tags={"role": f"<b>{name[:1]}</b>"}) for name in ("ana", "bea", "cleo")]
+        found.append(lab.gossipd("hostile"))
         found[-1].name = HOSTILE
         lab.gather(*found)
         yield found
@@ -44,14 +42,14 @@ def address(members) -> Iterator[str]:
     assert process.stdout is not None
     yield process.stdout.readline().strip()
     process.terminate()
-    process.communicate(timeout=10.0)
+    process.communicate(timeout=WAIT_S)
 
 
-def test_who_has_no_key_or_comes_by_another_name_sees_nothing(address):
+def test_requests_without_the_key_or_with_another_host_name_are_refused(address):
     url = urlsplit(address)
 
     def ask(path: str, method: str = "GET", **headers: str) -> tuple[int, str, str]:
-        connection = HTTPConnection("127.0.0.1", url.port, timeout=10.0)
+        connection = HTTPConnection("127.0.0.1", url.port, timeout=WAIT_S)
         connection.request(method, path, headers=headers)
         response = connection.getresponse()
         return response.status, response.getheader("Set-Cookie", ""), response.read().decode()
@@ -75,7 +73,7 @@ def test_a_crash_appears_with_its_reason_and_names_are_text(members, address, tm
         assert browser.run("return document.querySelectorAll('img, #map b').length") == 0
         assert browser.run("return document.body.textContent").count("onerror=alert") >= 1
         members[1].kill()
-        wait_until(lambda: members[0].statuses()["bea"] == "failed", "the crash is detected", 20.0)
+        wait_until(lambda: members[0].statuses()["bea"] == "failed", "the crash is detected")
         wait_until(lambda: "bea gossipd does not run there" in " ".join(browser.text().split()), browser.text, SHOWN_S)
 
         # by keyboard: from the list of what is wrong to the member
@@ -88,12 +86,12 @@ def test_a_crash_appears_with_its_reason_and_names_are_text(members, address, tm
         assert chosen.startswith("✕ bea") and "port refused" in chosen
 
         members[1].start([members[0].gossip])
-        wait_until(lambda: "4 members, all is well" in browser.text(), browser.text, 20.0)
+        wait_until(lambda: "4 members, all is well" in browser.text(), browser.text)
         assert browser.complaints() == []
         assert browser.hosts() == {"127.0.0.1"}
 
 
-def test_the_daemon_may_go_away_and_come_back(members, address):
+def test_the_page_survives_a_restart_of_the_daemon(members, address):
     with Browser(400, 800) as browser:
         browser.open(address)
         assert browser.run("return document.documentElement.scrollWidth <= innerWidth"), "fits on a phone"
@@ -103,12 +101,12 @@ def test_the_daemon_may_go_away_and_come_back(members, address):
             colors.append(browser.run("return getComputedStyle(document.body).backgroundColor"))
         assert colors == ["rgb(251, 250, 247)", "rgb(21, 22, 19)"]
         members[0].kill()
-        wait_until(lambda: "trying again" in browser.text(), browser.text, 10.0)
+        wait_until(lambda: "trying again" in browser.text(), browser.text)
         members[0].start([members[2].gossip])
-        wait_until(lambda: "trying again" not in browser.text(), browser.text, 10.0)
+        wait_until(lambda: "trying again" not in browser.text(), browser.text)
 
 
-def test_a_written_page_needs_nothing_else(members, tmp_path):
+def test_a_saved_page_is_self_contained(members, tmp_path):
     path = tmp_path / "incident.html"
     assert members[0].ctl("web", "--write", str(path)) == (0, "", "")
     text = path.read_text()

@@ -1,4 +1,4 @@
-"""Hosts on a bridge that find each other by multicast DNS, for tests/processes."""
+"""Hosts on a bridge, for tests in which agents find each other by multicast DNS."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from collections.abc import Iterable
 from tests.support.netns import Network
 from tests.support.processes import Agent, Gossipd, Lab, Serf
 
-FIND_S = 20.0  # Serf gathers answers for 1 s; the rest is for slow machines
-GROUP, GROUP_V6 = ("224.0.0.251", 5353), "ff02::fb"
+# The deadline for discovery. It is shorter than the minute after which agents repeat their question anyway.
+FIND_S = 45.0
+GROUP = ("224.0.0.251", 5353)
+GROUP_V6 = "ff02::fb"
 
 
 class Bridge(Network):
-    """Hosts that can multicast at once: with default routes (without, Serf's agent crashes), no wait for IPv6.
+    """Hosts that can send multicast packets as soon as they are created.
 
-    They have the families that are asked for, and gossip by the one in `gossip`, 4 or 6.
+    They have default routes, without which Serf's agent crashes, and skip IPv6 duplicate address detection. `ipv4` and
+    `ipv6` select their address families. `gossip` is the IP version that the agents gossip over, 4 or 6.
     """
 
     def __init__(self, lab: Lab, names: Iterable[str], ipv4: bool = True, ipv6: bool = True, gossip: int = 4) -> None:
@@ -43,18 +46,20 @@ class Bridge(Network):
                 host.run("ip", "-6", "route", "add", "default", "dev", "eth0")
 
     def gossipd(self, name: str, at: str, host: str = "", options: Iterable[str] = (), **discovery: object) -> Gossipd:
+        """Add a daemon on the host named `at`. The keyword arguments go into its [discovery] section."""
         settings = {"discovery": {"cluster": "app"} | discovery}
         return self.lab.gossipd(name, host or self[at].host, self[at].inside, settings=settings, options=options)
 
     def serf(self, name: str, at: str) -> Serf:
+        """Add a Serf agent with discovery on the host named `at`."""
         return self.lab.serf(name, self[at].host, self[at].inside, options=self._serf_options)
 
 
 def discovered(agent: Agent, *options: str) -> dict[str, list[dict]]:
-    """The document of `gossipctl discover`."""
+    """Return the JSON output of `gossipctl discover`."""
     return json.loads(agent.ctl("discover", "-o", "json", *options)[1])
 
 
 def seen(agent: Agent, *options: str) -> dict[str, dict]:
-    """By name."""
-    return {one["name"]: one for one in discovered(agent, *options)["seen"]}
+    """Return the nodes that `gossipctl discover` lists, by name."""
+    return {node["name"]: node for node in discovered(agent, *options)["seen"]}

@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import tempfile
+from base64 import b64decode
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -25,12 +26,16 @@ FLAGS = [
     "--disable-sync",
     "--disable-dev-shm-usage",
 ]
-REPLY_S = 60.0
+# The deadline for one WebDriver request. The first one starts Chromium.
+REPLY_S = 120.0
 
 
 class Browser:
+    """A browser window of the given size. The test is skipped if Chromium is not installed."""
+
     def __init__(self, width: int = 1200, height: int = 900) -> None:
-        program, driver = need_program("chromium", "pages"), need_program("chromedriver", "pages")
+        program = need_program("chromium", "pages")
+        driver = need_program("chromedriver", "pages")
         self._home = tempfile.TemporaryDirectory(prefix="browser-")
         self._driver = subprocess.Popen(
             [driver, "--port=0"],
@@ -43,8 +48,10 @@ class Browser:
         assert self._driver.stdout is not None
         started = next(line for line in self._driver.stdout if "started successfully" in line)
         self._port = int(re.findall(r"\d+", started)[-1])
-        flags = [*FLAGS, f"--window-size={width},{height}", *["--no-sandbox"] * (os.geteuid() == 0)]
-        self._session = self._ask(
+        flags = [*FLAGS, f"--window-size={width},{height}"]
+        if os.geteuid() == 0:
+            flags.append("--no-sandbox")
+        self._session = self._request(
             "POST",
             "/session",
             {
@@ -61,12 +68,13 @@ class Browser:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        self._ask("DELETE", f"/session/{self._session}")
+        self._request("DELETE", f"/session/{self._session}")
         self._driver.terminate()
-        self._driver.wait(10)
+        self._driver.wait(REPLY_S)
         self._home.cleanup()
 
-    def _ask(self, method: str, path: str, body: object = None) -> Any:
+    def _request(self, method: str, path: str, body: object = None) -> Any:
+        """Send an HTTP request to chromedriver, and return the value in its reply."""
         connection = HTTPConnection("127.0.0.1", self._port, timeout=REPLY_S)
         connection.request(method, path, json.dumps(body or {}) if method == "POST" else None)
         value = json.loads(connection.getresponse().read())["value"]
@@ -74,41 +82,44 @@ class Browser:
         assert not (isinstance(value, dict) and "error" in value), value
         return value
 
-    def _do(self, command: str, **body: object) -> Any:
-        return self._ask("POST", f"/session/{self._session}/{command}", body)
+    def _command(self, command: str, **body: object) -> Any:
+        """Run a WebDriver command in this browser's session."""
+        return self._request("POST", f"/session/{self._session}/{command}", body)
 
     def open(self, address: str) -> None:
-        self._do("url", url=address)
+        self._command("url", url=address)
 
     def run(self, script: str) -> Any:
-        """What this JavaScript returns."""
-        return self._do("execute/sync", script=script, args=[])
+        """Run JavaScript in the page, and return its result."""
+        return self._command("execute/sync", script=script, args=[])
 
     def text(self) -> str:
         return str(self.run("return document.body.innerText"))
 
     def type(self, *keys: str) -> None:
+        """Press and release each key in turn."""
         actions = [{"type": kind, "value": key} for key in keys for kind in ("keyDown", "keyUp")]
-        self._do("actions", actions=[{"type": "key", "id": "keyboard", "actions": actions}])
+        self._command("actions", actions=[{"type": "key", "id": "keyboard", "actions": actions}])
 
     def complaints(self) -> list[str]:
-        """What the console got since the last call."""
-        return [entry["message"] for entry in self._do("se/log", type="browser")]
+        """Return the console messages since the last call."""
+        return [entry["message"] for entry in self._command("se/log", type="browser")]
 
     def hosts(self) -> set[str]:
-        """To which the page has sent requests since the last call."""
-        sent = [json.loads(entry["message"])["message"] for entry in self._do("se/log", type="performance")]
-        found = [one["params"]["request"]["url"] for one in sent if one["method"] == "Network.requestWillBeSent"]
-        return {match[1] for url in found if (match := re.match(r"\w+://([^/:]+)", url))}
+        """Return the hosts to which the page has sent requests since the last call."""
+        sent = [json.loads(entry["message"])["message"] for entry in self._command("se/log", type="performance")]
+        urls = [event["params"]["request"]["url"] for event in sent if event["method"] == "Network.requestWillBeSent"]
+        return {match[1] for url in urls if (match := re.match(r"\w+://([^/:]+)", url))}
 
     def dark(self, on: bool) -> None:
-        self._do(
+        """Make the browser prefer the dark color scheme, or the light one."""
+        self._command(
             "goog/cdp/execute",
             cmd="Emulation.setEmulatedMedia",
             params={"features": [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]},
         )
 
     def picture(self, path: Path) -> None:
-        from base64 import b64decode
+        """Save a screenshot as a PNG file."""
 
-        path.write_bytes(b64decode(self._ask("GET", f"/session/{self._session}/screenshot")))
+        path.write_bytes(b64decode(self._request("GET", f"/session/{self._session}/screenshot")))

@@ -1,4 +1,4 @@
-"""Small file systems of their own, for tests of disks that are full or cannot be written."""
+"""Small temporary file systems, for tests of full and read-only disks."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.support.require import need, need_root
 
 
 class Disk:
-    """Mounted at `path`, with room for 256 KiB."""
+    """A file system of 256 KiB that is mounted at `path`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def fill(self) -> None:
-        """Not a byte is left, until `free`."""
+        """Use up all remaining space, until `free` is called."""
         with (self.path / "filler").open("wb", buffering=0) as filler:
             for size in (4096, 1):
                 try:
@@ -36,7 +36,7 @@ class Disk:
 
 @contextmanager
 def small_disk(path: Path) -> Iterator[Disk]:
-    """Skips the test where none can be made."""
+    """Create the directory `path` and mount a `Disk` there. The test is skipped if that is not permitted."""
     need_root("disks that are full or read-only")
     os.makedirs(path)
     need(_mount("-t", "tmpfs", "-o", "size=256k", "none", str(path)), "disks that are full or read-only: cannot mount")
@@ -47,4 +47,5 @@ def small_disk(path: Path) -> Iterator[Disk]:
 
 
 def _mount(*arguments: str) -> bool:
+    """Run mount(8), and return True if it succeeded."""
     return subprocess.run(["mount", *arguments], capture_output=True).returncode == 0

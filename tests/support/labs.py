@@ -1,4 +1,4 @@
-"""For the `conftest.py` of directories whose tests use a `Lab`: a fixture, and the agents' logs if a test fails."""
+"""The `lab` fixture, and a hook that adds the agents' logs to a failure report. Import both in a `conftest.py`."""
 
 from __future__ import annotations
 

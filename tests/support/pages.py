@@ -1,4 +1,4 @@
-"""Pages of docs/, read by tests: the files and commands that they show."""
+"""Extracts the files and commands that the pages in docs/ show, so that tests can run them."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ COMMAND = re.compile(r"^(\w+)# (.*<<END\n(?:.*\n)*?END|.*)\n((?:(?!\w+# ).*\n)*)
 
 
 def text_of(name: str) -> str:
+    """Return the text of the page docs/NAME."""
     return (ROOT / "docs" / name).read_text()
 
 
 def files_of(name: str) -> dict[str, str]:
-    """Text by path: the blocks that begin with a comment that is a path."""
+    """Return the files that a page shows, by path. A file is a code block whose first line is its path as a comment."""
     return dict(FILE.findall(text_of(name)))
 
 
 def commands_in(text: str) -> Iterator[tuple[str, str, str]]:
-    """Machine, command and output."""
+    """Yield (machine, command, output) for each command in the code blocks. A prompt looks like "web1# "."""
     for block in BLOCK.findall(text):
         yield from COMMAND.findall(block)

@@ -11,28 +11,33 @@ from typing import Self
 
 from tests.support.processes import GOSSIP_PORT, Place
 
-UDP_PAUSE_S, TCP_PAUSE_S = 0.005, 0.02
-LAST_ACK_S = 1.5
+UDP_PAUSE_S = 0.005
+TCP_PAUSE_S = 0.02
+# How long to wait for missing acks after the last ping.
+LAST_ACK_S = 10.0
 SO_RCVBUFFORCE = 33  # socket(7), needs root
 RECEIVE_BUFFER_BYTES = 4 << 20
 _SEQ = b"SeqNo"
 
 
 class Pings:
-    """Within its context; `place` is where they are sent from."""
+    """Pings `host` from the namespace `place` while the context is open."""
 
     def __init__(self, host: str, place: Place) -> None:
         with place():
             self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self._host, self._place = host, place
+        self._host = host
+        self._place = place
         self._udp.connect((host, GOSSIP_PORT))
         self._udp.settimeout(0.1)
-        # the acks of a whole restart come at once
+        # After a restart, the acks of all pings that queued up meanwhile arrive at once.
         self._udp.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
         self._end = threading.Event()
+        # These two map sequence numbers to monotonic times.
         self.sent: dict[int, float] = {}
-        self.acked: dict[int, float] = {}  # times, monotonic
-        self.refused: list[str] = []  # by the host, UDP and TCP
+        self.acked: dict[int, float] = {}
+        # One entry for each socket error, such as "TCP ECONNREFUSED".
+        self.refused: list[str] = []
         self._threads = [threading.Thread(target=work) for work in (self._send, self._receive, self._connect)]
 
     def __enter__(self) -> Self:
@@ -48,6 +53,7 @@ class Pings:
 
     @property
     def lost(self) -> int:
+        """The number of UDP pings without an ack."""
         return len(self.sent.keys() - self.acked.keys())
 
     def summary(self) -> str:
@@ -56,7 +62,8 @@ class Pings:
         return f"pings sent={len(self.sent)} lost={self.lost} refused={self.refused} longest silence={silence:.2f} s"
 
     def _send(self) -> None:
-        seq = 1 << 20  # always encoded in four bytes
+        # MessagePack encodes numbers of this size in four bytes, which is all that `_receive` parses.
+        seq = 1 << 20
         while not self._end.wait(UDP_PAUSE_S):
             seq += 1
             self.sent[seq] = time.monotonic()
@@ -66,7 +73,8 @@ class Pings:
                 self.refused.append(f"UDP {errno.errorcode[error.errno or 0]}")
 
     def _receive(self) -> None:
-        while not self._end.is_set() or time.monotonic() < max(self.sent.values()) + LAST_ACK_S and self.lost:
+        """Record acks until the context closes, and for up to LAST_ACK_S after the last ping if some are missing."""
+        while not self._end.is_set() or (self.lost and time.monotonic() < max(self.sent.values()) + LAST_ACK_S):
             try:
                 data = self._udp.recv(65536)
             except TimeoutError:
@@ -74,7 +82,7 @@ class Pings:
             except OSError as error:
                 self.refused.append(f"UDP {errno.errorcode[error.errno or 0]}")
                 continue
-            for part in data.split(_SEQ)[1:]:  # an ack may share its packet
+            for part in data.split(_SEQ)[1:]:  # One packet may hold several acks.
                 if part[0] == 0xCE:
                     self.acked.setdefault(struct.unpack(">I", part[1:5])[0], time.monotonic())
 

@@ -1,15 +1,20 @@
-"""Real agents for tests: gossipd and Serf processes, each at an address of its own, gone with whoever made them.
+"""Real gossipd and Serf processes for tests. Each agent has its own address and dies with the process that started it.
 
-A `Lab` holds the agents of one test or module. Nothing here sleeps for a fixed time: `wait_until` polls up to a limit.
-Needs no pytest: `make demo` uses it too.
+A `Lab` holds the agents of one test or module. This module does not import pytest, because `make demo` uses it too.
+
+Tests must pass on a busy machine, where starting a process can take many seconds. They therefore wait for a condition
+with `wait_until` instead of sleeping. A deadline that only bounds such a wait should be generous, since it costs time
+only when the test fails.
 """
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -18,32 +23,58 @@ import sys
 import tempfile
 import threading
 import time
+import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
 from gossipd.client.blocking import Client, ClientError, Event, Member
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-GOSSIP_PORT, RPC_PORT = 7946, 7373
+GOSSIP_PORT = 7946
+RPC_PORT = 7373
 GOSSIPCTL = (sys.executable, "-c", "import sys; from gossipd.ctl.main import main; sys.exit(main())")
-START_S = 20.0  # from exec to RPC on a machine that has other things to do
-TOGETHER_S = 30.0  # until all members see each other, there
-ANSWER_S = 60.0  # for one command of gossipctl
+# The deadline for a wait whose duration is not under test. It is long enough for a heavily loaded machine.
+WAIT_S = 60.0
+# The deadline for an agent to reply to RPC requests after it was launched.
+START_S = WAIT_S
+# The deadline for all members to list each other. If gossip misses a Serf agent, that takes a push/pull, which
+# happens every 30 s.
+TOGETHER_S = 90.0
+# The deadline for one run of gossipctl.
+COMMAND_S = 60.0
 POLL_S = 0.02
+# How much of each log a failure report shows.
 LOG_TAIL_BYTES = 12000
-SHORT_MAX = 60
+# The longest temporary directory that leaves room for a lab's directory and a socket's name.
+TEMP_DIR_LENGTH_MAX = 60
+# The tag that `Watch.catch_up` changes.
+MARKER_TAG = "marker"
+# Serf logs these lines when the ack of a probe is late, which happens whenever the machine is busy enough.
+LATE_PROBE = re.compile(r"but other probes failed|Refuting a suspect message|timeout waiting for ack|fallback.* ping")
+# A Python program that loads the daemon's modules, stops itself, and runs the daemon when it gets SIGCONT.
+PAUSED_GOSSIPD = """
+import os, runpy, signal
+import gossipd.daemon.app, gossipd.daemon.main
+os.kill(os.getpid(), signal.SIGSTOP)
+runpy.run_module("gossipd", run_name="__main__", alter_sys=True)
+"""
 _PR_SET_PDEATHSIG = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 
 T = TypeVar("T")
 Place = Callable[[], AbstractContextManager[object]]
-"""Enters the network namespace in which something should happen; `nullcontext` for our own."""
+"""A function whose result enters a network namespace. `nullcontext` stays in the current one."""
 
 
-def wait_until(condition: Callable[[], T], what: str | Callable[[], str], within_s: float) -> T:
-    """The first true result of `condition`. AssertionError with `what` if there is none in time."""
+def wait_until(condition: Callable[[], T], what: str | Callable[[], str], within_s: float = WAIT_S) -> T:
+    """Poll `condition` and return its first true result.
+
+    Raises AssertionError after `within_s` seconds. `what` describes the expected state in that error, and may be a
+    function that returns the description.
+    """
     deadline = time.monotonic() + within_s
     while not (result := condition()):
         if time.monotonic() >= deadline:
@@ -53,7 +84,11 @@ def wait_until(condition: Callable[[], T], what: str | Callable[[], str], within
 
 
 def free_host(rng: random.Random | None = None) -> str:
-    """A loopback address where nobody uses the ports of an agent. Not reserved: take it soon."""
+    """Return a random loopback address on which the ports of an agent are free.
+
+    The address is not reserved. There are eleven million candidates, so parallel tests practically never pick the same
+    one.
+    """
     rng = rng or random.Random()
     for _ in range(1000):
         host = f"127.{rng.randint(64, 250)}.{rng.randint(0, 250)}.{rng.randint(2, 250)}"
@@ -63,22 +98,52 @@ def free_host(rng: random.Random | None = None) -> str:
 
 
 def is_free(host: str) -> bool:
-    wanted = ((socket.SOCK_DGRAM, GOSSIP_PORT), (socket.SOCK_STREAM, GOSSIP_PORT), (socket.SOCK_STREAM, RPC_PORT))
-    for kind, port in wanted:
-        with socket.socket(socket.AF_INET, kind) as sock, suppress(OSError):
-            sock.bind((host, port))
-            continue
-        return False
+    """Return True if the gossip and RPC ports can be bound on `host`."""
+    return _can_bind(host, GOSSIP_PORT) and _can_bind(host, RPC_PORT, [socket.SOCK_STREAM])
+
+
+def reserve(name: str) -> socket.socket | None:
+    """Claim `name` among all test processes on this machine, or return None if it is taken.
+
+    The claim lasts until the returned socket is closed. It is an abstract Unix socket, so a crash leaves nothing.
+    """
+    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    try:
+        claim.bind(f"\0gossipd-tests/{name}")
+    except OSError:
+        claim.close()
+        return None
+    return claim
+
+
+def reserve_port() -> int:
+    """Return a port that is free on all addresses, and that no other test process gets while this one runs."""
+    # The kernel assigns ports from 32768 upwards to outgoing connections.
+    for port in random.Random().sample(range(10_000, 30_000), 1000):
+        claim = reserve(f"port/{port}") if _can_bind("", port) else None
+        if claim is not None:
+            atexit.register(claim.close)
+            return port
+    raise RuntimeError("no port is free")
+
+
+def _can_bind(host: str, port: int, kinds: Iterable[int] = (socket.SOCK_DGRAM, socket.SOCK_STREAM)) -> bool:
+    for kind in kinds:
+        with socket.socket(socket.AF_INET, kind) as sock:
+            try:
+                sock.bind((host, port))
+            except OSError:
+                return False
     return True
 
 
 def die_with_parent() -> None:
-    """In a child, between fork and exec: be killed when the process that made it ends, however that happens."""
+    """Ask the kernel to kill this process when its parent ends. Pass this function as `preexec_fn`."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def spawn(argv: list[str], log: Path, place: Place = nullcontext) -> subprocess.Popen[bytes]:
-    """A child that dies with us, in a process group of its own, its output appended to `log`."""
+    """Start a child in its own process group, and append its output to `log`. The child dies with this process."""
     with log.open("ab") as output, place():
         return subprocess.Popen(
             argv,
@@ -91,13 +156,21 @@ def spawn(argv: list[str], log: Path, place: Place = nullcontext) -> subprocess.
         )
 
 
+def _wait_until_stopped(process: subprocess.Popen[bytes]) -> None:
+    """Wait until SIGSTOP has stopped all threads of the process."""
+    status = os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    assert status is not None and status.si_code == os.CLD_STOPPED, f"{process.args} has exited"
+
+
 class Agent:
-    """One member of a cluster, running or not. Subclasses know how their kind is started."""
+    """One cluster member, which may or may not be running. Subclasses supply the command line."""
 
     kind = ""
 
     def __init__(self, name: str, host: str, directory: Path, place: Place) -> None:
-        self.name, self.host, self.place = name, host, place
+        self.name = name
+        self.host = host
+        self.place = place
         self.directory = directory
         self.log = directory / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
@@ -107,37 +180,43 @@ class Agent:
 
     @property
     def gossip(self) -> str:
+        """The address at which other members reach this one."""
         return f"{self.host}:{GOSSIP_PORT}"
 
     @property
     def rpc(self) -> str:
-        """The TCP address that clients of Serf use; in a namespace of its own, that namespace's loopback."""
+        """The TCP address for Serf's clients. An agent in its own network namespace listens on the loopback address
+        there.
+        """
         return f"{self.host if self.host.startswith('127.') else '127.0.0.1'}:{RPC_PORT}"
 
     @property
     def rpc_own(self) -> str:
-        """What `client` connects to."""
+        """The address that `client` and `ctl` connect to."""
         return self.rpc
 
     def argv(self, join: Iterable[str]) -> list[str]:
+        """Return the command line that starts the agent and makes it join the addresses in `join`."""
         raise NotImplementedError
 
-    # life
+    # Starting and stopping
 
     def launch(self, join: Iterable[str] = ()) -> None:
-        """Begin to start; `ready` waits for the rest."""
-        assert not self.running, f"{self} runs already"
+        """Start the process and return at once. Call `ready` to wait for the agent."""
+        assert not self.running, f"{self} is already running"
         self.process = spawn(self.argv(join), self.log, self.place)
 
     def ready(self) -> None:
-        wait_until(self._answers, f"{self} answers its RPC", START_S)
+        """Wait until the agent replies to RPC requests."""
+        wait_until(self._replies, f"{self} replies to RPC requests", START_S)
 
     def start(self, join: Iterable[str] = ()) -> None:
+        """Start the process and wait until it replies to RPC requests."""
         self.launch(join)
         self.ready()
 
-    def _answers(self) -> bool:
-        assert self.running, f"{self} ended while it started:\n{self.log_tail()}"
+    def _replies(self) -> bool:
+        assert self.running, f"{self} exited during its start:\n{self.log_tail()}"
         try:
             with self.client() as client:
                 return self.name in [member.name for member in client.members()]
@@ -157,28 +236,37 @@ class Agent:
         assert self.process is not None, f"{self} was never started"
         self.process.send_signal(number)
 
+    def pause(self) -> None:
+        """Send SIGSTOP, and wait until the process has stopped."""
+        assert self.process is not None, f"{self} was never started"
+        self.signal(signal.SIGSTOP)
+        _wait_until_stopped(self.process)
+
+    def resume(self) -> None:
+        self.signal(signal.SIGCONT)
+
     def kill(self) -> None:
-        """SIGKILL, and wait for the end."""
+        """Send SIGKILL if the process is running, and wait until it has exited."""
         if self.running:
             self.signal(signal.SIGKILL)
-            self.wait_for_end(10.0)
+            self.wait_for_end()
 
-    def wait_for_end(self, within_s: float) -> int:
-        """The exit code."""
+    def wait_for_end(self, within_s: float = WAIT_S) -> int:
+        """Wait until the process has exited, and return its exit status."""
         assert self.process is not None
         try:
             return self.process.wait(within_s)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"{self} still runs after {within_s:g} s") from None
+            raise AssertionError(f"{self} is still running after {within_s:g} s") from None
 
-    # questions
+    # Requests and observations
 
     def client(self, timeout_s: float = 30.0) -> Client:
         with self.place():
             return Client(self.rpc_own, timeout_s=timeout_s)
 
     def ctl(self, *words: str, payload: str = "") -> tuple[int, str, str]:
-        """Exit code, output and errors of gossipctl."""
+        """Run gossipctl against this agent with `payload` as stdin. Return its exit status, stdout and stderr."""
         with self.place():
             done = subprocess.run(
                 [*GOSSIPCTL, *words],
@@ -187,7 +275,7 @@ class Agent:
                 input=payload,
                 capture_output=True,
                 text=True,
-                timeout=ANSWER_S,
+                timeout=COMMAND_S,
             )
         return done.returncode, done.stdout, done.stderr
 
@@ -200,9 +288,11 @@ class Agent:
             return {member.name: member for member in client.members()}
 
     def statuses(self) -> dict[str, str]:
+        """Return the status of each member that the agent lists, by name."""
         return {name: member.status for name, member in self.members().items()}
 
     def join(self, *addresses: str) -> int:
+        """Join the addresses, and return how many of them were reached."""
         with self.client() as client:
             return client.join(list(addresses))
 
@@ -211,22 +301,34 @@ class Agent:
             client.change_tags(changes, list(delete))
 
     def watch(self, *kinds: str) -> Watch:
+        """Start collecting the agent's events of these kinds."""
         return Watch(self, kinds)
 
     def rss_bytes(self) -> int:
         fields = Path(f"/proc/{self.pid}/statm").read_text().split()
         return int(fields[1]) * 4096
 
+    def cpu_s(self) -> float:
+        """Return the CPU time that the process has used. Unlike wall time, it hardly depends on the machine's load."""
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        user_ticks, system_ticks = fields[11:13]
+        return (int(user_ticks) + int(system_ticks)) / os.sysconf("SC_CLK_TCK")
+
+    def wait_for_log(self, text: str) -> None:
+        """Wait until the log contains `text`. A line may be written after its effect has become visible."""
+        wait_until(lambda: text in self.log_text(), f"{self} logs {text!r}")
+
     def log_text(self) -> str:
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def log_tail(self) -> str:
+        """Return the last complete lines of the log, for an error message."""
         text = self.log_text()
         return text if len(text) <= LOG_TAIL_BYTES else "...\n" + text[-LOG_TAIL_BYTES:].partition("\n")[2]
 
 
 class Gossipd(Agent):
-    """`settings` are a configuration file's, by section and key; `options` are further flags."""
+    """A gossipd daemon. `settings` becomes its configuration file, by section and key. `options` are extra flags."""
 
     kind = "gossipd"
 
@@ -245,7 +347,10 @@ class Gossipd(Agent):
     ) -> None:
         super().__init__(name, host, directory, place)
         self.socket = directory / f"{name}.sock"
-        self._tags, self._key, self._python, self.options = dict(tags or {}), key, python, list(options)
+        self._tags = dict(tags or {})
+        self._key = key
+        self._python = python
+        self.options = list(options)
         self.config = directory / f"{name}.toml"
         self.config.write_text(
             "".join(
@@ -276,13 +381,34 @@ class Gossipd(Agent):
         flags += [word for address in join for word in ("--join", address)]
         return [self._python, "-m", "gossipd", *flags, *self.options]
 
+    @contextmanager
+    def quick_restart(self, join: Iterable[str] = ()) -> Iterator[None]:
+        """Start the daemon again after the `with` block, which must end the running process.
+
+        Use this where the other members must not notice the restart. Most of a start is spent on imports, which take
+        seconds on a busy machine, so the new process does them before the block runs.
+        """
+        python, _, _, *flags = self.argv(join)
+        successor = spawn([python, "-c", PAUSED_GOSSIPD, *flags], self.log, self.place)
+        try:
+            _wait_until_stopped(successor)
+            yield
+            assert not self.running, f"{self} is still running"
+        except BaseException:
+            successor.kill()
+            successor.wait()
+            raise
+        self.process = successor
+        self.resume()
+        self.ready()
+
     def states(self) -> dict[str, str]:
-        """SWIM's words, which tell suspects."""
+        """Return the SWIM state of each member, by name. Unlike a status, a state can be "suspect"."""
         return {name: member.state or "" for name, member in self.members().items()}
 
 
 class Serf(Agent):
-    """A real Serf agent; `options` are further flags of `serf agent`."""
+    """An agent of HashiCorp's Serf. `options` are extra flags for `serf agent`."""
 
     kind = "serf"
 
@@ -300,7 +426,9 @@ class Serf(Agent):
     ) -> None:
         super().__init__(name, host, directory, place)
         self.program = program
-        self._tags, self._key, self.options = dict(tags or {}), key, list(options)
+        self._tags = dict(tags or {})
+        self._key = key
+        self.options = list(options)
 
     def argv(self, join: Iterable[str]) -> list[str]:
         flags = [f"-node={self.name}", f"-bind={self.gossip}", f"-rpc-addr={self.rpc}", "-log-level=debug"]
@@ -309,56 +437,74 @@ class Serf(Agent):
         flags += [f"-retry-join={address}" for address in join]
         return [self.program, "agent", *flags, *self.options]
 
+    def complaints(self) -> list[str]:
+        """Return the warnings and errors in the log, except those about late probes."""
+        lines = [line for line in self.log_text().splitlines() if "[ERR]" in line or "[WARN]" in line]
+        return [line for line in lines if not LATE_PROBE.search(line)]
+
 
 class Watch:
-    """The events of one agent from now on, for as long as it runs, gathered by a thread."""
+    """Collects an agent's events in a thread, from now until the agent exits."""
 
     def __init__(self, agent: Agent, kinds: tuple[str, ...]) -> None:
         self.agent = agent
-        self.events: list[tuple[float, Event]] = []  # monotonic time of arrival, event
+        # Each event is paired with its time of arrival, in monotonic seconds.
+        self.events: list[tuple[float, Event]] = []
         self._client = agent.client()
         stream = self._client.events(*kinds)
-        self._client.stats()  # Serf's agent answers first and subscribes then, but before the next request
-        threading.Thread(target=self._gather, args=(stream,), daemon=True).start()
+        # Serf's agent subscribes only after it has replied, but before it handles the next request.
+        self._client.stats()
+        threading.Thread(target=self._collect, args=(stream,), daemon=True).start()
 
     def __repr__(self) -> str:
         return f"the stream of {self.agent}"
 
-    def _gather(self, stream: Iterator[Event]) -> None:
+    def _collect(self, stream: Iterator[Event]) -> None:
         with suppress(ClientError):
             for event in stream:
                 self.events.append((time.monotonic(), event))
 
     def told(self) -> list[str]:
-        """All so far, one for each member: "member-join bea"."""
-        return [f"{event.kind} {member.name}" for _, event in list(self.events) for member in event.members]
+        """Return the member events so far, one string per member, such as "member-join bea".
 
-    def when(self, kind: str, name: str) -> float | None:
-        """When this was first told: monotonic seconds."""
-        return next(
-            (
-                at
-                for at, event in list(self.events)
-                if event.kind == kind and name in [member.name for member in event.members]
-            ),
-            None,
-        )
+        The updates that `catch_up` causes are left out.
+        """
+        return [
+            f"{event.kind} {member.name}"
+            for _, event in list(self.events)
+            for member in event.members
+            if not (event.kind == "member-update" and MARKER_TAG in member.tags)
+        ]
+
+    def catch_up(self, bystander: Agent) -> None:
+        """Wait until the member events that the agent is holding back to coalesce them have arrived.
+
+        This changes a tag of `bystander`, another live member, and waits for the update, so the watch must include
+        "member-update". It does so twice, because the events that are released together come in no fixed order.
+        """
+        for _ in range(2):
+            marker = uuid.uuid4().hex
+            bystander.set_tags({MARKER_TAG: marker})
+            wait_until(partial(self._has_marker, marker), f"{self} has the update of {bystander}")
+
+    def _has_marker(self, marker: str) -> bool:
+        return any(member.tags.get(MARKER_TAG) == marker for _, event in list(self.events) for member in event.members)
 
 
 def _short_directory() -> str:
-    """Paths of unix sockets end at 107 bytes."""
-    usual = tempfile.gettempdir()
-    return usual if len(usual) < SHORT_MAX else "/tmp"
+    """Return a temporary directory that is short enough for Unix sockets, whose paths are limited to 107 bytes."""
+    default = tempfile.gettempdir()
+    return default if len(default) < TEMP_DIR_LENGTH_MAX else "/tmp"
 
 
 class Lab:
-    """A directory and the agents in it. Leaving the context kills what still runs and removes the directory.
+    """A temporary directory and the agents that use it. Leaving the context kills them and removes the directory.
 
-    A daemon survives its internal errors; a test in which there was one fails here.
+    A daemon survives its internal errors, so leaving the context also fails the test if a log shows one.
     """
 
     in_use: ClassVar[list[Lab]] = []
-    """For the report of a test that failed."""
+    """The open labs. The report of a failed test includes their logs."""
 
     def __init__(self) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="lab-", dir=_short_directory()))
@@ -374,77 +520,97 @@ class Lab:
         with self._cleanup:
             for agent in self.agents.values():
                 agent.kill()
-        defects = [agent.log_tail() for agent in self.agents.values() if "internal error, " in agent.log_text()]
+        internal_errors = [agent.log_tail() for agent in self.agents.values() if "internal error, " in agent.log_text()]
         shutil.rmtree(self.directory, ignore_errors=True)
-        assert exception[0] is not None or not defects, defects[0]
+        assert exception[0] is not None or not internal_errors, internal_errors[0]
 
     def gossipd(self, name: str, host: str = "", place: Place = nullcontext, **options: Any) -> Gossipd:
-        agent = Gossipd(name, host or self._host(), self.directory, place, **options)
+        """Add a gossipd daemon without starting it. It gets a free loopback address unless `host` is given."""
+        agent = Gossipd(name, host or self._unused_host(), self.directory, place, **options)
         self.agents[name] = agent
         return agent
 
     def serf(self, name: str, host: str = "", place: Place = nullcontext, **options: Any) -> Serf:
-        # here, as `make demo` has no pytest
+        """Add a Serf agent without starting it. The test is skipped if Serf is not installed."""
+        # This import needs pytest, which `make demo` does not install.
         from tests.support.require import need_program
 
         program = need_program("serf", "gossipd beside Serf's agent")
-        agent = Serf(name, host or self._host(), self.directory, place, program, **options)
+        agent = Serf(name, host or self._unused_host(), self.directory, place, program, **options)
         self.agents[name] = agent
         return agent
 
     def agent(self, kind: str, name: str, host: str = "", place: Place = nullcontext, **options: Any) -> Agent:
-        """`kind` is gossipd or serf. Both know --event-handler."""
+        """Add an agent of `kind`, which is "gossipd" or "serf". Both kinds accept the flag --event-handler."""
         return (self.gossipd if kind == "gossipd" else self.serf)(name, host, place, **options)
 
-    def _host(self) -> str:
+    def _unused_host(self) -> str:
         taken = {agent.host for agent in self.agents.values()}
         return next(host for host in iter(free_host, "") if host not in taken)
 
     def start(self, *agents: Agent) -> None:
-        """At the same time."""
+        """Start the agents in parallel, and wait until all of them reply to RPC requests."""
         for agent in agents:
             agent.launch()
         for agent in agents:
             agent.ready()
 
     def gather(self, *agents: Agent) -> None:
-        """Start them, and let them join the first one, until all see all."""
+        """Start the agents, join them to the first one, and wait until each of them lists all as alive."""
         self.start(*agents)
         for agent in agents[1:]:
             agent.join(agents[0].gossip)
         wait_until_together(*agents)
 
     def keep(self, context: AbstractContextManager[T]) -> T:
-        """Enter it, and leave it with the lab, once no agent runs any more."""
+        """Enter `context` now, and leave it when the lab closes, after all agents have been killed."""
         return self._cleanup.enter_context(context)
 
     def spawn(self, name: str, argv: list[str]) -> subprocess.Popen[bytes]:
-        """A helper process, ended with the lab."""
+        """Start a helper process that logs to NAME.log and is killed when the lab closes."""
         process = spawn(argv, self.directory / f"{name}.log")
         self._cleanup.callback(process.wait)
         self._cleanup.callback(process.kill)
         return process
 
     def logs(self) -> list[tuple[str, str]]:
-        """Titles and texts."""
+        """Return a title and the end of the log for each agent."""
         return [(f"log of {agent} at {agent.host}", agent.log_tail()) for agent in self.agents.values()]
 
 
-def wait_until_all_see(agents: Iterable[Agent], expected: Mapping[str, str], within_s: float) -> None:
-    """Every agent lists exactly the members `expected`, with these statuses."""
-    agents, deadline = list(agents), time.monotonic() + within_s
+def wait_until_all_see(agents: Iterable[Agent], expected: Mapping[str, str], within_s: float = WAIT_S) -> None:
+    """Wait until every agent lists exactly the members in `expected`, which maps names to statuses."""
+    agents = list(agents)
+    deadline = time.monotonic() + within_s
     for agent in agents:
         while agent.statuses() != expected:
             if time.monotonic() >= deadline:
-                views = "\n".join(f"  {one}: {dict(sorted(one.statuses().items()))}" for one in agents if one.running)
+                views = "\n".join(
+                    f"  {peer}: {dict(sorted(peer.statuses().items()))}" for peer in agents if peer.running
+                )
                 raise AssertionError(f"not within {within_s:g} s: all see {dict(expected)}\n{views}")
             time.sleep(POLL_S)
 
 
 def wait_until_together(*agents: Agent, within_s: float = TOGETHER_S) -> None:
-    """All see all as alive, and nobody else."""
+    """Wait until every agent lists exactly these agents, all of them alive."""
     wait_until_all_see(agents, alive(agents), within_s)
 
 
+def wait_until_gossip_ends(*agents: Agent) -> None:
+    """Wait until no running agent has an intent, event or query left to retransmit.
+
+    Call this before a member restarts that would take a late copy of an old message for a new one.
+    """
+
+    def queues_are_empty() -> bool:
+        sections = [agent.stats()["serf"] for agent in agents if agent.running]
+        return all(section[f"{kind}_queue"] == "0" for section in sections for kind in ("intent", "event", "query"))
+
+    # The second pass finds a message that moved to an agent after the first pass had asked it.
+    wait_until(lambda: queues_are_empty() and queues_are_empty(), "the broadcast queues are empty")
+
+
 def alive(agents: Iterable[Agent]) -> dict[str, str]:
+    """Return the statuses of a cluster in which all these agents are alive."""
     return {agent.name: "alive" for agent in agents}

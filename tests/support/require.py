@@ -1,7 +1,7 @@
-"""What a test needs of the machine: `need(condition, what)`, and the questions that make conditions.
+"""Checks for what a test needs from the machine, such as root or a program.
 
-A test that lacks something is skipped with one loud line, and the run ends with a list of what was not tested
-(`tests/conftest.py`). With GOSSIPD_TEST_REQUIRE=all, as in CI, lacking something is a failure instead.
+A test whose requirement is missing is skipped, and `tests/conftest.py` lists at the end what was not tested. With
+GOSSIPD_TEST_REQUIRE=all, as in CI, the test fails instead.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent.parent
+# The prefix of every skip reason.
 MARK = "NOT TESTED: "
-PLACES = ":".join(
+EXTRA_PATH = ":".join(
     [
         "/usr/sbin",
         "/sbin",
         "/lib/systemd",
         *(
-            str(ROOT / ".venv" / place)
-            for place in (
+            str(ROOT / ".venv" / directory)
+            for directory in (
                 "serf/usr/bin",
                 "avahi/usr/sbin",
                 "resolved/lib/systemd",
@@ -35,13 +36,16 @@ PLACES = ":".join(
         ),
     ]
 )
-"""Of programs that are not on everybody's PATH, or that `prepare` has unpacked."""
+"""Directories with programs that are not on every user's PATH, or that `prepare` has unpacked."""
 ROUNDS = int(os.environ.get("GOSSIPD_TEST_ROUNDS", "1"))
-"""How often tests repeat what depends on chance; `make soak` repeats it more."""
+"""The number of rounds in tests that depend on chance. `make soak` raises it."""
 
 
 def need(condition: object, what: str) -> None:
-    """Go on if `condition` holds. `what` says what stays untested and for want of what: "mixed clusters: no serf"."""
+    """Skip or fail the test unless `condition` is true.
+
+    `what` names the untested subject and the reason, as in "mixed clusters: no serf".
+    """
     if condition:
         return
     if os.environ.get("GOSSIPD_TEST_REQUIRE") == "all":
@@ -50,7 +54,7 @@ def need(condition: object, what: str) -> None:
 
 
 def need_program(name: str, what: str) -> str:
-    """Its path."""
+    """Return the path of a program that is required to test `what`."""
     path = find_program(name)
     need(path, f"{what}: no program {name}")
     assert path is not None
@@ -62,14 +66,14 @@ def need_root(what: str) -> None:
 
 
 def need_netns(what: str) -> None:
-    """Root, `ip`, and a kernel that lets us make network namespaces."""
+    """Require root, `ip`, and a kernel that permits new network namespaces."""
     need_root(what)
     need_program("ip", what)
     need(can_make_netns(), f"{what}: no network namespaces here")
 
 
 def need_iptables(what: str) -> None:
-    """Network namespaces in which iptables works."""
+    """Require network namespaces in which iptables works."""
     need_netns(what)
     need_program("iptables", what)
     need(_works("unshare", "--net", "iptables", "-S"), f"{what}: iptables does not work here")
@@ -82,12 +86,14 @@ def can_make_netns() -> bool:
 
 @cache
 def find_program(name: str) -> str | None:
-    return shutil.which(name, path=f"{os.environ.get('PATH', '')}:{PLACES}")
+    """Return the path of a program on PATH or in EXTRA_PATH, or None."""
+    return shutil.which(name, path=f"{os.environ.get('PATH', '')}:{EXTRA_PATH}")
 
 
 @cache
 def _works(*argv: str) -> bool:
+    """Return True if the command can be run and exits with status 0."""
     try:
-        return subprocess.run(argv, capture_output=True, timeout=10).returncode == 0
+        return subprocess.run(argv, capture_output=True, timeout=60).returncode == 0
     except (OSError, subprocess.TimeoutExpired):
         return False

@@ -1,4 +1,4 @@
-"""With the interpreter that has asyncserf and trio-serf: which of the two, HOST of an agent; prints what calls gave."""
+"""Calls an agent through asyncserf or trio-serf, and prints the results as JSON. Arguments: PACKAGE HOST."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def names(reply):  # type: ignore[no-untyped-def]
     return sorted(member[b"Name"].decode() for member in reply.body[b"Members"])
 
 
-async def answer(client, started):  # type: ignore[no-untyped-def]
+async def respond_to_queries(client, started):  # type: ignore[no-untyped-def]
     async with client.stream("query:load") as queries:
         started.set()
         async for query in queries:
@@ -39,26 +39,26 @@ async def calls(client, nursery):  # type: ignore[no-untyped-def]
             results["heard"] = [event.event, event.name, event.payload.decode("latin-1")]
             break
     started = lib.Event()
-    nursery.start_soon(answer, client, started)
+    nursery.start_soon(respond_to_queries, client, started)
     await started.wait()
     results["answers"] = []
-    async with client.query("load", b"now", nodes=["ann"], request_ack=True, timeout=1) as query:
+    async with client.query("load", b"now", nodes=["ann"], request_ack=True, timeout=3) as query:
         async for record in query:
             payload = record.payload.decode() if record.payload else None
             results["answers"].append([record.type, getattr(record, "from"), payload])
     results["answers"].sort()
     results["stats"] = (await client.stats()).body[b"agent"][b"name"].decode()
-    with lib.move_on_after(1.0):  # it waits for a body that no agent sends
+    with lib.move_on_after(1.0):  # The client waits for a reply body that no agent sends.
         await client.tags(dc="east")
     return results
 
 
 async def main():  # type: ignore[no-untyped-def]
     async with serf_client(host=host) as client:
-        with lib.fail_after(20):
+        with lib.fail_after(50):
             async with group() as nursery:
                 print(json.dumps(await calls(client, nursery)), flush=True)
-                os._exit(0)  # its own end makes the agent leave
+                os._exit(0)  # Closing the client normally would make the agent leave.
 
 
 lib.run(main)

@@ -1,4 +1,4 @@
-"""With the interpreter that has serfclient: HOST of an agent, address of one to join; prints what the calls gave."""
+"""Calls an agent through serfclient, and prints the results as JSON. Arguments: HOST ADDRESS_TO_JOIN."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import sys
 from serfclient.client import SerfClient
 
 host, other = sys.argv[1:]
-client, listener = SerfClient(host, 7373), SerfClient(host, 7373)
+client = SerfClient(host, 7373, timeout=30)
+listener = SerfClient(host, 7373, timeout=30)
 results = {"join": client.join([other]).body}
 results["members"] = sorted(member["Name"] for member in client.members().body["Members"])
 filtered = client.members(status="alive", tags={"role": "w.*"})

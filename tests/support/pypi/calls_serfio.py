@@ -1,4 +1,4 @@
-"""With the interpreter that has serfio: HOST of an agent; prints what the calls gave."""
+"""Calls an agent through serfio, and prints the results as JSON. Argument: HOST."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ import sys
 from serfio.serf import Serf
 
 
-async def first(stream, ready):  # type: ignore[no-untyped-def]
-    """The first record. Such streams subscribe when they are read: `ready` is called a little later."""
-    reading = asyncio.ensure_future(anext(stream))
-    await asyncio.sleep(0.3)
-    await ready()
-    return await asyncio.wait_for(reading, 10)
+async def subscribe(client, reader):  # type: ignore[no-untyped-def]
+    """Run `reader`, which reads a stream of `client`, in a task. Return the task once the agent has subscribed it.
+
+    serfio sends the request for a stream when it is first read, and agents handle a client's requests in order.
+    """
+    task = asyncio.ensure_future(reader)
+    await asyncio.sleep(0)
+    await client.members()
+    return task
 
 
 async def main(host):  # type: ignore[no-untyped-def]
@@ -23,21 +26,22 @@ async def main(host):  # type: ignore[no-untyped-def]
         results["members"] = sorted(member["Name"] for member in await client.members())
         filtered = await client.members_filtered(name="a.*", status="alive", tags={"role": "web"})
         results["filtered"] = [member["Name"] for member in filtered]
-        record = await first(listener.stream("user:deploy"), lambda: client.event("deploy", b"v\xff1"))
+        first_event = await subscribe(listener, anext(listener.stream("user:deploy")))
+        await client.event("deploy", b"v\xff1")
+        record = await asyncio.wait_for(first_event, 30)
         results["heard"] = [record["Event"], record["Name"], record["Payload"].decode("latin-1")]
 
-        async def answer():  # type: ignore[no-untyped-def]
+        async def respond_to_queries():  # type: ignore[no-untyped-def]
             async for query in answering.stream("query:load"):
                 await answering.respond(query["ID"], b"0.7 " + query["Payload"])
 
-        task = asyncio.create_task(answer())
-        await asyncio.sleep(0.3)
-        answers = [a async for a in client.query("load", b"now", filter_nodes=["ann"], timeout=10**9)]
+        task = await subscribe(answering, respond_to_queries())
+        answers = [a async for a in client.query("load", b"now", filter_nodes=["ann"], timeout=3 * 10**9)]
         results["answers"] = [[a["Type"], a["From"], a["Payload"].decode()] for a in answers]
         task.cancel()
         await client.tags({"dc": "east"})
         results["tags"] = (await client.stats())["tags"]
-        await client.tags({"role": "web"}, ["dc"])  # it sends the new tags as those to delete
+        await client.tags({"role": "web"}, ["dc"])  # serfio sends the new tags as the ones to delete.
         results["tags after"] = (await client.stats())["tags"]
         line = await anext(logs.monitor("DEBUG"))
         results["monitor"] = list(line)

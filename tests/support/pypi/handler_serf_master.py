@@ -1,4 +1,4 @@
-"""An event handler that is made of serf-master, for the interpreter that has it: appends to the file DIRECTORY/said."""
+"""An event handler written with serf-master. It appends a line for each event to the file named by its argument."""
 
 from __future__ import annotations
 
