@@ -1,3 +1,5 @@
+"""Fixtures for the tests that run gossipd together with real Serf agents."""
+
 from __future__ import annotations
 
 from collections.abc import Iterator
@@ -16,7 +18,7 @@ HANDLERS = ("--event-handler=query:who=echo I am $SERF_SELF_NAME", "--event-hand
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[SimpleNamespace]:
-    """gossipd g1, g2 and Serf s1, s2, encrypted. All but s1 answer the queries `who` and `echo`."""
+    """Start an encrypted cluster of gossipd g1, g2 and Serf s1, s2. All but s1 respond to `who` and `echo`."""
     with Lab() as lab:
         lab.gossipd("g1", key=KEY, tags={"role": "web"}, options=HANDLERS)
         lab.gossipd("g2", key=KEY, tags={"role": "db", "dc": "east"}, options=HANDLERS)

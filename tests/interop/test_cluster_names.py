@@ -1,4 +1,4 @@
-"""`network.cluster` between real daemons, and with a Serf agent, which knows nothing of it."""
+"""`network.cluster` with real daemons, and with a Serf agent, which has no cluster names."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""What Serf's agent says of requests that it refuses, gossipd says in the same words: the same bytes to both, live.
+"""gossipd refuses requests with the same error texts as Serf's agent. Each test sends the same bytes to both.
 
-Each case is sent on a connection of its own, and behind it a request that never fails, whose answer marks the end.
-What cannot be provoked at will is not here: `timed out broadcasting node removal` and `timeout waiting for update
-broadcast` (Serf's agent raises a short `broadcast_timeout`), and the sane limit of 9216 bytes, which lies at or above
-every limit that can be configured.
+Each case uses its own connection and is followed by a request that never fails, whose reply marks the end. Three errors
+cannot be provoked and are not covered: `timed out broadcasting node removal` and `timeout waiting for update
+broadcast`, because Serf's agent raises a short `broadcast_timeout`, and the hard limit of 9216 bytes, which no
+configurable limit exceeds.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ QUERY_NS = 3_000_000_000
 
 
 def talk(connection: Connection, messages: list[object]) -> list[Any]:
-    """All that comes back; "closed" last if the agent hangs up."""
+    """Send the messages and return all replies. The last item is "closed" if the agent closes the connection."""
     connection.send(messages + ask("get-coordinate", {"Node": ""}, END))
     answers: list[Any] = []
     while (value := connection.read()) != {"Error": "", "Seq": END}:
@@ -44,8 +44,8 @@ def talk(connection: Connection, messages: list[object]) -> list[Any]:
     return answers
 
 
-def said(agent: Agent, messages: list[object], greet: bool = True) -> Any:
-    """As plain values, without what is the agent's own: its name, and the name server that Go's resolver mentions."""
+def replies_to(agent: Agent, messages: list[object], greet: bool = True) -> Any:
+    """Return the replies on a new connection, without the agent's name and the name server that Go's resolver adds."""
     with Connection(agent, greet) as connection:
         text = json.dumps(talk(connection, messages), default=bytes.hex, sort_keys=True)
     return json.loads(re.sub(r"(lookup \S+) on [0-9.:\[\]a-f]+: ", r"\1: ", text).replace(f'"{agent.name}"', '"NAME"'))
@@ -57,7 +57,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def greets(agent: Agent) -> bool:
+def accepts_handshake(agent: Agent) -> bool:
     assert agent.running, agent.log_tail()
     try:
         with Connection(agent):
@@ -77,7 +77,7 @@ class Pair:
         ours: dict[str, Any] | None = None,
         theirs: dict[str, Any] | None = None,
     ) -> None:
-        """`ours`: sections of gossipd's configuration file; `theirs`: Serf's."""
+        """Start both agents. `ours` holds sections of gossipd's configuration, and `theirs` Serf's JSON settings."""
         path = lab.directory / f"{name}.json"
         path.write_text(json.dumps(theirs or {}))
         self.ours = lab.gossipd(f"{name}-ours", key=key, settings=ours or {})
@@ -85,7 +85,7 @@ class Pair:
         for agent in self.both:
             agent.launch()
         for agent in self.both:
-            wait_until(lambda agent=agent: greets(agent), f"{agent} answers", ANSWER_S)
+            wait_until(lambda agent=agent: accepts_handshake(agent), f"{agent} answers", ANSWER_S)
 
     @property
     def both(self) -> tuple[Agent, Agent]:
@@ -98,9 +98,9 @@ def pair(lab: Lab) -> Pair:
 
 
 def expect_alike(pair: Pair, messages: list[object], error: str | None, greet: bool = True) -> None:
-    """`error`: the first one, as rpc.md has it; None for a connection that is closed without a word."""
-    theirs = said(pair.theirs, messages, greet)
-    assert said(pair.ours, messages, greet) == theirs
+    """Check that both agents reply alike. `error` is the first reply's error, or None for a closed connection."""
+    theirs = replies_to(pair.theirs, messages, greet)
+    assert replies_to(pair.ours, messages, greet) == theirs
     assert theirs[0] == ("closed" if error is None else {"Error": error, "Seq": 5})
 
 
@@ -148,12 +148,12 @@ def test_authentication(lab):
     good, required = ask("auth", {"AuthKey": AUTH_KEY}), {"Error": "Authentication required", "Seq": 5}
     wrong, stop = ask("auth", {"AuthKey": "x"}), ask("stop", {"Stop": 1}, 7)
     for messages in (good + stop, good + ask("auth", {"AuthKey": "x"}, 6) + stop, wrong + good + stop):
-        assert said(pair.ours, messages) == said(pair.theirs, messages)
+        assert replies_to(pair.ours, messages) == replies_to(pair.theirs, messages)
     for agent in pair.both:
-        assert said(agent, wrong + good)[0] == {"Error": "Invalid authentication token", "Seq": 5}
+        assert replies_to(agent, wrong + good)[0] == {"Error": "Invalid authentication token", "Seq": 5}
         for command, body in (("members", None), ("stats", None), ("nosuch", None), ("event", {}), ("join", {})):
             # Serf reads the body of a refused request as a header, and refuses again (rpc.md, T3).
-            assert said(agent, ask(command, body) + good)[0] == required
+            assert replies_to(agent, ask(command, body) + good)[0] == required
 
 
 # --- streams, the log, members ---
@@ -200,11 +200,11 @@ def test_log_levels(pair, level, error):
 
 def test_a_duplicate_stream_or_monitor_is_refused(pair):
     stream = ask("stream", {"Type": "user:nobody-sends-this"})
-    assert said(pair.ours, stream * 2) == said(pair.theirs, stream * 2)
-    assert said(pair.ours, stream * 2)[1] == {"Error": "Stream with given sequence exists", "Seq": 5}
+    assert replies_to(pair.ours, stream * 2) == replies_to(pair.theirs, stream * 2)
+    assert replies_to(pair.ours, stream * 2)[1] == {"Error": "Stream with given sequence exists", "Seq": 5}
     monitor = ask("monitor", {"LogLevel": "ERR"}) + ask("monitor", {"LogLevel": "ERR"}, 6)
     for agent in pair.both:
-        assert {"Error": "Monitor already exists", "Seq": 6} in said(agent, monitor)
+        assert {"Error": "Monitor already exists", "Seq": 6} in replies_to(agent, monitor)
 
 
 @pytest.mark.parametrize("body", [{"Name": "("}, {"Status": "a**"}, {"Tags": {"a": "["}}, {"Name": "(?=x)"}], ids=str)
@@ -327,8 +327,8 @@ def test_joins_with_mismatched_encryption(lab, pair):
     ):
         for agent in target.both:
             request = ask("join", {"Existing": [agent.host], "Replay": False})
-            theirs = said(asked.theirs, request)
-            assert said(asked.ours, request) == theirs and why in theirs[0]["Error"]
+            theirs = replies_to(asked.theirs, request)
+            assert replies_to(asked.ours, request) == theirs and why in theirs[0]["Error"]
 
 
 def test_joins_whose_peer_closes_the_connection(lab, pair):
@@ -347,7 +347,7 @@ def test_joins_whose_peer_closes_the_connection(lab, pair):
         for resets, why in ((False, "EOF"), (True, "read: connection reset by peer")):
             thread = Thread(target=end, args=(resets,))
             thread.start()
-            errors = [re.sub(r"read tcp \S+ ", "", said(agent, request)[0]["Error"]) for agent in pair.both]
+            errors = [re.sub(r"read tcp \S+ ", "", replies_to(agent, request)[0]["Error"]) for agent in pair.both]
             thread.join()
             assert errors[0] == errors[1] and why in errors[0]
 
@@ -370,7 +370,7 @@ def test_joins_whose_peer_closes_the_connection(lab, pair):
     ids=lambda one: str(one)[:60],
 )
 def test_joins_that_reach_no_node(pair, addresses):
-    ours, theirs = (said(agent, ask("join", {"Existing": addresses})) for agent in pair.both)
+    ours, theirs = (replies_to(agent, ask("join", {"Existing": addresses})) for agent in pair.both)
     assert ours == theirs
     assert ours[1] == {"Num": 0}
 
@@ -393,7 +393,7 @@ def test_joins_that_reach_no_node(pair, addresses):
     ],
 )
 def test_a_malformed_address_is_named_in_the_error(pair, address):
-    ours, theirs = (said(agent, ask("join", {"Existing": [address]})) for agent in pair.both)
+    ours, theirs = (replies_to(agent, ask("join", {"Existing": [address]})) for agent in pair.both)
     beginning = f"1 error occurred:\n\t* Failed to resolve {address}: "
     assert ours[0]["Error"].startswith(beginning) and theirs[0]["Error"].startswith(beginning)
     assert ours[1] == theirs[1] == {"Num": 0}
@@ -473,7 +473,7 @@ def keyed(request, lab) -> Pair:
 @pytest.mark.parametrize("command", CHANGES)
 def test_keys(keyed, command):
     for key in (*NOT_BASE64, *NO_KEYS, KEY, f"\n{KEY}\r\n", OTHER, "AAAA" * 600):
-        ours, theirs = (said(agent, ask(command, {"Key": key})) for agent in keyed.both)
+        ours, theirs = (replies_to(agent, ask(command, {"Key": key})) for agent in keyed.both)
         if key in NOT_BASE64:  # with odd padding we may name another byte
             for replies in (ours, theirs):
                 replies[0]["Error"] = re.sub(r"^(illegal base64 data at input byte )\d+$", r"\1N", replies[0]["Error"])
@@ -482,7 +482,7 @@ def test_keys(keyed, command):
 
 
 def test_listing_keys(keyed):
-    ours, theirs = (said(agent, ask("list-keys")) for agent in keyed.both)
+    ours, theirs = (replies_to(agent, ask("list-keys")) for agent in keyed.both)
     assert ours == theirs
 
 

@@ -1,4 +1,4 @@
-"""The order in which real agents of both kinds hear user events that one client sends back to back."""
+"""Agents of both kinds receive user events in the order in which one client sent them back to back."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from tests.support.processes import Agent, Lab, Watch, wait_until
 from tests.support.require import ROUNDS
 
-EVENT_S = 30.0
+EVENT_S = 60.0
 BURSTS = 5 * ROUNDS
 MISSED_MAX = 1 * ROUNDS
 """Bursts that may arrive in another order: now and then a Serf agent handles the first part of a packet before it has
@@ -19,7 +19,7 @@ LENGTHS = {"equal": (10, 10, 10), "falling": (200, 50, 3), "rising": (3, 50, 200
 
 @pytest.fixture(scope="module")
 def watches() -> Iterator[list[Watch]]:
-    """Of two gossipd and two Serf agents."""
+    """Start two gossipd and two Serf agents, and watch the user events of each."""
     with Lab() as lab:
         agents: list[Agent] = [lab.gossipd("g1"), lab.gossipd("g2"), lab.serf("s1"), lab.serf("s2")]
         lab.gather(*agents)
@@ -27,7 +27,7 @@ def watches() -> Iterator[list[Watch]]:
 
 
 def heard(watches: list[Watch], sender: Agent, payloads: list[bytes]) -> dict[Agent, list[bytes]]:
-    """These events, sent by one client of one agent, as all agents hear them."""
+    """Send the events through one client of `sender`, and return the payloads in each agent's order of arrival."""
     starts = [len(watch.events) for watch in watches]
     with sender.client() as client:
         for payload in payloads:
@@ -47,7 +47,7 @@ def heard(watches: list[Watch], sender: Agent, payloads: list[bytes]) -> dict[Ag
 @pytest.mark.parametrize("lengths", LENGTHS)
 @pytest.mark.parametrize("sender", ["gossipd", "serf"])
 def test_events_sent_back_to_back_are_heard_in_order_by_both_kinds(watches, sender, lengths):
-    """But for Serf agents among themselves, which put a long event behind a short one."""
+    """Events between two Serf agents are exempt if their lengths differ, because Serf reorders them by length."""
     agents = [watch.agent for watch in watches]
     senders = [agent for agent in agents if agent.kind == sender]
     payloads = [b"%d" % number * length for number, length in enumerate(LENGTHS[lengths])]

@@ -34,7 +34,7 @@ def test_events_of_every_agent_are_heard_once_by_all_with_payload_and_time(clust
 
 @pytest.mark.parametrize("sender", ["g1", "s1"])
 def test_the_last_of_several_coalescing_events_is_delivered(cluster, sender):
-    """Serf holds all of them back, gossipd tells the first one at once."""
+    """Serf holds back all events of a burst, whereas gossipd also delivers the first one at once."""
     watches = [getattr(cluster, name).watch("user:config") for name in ALL]
     with getattr(cluster, sender).client() as client:
         for number in range(3):

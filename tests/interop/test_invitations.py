@@ -1,4 +1,4 @@
-"""Invitations and Serf's agents: they notice nothing, and a line that leads to one says so."""
+"""Invitations work in a cluster with Serf agents, and an invitation that points to one fails with an explanation."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ FIRST_CALL_S = 10.0
 
 
 class Mixed:
-    """gossipd g1, g2 and Serf s1, s2. All compress what they send, but for Serf's agents in the encrypted cluster."""
+    """A cluster of gossipd g1, g2 and Serf s1, s2. All compress packets, except Serf in the encrypted cluster."""
 
     def __init__(self, lab: Lab, key: str) -> None:
         self.lab = lab
@@ -44,7 +44,7 @@ class Mixed:
         lab.start(*self.agents)
         self._watches = [agent.watch("*") for agent in (self.g1, self.s1)]
 
-    def make_whole(self) -> None:
+    def restore(self) -> None:
         """Restart the agents that an earlier test ended, and wait until all four list each other.
 
         Also wait until g1 and s1 have reported the joins, which they would otherwise coalesce with the next event.
@@ -57,23 +57,23 @@ class Mixed:
         for agent in self.agents[1:]:
             agent.join(*(seed.gossip for seed in (self.g1, self.s1) if seed is not agent))
         self.wait_until_all_see(LEAVE_S)
-        wait_until(lambda: all(map(self._has_told_of_all, self._watches)), "the joins are told", EVENT_S)
+        wait_until(lambda: all(map(self._has_reported_all_joins, self._watches)), "the joins are told", EVENT_S)
 
-    def _has_told_of_all(self, watch: Watch) -> bool:
+    def _has_reported_all_joins(self, watch: Watch) -> bool:
         last = {name: kind for kind, name in map(str.split, watch.told())}
         others = [agent.name for agent in self.agents if agent is not watch.agent]
         return all(last.get(name) in ("member-join", "member-update") for name in others)
 
     def wait_until_all_see(self, within_s: float, **others: str) -> None:
-        """Those who run see each other alive, and `others` with the given statuses."""
+        """Wait until the running agents list each other as alive, and the members in `others` with those statuses."""
         running = [agent for agent in self.agents if agent.running]
         wait_until_all_see(running, {**alive(running), **others}, within_s)
 
     def force_leave(self, through: Agent, name: str, after: dict[str, str], prune: bool = False) -> None:
-        """Until those who run see each other alive, and others as in `after`.
+        """Force `name` out, and wait until the running agents list each other and the members in `after`.
 
-        It may take a second call: an intent that not all have heard of, say of a member that died just then, can have
-        the same Lamport time, and the first one heard wins.
+        That may take a second call. An earlier intent that has not reached all members can have the same Lamport time,
+        and each member keeps the intent that it receives first.
         """
         for within_s in (FIRST_CALL_S, LEAVE_S):
             with through.client() as client:
@@ -93,9 +93,9 @@ def both() -> Iterator[list[Mixed]]:
 
 @pytest.fixture
 def clusters(both: list[Mixed]) -> list[Mixed]:
-    """Everybody is there, whatever the test before did."""
+    """Return both clusters with all members alive, whatever the previous test did."""
     for cluster in both:
-        cluster.make_whole()
+        cluster.restore()
     return both
 
 
@@ -141,19 +141,19 @@ def test_a_killed_agent_is_seen_as_failed_by_both_kinds_and_comes_back_by_a_rest
         cluster.lab.agents[name].kill()
     for cluster in clusters:
         cluster.wait_until_all_see(FAIL_S, **{name: "failed"})
-    wait_until_told(watches, [f"member-failed {name}"])
+    wait_for_events(watches, [f"member-failed {name}"])
     for cluster in clusters:
         cluster.lab.agents[name].start([cluster.g1.gossip, cluster.s1.gossip])
         cluster.wait_until_all_see(LEAVE_S)
-    wait_until_told(watches, [f"member-failed {name}", f"member-join {name}"])
+    wait_for_events(watches, [f"member-failed {name}", f"member-join {name}"])
 
 
 def watch_all(clusters: list[Mixed], *kinds: str) -> list[Watch]:
     return [agent.watch(*kinds) for cluster in clusters for agent in (cluster.g1, cluster.s1)]
 
 
-def wait_until_told(watches: list[Watch], events: list[str]) -> None:
-    """Serf gathers events for a second or more."""
+def wait_for_events(watches: list[Watch], events: list[str]) -> None:
+    """Wait until each watch has exactly these events. Serf holds events back for a second or more."""
     for watch in watches:
         wait_until(
             lambda watch=watch: watch.told() == events,
@@ -197,7 +197,7 @@ def test_a_failed_member_is_forgotten_by_both_kinds_and_gossipd_confirms_it(clus
 
 
 def test_a_live_member_refutes_a_force_leave(clusters):
-    """Of either kind, declared left through the other one."""
+    """A member of each kind is forced out through an agent of the other kind."""
     for cluster in clusters:
         cluster.force_leave(cluster.g1, "s2", after={})
         cluster.force_leave(cluster.s1, "g2", after={})

@@ -1,4 +1,4 @@
-"""Clients of Serf from PyPI with gossipd, and with Serf's agent, so that we know what they do there."""
+"""Serf's client libraries from PyPI work with gossipd. The same calls run against Serf's agent as a reference."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ QUERY_S = 6.0
 
 
 def interpreter(which: str) -> str:
-    """Of today's clients ("new"), or of those that need packages of their time ("old")."""
+    """Return the Python that has the current clients ("new"), or those that need old dependencies ("old")."""
     python = CLIENTS / which / "bin/python"
     need(python.exists(), f"clients of Serf from PyPI: no {python.relative_to(ROOT)}")
     return str(python)
@@ -39,7 +39,7 @@ def agent(lab: Lab, kind: str, name: str, role: str, handlers: tuple[str, ...] =
 
 @pytest.fixture(params=KINDS)
 def ann(request: pytest.FixtureRequest, lab: Lab) -> Agent:
-    """One of two members of the same kind."""
+    """Start two agents of one kind, and return the first."""
     ann, bea = agent(lab, request.param, "ann", "web"), agent(lab, request.param, "bea", "db")
     lab.gather(ann, bea)
     return ann

@@ -1,4 +1,4 @@
-"""The real `serf` command with gossipd: it says what it says with Serf's agent in the same cluster."""
+"""The real `serf` command prints the same with gossipd as with a Serf agent of the same cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DEADLINE_S = 3.0  # of a query that four members get
 
 
 def serf(agent: Agent, *words: str) -> tuple[int, str]:
-    """Exit code and output; results and errors all go to stdout."""
+    """Run `serf` against the agent, and return its exit status and stdout, which also carries its errors."""
     program, (command, *others) = need_program("serf", "Serf's command with gossipd"), words
     done = subprocess.run(
         [program, command, f"-rpc-addr={agent.rpc}", *others], capture_output=True, text=True, timeout=ANSWER_S
@@ -28,7 +28,7 @@ def serf(agent: Agent, *words: str) -> tuple[int, str]:
 
 
 def in_order(said: tuple[int, str]) -> tuple[int, list[list[str]]]:
-    """Members, their answers and tags come in any order."""
+    """Sort the output, because members, responses and tags come in any order."""
     return said[0], sorted(
         [",".join(sorted(word.rstrip(",").split(","))) for word in line.split()] for line in lines_of(said[1])
     )
@@ -89,7 +89,7 @@ def test_tags_and_events_of_gossipd_are_changed_and_sent(cluster):
 
 
 def test_a_query_takes_as_long_as_with_serf(cluster):
-    """With gossipctl it would end at once, as nobody is going to answer."""
+    """gossipctl would end this query at once, because no member has a handler for it."""
     begun = time.monotonic()
     assert serf(cluster.g1, "query", "-node=g1", "unheard of")[0] == 0
     assert time.monotonic() - begun > DEADLINE_S

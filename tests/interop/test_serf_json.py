@@ -1,4 +1,4 @@
-"""Serf's configuration files: what a Serf agent takes gossipd takes as it is, and both keep the same tags file."""
+"""gossipd accepts the JSON configuration files that Serf accepts, and both use the same tags file."""
 
 from __future__ import annotations
 
@@ -74,14 +74,14 @@ def test_both_write_the_same_tags(lab):
 
 
 class Outcomes:
-    """Starts an agent of Serf's and one of ours with the same file."""
+    """Starts Serf, gossipd or gossipd's `serf agent` with the same configuration file."""
 
     def __init__(self, directory: Path, program: str, stack: ExitStack) -> None:
         self.file = directory / "serf.json"
         self._directory, self._program, self._stack = directory, program, stack
 
     def of_serf(self) -> str:
-        """Its first lines, up to the one that says that it runs; all of them if it ends."""
+        """Return Serf's output up to the line that says it is running, or all of it if Serf exits."""
         return self._output([self._program, "agent", f"-config-file={self.file}"], RUNS)
 
     def of_gossipd(self) -> str:
@@ -134,7 +134,7 @@ def checked(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> Callable[[Path], tuple[bool, str]]:
-    """Does `gossipd --check` take a file, and what does it say?"""
+    """Return a function that runs `gossipd --check` on a file, and returns whether it passed and its stderr."""
     monkeypatch.setattr("gossipd.daemon.check.SERVICE_USER", "no-such-user")  # these tests would become it
 
     def check(file: Path) -> tuple[bool, str]:

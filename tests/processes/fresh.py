@@ -1,7 +1,7 @@
-"""A machine on which Debian's packages have just been installed, made of what tests/support/prepare has unpacked.
+"""Simulates a machine with freshly installed Debian packages, using the files that tests/support/prepare unpacked.
 
-It has its own mounts and processes, so recipes run with their real paths. /etc has nothing of these programs but what
-their packages bring. Needs root.
+The machine has its own mounts and processes, so recipes run with their real paths. Its /etc holds only the default
+configuration of those packages. It needs root.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ RUN_S = 120.0
 USERS = {"root": 0, "haproxy": 901, "www-data": 902, "dnsmasq": 903, "munin": 904, "sshd": 905, "nobody": 65534}
 PATH = f"/run/bin:/usr/sbin:/usr/bin:/sbin:/bin:{UNPACKED}/ansible/bin"
 
-# the second paragraph is what the packages' own scripts do
+# The boot script. Its second paragraph does what the packages' maintainer scripts would do.
 BOOT = f"""set -e
 mount -t tmpfs -o mode=755 none /run
 mkdir -p /run/bin /run/home /run/new/etc /run/new/lib /run/new/work
@@ -52,7 +52,7 @@ touch /run/booted
 sleep 900 & wait
 """
 
-# A reload only sends a signal, as in nginx.org's unit. Each call is noted.
+# A stand-in for systemctl that logs each call. A reload only sends a signal, as in nginx.org's unit.
 SYSTEMCTL = """echo "$*" >>/run/systemctl.log
 test ! -e /run/systemctl.fails || exit 1
 pid=$(cat "/run/$2.pid" 2>/dev/null)
@@ -70,7 +70,7 @@ esac >>/run/services.log 2>&1"""
 
 
 class Fresh:
-    """On the network of `host`; its gossipctl asks the daemon at the socket `rpc`. `close` ends all its processes."""
+    """A fresh machine in the network namespace `host`. Its gossipctl connects to the Unix socket `rpc`."""
 
     def __init__(self, host: Namespace, rpc: Path) -> None:
         need((UNPACKED / "usr/sbin/sshd").exists(), f"{WHAT}: no programs in {UNPACKED}, see tests/support/prepare")
@@ -85,7 +85,7 @@ class Fresh:
             )
             wait_until(lambda: self._process.poll() is not None or self.file("/run/booted").exists(), log.read, SOON_S)
             assert self._process.poll() is None, log.read()
-        self._first = int(Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text())
+        self._init_pid = int(Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text())
         for name, script in {
             "systemctl": SYSTEMCTL,
             "gossipctl": f'cd {ROOT} && exec {shlex.join(GOSSIPCTL)} "$@"',
@@ -94,12 +94,13 @@ class Fresh:
             self.file(f"/run/bin/{name}").chmod(0o755)
 
     def file(self, path: str) -> Path:
-        """How we reach a file of the machine."""
+        """Return the path under which the test can reach a file of the machine."""
         return Path(f"/proc/{self._process.pid}/root{path}")
 
     def attempt(self, command: str) -> subprocess.CompletedProcess[str]:
+        """Run a shell command on the machine, and return its result even if it fails."""
         return subprocess.run(
-            [self._nsenter, "-t", str(self._first), "-m", "-p", "-n", "sh", "-c", command],
+            [self._nsenter, "-t", str(self._init_pid), "-m", "-p", "-n", "sh", "-c", command],
             env=self._environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -108,17 +109,17 @@ class Fresh:
         )
 
     def run(self, command: str) -> str:
-        """What it prints. AssertionError if it fails."""
+        """Run a shell command on the machine and return its stdout. Raises AssertionError if it fails."""
         done = self.attempt(command)
         assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}{self.log()}"
         return done.stdout
 
     def log(self) -> str:
-        """What the services have printed."""
+        """Return the output of the machine's services."""
         file = self.file("/run/services.log")
         return file.read_text() if file.exists() else ""
 
     def close(self) -> None:
-        """When the first process has ended, so have all others, and their ports are free."""
-        os.kill(self._first, signal.SIGKILL)
+        """Kill the machine's init process. The kernel then ends all its other processes, which frees their ports."""
+        os.kill(self._init_pid, signal.SIGKILL)
         self._process.wait(SOON_S)

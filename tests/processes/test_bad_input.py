@@ -1,6 +1,6 @@
-"""What strangers may send to a running daemon: it costs little memory, and others are answered all the same.
+"""Bad input costs a running daemon little memory, and does not keep it from replying to other clients.
 
-Which input is refused for what reason is in tests/unit/core/wire and tests/fuzz.
+tests/unit/core/wire and tests/fuzz cover which input is refused, and why.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Completion in the real shells: what bash, zsh and fish offer on a terminal, and that no member's name is obeyed."""
+"""Completion in real bash, zsh and fish on a terminal. It offers the right words and never executes a member's name."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ NOT_TO_BE_TYPED = ["~root", "bad\udcff", "new\nline", "tab\tx", "\x1b[31m", "-rf
 
 @pytest.fixture(params=SCRIPTS)
 def shell(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shell]:
-    """One that knows gossipctl, gossipd and their completion script. No daemon is where it looks."""
+    """Start a shell with gossipctl, gossipd and their completion scripts. No daemon listens on its default socket."""
     program = need_program(request.param, f"completion in {request.param}")
     programs = tmp_path / "bin"
     programs.mkdir()
@@ -75,7 +75,7 @@ def shell(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shell]:
 
 
 def offered(shell: Shell, line: str) -> set[str]:
-    """At the end of the line, where a new word begins."""
+    """Return the completions for a new word at the end of `line`."""
     return set(shell.words(line + ALL)[len(line.split()) :])
 
 

@@ -1,4 +1,4 @@
-"""`make demo` as a person runs it, and ends it."""
+"""Runs `make demo` as a user would, and interrupts it in several ways."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ RUN_S = 120.0
 
 
 class Demo:
-    """The demo under way. Whatever it starts inherits a mark in its environment; its files are in `directory`."""
+    """A running demo with its files in `directory`. A mark in the environment identifies all its processes."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -43,7 +43,7 @@ class Demo:
         )
 
     def read_until(self, text: str) -> str:
-        """The line that holds `text`."""
+        """Read the output up to the first line that contains `text`, and return that line."""
         assert self.process.stdout is not None
         for line in self.process.stdout:
             if text in line:
@@ -51,7 +51,7 @@ class Demo:
         raise AssertionError(f"it ended without {text!r}: {self.process.communicate()[1]}")
 
     def processes(self) -> list[str]:
-        """Command lines of all that it left running, itself included."""
+        """Return the command lines of the demo's running processes, including its own."""
         found = []
         for directory in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
@@ -70,7 +70,7 @@ class Demo:
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """With a short name: unix sockets will be in it."""
+    """Create a directory whose path is short enough for Unix sockets."""
     with TemporaryDirectory(dir="/tmp") as path:
         yield Path(path)
 
@@ -112,7 +112,7 @@ def test_the_demo_shows_join_crash_return_and_leave(directory):
 
 
 def commands_and_headlines(picture: str) -> list[str]:
-    """What is the same in every run of the demo."""
+    """Return the lines of the demo's picture that are the same in every run."""
     return re.findall(r">((?:\$ |== ).*?)</tspan>", picture)
 
 

@@ -1,4 +1,4 @@
-"""Work on all members by a query: what the one who types it sees in the end."""
+"""Deploying with `gossipctl query`: its output and exit status when members succeed, fail or are missing."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LONG_QUERY_S = 30
 
 
 def cluster(lab: Lab, scripts: dict[str, str]) -> list[Gossipd]:
-    """A member for each name, whose script for the query `deploy` this is; none for ""."""
+    """Start a member for each name, with its script as the handler for the query `deploy`. "" means no handler."""
     agents = []
     for name, script in scripts.items():
         agent = lab.gossipd(name, settings={"snapshot": {"path": str(lab.directory / f"{name}.snapshot")}})
@@ -30,8 +30,8 @@ def cluster(lab: Lab, scripts: dict[str, str]) -> list[Gossipd]:
     return agents
 
 
-def fates(output: str) -> dict[str, str]:
-    """Names by word, from the last paragraph."""
+def summary(output: str) -> dict[str, str]:
+    """Parse the summary at the end of the output, and return the member names for each outcome."""
     found = {}
     for line in output.rpartition("\n\n")[2].splitlines():
         words = line.split()
@@ -55,7 +55,7 @@ def test_a_query_shows_the_result_of_each_member(lab):
     assert (code, err) == (4, "")
     assert "answer  web1  deployed v2\n" in out
     assert re.search(r"^failed  web2  status 1 after \d+\.\d s: cp: No space left on device$", out, re.M)
-    assert fates(out) == {
+    assert summary(out) == {
         "acked": "db1, web1, web2, web3, web4",
         "answered": "web1",
         "done": "web3",
@@ -93,7 +93,7 @@ def test_a_query_shows_the_result_of_each_member(lab):
 def test_a_script_may_outlast_the_default_query_timeout(lab):
     web1, _ = cluster(lab, {"web1": "sleep 5; echo slow but fine", "web2": "echo quick"})
     code, out, err = web1.ctl("query", "deploy")
-    assert (code, err, fates(out)["answered"]) == (0, "", "web1, web2") and "answer  web1  slow but fine\n" in out
+    assert (code, err, summary(out)["answered"]) == (0, "", "web1, web2") and "answer  web1  slow but fine\n" in out
 
 
 def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_resume(lab):
@@ -106,7 +106,7 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_resume(lab)
     )
     code, out, err = web1.ctl(f"--rpc-socket={web1.socket}", "query", "--batch", "1", "deploy", "it's v2")
     assert code == 4 and re.search(r"status 1 after \d+\.\d s: disk full", out)
-    assert fates(out) == {
+    assert summary(out) == {
         "acked": "web1, web2, web3",
         "answered": "web1, web2",
         "failed": "web3",
@@ -119,7 +119,7 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_resume(lab)
     )
     broken.unlink()
     code, out, err = web1.ctl(*shlex.split(err.partition("to go on: gossipctl ")[2]))
-    assert (code, err, fates(out)["done"], fates(out)["answered"]) == (0, "", "web3", "web4, web5, web6")
+    assert (code, err, summary(out)["done"], summary(out)["answered"]) == (0, "", "web3", "web4, web5, web6")
 
 
 def test_serfs_members_are_unknown_and_stop_a_rolling_deploy(lab):
@@ -128,9 +128,9 @@ def test_serfs_members_are_unknown_and_stop_a_rolling_deploy(lab):
     old.start([web1.gossip])
     wait_until_together(web1, web2, old)
     code, out, err = web1.ctl("query", "deploy")
-    assert (code, fates(out)["unknown"], fates(out)["answered"]) == (0, "old", "web1, web2")
+    assert (code, summary(out)["unknown"], summary(out)["answered"]) == (0, "old", "web1, web2")
     code, out, err = web1.ctl("query", "--batch=1", "deploy")
-    assert (code, fates(out)["unknown"], fates(out)["not asked"]) == (4, "old", "web1, web2")
+    assert (code, summary(out)["unknown"], summary(out)["not asked"]) == (4, "old", "web1, web2")
 
 
 @pytest.mark.parametrize("size", [2000, 8192, 13_000, 300_000])
@@ -177,9 +177,9 @@ def test_a_closed_pipe_hides_no_failure(lab):
 def test_a_member_without_the_handler_stops_a_deploy_only_if_the_handler_is_required(lab):
     web1, *_ = cluster(lab, {"web1": "true", "web2": "", "web3": "true"})
     code, out, _ = web1.ctl("query", "--batch=1", "deploy")
-    assert (code, fates(out)["done"]) == (0, "web1, web3")
+    assert (code, summary(out)["done"]) == (0, "web1, web3")
     code, out, err = web1.ctl("query", "--batch=1", "--require-handler", "deploy")
-    assert (code, fates(out)["no handler"], fates(out)["not asked"]) == (4, "web2", "web3")
+    assert (code, summary(out)["no handler"], summary(out)["not asked"]) == (4, "web2", "web3")
     assert err.endswith("--batch 1 --require-handler --node=web2 --node=web3 -- deploy\n")
     assert web1.ctl("query", "--require-handler", "deploy")[0] == 4
     assert web1.ctl("query", "--require-handler", "--node=web3", "deploy")[0] == 0
@@ -197,10 +197,10 @@ def test_a_member_that_left_stops_a_deploy_even_after_a_restart_until_it_is_forg
             web1.start()
             wait_until(lambda: "web3" in web1.members(), "web1 is back", TOGETHER_S)
         code, out, err = web1.ctl("query", "--batch=1", "deploy")
-        assert (code, fates(out)["not alive"]) == (4, "web2") and "--node=web2" in err
+        assert (code, summary(out)["not alive"]) == (4, "web2") and "--node=web2" in err
     assert web1.ctl("forget", "web2")[0] == 0
     code, out, _ = web1.ctl("query", "--batch=1", "deploy")
-    assert (code, fates(out)["done"]) == (0, "web1, web3"), out
+    assert (code, summary(out)["done"]) == (0, "web1, web3"), out
 
 
 def test_after_a_lost_terminal_the_daemons_log_says_where_the_deploy_stopped(lab, monkeypatch):
@@ -241,4 +241,4 @@ def test_filters_of_the_python_client_match_whole_values(lab, kind):
 def test_a_script_that_outlasts_a_short_timeout_is_no_success(lab):
     web1, _ = cluster(lab, {"web1": "true", "web2": "sleep 2; false"})
     code, out, _ = web1.ctl("query", "--timeout=0.45", "--node=web2", "deploy")
-    assert code == 4 and "unknown" not in fates(out)
+    assert code == 4 and "unknown" not in summary(out)

@@ -1,4 +1,4 @@
-"""What worked with an earlier version works with this one: `tests/vectors/earlier/` has what they took and stored."""
+"""Command lines, settings, programs and stored state of earlier versions still work. See tests/vectors/earlier."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def exit_status(line: str) -> int:
         signal.setitimer(signal.ITIMER_REAL, 0.0)  # it would have ended with the process
 
 
-def test_command_lines_are_taken(monkeypatch, tmp_path, capfd):
+def test_command_lines_are_accepted(monkeypatch, tmp_path, capfd):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nonexistent/rpc.sock")
     monkeypatch.chdir(tmp_path)
     (tmp_path / "empty.json").write_text("{}")
@@ -41,7 +41,7 @@ def test_command_lines_are_taken(monkeypatch, tmp_path, capfd):
     assert [f"{exit_status(line.partition(' ')[2])} {line.partition(' ')[2]}" for line in expected] == expected
 
 
-def test_settings_are_taken(capfd):
+def test_settings_are_accepted(capfd):
     assert exit_status(f"gossipd --check --config {EARLIER}/settings.toml") == 0, capfd.readouterr().err
 
 

@@ -1,4 +1,4 @@
-"""The ordinary life of machines: what other members see, and that afterwards the cluster is whole again."""
+"""Restarts, crashes and partitions: the events that other members see, and the recovery of the cluster."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ def test_each_row_has_a_test():
 
 
 class Cluster(Machines):
-    """Four machines with gossipd, one with Serf. Things happen to g4; g1 and s1 watch."""
+    """Four machines with gossipd and one with Serf. The tests act on g4 and watch the events of g1 and s1."""
 
     victim: Agent
     watches: dict[Watch, int]
-    """And how many events came before the present test."""
+    """Maps each watch to the number of events that it had before the current test."""
 
     def begin(self) -> None:
-        """All events are from now on. The cluster is made whole first, if an earlier test failed."""
+        """Repair the cluster if an earlier test failed, and ignore all events so far."""
         if not self.is_whole():
             if not self.victim.running:
                 self.victim.start()
@@ -59,14 +59,14 @@ class Cluster(Machines):
             watch.catch_up(self.lab.agents["g2"])
 
     def expect(self, *told: str, within_s: float) -> None:
-        """Both get these events about g4, and no other ones about it."""
+        """Wait until both watches have exactly these events about g4."""
         wanted = [f"{kind} g4" for kind in told]
         wait_until(
             lambda: all(events == wanted for events in self.told()), lambda: f"{wanted}, not {self.told()}", within_s
         )
 
     def told(self) -> list[list[str]]:
-        """To each of the two. On a busy machine others may fail for a moment."""
+        """Return each watch's events about g4 since `begin`. Other members may fail briefly on a busy machine."""
         return [
             [event for event in watch.told()[before:] if event.endswith(" g4")]
             for watch, before in self.watches.items()

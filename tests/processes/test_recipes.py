@@ -357,7 +357,7 @@ def test_nginx_gets_its_first_file_although_a_site_needs_the_upstream_already(cl
     wait_until_balanced(cluster, machine, OWN["both"])
 
 
-def test_a_file_that_nginx_refuses_does_not_stay_although_the_reload_tests_nothing(machine):
+def test_a_file_that_nginx_refuses_is_rolled_back_although_the_reload_succeeds(machine):
     machine.run("systemctl start nginx")
     follow(machine, "nginx")
     good = machine.file(MEMBERS_CONF).read_text()
@@ -443,7 +443,7 @@ def resolve(machine, names):
     }
 
 
-def test_the_resolver_finds_the_members_and_none_changes_what_the_machine_knew(machine):
+def test_members_resolve_and_do_not_override_existing_host_names(machine):
     machine.file("/etc/hosts").write_text(OWN_LINES)
     before = resolve(machine, ["ip6-allnodes", "localhost.", "a.localhost", *HOSTS])
     assert before["bare"] == {"127.0.1.1"}
@@ -454,7 +454,7 @@ def test_the_resolver_finds_the_members_and_none_changes_what_the_machine_knew(m
     assert follow(machine, "hosts") == "" and machine.file("/etc/hosts").read_text() == text
 
 
-def test_later_edits_of_etc_hosts_stay_and_members_that_are_gone_do_not(machine):
+def test_later_edits_of_etc_hosts_are_kept_and_departed_members_removed(machine):
     machine.file("/etc/hosts").write_text(OWN_LINES)
     follow(machine, "hosts")
     machine.run("echo '192.0.2.8 printer' >>/etc/hosts; sed -i /NAS/d /etc/hosts")
@@ -478,7 +478,7 @@ def test_without_own_lines_localhost_is_still_this_machine(machine):
     }
 
 
-def test_members_in_a_file_that_was_written_as_a_whole_do_not_become_own_lines(machine):
+def test_members_from_the_earlier_hosts_recipe_are_not_kept_as_local_lines(machine):
     machine.file("/etc/hosts").write_text(
         "# written by gossipctl render: change /etc/gossipd/hosts.j2\n"
         f"127.0.0.1\tlocalhost\n192.0.2.8\tprinter\n\n{HOSTS['upper']}\tupper\n"

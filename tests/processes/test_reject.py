@@ -1,7 +1,7 @@
-"""Firewalls that reject: what one host sees of another proves nothing about that one's process.
+"""A port that only one host sees refused may be a firewall, so it does not prove that the member has crashed.
 
-Real daemons, each in a network namespace of its own, on one bridge. They have no grace, in which a victim could object:
-all that protects it is the number of witnesses.
+Each daemon has its own network namespace. The grace period in which a member could refute is 0, so only the required
+number of witnesses protects it.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def test_a_member_that_only_one_host_sees_refused_stays_alive(lab, net, place):
 
 @pytest.mark.parametrize("crash", [False, True], ids=["rejected for all", "killed"])
 def test_a_member_that_all_hosts_see_refused_has_crashed(lab, net, crash):
-    """The same rule for everybody: so the test above does not pass for want of evidence."""
+    """This is the control for the previous test: the same firewall rule is enough when it applies to all hosts."""
     one, two, *others = lab.agents.values()
     if crash:
         two.kill()

@@ -1,4 +1,4 @@
-"""Two nodes whose settings do not match: the log of each says what to look at, and not again and again."""
+"""When the labels or keys of two nodes do not match, each logs one hint about the cause."""
 
 from __future__ import annotations
 

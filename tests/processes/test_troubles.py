@@ -1,7 +1,7 @@
-"""Real troubles in encrypted clusters of three gossipd and one Serf agent, each on a machine of its own: what
-`gossipctl status` says on the others, and that all is well again after the repair.
+"""`gossipctl status` names the cause of real faults, and clears it after the repair.
 
-Most of the time passes in waiting, so there is a cluster for each trouble of a round.
+Each encrypted cluster has three gossipd and one Serf agent, each on its own machine. The tests mostly wait, so the
+faults of a round run in parallel, each in its own cluster.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Cluster(Network):
         lab.serf("s1", self["s1"].host, self["s1"].inside, key=KEY)
 
     def gossipd(self, name: str, key: str = KEY, machine: str = "") -> Gossipd:
-        """To be started. It replaces the one that had the name, unless that is on another machine."""
+        """Add a daemon without starting it. It replaces the agent on `machine`, which defaults to `name`."""
         machine = machine or name
         directory = self.lab.directory / machine
         directory.mkdir(exist_ok=True)
@@ -56,7 +56,7 @@ class Cluster(Network):
         self.gossipd(name, key).launch()
 
     def rename_clone(self) -> None:
-        """As its log advises; it has stopped, or is about to."""
+        """Wait until the clone has exited, and start it under a new name, as its log advises."""
         self.agents[SPARE].wait_for_end(TOGETHER_S)
         self.gossipd("g4", machine=SPARE).launch()
 
@@ -68,7 +68,7 @@ class Cluster(Network):
             self[name].run("iptables", "-F")
 
     def status(self, name: str) -> list[str]:
-        """The troubles: "crash g3"; without a name for one of the machine itself."""
+        """Return the troubles that a member reports, such as "crash g3". A local trouble has no member name."""
         code, document, error = self.agents[name].ctl("status", "-o", "json")
         if code not in (0, 4):
             return [error]  # it may have just been started
@@ -162,7 +162,10 @@ def clusters() -> Iterator[list[Cluster]]:
 
 
 def wait_for(expected, within_s):
-    """`expected`: what each observer of each cluster has to say, and nothing else."""
+    """Wait until each observer has reported exactly the troubles in `expected`.
+
+    The keys of `expected` are (case, observer, cluster).
+    """
     begun = time.monotonic()
     while True:
         said = {(case, name): cluster.status(name) for case, name, cluster in expected}
