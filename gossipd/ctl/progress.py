@@ -1,81 +1,87 @@
-"""What a timer does while a command waits: progress messages, and the end once nobody reads the output."""
+"""Uses SIGALRM while a command waits, to show progress or to notice that the output pipe was closed."""
 
 from __future__ import annotations
 
-import _signal as signal  # type: ignore[import-not-found]     # `import signal` takes 5 ms
 import os
 import select
 import sys
 from time import monotonic
 
+from gossipd.cpython import signal
 from gossipd.ctl.output import Exit
-from gossipd.ctl.stdout import end_when_lost
+from gossipd.ctl.stdout import raise_on_lost_output
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-FIRST_S, EVERY_S = 0.4, 0.25
-READER_S = 0.5
-CLEAR = "\r\x1b[K"
+FIRST_UPDATE_S = 0.4  # commands that finish sooner show no progress message
+UPDATE_INTERVAL_S = 0.25
+READER_POLL_INTERVAL_S = 0.5  # how often to check whether the reader of standard output is still there
+CLEAR_LINE = "\r\x1b[K"
 
 
 class Progress:
-    """Shows `what()` and the time passed, updated by a timer signal. Does nothing unless stderr is a terminal."""
+    """A context manager that keeps showing the result of `describe()` and the elapsed time on standard error.
 
-    def __init__(self, what: Callable[[], str]) -> None:
-        self._what = what
+    It does nothing unless standard error is a terminal that can erase a line.
+    """
+
+    def __init__(self, describe: Callable[[], str]) -> None:
+        self._describe = describe
         self._shown = False
-        self._wanted = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
-        self._begun = monotonic()
+        self._enabled = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
+        self._started = monotonic()
 
     def __enter__(self) -> Progress:
-        if self._wanted:
+        if self._enabled:
             signal.signal(signal.SIGALRM, self._show)
-            signal.setitimer(signal.ITIMER_REAL, FIRST_S, EVERY_S)
+            signal.setitimer(signal.ITIMER_REAL, FIRST_UPDATE_S, UPDATE_INTERVAL_S)
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if self._wanted:
+        if self._enabled:
             signal.setitimer(signal.ITIMER_REAL, 0.0)
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
             self.hide()
 
     def hide(self) -> None:
-        """Clear the message, before other output."""
+        """Erase the progress message, to make room for other output. It reappears at the next update."""
         if self._shown:
             self._shown = False
-            _write(CLEAR)
+            _write_unbuffered(CLEAR_LINE)
 
-    def _show(self, number: int, frame: object) -> None:
+    def _show(self, signal_number: int, frame: object) -> None:
+        """Redraw the progress message. This is the SIGALRM handler."""
         self._shown = True
-        _write(f"{CLEAR}{self._what()}, {monotonic() - self._begun:.0f} s ")
+        _write_unbuffered(f"{CLEAR_LINE}{self._describe()}, {monotonic() - self._started:.0f} s ")
 
 
-def _write(text: str) -> None:
-    """Without sys.stderr, whose buffer may be in use when the signal arrives."""
+def _write_unbuffered(text: str) -> None:
+    """Write to standard error, bypassing `sys.stderr`, whose buffer may be in use when the signal arrives."""
     try:
         os.write(2, text.encode("utf-8", "replace"))
     except OSError:
         pass
 
 
-def end_with_reader() -> None:
-    """From now on, the program exits with Exit.OK when the reader of standard output closes the pipe, as that of
-    `gossipctl events | head -1` does.
+def exit_when_reader_closes() -> None:
+    """Make the process exit with status 0 as soon as the reader of standard output closes the pipe.
 
-    Without this, the next event would have to arrive first. Output must be flushed at once.
+    Otherwise `gossipctl events | head -1` would keep running until the next event. The caller must flush its output
+    after each write, because the exit flushes nothing.
     """
-    end_when_lost()
-    gone = select.poll()
+    raise_on_lost_output()
+    poller = select.poll()
     try:
-        gone.register(sys.stdout.fileno(), 0)  # errors only: of a pipe, that its other end is closed
+        # An empty mask reports only errors, which for a pipe means that its other end is closed.
+        poller.register(sys.stdout.fileno(), 0)
     except (OSError, ValueError):
-        return  # no file at all
+        return  # standard output has no file descriptor
 
-    def look(number: int, frame: object) -> None:
-        if any(state & select.POLLERR for _, state in gone.poll(0)):
+    def exit_if_closed(signal_number: int, frame: object) -> None:
+        if any(state & select.POLLERR for _, state in poller.poll(0)):
             os._exit(Exit.OK)
 
-    signal.signal(signal.SIGALRM, look)
-    signal.setitimer(signal.ITIMER_REAL, READER_S, READER_S)
+    signal.signal(signal.SIGALRM, exit_if_closed)
+    signal.setitimer(signal.ITIMER_REAL, READER_POLL_INTERVAL_S, READER_POLL_INTERVAL_S)

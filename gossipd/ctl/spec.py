@@ -1,85 +1,20 @@
-"""All commands and options of gossipctl. Parsing, help, completion and the man page are made from this table.
+"""The table of all gossipctl commands and options.
 
-Importing argparse instead would add half to the time of `gossipctl members`.
+The parser, the help, shell completion and the manual page are all generated from this table. To add a command, add an
+entry here and a module in `commands/`. After any change, run `python -m tests.support.manual` to update the page.
 """
 
 from __future__ import annotations
 
-FLAG, VALUE, LIST = "flag", "value", "list"
-TABLE, WIDE, NAME, JSON, JSONL, TEXT = "table", "wide", "name", "json", "jsonl", "text"
-JSONS = (JSON, JSONL)
-MEMBERS, FILES = "members", "files"  # hints for completion
+from gossipd.ctl.spec_types import FILES, FLAG, JSON, JSONL, LIST, MEMBERS, NAME, TABLE, TEXT, WIDE, Command, Option
+
+ANY_NUMBER = 1 << 30  # the `max_arguments` of a command that has no limit
 
 
-class Option:
-    """`names` like "-o --output". A VALUE is text, "" if not given; a LIST collects; a FLAG is True or False.
-
-    `choices`: all valid values. `hint`: what completion offers: MEMBERS, FILES or words, by default the choices.
-    `may_be_empty`: an empty value means the default. That is an error for options that limit what a command does, as it
-    usually comes from a variable that is not set.
-    """
-
-    __slots__ = ("names", "metavar", "kind", "help", "choices", "hint", "may_be_empty")
-
-    def __init__(
-        self,
-        names: str,
-        metavar: str,
-        help: str,
-        kind: str = VALUE,
-        choices: tuple[str, ...] = (),
-        hint: str | tuple[str, ...] = "",
-        may_be_empty: bool = False,
-    ) -> None:
-        self.names, self.may_be_empty = names.split(), may_be_empty
-        self.metavar, self.kind, self.help, self.choices = metavar, kind, help, choices
-        self.hint = hint or choices
-
-    @property
-    def key(self) -> str:
-        """Key of the value in `Arguments`: "output" for "-o --output"."""
-        return self.names[-1].lstrip("-").replace("-", "_")
-
-
-class Command:
-    """`module` is the one of gossipd.ctl.commands whose `run` carries it out.
-
-    `arguments` is shown in the help; there may be `least` to `most` of them. `hint`: what completion offers for them,
-    MEMBERS or FILES.
-    """
-
-    __slots__ = ("name", "summary", "arguments", "least", "most", "module", "options", "examples", "about", "hint")
-
-    def __init__(
-        self,
-        name: str,
-        summary: str,
-        module: str,
-        arguments: str = "",
-        least: int = 0,
-        most: int = 0,
-        options: tuple[Option, ...] = (),
-        examples: tuple[tuple[str, str], ...] = (),
-        about: str = "",
-        hint: str = "",
-    ) -> None:
-        self.name, self.summary, self.module, self.arguments = name, summary, module, arguments
-        self.least, self.most, self.examples, self.about = least, most, examples, about
-        self.options = options + tuple(
-            Option("--json", "", f"the same as -o {json}", FLAG)
-            for option in options
-            if option.key == "output"
-            if (json := next(filter(JSONS.count, option.choices), ""))
-        )
-        self.hint = hint
-
-
-ANY_NUMBER = 1 << 30
-
-
-def output(*choices: str) -> Option:
-    words = f"{', '.join(choices[:-1])} or {choices[-1]}; default {choices[0]}"
-    return Option("-o --output", "FORMAT", words, choices=choices)
+def _output_option(*formats: str) -> Option:
+    """Return the --output option for a command that supports `formats`. The first format is the default."""
+    help = f"{', '.join(formats[:-1])} or {formats[-1]}; default {formats[0]}"
+    return Option("-o --output", "FORMAT", help, choices=formats)
 
 
 GLOBAL_OPTIONS = (
@@ -89,7 +24,7 @@ GLOBAL_OPTIONS = (
     Option(
         "--timeout",
         "SECONDS",
-        "time limit for the reply; default 10, or 60 for commands that change the cluster",
+        "how long to wait for the daemon's reply; default 10, or 60 for commands that change the cluster",
         may_be_empty=True,
     ),
     Option("-h --help", "", "show help and exit", FLAG),
@@ -101,225 +36,253 @@ COMMANDS = {
     for command in (
         Command(
             "status",
-            "say whether the cluster is well, and what to do if not",
-            "status",
+            "report whether the cluster is healthy, and how to fix it if not",
+            module="status",
             options=(
                 Option(
                     "--nagios",
                     "",
-                    "one line and the exit status of a monitoring plug-in: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN",
+                    "act as a monitoring plug-in: print one line and exit with 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN",
                     FLAG,
                 ),
                 Option(
                     "-w --warn-failed",
                     "N",
-                    "WARNING only if N or more members have failed; default 1",
+                    "report WARNING only if N or more members have failed; default 1",
                     may_be_empty=True,
                 ),
                 Option(
                     "-c --crit-failed",
                     "N",
-                    "CRITICAL only if N or more have failed; default 1, or never with --warn-failed alone",
+                    "report CRITICAL only if N or more have failed; default 1, or never if only --warn-failed is given",
                     may_be_empty=True,
                 ),
-                output(TEXT, JSON),
+                _output_option(TEXT, JSON),
             ),
-            about="Shows what this node sees: what is wrong, for how long, and what to type. Failed members are shown for "
-            "three days, or until `gossipctl forget`. Exit status 0: all is well. Exit status 4: something is wrong.",
+            description=(
+                "Lists the troubles that this node sees, each with its duration and advice on how to fix it. A failed "
+                "member is listed for three days, or until you run `gossipctl forget`. Exit status 0: the cluster is "
+                "healthy. Exit status 4: there is a trouble."
+            ),
             examples=(
-                ("gossipctl status", "what is wrong, why, and what to type"),
-                ("gossipctl status --nagios --warn-failed 1 --crit-failed 3", "one failed member is only a warning"),
-                ("gossipctl status -o json | jq -r '.troubles[].reason'", "for other programs"),
+                ("gossipctl status", "show what is wrong, why, and what to run"),
+                (
+                    "gossipctl status --nagios --warn-failed 1 --crit-failed 3",
+                    "treat one or two failed members as a warning",
+                ),
+                ("gossipctl status -o json | jq -r '.troubles[].reason'", "extract values for a script"),
             ),
         ),
         Command(
             "members",
             "list the members of the cluster",
-            "members",
-            "[NAME|KEY=REGEX]...",
-            0,
-            ANY_NUMBER,
+            module="members",
+            arguments="[NAME|KEY=REGEX]...",
+            max_arguments=ANY_NUMBER,
             options=(
                 Option(
                     "--status",
                     "REGEX",
-                    "only members with this status: alive, suspect, leaving, left or failed",
+                    "list only members with this status: alive, suspect, leaving, left or failed",
                     hint=("alive", "suspect", "leaving", "left", "failed"),
                     may_be_empty=True,
                 ),
-                Option("--name", "REGEX", "only members whose name matches", may_be_empty=True),
-                Option("--tag", "KEY=REGEX", "only members whose tag matches; repeatable", LIST),
+                Option("--name", "REGEX", "list only members whose name matches", may_be_empty=True),
+                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
                 Option("--failed", "", "the same as --status failed", FLAG),
                 Option("--watch", "", "show the list again whenever it changes, until interrupted", FLAG),
-                output(TABLE, WIDE, NAME, JSON, JSONL),
+                _output_option(TABLE, WIDE, NAME, JSON, JSONL),
             ),
-            about="REGEX is an RE2 expression that must match the whole value. A missing tag counts as empty. A member "
-            "with the status suspect also matches alive. For a single NAME, also shows why it is in this state, and "
-            "its last changes. Exit status 3: no member matches. Exit status 4: not all of several NAMEs do.",
+            description=(
+                "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
+                "The status alive also matches members that are suspect. With a single NAME, the command also shows "
+                "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
+                "Exit status 4: only some of the NAMEs match."
+            ),
             hint=MEMBERS,
             examples=(
-                ("gossipctl members", "all members, sorted by name"),
-                ("gossipctl members web2", "one member, with the reason of its state and its last changes"),
-                ("gossipctl members --status failed -o name", "the names of failed members, for a script"),
-                ("gossipctl members role=web 'dc=eu-.*'", "members that match both tags"),
-                ("gossipctl members -o wide", "with time and reason of the last change, and round-trip time"),
-                ("gossipctl members -o json | jq '.members[].address'", "for other programs"),
+                ("gossipctl members", "list all members, sorted by name"),
+                ("gossipctl members web2", "show one member, the reason for its state, and recent changes"),
+                ("gossipctl members --status failed -o name", "print only the names of failed members"),
+                ("gossipctl members role=web 'dc=eu-.*'", "list the members that match both tags"),
+                ("gossipctl members -o wide", "add the time and reason of the last change, and the round-trip time"),
+                ("gossipctl members -o json | jq '.members[].address'", "extract values for a script"),
             ),
         ),
         Command(
             "render",
             "write a file from a template and the member list",
-            "render.command",
-            "TEMPLATE FILE",
-            2,
-            2,
+            module="render.command",
+            arguments="TEMPLATE FILE",
+            min_arguments=2,
+            max_arguments=2,
             options=(
-                Option("--tag", "KEY=REGEX", "only members whose tag matches; repeatable", LIST),
-                Option("--failed", "", "also members that failed, for monitoring", FLAG),
+                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+                Option("--failed", "", "include failed members, for example in a monitoring configuration", FLAG),
                 Option(
                     "--check",
                     "COMMAND",
-                    "refuse the new text if this fails; {} is a file with it. Without {}, "
-                    "the text is installed for the check, and the old one returns if that fails",
+                    "reject the new content if COMMAND fails; {} stands for a file that holds it. Without {}, "
+                    "the content is installed for the check, and the old content is restored if the check fails",
                 ),
                 Option(
                     "--reload",
                     "COMMAND",
-                    "run this after a change; if it fails, the old text returns",
+                    "run COMMAND after FILE has changed; if it fails, the old content is restored",
                     may_be_empty=True,
                 ),
-                Option("--diff", "", "show what would change, and change nothing", FLAG),
+                Option("--diff", "", "show what would change, without writing FILE", FLAG),
             ),
-            about="TEMPLATE is for Jinja2. `members` are as in `gossipctl members -o json`, without those that left or "
-            "failed. Members that failed together and outnumber the living stay: probably the network has failed, "
-            "and not they. "
-            "Each {{ }} must print one word; members for which it does not are left out. COMMANDs are for /bin/sh. "
-            "Nothing is done if the text is the same, or while this node looks for its cluster. docs/files.md has "
-            "recipes.",
+            description=(
+                "TEMPLATE is a Jinja2 template. Its variable `members` holds the members in the format of `gossipctl "
+                "members -o json`, except those that have left or failed. Members that failed together and outnumber "
+                "the live ones are kept, because the likely cause is then a network failure. Each {{ }} must print a "
+                "single word; a member for which it does not is left out. Each COMMAND is run by /bin/sh. FILE is not "
+                "touched if its content would not change, or while this node is still searching for its cluster. See "
+                "docs/files.md for recipes."
+            ),
             hint=FILES,
             examples=(
-                ("gossipctl render --diff peers.j2 /etc/shop/peers", "what would change"),
-                ("gossipctl render peers.j2 /etc/shop/peers", "change it if necessary"),
+                ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
+                ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
                 (
                     "gossipctl render --check 'promtool check config {}' prometheus.j2 prometheus.yml",
-                    "only if it is valid",
+                    "update the file only if the new content is valid",
                 ),
             ),
         ),
         Command(
             "join",
             "make the daemon join a cluster",
-            "cluster",
-            "ADDRESS...",
-            1,
-            ANY_NUMBER,
-            options=(Option("--replay", "", "deliver user events from before the join too", FLAG), output(TEXT, JSON)),
-            about="ADDRESS is HOST, HOST:PORT or [IPv6]:PORT; the default port is the daemon's own gossip port. An "
-            "encrypted cluster lets in only machines that have its key: see accept. This machine's own address "
-            "may be one of several, but another node must respond. Exit status 4: some of the addresses could not "
-            "be contacted; the daemon's log names them. To keep trying until one responds, set join.seeds.",
+            module="join",
+            arguments="ADDRESS...",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--replay", "", "also deliver user events that were sent before the join", FLAG),
+                _output_option(TEXT, JSON),
+            ),
+            description=(
+                "ADDRESS is HOST, HOST:PORT or [IPv6]:PORT; the default port is the daemon's own gossip port. An "
+                "encrypted cluster admits only machines that have its key: see `gossipctl accept`. The list may "
+                "include this machine's own address, but at least one other node must respond. To keep retrying until "
+                "a node responds, set join.seeds instead. Exit status 4: some of the addresses could not be "
+                "contacted; the daemon's log names them."
+            ),
             examples=(
-                ("gossipctl join 10.0.0.5", "one address of any member is enough"),
-                ("gossipctl join seed-1 seed-2:7947", "two addresses, in case one is down"),
+                ("gossipctl join 10.0.0.5", "the address of any one member is enough"),
+                ("gossipctl join seed-1 seed-2:7947", "give two addresses, in case one is down"),
             ),
         ),
         Command(
             "invite",
-            "print a command that makes other machines members of the cluster",
-            "invite",
-            "[list | revoke NUMBER|all]",
-            0,
-            2,
+            "print a command that adds other machines to the cluster",
+            module="invite",
+            arguments="[list | revoke NUMBER|all]",
+            max_arguments=2,
             options=(
-                Option("--uses", "N", "how many machines may use it, up to 1000; default 1"),
-                Option("--ttl", "TIME", "how long it works: 90s, 10m or 1h, up to 24h; default 10m"),
+                Option("--uses", "N", "how many machines may use the invitation, up to 1000; default 1"),
+                Option(
+                    "--ttl", "TIME", "how long the invitation is valid, such as 90s, 10m or 1h, up to 24h; default 10m"
+                ),
                 Option(
                     "--address",
                     "HOST[:PORT]",
-                    "where the new machines reach this one; default: its gossip address",
+                    "the address at which new machines can reach this one; default: its gossip address",
                     may_be_empty=True,
                 ),
-                output(TEXT, JSON),
+                _output_option(TEXT, JSON),
             ),
-            about="Type the printed command on each new machine. It contains a secret: whoever has it can become a "
-            "member, and then has the encryption keys. If the daemon knows no other member and has no seeds, it "
-            "makes the cluster's encryption key now. Invitations end when the daemon that made them restarts. Run "
-            "by root, this command starts gossipd if it is not running, now and at each boot. Exit status 3: there "
-            "is no such invitation.",
+            description=(
+                "Run the printed command on each new machine. It contains a secret: anyone who has it can become a "
+                "member and so obtain the encryption keys. If the daemon knows no other member and has no seeds, it "
+                "generates the cluster's encryption key now. Invitations become invalid when the daemon that issued "
+                "them restarts. If gossipd is not running and you are root, this command starts it and enables it at "
+                "boot. Exit status 3: there is no such invitation."
+            ),
             examples=(
-                ("gossipctl invite", "a command for one machine"),
-                ("gossipctl invite --uses 20 --ttl 1h", "the same command for 20 machines"),
-                ('ssh root@web2 "$(gossipctl invite)"', "without copy and paste"),
-                ("gossipctl invite list", "open invitations, and who used each last; the log has all"),
-                ("gossipctl invite revoke all", "nobody can use them any more"),
+                ("gossipctl invite", "print a command for one machine"),
+                ("gossipctl invite --uses 20 --ttl 1h", "print one command that works for 20 machines"),
+                ('ssh root@web2 "$(gossipctl invite)"', "add web2 without copying and pasting"),
+                ("gossipctl invite list", "list open invitations and their last use; the log has every use"),
+                ("gossipctl invite revoke all", "invalidate all open invitations"),
             ),
         ),
         Command(
             "accept",
-            "make this machine a member, with a line from gossipctl invite",
-            "invite",
-            "LINE|-",
-            1,
-            ANY_NUMBER,
-            options=(output(TEXT, JSON),),
-            about="LINE is ADDRESS/SECRET, or the whole command that `gossipctl invite` prints; punctuation and line "
-            "breaks from a chat message do no harm. If it is -, it is read "
-            "from standard input: other users do not see it in the list of processes then. The daemon takes over the "
-            "keys of the cluster, joins it, and returns to it after each restart. Run by root, this command starts "
-            "gossipd if it is not running, now and at each boot. If this machine is a member already, nothing is "
-            "done. Exit status 4: it has joined, but UDP packets are lost.",
+            "join a cluster with an invitation from gossipctl invite",
+            module="invite",
+            arguments="LINE|-",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                "LINE is ADDRESS/SECRET, or the whole command that `gossipctl invite` prints; punctuation and line "
+                "breaks added by a chat program are ignored. If LINE is -, it is read from standard input, which "
+                "keeps the secret out of the process list. The daemon adopts the cluster's keys, joins the cluster, "
+                "and rejoins it after each restart. If gossipd is not running and you are root, this command starts "
+                "it and enables it at boot. If this machine is already a member, nothing changes. Exit status 4: the "
+                "machine has joined, but UDP packets do not get through."
+            ),
             examples=(
-                ("gossipctl accept 10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "on the new machine"),
-                ("gossipctl accept - < invitation", "from a file"),
+                ("gossipctl accept 10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "run this on the new machine"),
+                ("gossipctl accept - < invitation", "read the invitation from a file"),
             ),
         ),
         Command(
             "leave",
-            "make the daemon leave the cluster for good and stop",
-            "cluster",
-            options=(output(TEXT, JSON),),
-            about="The daemon forgets the members: when it is started again, it joins only what its settings name. To "
-            "keep it out, also run `systemctl disable gossipd`. To stop it for a while, use `systemctl stop "
-            "gossipd`: it returns to the cluster by itself.",
-            examples=(("gossipctl leave", "other members list it as left, not as failed"),),
+            "make the daemon leave the cluster permanently and stop",
+            module="leave",
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                "The daemon forgets all members, so after its next start it joins only the nodes that its settings "
+                "name. To keep it from starting at boot, also run `systemctl disable gossipd`. To stop it "
+                "temporarily, run `systemctl stop gossipd` instead: the daemon then rejoins the cluster when it "
+                "starts again."
+            ),
+            examples=(("gossipctl leave", "other members then list this node as left, not as failed"),),
         ),
         Command(
             "force-leave",
             "mark a failed member as left",
-            "cluster",
-            "NAME",
-            1,
-            1,
+            module="leave",
+            arguments="NAME",
+            min_arguments=1,
+            max_arguments=1,
             options=(
-                Option("--prune", "", "remove it from the member list too, unless it is alive", FLAG),
-                output(TEXT, JSON),
+                Option("--prune", "", "also remove the member from the member list, unless it is alive", FLAG),
+                _output_option(TEXT, JSON),
             ),
-            about="A member that is still alive rejoins by itself. Exit status 3: no member has this name.",
+            description=(
+                "A member that is still running rejoins automatically. Exit status 3: no member has this name."
+            ),
             hint=MEMBERS,
             examples=(
-                ("gossipctl force-leave db-3", "the cluster stops trying to reconnect to it"),
-                ("gossipctl force-leave --prune db-3", "remove it from the member list at once"),
+                ("gossipctl force-leave db-3", "stop the cluster's attempts to reconnect to db-3"),
+                ("gossipctl force-leave --prune db-3", "also remove db-3 from the member list immediately"),
             ),
         ),
         Command(
             "forget",
             "remove a failed member from the lists of all nodes",
-            "cluster",
-            "NAME",
-            1,
-            1,
-            options=(output(TEXT, JSON),),
-            about="For members that failed, left or stay in the status leaving; one that is alive must be stopped first. "
-            "Nodes that cannot be reached now forget the member when they are back. Members that run Serf forget it "
-            "too, but do not confirm it. A member that is started again joins as a new one. Exit status 3: no "
-            "member has this name. Exit status 4: some live members did not respond.",
+            module="leave",
+            arguments="NAME",
+            min_arguments=1,
+            max_arguments=1,
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                "The member must have failed, have left, or be stuck in the status leaving; stop a live member first. "
+                "Nodes that are unreachable now forget the member when they are back. Members that run Serf forget "
+                "it too, but send no confirmation. If the forgotten member is started again, it joins as a new "
+                "member. Exit status 3: no member has this name. Exit status 4: some live members did not respond."
+            ),
             hint=MEMBERS,
-            examples=(("gossipctl forget db-3", "db-3 does not exist any more"),),
+            examples=(("gossipctl forget db-3", "remove a machine that has been decommissioned"),),
         ),
         Command(
             "discover",
             "list nodes found by mDNS",
-            "network",
+            module="discover",
             options=(
                 Option(
                     "--wait",
@@ -327,199 +290,232 @@ COMMANDS = {
                     "time to wait for responses to a new mDNS query; default 1; 0 sends no query",
                     may_be_empty=True,
                 ),
-                output(TABLE, JSON),
+                _output_option(TABLE, JSON),
             ),
-            about="Lists the nodes of the cluster that announce themselves on the local network, the interfaces where "
-            "they were found, and whether they are members. Exit status 3: no node was found, or discovery is off.",
+            description=(
+                "Lists the nodes of the cluster that announce themselves on the local network, the interfaces on "
+                "which they were found, and whether they are members. Exit status 3: no node was found, or discovery "
+                "is off."
+            ),
             examples=(
                 ("gossipctl discover", "send a query, wait a second, list the nodes"),
-                ("gossipctl discover --wait 0", "nodes that were found before"),
-                ("gossipctl discover -o json | jq '.seen[] | {name, status, failures}'", "for other programs"),
+                ("gossipctl discover --wait 0", "list only the nodes that were already found"),
+                ("gossipctl discover -o json | jq '.seen[] | {name, status, failures}'", "extract values for a script"),
             ),
         ),
         Command(
             "info",
             "show the state of the daemon",
-            "daemon",
+            module="info",
             options=(
                 Option(
                     "--settings",
                     "",
-                    "show the settings that are not the default, but no handlers, with the file and "
-                    "line of each, and which of them need a restart to take effect",
+                    "show the settings that differ from the defaults (except handlers), the file and "
+                    "line that set each one, and whether it needs a restart to take effect",
                     FLAG,
                 ),
-                output(TABLE, JSON),
+                _output_option(TABLE, JSON),
             ),
             examples=(
-                ("gossipctl info", "counters, queues, Lamport times, tags"),
-                ("gossipctl info --settings", "what is set, and where"),
-                ("gossipctl info -o json | jq -r .serf.members", "a single value"),
+                ("gossipctl info", "show counters, queues, Lamport times and tags"),
+                ("gossipctl info --settings", "show what is configured, and where"),
+                ("gossipctl info -o json | jq -r .serf.members", "extract a single value"),
             ),
         ),
         Command(
             "web",
             "show the cluster in a browser",
-            "web",
+            module="web",
             options=(
-                Option("--since", "TIME", "show changes since then, as in `gossipctl events`; default 1h"),
-                Option("--write", "FILE", "write the page as it is now into this file, and end", hint=FILES),
+                Option("--since", "TIME", "show changes since TIME, written as for `gossipctl events`; default 1h"),
+                Option("--write", "FILE", "write a static copy of the page to FILE and exit", hint=FILES),
             ),
-            about="Prints the address of a page that this command serves to this machine only: every other user needs the "
-            "key in the address. It ends when the page has been closed for a minute.",
+            description=(
+                "Starts a web server that is reachable only from this machine, and prints its URL. The URL contains a "
+                "secret key, without which other users cannot open the page. The command exits one minute after the "
+                "page is closed."
+            ),
             examples=(
-                ("gossipctl web", "then open the address that it prints"),
-                ("gossipctl web --since 10:00 --write incident.html", "one file, to attach to a ticket"),
+                ("gossipctl web", "serve the page and print its URL"),
+                ("gossipctl web --since 10:00 --write incident.html", "write a single file to attach to a ticket"),
             ),
         ),
         Command(
             "metrics",
-            "print numbers for Prometheus",
-            "metrics",
-            options=(Option("--http", "", "respond to an HTTP request on standard input, for a socket unit", FLAG),),
-            examples=(("gossipctl metrics > /var/lib/prometheus/node-exporter/gossipd.prom", "for node_exporter"),),
+            "print metrics in the Prometheus text format",
+            module="metrics",
+            options=(Option("--http", "", "answer an HTTP request from standard input, for a socket unit", FLAG),),
+            examples=(
+                ("gossipctl metrics > /var/lib/prometheus/node-exporter/gossipd.prom", "export to node_exporter"),
+            ),
         ),
         Command(
             "reload",
-            "make the daemon read its settings again",
-            "daemon",
-            options=(output(TEXT, JSON),),
-            about="First all files are checked: if one has a mistake, nothing changes, and the exit status is 1. Otherwise "
-            "changed settings take effect at once, but for a few that need a restart, which are listed; "
-            "gossipd.toml(5) says which they are. The exit status is 0 then, too.",
+            "make the daemon reload its settings",
+            module="reload",
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                "The daemon first checks all files. If any has an error, nothing changes and the exit status is 1. "
+                "Otherwise the changed settings take effect immediately, except for a few that need a restart; see "
+                "gossipd.toml(5). The command lists those, and still exits with status 0."
+            ),
             examples=(
-                ("gossipctl reload", "after a change of a file in /etc/gossipd, as systemctl reload gossipd"),
-                ("gossipctl reload -o json | jq -r '.needs_restart[]'", "for other programs"),
+                ("gossipctl reload", "apply changes in /etc/gossipd, like systemctl reload gossipd"),
+                ("gossipctl reload -o json | jq -r '.needs_restart[]'", "extract values for a script"),
             ),
         ),
         Command(
             "event",
             "send a user event to all members",
-            "send",
-            "NAME [PAYLOAD]",
-            1,
-            2,
+            module="event",
+            arguments="NAME [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
             options=(
                 Option("--coalesce", "", "listeners may skip all but the latest event of this name (default)", FLAG),
                 Option("--no-coalesce", "", "listeners receive every event without delay", FLAG),
-                output(TEXT, JSON),
+                _output_option(TEXT, JSON),
             ),
-            about="If PAYLOAD is -, it is read from standard input, byte for byte. Name and payload together may have "
-            "about 480 bytes, unless the daemon's setting serf.user_event_size_limit differs.",
+            description=(
+                "If PAYLOAD is -, it is read from standard input, byte for byte. NAME and PAYLOAD together are "
+                "limited to about 480 bytes, unless the daemon's setting serf.user_event_size_limit has been changed."
+            ),
             examples=(
-                ("gossipctl event deploy v1.2", "runs the handlers for user:deploy on all members"),
-                ("gossipctl event --no-coalesce config - < changes.bin", "a binary payload"),
+                ("gossipctl event deploy v1.2", "run the handlers for user:deploy on all members"),
+                ("gossipctl event --no-coalesce config - < changes.bin", "send a binary payload"),
             ),
         ),
         Command(
             "query",
             "send a query to members and show their responses",
-            "query.command",
-            "NAME [PAYLOAD]",
-            1,
-            2,
+            module="query.command",
+            arguments="NAME [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
             options=(
-                Option("--node", "NAME", "only this member; repeatable", LIST, hint=MEMBERS),
-                Option("--tag", "KEY=REGEX", "only members whose tag matches; repeatable", LIST),
-                Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as scripts run"),
-                Option("--batch", "N", "ask N members at a time, or N%, by name; stop when one does not succeed"),
-                Option("--require-handler", "", "a member without a handler for the query counts as a failure", FLAG),
+                Option("--node", "NAME", "query only this member; repeatable", LIST, hint=MEMBERS),
+                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+                Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as handlers run"),
+                Option(
+                    "--batch",
+                    "N",
+                    "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed",
+                ),
+                Option("--require-handler", "", "count a member without a handler for the query as a failure", FLAG),
                 Option("--no-ack", "", "do not request acknowledgements", FLAG),
-                Option("--relay-factor", "N", "send each response through N other members too", may_be_empty=True),
-                output(TEXT, JSON, JSONL),
+                Option("--relay-factor", "N", "also relay each response through N other members", may_be_empty=True),
+                _output_option(TEXT, JSON, JSONL),
             ),
-            about="Ends when the scripts on all members that received the query have ended. Members that run Serf do "
-            "not say so: for them, it waits until the timeout, by default about 3 seconds. At the end, each "
-            "member is in one row: answered; done, without a response; failed; no result, as its scripts still "
-            "ran or its machine went; no handler; unknown, as it runs Serf; no ack; not alive. REGEX is as in "
-            "`gossipctl members`, but write KEY=^$ for an empty tag. If PAYLOAD is -, it is read from standard "
-            "input. A PAYLOAD that looks like a mangled option is refused unless it follows --. Exit status 3: no "
-            "live member matches, or none has a handler. Exit status 4: a member is in the row failed, no result or "
-            "no ack, or gossipctl cannot tell which members should have responded; with --node or --batch, also if "
-            "one is not alive. gossipd-handlers(7) has the details and an example of a deploy.",
+            description=(
+                "The command ends when the handlers have finished on all members that received the query. Members "
+                "that run Serf do not report this, so for them it waits until the timeout, by default about 3 "
+                "seconds. The summary then lists each member in one of these rows: answered; done (succeeded without "
+                "a response); failed; no result (its handlers were still running, or its machine went down); no "
+                "handler; unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write "
+                "KEY=^$ to match an empty tag. If PAYLOAD is -, it is read from standard input. A PAYLOAD that looks "
+                "like a mangled option is rejected unless it follows --. Exit status 3: no live member matches, or "
+                "none has a handler. Exit status 4: a member is in the row failed, no result or no ack; or gossipctl "
+                "cannot tell which members should have responded; or, with --node or --batch, a member is not alive. "
+                "See gossipd-handlers(7) for details and an example of a deployment."
+            ),
             examples=(
-                ("gossipctl query load", "every member's response, and which members sent none"),
-                ("gossipctl query --tag role=web --timeout 2 restart", "only web servers, for at most 2 seconds"),
-                ("gossipctl query --batch 25% deploy v2", "a quarter of the members at a time, until one fails"),
-                ("gossipctl query -o json uptime | jq '.answers[] | {node, payload}'", "for other programs"),
+                ("gossipctl query load", "show every member's response, and which members sent none"),
+                ("gossipctl query --tag role=web --timeout 2 restart", "query only web servers, for at most 2 seconds"),
+                (
+                    "gossipctl query --batch 25% deploy v2",
+                    "deploy to a quarter of the members at a time, until one fails",
+                ),
+                ("gossipctl query -o json uptime | jq '.answers[] | {node, payload}'", "extract values for a script"),
             ),
         ),
         Command(
             "respond",
             "respond to a query",
-            "send",
-            "QUERY [PAYLOAD]",
-            1,
-            2,
-            options=(output(TEXT, JSON),),
-            about='QUERY is a number: the value of "query" in the output of `gossipctl events --type query -o jsonl`. If '
-            "PAYLOAD is -, it is read from standard input. Each member can respond to a query only once.",
-            examples=(("gossipctl respond 7 'all well'", "from a script that is not a handler of the daemon"),),
+            module="respond",
+            arguments="QUERY [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                'QUERY is a number: the value of "query" in the output of `gossipctl events --type query -o jsonl`. '
+                "If PAYLOAD is -, it is read from standard input. Each member can respond to a query only once."
+            ),
+            examples=(
+                ("gossipctl respond 7 'all well'", "respond from a script that is not one of the daemon's handlers"),
+            ),
         ),
         Command(
             "reachability",
             "ping every member",
-            "network",
-            options=(output(TABLE, JSON),),
-            about="Exit status 4: some live members did not respond.",
+            module="reachability",
+            options=(_output_option(TABLE, JSON),),
+            description="Exit status 4: some live members did not respond.",
             examples=(
-                ("gossipctl reachability", "the response time of each member"),
-                ("gossipctl reachability -o json | jq -r '.silent[]'", "the names of members that did not respond"),
+                ("gossipctl reachability", "show the response time of each member"),
+                ("gossipctl reachability -o json | jq -r '.silent[]'", "list the members that did not respond"),
             ),
         ),
         Command(
             "rtt",
             "estimate the round-trip time between two members",
-            "network",
-            "NODE [NODE]",
-            1,
-            2,
-            options=(output(TEXT, JSON),),
-            about="The second NODE is the daemon's own by default. Exit status 3: a member is unknown or has no "
-            "coordinate yet.",
+            module="rtt",
+            arguments="NODE [NODE]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(_output_option(TEXT, JSON),),
+            description=(
+                "The second NODE defaults to this node. Exit status 3: a member is unknown or has no network "
+                "coordinate yet."
+            ),
             hint=MEMBERS,
             examples=(
-                ("gossipctl rtt db-3", "from this node to db-3"),
-                ("gossipctl rtt web-1 db-3", "between two other members"),
+                ("gossipctl rtt db-3", "estimate the time from this node to db-3"),
+                ("gossipctl rtt web-1 db-3", "estimate the time between two other members"),
             ),
         ),
         Command(
             "keys",
-            "replace, list or change the encryption keys of all members",
-            "keys",
-            "rotate [-] | list | install KEY | use KEY | remove KEY",
-            1,
-            2,
+            "rotate, list or change the encryption keys of all members",
+            module="keys",
+            arguments="rotate [-] | list | install KEY | use KEY | remove KEY",
+            min_arguments=1,
+            max_arguments=2,
             options=(
-                Option("--force", "", "rotate: go on without members that do not get the new key", FLAG),
-                output(TABLE, JSON),
+                Option("--force", "", "with rotate: continue without members that do not receive the new key", FLAG),
+                _output_option(TABLE, JSON),
             ),
-            about="rotate gives all members a new key, changes to it, and removes all others. Each step begins when all "
-            "members have confirmed the one before: if one has failed or does not respond, rotate stops, and the old "
-            "keys stay valid. Whatever interrupted it, repeat it: it always ends with one key. It then waits "
-            "as long as another rotation could take, half a minute in a small cluster. A member that missed "
-            "the change is let in again by `gossipctl invite`. KEY is in base64, or - for standard input, which "
-            "other users cannot see; the fingerprint that list shows also names a key. Exit status 4: the "
-            "command failed on some members.",
+            description=(
+                "`keys rotate` installs a new key on all members, switches to it, and removes all other keys. Each "
+                "step starts only when every member has confirmed the previous one. If a member has failed or does "
+                "not respond, the rotation stops and the old keys stay valid. An interrupted rotation is always safe "
+                "to repeat, and then ends with a single key. The repeated rotation first waits as long as a "
+                "concurrent one could take, which is half a minute in a small cluster. To readmit a member that "
+                "missed the change, run `gossipctl invite`. KEY is a key in base64, a fingerprint from `keys list`, "
+                "or - to read it from standard input, where other users cannot see it. Exit status 4: the command "
+                "failed on some members."
+            ),
             examples=(
-                ("gossipctl keys rotate", "replace the key of the cluster"),
-                ("gossipctl keys list", "how many members have each key, and how many encrypt with it"),
-                ("gossipctl keys list -o json | jq -r '.keys[].fingerprint'", "for other programs"),
-                ("gossipctl keys rotate - < new.key", "change to this key"),
+                ("gossipctl keys rotate", "replace the cluster's key with a new random one"),
+                ("gossipctl keys list", "show how many members have each key, and how many encrypt with it"),
+                ("gossipctl keys list -o json | jq -r '.keys[].fingerprint'", "extract values for a script"),
+                ("gossipctl keys rotate - < new.key", "rotate to a key of your own"),
             ),
         ),
         Command(
             "keygen",
             "generate an encryption key",
-            "keys",
-            options=(Option("--bytes", "N", "length of the key: 16, 24 or 32 (default)", choices=("16", "24", "32")),),
-            about="Works without a daemon.",
-            examples=(("gossipctl keygen > cluster.key", "for the setting encryption.key, or for keys install"),),
+            module="keys",
+            options=(
+                Option("--bytes", "N", "key length in bytes: 16, 24 or 32 (default)", choices=("16", "24", "32")),
+            ),
+            description="Works without a daemon.",
+            examples=(("gossipctl keygen > cluster.key", "generate a key for encryption.key or keys install"),),
         ),
         Command(
             "monitor",
             "follow the daemon's log",
-            "daemon",
+            module="monitor",
             options=(
                 Option(
                     "--level",
@@ -529,21 +525,24 @@ COMMANDS = {
                     choices=("debug", "info", "warning", "error"),
                 ),
             ),
-            about="Shows the last 512 lines, then new ones until it is interrupted or the daemon stops.",
+            description=(
+                "Shows the last 512 lines of the log, then follows it until the command is interrupted or the daemon "
+                "stops."
+            ),
             examples=(
-                ("gossipctl monitor", "the daemon's log"),
-                ("gossipctl monitor --level warning", "recent warnings and errors"),
+                ("gossipctl monitor", "follow the log"),
+                ("gossipctl monitor --level warning", "follow only warnings and errors"),
             ),
         ),
         Command(
             "events",
             "follow the events of the cluster",
-            "events",
+            module="events",
             options=(
                 Option(
                     "--type",
                     "KIND",
-                    "only this kind: member-join, member-leave, member-failed, member-update, "
+                    "show only this kind of event: member-join, member-leave, member-failed, member-update, "
                     "member-reap, isolated, reconnected, user, user:NAME, query or query:NAME; repeatable",
                     LIST,
                     hint=(
@@ -565,62 +564,69 @@ COMMANDS = {
                     "10:30, '2026-12-22 10:30', or a time from the JSON output",
                 ),
                 Option("--count", "N", "stop after N events"),
-                output(TEXT, JSONL),
+                _output_option(TEXT, JSONL),
             ),
-            about="Runs until it is interrupted or the daemon stops, and goes on after a restart of the daemon. "
-            "--timeout limits only the connection to the daemon.",
+            description=(
+                "Runs until it is interrupted or the daemon stops, and reconnects if the daemon restarts. --timeout "
+                "applies only to connecting to the daemon."
+            ),
             examples=(
-                ("gossipctl events", "all events but isolated and reconnected, one per line"),
-                ("gossipctl events --type member-failed --type member-leave", "members that fail or leave"),
-                ("gossipctl events --json | jq -r 'select(.event == \"user\").name'", "names of user events"),
+                ("gossipctl events", "show all events except isolated and reconnected, one per line"),
+                ("gossipctl events --type member-failed --type member-leave", "show members that fail or leave"),
+                ("gossipctl events --json | jq -r 'select(.event == \"user\").name'", "print the names of user events"),
                 ("gossipctl events --type member-join --count 1", "wait for the next join"),
             ),
         ),
         Command(
             "completion",
-            "print the completion script of a shell",
-            "completion",
-            "bash | zsh | fish",
-            1,
-            2,
-            about="The script completes command lines of gossipctl and gossipd, with the names of the cluster's members.",
+            "print a shell completion script",
+            module="completion",
+            arguments="bash | zsh | fish",
+            min_arguments=1,
+            max_arguments=2,
+            description="The script completes the command lines of gossipctl and gossipd, including member names.",
             examples=(
-                ("source <(gossipctl completion bash)", "for this shell"),
-                ("gossipctl completion zsh > ~/.zfunc/_gossipctl", "for every zsh, if ~/.zfunc is in its fpath"),
-                ("gossipctl completion fish > ~/.config/fish/conf.d/gossipctl.fish", "for every fish"),
+                ("source <(gossipctl completion bash)", "enable completion in the current shell"),
+                ("gossipctl completion zsh > ~/.zfunc/_gossipctl", "install for zsh; ~/.zfunc must be in fpath"),
+                ("gossipctl completion fish > ~/.config/fish/conf.d/gossipctl.fish", "install for fish"),
             ),
         ),
         Command(
             "migrate",
             "convert a Serf configuration to gossipd settings",
-            "migrate",
-            "SERF.JSON|DIR [SNAPSHOT]",
-            1,
-            2,
-            about="Writes TOML with comments to standard output, and settings without an equivalent to standard error. "
-            "Of a directory, all *.json files together, as Serf reads them. "
-            "With the SNAPSHOT of a stopped Serf agent, gossipd starts with its member list. Works without a daemon. "
-            "Exit status 4: some settings have no equivalent.",
+            module="migrate",
+            arguments="SERF.JSON|DIR [SNAPSHOT]",
+            min_arguments=1,
+            max_arguments=2,
+            description=(
+                "Writes commented TOML to standard output, and lists the settings that have no equivalent on standard "
+                "error. For a directory, all its *.json files are merged, as Serf does. If you give the SNAPSHOT "
+                "file of a stopped Serf agent, gossipd starts with that agent's member list. Works without a daemon. "
+                "Exit status 4: some settings have no equivalent."
+            ),
             hint=FILES,
             examples=(
-                ("gossipctl migrate /etc/serf/serf.json > /etc/gossipd/50-serf.toml", "for the packaged gossipd"),
-                ("gossipctl migrate /etc/serf > /etc/gossipd/50-serf.toml", "if the settings are in several files"),
-                ("gossipctl migrate serf.json /var/lib/serf/snapshot > gossipd.toml", "with the agent's member list"),
+                ("gossipctl migrate /etc/serf/serf.json > /etc/gossipd/50-serf.toml", "convert a single file"),
+                ("gossipctl migrate /etc/serf > /etc/gossipd/50-serf.toml", "convert a whole directory"),
+                ("gossipctl migrate serf.json /var/lib/serf/snapshot > gossipd.toml", "keep the agent's member list"),
             ),
         ),
         Command(
             "tags",
-            "show or change the daemon's own tags",
-            "daemon",
-            "list | set KEY=VALUE... | unset KEY...",
-            1,
-            ANY_NUMBER,
-            options=(output(TABLE, JSON),),
-            about="Also shows how many of the 512 bytes for tags are used. A tag that was changed here stays as it is "
-            "after a reload or restart, until the same tag is changed in the settings. For a restart, that takes "
-            "node.tags_file or a state directory, which the packaged service has.",
+            "show or change this node's tags",
+            module="tags",
+            arguments="list | set KEY=VALUE... | unset KEY...",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TABLE, JSON),),
+            description=(
+                "`tags list` also shows how many of the 512 bytes available for tags are in use. A change made with "
+                "this command survives reloads and restarts, until the same tag is changed in the settings. To "
+                "survive a restart, it needs node.tags_file or a state directory; the packaged service has a state "
+                "directory."
+            ),
             examples=(
-                ("gossipctl tags list", "the tags of this member"),
+                ("gossipctl tags list", "show this node's tags"),
                 ("gossipctl tags set role=web dc=eu-1", "add or change tags"),
                 ("gossipctl tags unset dc", "remove a tag"),
             ),

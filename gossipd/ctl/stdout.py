@@ -1,4 +1,7 @@
-"""Standard output that cannot interrupt a command: a deploy must not stop halfway because `head` has read enough."""
+"""Keeps write errors on standard output from interrupting a command.
+
+A deployment must not stop halfway just because `head` has read enough.
+"""
 
 from __future__ import annotations
 
@@ -12,24 +15,29 @@ if TYPE_CHECKING:
 
 
 class OutputLost(Exception):
-    """Ends a command that has no other end, as nothing that it writes arrives any more."""
+    """Standard output can no longer be written. This ends commands that would otherwise run forever."""
 
 
-class Stdout:
-    """Takes the place of `sys.stdout`. After a write has failed, it keeps the `error` and discards the output."""
+class TolerantStdout:
+    """A replacement for `sys.stdout` that records a failed write in `error` and discards all later output.
+
+    If `raises_output_lost` is set, the failed write also raises OutputLost.
+    """
 
     def __init__(self, stream: TextIO) -> None:
-        self.stream, self.encoding = stream, stream.encoding
-        self.isatty, self.fileno = stream.isatty, stream.fileno
+        self.stream = stream
+        self.encoding = stream.encoding
+        self.isatty = stream.isatty
+        self.fileno = stream.fileno
         self.reconfigure = stream.reconfigure  # type: ignore[attr-defined]
         self.error: OSError | None = None
-        self.ends_command = False
+        self.raises_output_lost = False
 
     def write(self, text: str) -> None:
         try:
             self.stream.write(text)
         except OSError as error:
-            self._failed(error)
+            self._handle_write_error(error)
 
     def writelines(self, lines: Iterable[str]) -> None:
         self.write("".join(lines))
@@ -38,18 +46,19 @@ class Stdout:
         try:
             self.stream.flush()
         except OSError as error:
-            self._failed(error)
+            self._handle_write_error(error)
 
-    def _failed(self, error: OSError) -> None:
+    def _handle_write_error(self, error: OSError) -> None:
+        """Record `error` and redirect the stream to /dev/null. Raises OutputLost if that is enabled."""
         self.error = error
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, self.stream.fileno())
         os.close(null)
-        if self.ends_command:
+        if self.raises_output_lost:
             raise OutputLost from None
 
 
-def end_when_lost() -> None:
-    """For commands that only read, and run until they are interrupted: a write that fails raises OutputLost."""
-    if isinstance(sys.stdout, Stdout):
-        sys.stdout.ends_command = True
+def raise_on_lost_output() -> None:
+    """Make a failed write to standard output raise OutputLost, for read-only commands that run until interrupted."""
+    if isinstance(sys.stdout, TolerantStdout):
+        sys.stdout.raises_output_lost = True

@@ -1,4 +1,4 @@
-"""What a gossipctl that answers in 15 ms may import: a bare interpreter takes 11 of them."""
+"""Limits what gossipctl and serf import, because imports are most of what they add to the interpreter's start-up."""
 
 from __future__ import annotations
 
@@ -40,6 +40,7 @@ MEMBERS_MAY_IMPORT = {
     "_struct",
     "struct",
     "gossipd",
+    "gossipd.cpython",
     "gossipd.errors",
     "gossipd.text",
     "gossipd.paths",
@@ -54,6 +55,7 @@ MEMBERS_MAY_IMPORT = {
     "gossipd.ctl",
     "gossipd.ctl.main",
     "gossipd.ctl.spec",
+    "gossipd.ctl.spec_types",
     "gossipd.ctl.arguments",
     "gossipd.ctl.output",
     "gossipd.ctl.connection",
@@ -77,6 +79,7 @@ SERF_MAY_IMPORT = {
     "_struct",
     "struct",
     "gossipd",
+    "gossipd.cpython",
     "gossipd.errors",
     "gossipd.text",
     "gossipd.paths",
@@ -98,7 +101,7 @@ SERF_MAY_IMPORT = {
 
 
 def gossipctl(daemon, line):
-    """stdout, and the modules that it has imported."""
+    """Run gossipctl in a fresh interpreter, and return its standard output and the modules that it imported."""
     done = subprocess.run(
         [sys.executable, "-IS", "-c", SCRIPT, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
         capture_output=True,
@@ -108,7 +111,15 @@ def gossipctl(daemon, line):
     return done.stdout, set(done.stderr.split())
 
 
-@pytest.mark.parametrize("format", ["table", "wide", "json"])
+def test_json_output_adds_only_the_json_package_and_its_dependencies(tmp_path):
+    script = "import json, sys; print(*sys.modules)"
+    with_json = subprocess.run([sys.executable, "-IS", "-c", script], capture_output=True, text=True, check=True)
+    with a_daemon(tmp_path / "rpc.sock") as daemon:
+        shown, imported = gossipctl(daemon, "members -o json")
+    assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT - set(with_json.stdout.split()) == set()
+
+
+@pytest.mark.parametrize("format", ["table", "wide"])
 def test_gossipctl_members_imports_next_to_nothing(tmp_path, format):
     with a_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, f"members -o {format}")
@@ -124,8 +135,8 @@ def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
     assert shown.split() == names and "msgpack" not in imported
 
 
-def test_serf_members_imports_no_more(tmp_path):
-    """Four times as long as the real one, which takes 6 ms, is 24 ms."""
+def test_serf_members_imports_next_to_nothing(tmp_path):
+    """The target is 24 ms, four times the 6 ms that the real serf takes."""
     script = SCRIPT.replace("gossipd.ctl.main", "gossipd.serfcli.main")
     done = subprocess.run(
         [sys.executable, "-IS", "-c", script, str(ROOT), "members", "-rpc-addr=127.0.0.1:1"],
@@ -137,7 +148,7 @@ def test_serf_members_imports_no_more(tmp_path):
 
 
 @pytest.mark.parametrize("line", ["event x", "query x --node alpha", "rtt beta", "keys list", "keygen"])
-def test_other_commands_do_not_import_what_takes_long(tmp_path, line):
+def test_other_commands_avoid_slow_imports(tmp_path, line):
     with a_daemon(tmp_path / "rpc.sock") as daemon:
         daemon.backend.coordinates = {"alpha": Coordinate(), "beta": Coordinate()}
         daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""

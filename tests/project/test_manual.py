@@ -1,4 +1,4 @@
-"""The manual pages say what the program does: every flag and setting, and none that is not there."""
+"""The manual pages match the programs: they document every flag, setting, variable and exit status, and no others."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_a_page_made_from_a_table_is_up_to_date(name):
+def test_generated_pages_are_up_to_date(name):
     assert (MAN / name).read_text() == PAGES[name](), "python -m tests.support.manual"
 
 
@@ -44,21 +44,21 @@ def test_gossipds_page_names_the_values_as_the_help_does(flag):
 
 
 FROM_SERF = MAN / "gossipd-from-serf.7"
-WRONG_USAGE = 2  # argparse's
+WRONG_USAGE = 2  # argparse's exit status
 PACKAGE = MAN.parent / "gossipd"
 
 
-def test_the_command_lines_for_those_who_come_from_serf_are_ones_that_the_programs_take():
+def test_command_lines_in_the_migration_page_are_valid():
     lines = [shlex.split(line.partition(" > ")[0]) for line in re.findall(r"^\.Dl (.*)$", FROM_SERF.read_text(), re.M)]
     assert {line[0] for line in lines} == {"gossipd", "gossipctl"}
     for program, *argv in lines:
         if program == "gossipd":
             assert parse(argv).paths == ["/etc/serf/serf.json"]
         else:
-            parse_gossipctl(argv)  # raises what it cannot read
+            parse_gossipctl(argv)  # raises UsageError if the command line is invalid
 
 
-def test_what_is_named_to_those_who_come_from_serf_exists():
+def test_commands_settings_and_flags_in_the_migration_page_exist():
     text = FROM_SERF.read_text()
     settings = {f"{section}.{key}" for section, keys in SETTINGS.items() for key in keys}
     known = {
@@ -72,7 +72,7 @@ def test_what_is_named_to_those_who_come_from_serf_exists():
         assert named and named <= set(names)
 
 
-def test_those_who_come_from_serf_are_told_all_exit_codes_and_no_other():
+def test_the_migration_page_lists_exactly_the_exit_codes_of_serf():
     status = FROM_SERF.read_text().partition(".Sh EXIT STATUS\n")[2]
     assert {int(code) for code in re.findall(r"^\.It (\d+)$", status, re.M)} == {
         serf.EXIT_OK,
@@ -82,8 +82,8 @@ def test_those_who_come_from_serf_are_told_all_exit_codes_and_no_other():
     }
 
 
-def page(name, section):
-    """The text of a section."""
+def section_text(name, section):
+    """Return the text of part section of the manual page `name`."""
     return (MAN / name).read_text().partition(f".Sh {section}\n")[2].partition("\n.Sh ")[0]
 
 
@@ -95,26 +95,26 @@ def page(name, section):
         ("gossipd-from-serf.7", ["serfcli"]),
     ],
 )
-def test_a_page_has_every_variable_that_its_program_looks_at_and_no_other(name, where):
-    looked_at = set()
-    for path in [PACKAGE / one for one in where]:
+def test_a_page_lists_exactly_the_variables_that_its_program_reads(name, where):
+    read_variables = set()
+    for path in [PACKAGE / part for part in where]:
         for source in sorted(path.rglob("*.py")) if path.is_dir() else [path]:
-            looked_at |= set(re.findall(r'environ(?:\.get\(|\[)"(\w+)"', source.read_text()))
-    listed = re.findall(r"^\.It Ev (\w+)$", page(name, "ENVIRONMENT"), re.M)
-    assert sorted(listed) == sorted(looked_at)
+            read_variables |= set(re.findall(r'environ(?:\.get\(|\[)"(\w+)"', source.read_text()))
+    listed = re.findall(r"^\.It Ev (\w+)$", section_text(name, "ENVIRONMENT"), re.M)
+    assert sorted(listed) == sorted(read_variables)
 
 
-def test_no_other_part_looks_at_the_environment():
-    """`os.environb`, handed on to handlers, is none of it."""
-    lookers = {
+def test_no_other_package_reads_the_environment():
+    """`os.environb`, which is only passed on to handlers, does not count."""
+    readers = {
         source.relative_to(PACKAGE).parts[0]
         for source in PACKAGE.rglob("*.py")
         if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()
     }
-    assert lookers <= {"ctl", "paths.py", "daemon", "serfcli"}
+    assert readers <= {"ctl", "paths.py", "daemon", "serfcli"}
 
 
-def test_the_page_of_handlers_has_every_variable_that_they_find_and_no_other():
+def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
     found = set()
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
     for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
@@ -131,7 +131,7 @@ def test_a_page_has_every_exit_code_of_its_program_and_no_other():
         for code in re.findall(r"^EXIT_\w+ = (\d+)\b", source.read_text(), re.M)
     }
     for name, codes in (("gossipctl.1", ours), ("gossipd.8", daemons | {WRONG_USAGE})):
-        listed = re.findall(r"^\.It (\d+)$", page(name, "EXIT STATUS"), re.M)
+        listed = re.findall(r"^\.It (\d+)$", section_text(name, "EXIT STATUS"), re.M)
         assert sorted(map(int, listed)) == sorted(codes)
 
 

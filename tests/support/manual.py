@@ -1,4 +1,7 @@
-"""The manual pages made from the program's own tables; `python -m tests.support.manual` writes them to man/."""
+"""Generates gossipctl(1) and gossipd.toml(5) from the programs' own tables.
+
+`python -m tests.support.manual` writes the pages to man/.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,8 @@ from pathlib import Path
 from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, NEEDS_RESTART, SECTIONS, SETTINGS, Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
-from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS, Command, Option
+from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
+from gossipd.ctl.spec_types import Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS
 
 MAN = Path(__file__).resolve().parent.parent.parent / "man"
@@ -117,19 +121,20 @@ queries and controls a
 daemon, or a Serf agent.
 Results go to standard output, errors to standard error.
 .Pp
-Unless an option or environment variable gives its address, this is the
-system's daemon at
+Unless an option or an environment variable gives another address,
+.Nm
+connects to the system daemon at
 .Pa /run/gossipd/rpc.sock ,
-or else a daemon started by this user.
+or else to a daemon started by this user.
 """
 
-OUTPUT = (
+OUTPUT_OPTIONS = (
     (
         "Fl o , Fl -output Ar FORMAT",
-        "with json, write objects for other programs instead of text; json.md in "
-        "/usr/share/doc/gossipd describes them. Commands with further formats list them",
+        "if FORMAT is json, write JSON instead of text; json.md in /usr/share/doc/gossipd describes it. "
+        "Any other formats are listed under each command",
     ),
-    ("Fl -json", "the same as -o json, and for events as -o jsonl"),
+    ("Fl -json", "the same as -o json, or as -o jsonl for the events command"),
 )
 
 GOSSIPCTL_TAIL = r""".Sh SEE ALSO
@@ -139,7 +144,7 @@ GOSSIPCTL_TAIL = r""".Sh SEE ALSO
 
 
 def settings_page() -> str:
-    """gossipd.toml(5)."""
+    """Return the mdoc source of gossipd.toml(5)."""
     return "".join(
         (
             SETTINGS_HEAD,
@@ -153,15 +158,15 @@ def settings_page() -> str:
 
 
 def gossipctl_page() -> str:
-    """gossipctl(1)."""
+    """Return the mdoc source of gossipctl(1)."""
     return "".join(
         (
             GOSSIPCTL_HEAD,
-            "These options may stand before or after any command:\n",
+            "The following options may be given before or after any command:\n",
             _options(GLOBAL_OPTIONS),
             ".Pp\n",
-            _text(f"All commands but {_those_without_output()} also have these:"),
-            _list(OUTPUT),
+            _text(f"All commands except {_commands_without_output()} also accept these options:"),
+            _list(OUTPUT_OPTIONS),
             ".Sh COMMANDS\n",
             *map(_command, COMMANDS.values()),
             ".Sh ENVIRONMENT\n",
@@ -173,19 +178,23 @@ def gossipctl_page() -> str:
     )
 
 
-def _those_without_output() -> str:
-    *names, last = [name for name, command in COMMANDS.items() if all(one.key != "output" for one in command.options)]
+def _commands_without_output() -> str:
+    """Return the names of the commands that have no --output option, as "a, b and c"."""
+    *names, last = [
+        name for name, command in COMMANDS.items() if all(option.key != "output" for option in command.options)
+    ]
     return f"{', '.join(names)} and {last}"
 
 
 def _command(command: Command) -> str:
+    """Return the subsection for a command. Options that OUTPUT_OPTIONS already describes are omitted."""
     usage = " ".join(filter(None, [command.name, _escaped(command.arguments)]))
-    examples = "".join(f"# {what}\n{_escaped(line)}\n" for line, what in command.examples)
-    options = [one for one in command.options if one.key != "json" and one.choices[1:] != ("json",)]
+    examples = "".join(f"# {explanation}\n{_escaped(line)}\n" for line, explanation in command.examples)
+    options = [option for option in command.options if option.key != "json" and option.choices[1:] != ("json",)]
     return "".join(
         (
             f".Ss {usage}\\&\n",
-            _text(f"{_sentence(command.summary)} {command.about}".strip()),
+            _text(f"{_sentence(command.summary)} {command.description}".strip()),
             _options(options) if options else "",
             f".Bd -literal -offset indent\n{examples}.Ed\n",
         )
@@ -193,6 +202,7 @@ def _command(command: Command) -> str:
 
 
 def _options(options: Iterable[Option]) -> str:
+    """Return the tagged list that describes these options."""
     return _list(
         (
             " , ".join(f"Fl {name[1:]}" for name in option.names) + (f" Ar {option.metavar}" if option.metavar else ""),
@@ -203,26 +213,32 @@ def _options(options: Iterable[Option]) -> str:
 
 
 def _list(entries: Iterable[tuple[str, str]]) -> str:
+    """Return a tagged list of (mdoc term, description) pairs."""
     items = "".join(f".It {term}\n{_text(_sentence(text))}" for term, text in entries)
     return f".Bl -tag -width Ds\n{items}.El\n"
 
 
 def _sentence(text: str) -> str:
+    """Capitalize `text` and end it with a period."""
     return text[:1].upper() + text[1:] + ("" if text.endswith(".") else ".")
 
 
 def _section(name: str, about: str, settings: dict[str, Setting]) -> str:
+    """Return the subsection for option TOML table, with its description and all its settings."""
     items = "".join(_setting(key, setting, (name, key) in NEEDS_RESTART) for key, setting in settings.items())
     return f".Ss [{name}]\\&\n{_text(' '.join(about.split()))}.Bl -tag -width Ds\n{items}.El\n"
 
 
 def _setting(key: str, setting: Setting, needs_restart: bool) -> str:
-    words = [setting.help, setting.kind.limits, _by_profile(setting), "Needs a restart." * needs_restart]
+    """Return the list item for option setting, with its default, help text and limits."""
+    words = [setting.help, setting.kind.limits, _by_profile(setting)]
+    if needs_restart:
+        words.append("Needs a restart.")
     return f".It Cm {key} No = {_escaped(setting.default_text())}\n{_text(' '.join(filter(None, words)))}"
 
 
 def _by_profile(setting: Setting) -> str:
-    """Its default for each profile, if they differ."""
+    """Return a sentence with the setting's default in each network profile, or "" if no profile changes it."""
     name = setting.target.removeprefix("swim.")
     if not any(name in changes for changes in PROFILES.values()):
         return ""
@@ -231,13 +247,14 @@ def _by_profile(setting: Setting) -> str:
 
 
 def _text(words: str) -> str:
-    """A new line for each sentence, as mdoc wants it."""
+    """Format running text for mdoc, with each sentence starting on a new line."""
     sentences = words.replace(". ", ".\n").split("\n")
     lines = [line for sentence in sentences for line in textwrap.wrap(sentence, 78, break_on_hyphens=False)]
     return "".join(f"{_escaped(line)}\n" for line in lines)
 
 
 def _escaped(text: str) -> str:
+    """Escape backslashes, quotes and a leading period, which roff would interpret."""
     safe = text.replace("\\", "\\e").replace('"', "\\(dq").replace("'", "\\(aq")
     return "\\&" + safe if safe.startswith(".") else safe
 

@@ -3,7 +3,7 @@
 _gossipctl() {
     local -a candidates
     candidates=(${(f)"$(gossipctl __complete zsh "${(@Q)words[1,CURRENT]}" 2>/dev/null)"})
-    if [[ $candidates == : ]]; then     # a file
+    if [[ $candidates == : ]]; then     # one empty candidate means: complete file names
         compset -P '--*='
         _files
     else

@@ -1,4 +1,4 @@
-"""gossipctl keys, keygen."""
+"""`gossipctl keys` and `gossipctl keygen`: manage the cluster's encryption keys. Rotation is in `rotate.py`."""
 
 from __future__ import annotations
 
@@ -11,61 +11,74 @@ from gossipd.config.fingerprint import DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, printable, show, table, warn
-from gossipd.ctl.payload import payload_argument
+from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
 from gossipd.errors import ConfigError
 
-KEY_BYTES = 32
+KEY_BYTES = 32  # the default length of a new key, which selects AES-256
 
 
 def run(arguments: Arguments) -> int:
+    """Run `keygen` or one of the `keys` subcommands, and return the exit status."""
     if arguments.name == "keygen":
-        sys.stdout.write(_new_key(int(arguments.text("bytes") or KEY_BYTES)) + "\n")
+        sys.stdout.write(_generate_key(int(arguments.text("bytes") or KEY_BYTES)) + "\n")
         return Exit.OK
-    action, listing = arguments.words[0], arguments.words == ["list"]
+    action = arguments.words[0]
     if action == "rotate":
         return _rotate(arguments)
-    key = "" if listing else _key(arguments)
-    if not listing and not (key and action in ("install", "use", "remove")) or arguments.flag("force"):
+    is_listing = arguments.words == ["list"]
+    key = "" if is_listing else _read_key(arguments)
+    is_change = bool(key) and action in ("install", "use", "remove")
+    if not (is_listing or is_change) or arguments.flag("force"):
         raise UsageError("keys needs rotate, list, install KEY, use KEY or remove KEY; only rotate takes --force")
     with connect(arguments) as client, Progress(lambda: "waiting for all members"):
         if len(key) == DIGITS:  # no key in base64 is so short
-            key = _with_fingerprint(client, key)
+            key = _find_key(client, key)
         change = {"install": client.install_key, "use": client.use_key, "remove": client.remove_key}
         result = client.list_keys() if action == "list" else change[action](key)
-    show(arguments, _json(result, action), _listing(result) if action == "list" else _by_node(result))
+    show(
+        arguments,
+        _result_json(result, action),
+        _keys_table(result) if action == "list" else _format_change_result(result),
+    )
     if not result.error:
         return Exit.OK
     if action == "list" or result.done is None:
         for node in sorted(result.messages):
             warn(f"{printable(node)}: {result.messages[node]}")
     warn(result.error)
-    return Exit.PARTLY if result.responses > result.errors else Exit.ERROR
+    return Exit.PARTIAL if result.responses > result.errors else Exit.ERROR
 
 
 def _rotate(arguments: Arguments) -> int:
+    """Rotate to the key on standard input, or to a new random one, and return the exit status."""
     from gossipd.ctl.commands.rotate import rotate
 
     if arguments.words not in (["rotate"], ["rotate", "-"]):
-        raise UsageError("keys rotate reads a KEY only from standard input: other users see the command line")
-    key = _checked(_key(arguments)) if len(arguments.words) > 1 else _new_key(KEY_BYTES)
+        raise UsageError(
+            "keys rotate reads a KEY only from standard input, because other users can see the command line"
+        )
+    key = _canonical_key(_read_key(arguments)) if len(arguments.words) > 1 else _generate_key(KEY_BYTES)
     with connect(arguments) as client:
         return rotate(client, key, arguments)
 
 
-def _key(arguments: Arguments) -> str:
-    """A key or fingerprint. A key in several parts is checked, as these could be several keys."""
+def _read_key(arguments: Arguments) -> str:
+    """Return the key or fingerprint from the KEY argument or standard input. Raises UsageError.
+
+    Text that contains whitespace is validated here, because it could be several keys instead of one wrapped key.
+    """
     from gossipd.config.source import decoded
 
     try:
-        text = decoded(payload_argument(arguments) or b"", "standard input").strip()
+        text = decoded(read_payload(arguments) or b"", "standard input").strip()
     except ConfigError as error:
         raise UsageError(str(error)) from None
-    return _checked(text) if len(text.split()) > 1 else text
+    return _canonical_key(text) if len(text.split()) > 1 else text
 
 
-def _checked(text: str) -> str:
-    """The key as members list it."""
+def _canonical_key(text: str) -> str:
+    """Return the key in canonical base64, as members list it, ignoring whitespace. Raises UsageError if invalid."""
     from gossipd.config.value_types import Key
 
     try:
@@ -78,15 +91,16 @@ def _checked(text: str) -> str:
     return b2a_base64(key, newline=False).decode()
 
 
-def _with_fingerprint(client: Client, fingerprint: str) -> str:
-    found = [key for key in client.list_keys().keys if fingerprint_of_text(key) == fingerprint.lower()]
-    if not found:
-        raise ClientError(f"no member has a key {fingerprint}")
-    return found[0]
+def _find_key(client: Client, fingerprint: str) -> str:
+    """Return the key in the cluster that has this fingerprint. Raises ClientError if there is none."""
+    matches = [key for key in client.list_keys().keys if fingerprint_of_text(key) == fingerprint.lower()]
+    if not matches:
+        raise ClientError(f"no member has a key with the fingerprint {fingerprint}")
+    return matches[0]
 
 
-def _listing(result: KeyResult) -> str:
-    """Sorted by the number of members that encrypt with the key, then of those that have it."""
+def _keys_table(result: KeyResult) -> str:
+    """Format the table of keys, sorted by how many members encrypt with each key, then by how many have it."""
     primaries = result.primaries
     keys = sorted(result.keys, key=lambda key: (-(primaries or {}).get(key, 0), -result.keys[key], key))
     columns = [result.keys] if primaries is None else [result.keys, primaries]
@@ -96,15 +110,16 @@ def _listing(result: KeyResult) -> str:
     )
 
 
-def _by_node(result: KeyResult) -> str:
+def _format_change_result(result: KeyResult) -> str:
+    """Format each member's result of a key change, or only a count if the daemon is a Serf agent."""
     if result.done is None or result.silent is None:
         return f"done on {result.responses - result.errors} of {result.nodes} members\n"
     outcomes = dict.fromkeys(result.done, "done") | result.messages | dict.fromkeys(result.silent, "no reply")
     return table(["NODE", "RESULT"], [[printable(name), printable(outcomes[name])] for name in sorted(outcomes)])
 
 
-def _json(result: KeyResult, action: str) -> dict[str, object]:
-    """As documented in docs/json.md; keys are only ever added."""
+def _result_json(result: KeyResult, action: str) -> dict[str, object]:
+    """Return the JSON document that docs/json.md describes. Keys may be added, but never removed."""
     record: dict[str, object] = {
         "error": result.error,
         "nodes": result.nodes,
@@ -128,5 +143,6 @@ def _json(result: KeyResult, action: str) -> dict[str, object]:
     return record
 
 
-def _new_key(size: int) -> str:
+def _generate_key(size: int) -> str:
+    """Return `size` random bytes in base64."""
     return b2a_base64(os.urandom(size), newline=False).decode()

@@ -1,4 +1,13 @@
-"""gossipctl keys rotate."""
+"""`gossipctl keys rotate`: replaces all encryption keys of the cluster with a new one.
+
+The rotation has three steps: install the new key, make it the one in use, and remove the others. Each step starts only
+when all members have confirmed the previous one, so the members can decrypt each other's messages wherever the rotation
+stops. Keys left by an interrupted rotation are simply old keys to the next one.
+
+Nothing locks the cluster against a concurrent rotation. Instead, a rotation lists the keys after installing its own,
+and backs off if it sees another new one. If several keys exist at the start, it first waits long enough for a rotation
+in progress to change them.
+"""
 
 from __future__ import annotations
 
@@ -12,126 +21,155 @@ from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.output import Exit, printable, show, warn
 from gossipd.ctl.progress import Progress
 
-TRIES = 3  # of each step, as packets get lost
-LISTINGS_MAX = 20  # each has only as many keys as fit a response: about 20
-QUERY_S = 3.2  # the time limit of a query, if the daemon does not say: the default for up to 9 members
-SLACK_S = 1.0  # for each query, to ask the daemon and to list the members
-ABSENT = {"failed": "has failed", "left": "has left, or is stopped"}  # by status
-NO_REPLY = "no reply"
-STOPPED = (
-    "stopped, as the next step could shut them out; the old keys are still valid. Repeat the command when they "
-    "are back, or after gossipctl forget. --force goes on without them"
+ATTEMPTS_MAX = 3  # for each step, because packets get lost
+LISTINGS_MAX = 20  # bounds the loops that list keys; a response holds only about 20 keys, so one listing may not do
+DEFAULT_QUERY_TIMEOUT_S = 3.2  # used if the daemon reports none; this is the default for up to 9 members
+QUERY_OVERHEAD_S = 1.0  # allowed per query for the RPC request and for listing the members
+ABSENCE_REASONS = {"failed": "has failed", "left": "has left, or is stopped"}  # by member status
+STOPPED_MESSAGE = (
+    "rotation stopped, because the next step could lock these members out; the old keys are still valid. Run the "
+    "command again when they are back, or after gossipctl forget. To continue without them, add --force"
 )
-LEFT_BEHIND = "it may have only the old key; gossipctl invite lets it in again"
-TWO_AT_ONCE = "somebody else is changing the keys, too: repeat this when that is done"
-TOO_LATE = (
-    "installing the new key took {:.0f} s, and its queries take {:.0f} s at most: gossipctl or the daemon "
-    "here was held up. The old keys are still valid; repeat the command"
+LEFT_BEHIND_MESSAGE = "it may have only the old key; to readmit it, run: gossipctl invite"
+CONCURRENT_MESSAGE = "another key change is in progress: run the command again when it has finished"
+TOO_SLOW_MESSAGE = (
+    "installing the new key took {:.0f} s, but its queries take {:.0f} s at most: gossipctl or the daemon "
+    "here was stalled. The old keys are still valid; run the command again"
 )
 
 
-class Stopped(Exception):
-    """The next step could shut members out."""
+class RotationStopped(Exception):
+    """The rotation stopped, because its next step could lock out members that did not confirm the last one."""
 
 
 class Rotation:
-    """Replaces all keys by `key`, in steps: each begins when all members have confirmed the one before. So they can
-    read each other wherever it ends, and what an interrupted rotation left are old keys for the next one.
+    """One attempt to replace all keys of the cluster with `key`.
 
-    `forced`: go on without the members that do not confirm a step.
+    With `forced`, the rotation continues without the members that do not confirm a step. `missing` maps the name of
+    each such member to the reason.
     """
 
     def __init__(self, client: Client, key: str, forced: bool) -> None:
-        self._client, self._key, self._forced = client, key, forced
+        self._client = client
+        self._key = key
+        self._forced = forced
         stats = client.stats()
-        self._own = stats["agent"]["name"]
-        self._query_s = float(stats.get("gossipd", {}).get("query_timeout_s", QUERY_S)) + SLACK_S
-        self._install_s = 2 * TRIES * self._query_s  # the longest that the two steps before the change can take
-        self.missing: dict[str, str] = {}  # members that did not confirm a step -> why
+        self._own_name = stats["agent"]["name"]
+        query_timeout_s = float(stats.get("gossipd", {}).get("query_timeout_s", DEFAULT_QUERY_TIMEOUT_S))
+        self._query_s = query_timeout_s + QUERY_OVERHEAD_S
+        # The longest time that installing the new key and listing the keys afterwards can take.
+        self._install_s = 2 * ATTEMPTS_MAX * self._query_s
+        self.missing: dict[str, str] = {}
 
     def run(self) -> None:
-        """Raises Stopped and ClientError."""
-        client, key = self._client, self._key
-        keys, used = self._settled_keys()
-        begun = monotonic()
-        self._on_all("installing the new key", client.install_key, key)
-        # of two rotations, at least the one that installs its key last sees the other one's here
-        others = self._on_all("looking for other new keys", client.list_keys)[0] - keys - {key}
-        took_s = monotonic() - begun
-        if others or (took_s > self._install_s and not self._forced):  # others take it for interrupted by now
-            with suppress(ClientError):
-                client.remove_key(key)
-            raise ClientError(TWO_AT_ONCE if others else TOO_LATE.format(took_s, self._install_s))
-        try:
-            self._on_all("changing to the new key", client.use_key, key)
-        except Stopped:  # one that joined since the new key was installed cannot read the others now
-            if len(used) == 1:
-                client.use_key(*used)
-            raise
-        before: set[str] = set()
-        for _ in range(LISTINGS_MAX):
-            keys, in_use = self._on_all("looking for old keys", client.list_keys)
-            old = keys - {key}
-            if not old or (self._forced and old == before):  # members that were left behind may still list them
-                return
-            if in_use - {key} and not self._forced:
-                raise ClientError(TWO_AT_ONCE)
-            for one in sorted(old):
-                self._on_all("removing old keys", client.remove_key, one)
-            before = old
-        raise ClientError("members list more and more old keys")
+        """Install the new key, switch to it, and remove the old keys.
 
-    def _settled_keys(self) -> tuple[set[str], set[str]]:
-        """All keys, and those in use. Several are there after an interrupted rotation, or during one."""
-        before = None
+        Raises RotationStopped if a member does not confirm a step, and ClientError for any other failure.
+        """
+        initial_keys, initially_in_use = self._wait_for_stable_keys()
+        self._install_new_key(initial_keys)
+        try:
+            self._run_step("changing to the new key", self._client.use_key, self._key)
+        except RotationStopped:
+            # Switch back, because a member that joined after the installation cannot decrypt the others' messages.
+            if len(initially_in_use) == 1:
+                self._client.use_key(*initially_in_use)
+            raise
+        self._remove_old_keys()
+
+    def _wait_for_stable_keys(self) -> tuple[set[str], set[str]]:
+        """Return all keys of the cluster and those in use, once no other rotation appears to be in progress.
+
+        Several keys mean that a rotation was interrupted or is still running. Raises ClientError if they keep changing.
+        """
+        previous = None
         for _ in range(LISTINGS_MAX):
-            found = self._on_all("looking for all members", self._client.list_keys)
-            if len(found[0]) == 1 or found == before:
-                return found
-            before = found
-            # a rotation that is under way has changed the key in use by then
+            keys, in_use = self._run_step("looking for all members", self._client.list_keys)
+            if len(keys) == 1 or (keys, in_use) == previous:
+                return keys, in_use
+            previous = keys, in_use
+            # After this time, a rotation in progress will have changed the key in use.
             with Progress(lambda: "there are several keys: waiting to see whether another rotation is under way"):
                 sleep(self._install_s + self._query_s)
-        raise ClientError(TWO_AT_ONCE)
+        raise ClientError(CONCURRENT_MESSAGE)
 
-    def _on_all(self, step: str, ask: Callable[..., KeyResult], *key: str) -> tuple[set[str], set[str]]:
-        """Until every known member has confirmed it. The keys that they listed, and those in use."""
+    def _install_new_key(self, initial_keys: set[str]) -> None:
+        """Install the new key on all members. If another rotation may be running, remove it and raise ClientError."""
+        started = monotonic()
+        self._run_step("installing the new key", self._client.install_key, self._key)
+        # Of two concurrent rotations, at least the one that installs its key last sees the other's key here.
+        keys, _ = self._run_step("looking for other new keys", self._client.list_keys)
+        other_new_keys = keys - initial_keys - {self._key}
+        took_s = monotonic() - started
+        # After `_install_s`, another rotation may have concluded that this one was interrupted.
+        if other_new_keys or (took_s > self._install_s and not self._forced):
+            with suppress(ClientError):
+                self._client.remove_key(self._key)
+            raise ClientError(
+                CONCURRENT_MESSAGE if other_new_keys else TOO_SLOW_MESSAGE.format(took_s, self._install_s)
+            )
+
+    def _remove_old_keys(self) -> None:
+        """Remove every key but the new one, listing the keys repeatedly until none is left."""
+        previous: set[str] = set()
+        for _ in range(LISTINGS_MAX):
+            keys, in_use = self._run_step("looking for old keys", self._client.list_keys)
+            old_keys = keys - {self._key}
+            # With --force, the members that were left behind may keep listing the old keys.
+            if not old_keys or (self._forced and old_keys == previous):
+                return
+            if in_use - {self._key} and not self._forced:
+                raise ClientError(CONCURRENT_MESSAGE)
+            for old_key in sorted(old_keys):
+                self._run_step("removing old keys", self._client.remove_key, old_key)
+            previous = old_keys
+        raise ClientError("cannot remove all old keys: members keep listing more")
+
+    def _run_step(self, description: str, request: Callable[..., KeyResult], *key: str) -> tuple[set[str], set[str]]:
+        """Call `request(*key)`, and repeat it up to ATTEMPTS_MAX times in all while a live member does not respond.
+
+        Returns the keys that the members listed, and those that they use. Raises RotationStopped if a member has not
+        confirmed the step, unless the rotation is forced, and ClientError if this node has not.
+        """
         confirmed: set[str] = set()
         keys: set[str] = set()
         in_use: set[str] = set()
-        for _ in range(TRIES):
-            with Progress(lambda: step):
-                result = ask(*key)
+        for _ in range(ATTEMPTS_MAX):
+            with Progress(lambda: description):
+                result = request(*key)
             if result.done is None or result.primaries is None:
                 raise ClientError("a Serf agent does not report which members have a key: connect to gossipd")
             confirmed.update(result.done)
             keys.update(result.keys)
             in_use.update(result.primaries)
-            missing = self._missing(confirmed, result.messages)
-            if NO_REPLY not in missing.values():
+            reasons = self._unconfirmed_members(confirmed, result.messages)
+            if None not in reasons.values():
                 break
-        if self._own in missing:  # it would cut itself off, and could not go on
-            raise ClientError(f"{self._own}: {missing[self._own]}")
+        missing = {name: reason or "no reply" for name, reason in reasons.items()}
+        if self._own_name in missing:  # continuing would cut this node off from the cluster
+            raise ClientError(f"{self._own_name}: {missing[self._own_name]}")
         self.missing |= missing
         if missing and not self._forced:
-            raise Stopped
+            raise RotationStopped
         return keys, in_use
 
-    def _missing(self, confirmed: set[str], messages: dict[str, str]) -> dict[str, str]:
+    def _unconfirmed_members(self, confirmed: set[str], errors: dict[str, str]) -> dict[str, str | None]:
+        """Map each member that is not in `confirmed` to the reason, or to None if it simply did not respond."""
         return {
-            member.name: messages.get(member.name) or ABSENT.get(member.status, NO_REPLY)
+            member.name: errors.get(member.name) or ABSENCE_REASONS.get(member.status)
             for member in self._client.members()
             if member.name not in confirmed
         }
 
 
 def rotate(client: Client, key: str, arguments: Arguments) -> int:
-    rotation = Rotation(client, key, arguments.flag("force"))
+    """Rotate the cluster to `key`, report the result and any members that missed it, and return the exit status."""
+    rotation = Rotation(client, key, forced=arguments.flag("force"))
     error = ""
     try:
         rotation.run()
-    except Stopped:
-        error = STOPPED
+    except RotationStopped:
+        error = STOPPED_MESSAGE
     missing = dict(sorted(rotation.missing.items()))
     fingerprint = fingerprint_of_text(key)
     show(
@@ -139,8 +177,8 @@ def rotate(client: Client, key: str, arguments: Arguments) -> int:
         {"error": error, "fingerprint": fingerprint, "missing": missing},
         "" if error else f"the key of the cluster is {fingerprint} now, and all others are removed\n",
     )
-    for name, why in missing.items():
-        warn(f"{printable(name)}: {why}" if error else f"{printable(name)}: {why}; {LEFT_BEHIND}")
+    for name, reason in missing.items():
+        warn(f"{printable(name)}: {reason}" if error else f"{printable(name)}: {reason}; {LEFT_BEHIND_MESSAGE}")
     if error:
         warn(error)
-    return Exit.PARTLY if missing else Exit.OK
+    return Exit.PARTIAL if missing else Exit.OK

@@ -1,4 +1,8 @@
-"""gossipctl web: the cluster on a page, from a server of its own on this machine's loopback."""
+"""`gossipctl web`: shows the cluster on a web page, served on the loopback interface or written to a file.
+
+The page is `web.html`. It has the first data embedded, and then polls /data. Other users of the machine are kept out by
+a random key in the URL, which the first request exchanges for a cookie.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,6 @@ from hashlib import sha256
 from hmac import compare_digest
 from html import escape
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from json import dumps
 from pathlib import Path
 from secrets import token_urlsafe
 from socket import gethostname
@@ -21,81 +24,86 @@ from urllib.parse import parse_qs, urlsplit
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
-from gossipd.ctl.commands.status import headline_of, status_json
-from gossipd.ctl.connection import connect, is_here
-from gossipd.ctl.journal import NO_ACCESS, change_json, is_hidden, of_daemon, past, since
-from gossipd.ctl.output import Exit, json_line, printable, rfc3339, warn
+from gossipd.ctl.commands.status import headline, status_json
+from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, past, since_option
+from gossipd.ctl.output import Exit, encode_json, printable, rfc3339, warn
 
-IDLE_S = 60.0  # without a request: the page is closed
-REQUEST_S = 10.0  # for a browser to send its request
-CHANGES_MAX = 5000  # of the journal, the last ones
-QUIET_S = 60.0  # between two looks into the journal while the members stay as they are
-LAG_S = 5.0  # for lines that come after the change that they are about
+IDLE_TIMEOUT_S = 60.0  # after this long without a request, the page is taken to be closed and the server exits
+REQUEST_TIMEOUT_S = 10.0  # how long a browser may take to send its request
+CHANGES_MAX = 5000  # how many of the newest journal events the page gets
+JOURNAL_INTERVAL_S = 60.0  # how often the journal is read while the cluster does not change
+JOURNAL_LAG_S = 5.0  # the journal is read again this long after a change, because its entries may arrive late
 HOST = "127.0.0.1"
 
 
 def run(arguments: Arguments) -> int:
+    """Write the page to the --write file, or serve it until it is closed, and return the exit status."""
     if path := arguments.text("write"):
-        Path(path).write_text(_page(_data(arguments) | {"live": False, "changes": _changes(arguments)}), "utf-8")
+        Path(path).write_text(
+            _render_page(_fetch_data(arguments) | {"live": False, "changes": _read_changes(arguments)}), "utf-8"
+        )
         return Exit.OK
-    _data(arguments)  # whoever may not read this, or has no daemon, hears it here
-    _changes(arguments)
+    # Fetch everything once, so that a missing daemon or permission is reported on the terminal.
+    _fetch_data(arguments)
+    _read_changes(arguments)
     server = Server(arguments)
     port = server.server_port
     sys.stdout.write(f"http://{HOST}:{port}/?k={server.key}\n")
     sys.stdout.flush()
-    warn(f"from another machine, type there first: ssh -L {port}:{HOST}:{port} {gethostname()}")
-    while monotonic() < server.asked + IDLE_S:
+    warn(f"to open it on another machine, first run there: ssh -L {port}:{HOST}:{port} {gethostname()}")
+    while monotonic() < server.last_request_at + IDLE_TIMEOUT_S:
         server.handle_request()
     return Exit.OK
 
 
-def _data(arguments: Arguments) -> dict[str, Any]:
-    """What the page shows, as in docs/json.md, without the changes."""
+def _fetch_data(arguments: Arguments) -> dict[str, Any]:
+    """Return the page's data from the daemon, in the formats of docs/json.md. It lacks the journal's "changes"."""
     with connect(arguments) as client:
-        health, members = client.health(), client.members()
+        health = client.health()
+        members = client.members()
     return {
         "live": True,
         "now": rfc3339(time()),
         "since": arguments.text("since") or None,
-        "headline": headline_of(health),
+        "headline": headline(health),
         "status": status_json(health),
         "members": [member_json(member) for member in members],
     }
 
 
-def _changes(arguments: Arguments, again: bool = False) -> list[dict[str, object]]:
-    """From the journal. If journalctl fails, it says why, but not `again`."""
-    moment = arguments.text("since")
-    if is_here(arguments) and is_hidden(arguments):
-        if not again:
-            warn(f"the page shows no changes, as {NO_ACCESS}")
-    elif is_here(arguments):
-        try:
-            return [
-                change_json(*change)
-                for change in past(  # without --reverse, systemd 252 has the first lines
-                    "--quiet",
-                    "--reverse",
-                    f"--lines={CHANGES_MAX}",
-                    since(moment or "1h"),
-                    of_daemon(arguments),
-                    silent=again,
-                )
-            ][::-1]
-        except ValueError:
-            if moment and not again:
-                raise ClientError(f"option --since: journalctl does not accept {moment!r}") from None
-        except FileNotFoundError:
-            pass
+def _read_changes(arguments: Arguments, silent: bool = False) -> list[dict[str, object]]:
+    """Return the JSON records of the journal's events since --since, oldest first, or none if it is unavailable.
+
+    Unless `silent` is set, problems are reported on standard error, and an invalid --since raises ClientError.
+    """
+    if not is_local_daemon(arguments):
+        return []
+    if lacks_journal_access(arguments):
+        if not silent:
+            warn(f"the page shows no past events, because {NO_ACCESS}")
+        return []
+    since = arguments.text("since")
+    try:
+        # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
+        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since or "1h"))
+        newest_first = [change_json(*change) for change in past(*options, daemon_match(arguments), silent=silent)]
+        return newest_first[::-1]
+    except ValueError:
+        if since and not silent:
+            raise ClientError(f"option --since: journalctl does not accept {since!r}") from None
+    except FileNotFoundError:
+        pass
     return []
 
 
-def _page(data: dict[str, Any]) -> str:
+def _render_page(data: dict[str, Any]) -> str:
+    """Return `web.html` with its three placeholders filled: the security policy, a plain table, and `data`."""
     page = Path(__file__).with_name("web.html").read_text("utf-8")
-    script, style = (_between(page, f"<{tag}>", f"</{tag}>") for tag in ("script", "style"))
+    script = _between(page, "<script>", "</script>")
+    style = _between(page, "<style>", "</style>")
     policy = (
-        f"default-src 'none'; connect-src 'self'; script-src {_hash(script)}; style-src {_hash(style)}; "
+        f"default-src 'none'; connect-src 'self'; script-src {_csp_hash(script)}; style-src {_csp_hash(style)}; "
         "img-src data:; base-uri 'none'; form-action 'none'"
     )
     before, after_policy, after_table, rest = page.split("<!-- here -->")
@@ -104,104 +112,114 @@ def _page(data: dict[str, Any]) -> str:
             before,
             f'<meta http-equiv="Content-Security-Policy" content="{policy}">',
             after_policy,
-            *_table(data),
+            *_noscript_table(data),
             after_table,
-            _json(data).replace("<", "\\u003c"),
+            encode_json(data, for_terminal=False).replace("<", "\\u003c"),  # a "</script>" would end the element
             rest,
         )
     )
 
 
-def _json(data: dict[str, Any]) -> str:
-    """As `json_line` has it, in a tenth of the time unless a tag has bytes that are not UTF-8."""
-    try:
-        return dumps(data, ensure_ascii=False).encode().decode()
-    except UnicodeEncodeError:
-        return json_line(data)
-
-
 def _between(text: str, start: str, end: str) -> str:
+    """Return the part of `text` between the first `start` and the next `end`."""
     return text.partition(start)[2].partition(end)[0]
 
 
-def _hash(text: str) -> str:
+def _csp_hash(text: str) -> str:
+    """Return the Content-Security-Policy source that allows an inline script or style with exactly this text."""
     return f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'"
 
 
-def _table(data: dict[str, Any]) -> Iterator[str]:
-    """For browsers without scripts."""
+def _noscript_table(data: dict[str, Any]) -> Iterator[str]:
+    """Yield the HTML of a plain member table, with live members last, for browsers without JavaScript."""
     yield f"<h1>{escape(data['headline'])}</h1><table>"
-    for member in sorted(data["members"], key=lambda one: one["status"] == "alive"):
+    for member in sorted(data["members"], key=lambda member: member["status"] == "alive"):
         cells = (member["name"], member["address"], member["status"], member["reason"] or "")
         yield f"<tr>{''.join(f'<td>{escape(printable(cell))}</td>' for cell in cells)}</tr>"
     yield "</table>"
 
 
 class Server(ThreadingHTTPServer):
-    """`timeout`: how often `handle_request` returns without a request."""
+    """The page's HTTP server, on a free port of the loopback interface."""
 
-    timeout = 1.0
+    timeout = 1.0  # `handle_request` returns after this many seconds, so that `run` can check for idleness
 
     def __init__(self, arguments: Arguments) -> None:
-        super().__init__((HOST, 0), Handler)
-        self.arguments, self.key, self.asked = arguments, token_urlsafe(16), monotonic()
-        self.cookie = f"gossipd_{self.server_port}={self.key}"  # browsers share cookies between ports
-        self._turn, self._next_look = Lock(), 0.0
+        super().__init__((HOST, 0), RequestHandler)
+        self.arguments = arguments
+        self.key = token_urlsafe(16)
+        self.last_request_at = monotonic()
+        # The name includes the port, because browsers share cookies between the ports of a host.
+        self.cookie = f"gossipd_{self.server_port}={self.key}"
+        self._lock = Lock()
+        self._next_read_at = 0.0
         self._state: object = None
-        self._changes: list[dict[str, object]] = []
+        self._cached_changes: list[dict[str, object]] = []
 
     def changes(self, data: dict[str, Any]) -> list[dict[str, object]]:
-        """Those that led to `data`, for all tabs. To look each time would cost more than all the rest."""
+        """Return the journal's events, from a cache that all tabs share.
+
+        Reading the journal costs more than the rest of a request, so it is read only if the members or troubles in
+        `data` have changed, or the cache has expired.
+        """
         state = (
-            [(one["cause"], one["members"]) for one in data["status"]["troubles"]],
-            [{**one, "rtt_ms": None} for one in data["members"]],
+            [(trouble["cause"], trouble["members"]) for trouble in data["status"]["troubles"]],
+            [{**member, "rtt_ms": None} for member in data["members"]],
         )
-        with self._turn:
-            if state != self._state or monotonic() >= self._next_look:
-                self._next_look = monotonic() + (QUIET_S if state == self._state else LAG_S)
-                self._state, self._changes = state, _changes(self.arguments, again=True)
-            return self._changes
+        with self._lock:
+            if state != self._state or monotonic() >= self._next_read_at:
+                self._next_read_at = monotonic() + (JOURNAL_INTERVAL_S if state == self._state else JOURNAL_LAG_S)
+                self._cached_changes = _read_changes(self.arguments, silent=True)
+                self._state = state
+            return self._cached_changes
 
 
-class Handler(BaseHTTPRequestHandler):
+class RequestHandler(BaseHTTPRequestHandler):
+    """Handles one HTTP request for the page or its data."""
+
     server: Server
-    timeout = REQUEST_S
+    timeout = REQUEST_TIMEOUT_S
 
     def do_GET(self) -> None:
-        server, url = self.server, urlsplit(self.path)
+        """Check the Host header and the key or cookie, then serve the page or its data."""
+        server = self.server
+        url = urlsplit(self.path)
+        # Any other host name means DNS rebinding: another site's name resolves to the loopback address.
         if self.headers["Host"] not in (f"{HOST}:{server.server_port}", f"localhost:{server.server_port}"):
-            self._reply(403, "This page is only for this machine.")  # a name of another site leads here
+            self._reply(403, "This page is only for this machine.")
         elif compare_digest(parse_qs(url.query).get("k", [""])[0].encode(), server.key.encode()):
-            server.asked = monotonic()
+            server.last_request_at = monotonic()
             self._reply(303, "", Location="/", Set_Cookie=f"{server.cookie}; HttpOnly; SameSite=Strict; Path=/")
         elif not any(
-            compare_digest(one.strip().encode(), server.cookie.encode())
-            for one in (self.headers["Cookie"] or "").split(";")
+            compare_digest(cookie.strip().encode(), server.cookie.encode())
+            for cookie in (self.headers["Cookie"] or "").split(";")
         ):
-            self._reply(403, "Open the address that gossipctl web has printed.")
+            self._reply(403, "Open the URL that gossipctl web printed.")
         elif url.path not in ("/", "/data"):
             self._reply(404, "There is only one page.")
         else:
-            server.asked = monotonic()
-            self._show(url.path)
+            server.last_request_at = monotonic()
+            self._serve(url.path)
 
-    def _show(self, path: str) -> None:
+    def _serve(self, path: str) -> None:
+        """Reply with the current page for "/" or its JSON data for "/data", or with 503 if the daemon fails."""
         try:
-            data = _data(self.server.arguments)
+            data = _fetch_data(self.server.arguments)
             data["changes"] = self.server.changes(data)
         except ClientError as error:
             self._reply(503, printable(str(error)))
             return
         if path == "/":
-            self._reply(200, _page(data), "text/html")
+            self._reply(200, _render_page(data), "text/html")
         else:
-            self._reply(200, _json(data), "application/json")
+            self._reply(200, encode_json(data, for_terminal=False), "application/json")
 
-    def _reply(self, status: int, text: str, kind: str = "text/plain", **headers: str) -> None:
+    def _reply(self, status: int, text: str, content_type: str = "text/plain", **headers: str) -> None:
+        """Send a complete response. Underscores in the names of the additional `headers` become hyphens."""
         self.send_response(status)
         for name, value in {
             **headers,
-            "Content-Type": f"{kind}; charset=utf-8",
+            "Content-Type": f"{content_type}; charset=utf-8",
             "Cache-Control": "no-store",
             "Referrer-Policy": "no-referrer",
             "X-Content-Type-Options": "nosniff",
@@ -212,4 +230,4 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(text.encode())
 
     def log_message(self, format: str, *args: object) -> None:
-        pass
+        """Suppress the access log, which would fill the terminal."""

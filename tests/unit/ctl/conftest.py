@@ -1,3 +1,5 @@
+"""Fixtures that run gossipctl in this process against a fake daemon."""
+
 from __future__ import annotations
 
 import signal
@@ -21,14 +23,14 @@ def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
 
 @pytest.fixture
 def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
-    """Run gossipctl against the fake daemon: exit code, stdout, stderr."""
+    """Return a function that runs gossipctl against the fake daemon and returns its exit status, stdout and stderr."""
     monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
 
     def run(*words: str) -> tuple[int, str, str]:
         try:
             code = main(list(words))
         finally:
-            signal.setitimer(signal.ITIMER_REAL, 0.0)  # of a completion, which would end the tests
+            signal.setitimer(signal.ITIMER_REAL, 0.0)  # completion leaves a timer that would kill the test process
         out, err = capsys.readouterr()
         return code, out, err
 

@@ -1,4 +1,4 @@
-"""A daemon of one thread: the real session behind a real unix socket, with a fake cluster."""
+"""A fake daemon in a thread: the real RPC session behind a real unix socket, with a fake cluster."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog
 
 
 class FakeDaemon:
+    """Serves one connection at a time on the unix socket `path`, with the data of `backend`."""
+
     def __init__(self, path: Path, backend: FakeBackend, **options: Any) -> None:
         self.path, self.backend, self._options = str(path), backend, {"log": NoLog()} | options
-        self.events: list[Event] = []  # told to every stream as soon as it is there
-        self.hangs_up = True  # after that
-        self.after_restart: list[object] | None = None  # once a command waits, this restarts and has these parts
+        self.events: list[Event] = []  # sent to every stream as soon as it is opened
+        self.hangs_up = True  # close the connection after sending the events
+        # If set, the daemon restarts as soon as a command is waiting, and then has these partial results.
+        self.after_restart: list[object] | None = None
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen()
@@ -62,6 +65,7 @@ class FakeDaemon:
 
 @contextmanager
 def a_daemon(path: Path, backend: FakeBackend | None = None, **options: Any) -> Iterator[FakeDaemon]:
+    """Run a FakeDaemon on the socket `path` for the duration of the block."""
     daemon = FakeDaemon(path, backend or FakeBackend(), **options)
     try:
         yield daemon

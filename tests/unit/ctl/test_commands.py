@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import shlex
@@ -82,8 +83,8 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
             "join a",
             1,
             "",
-            "gossipctl: could not join: Failed to join a: EOF; it closed the connection: check the port, and that both have "
-            "the same encryption.label\n",
+            "gossipctl: could not join: Failed to join a: EOF; the other node closed the connection: "
+            "check the port, and that encryption.label is the same on both nodes\n",
         ),
         ({"join_outcome": (2, "")}, "join a b", 0, "joined through 2 of 2 addresses\n", ""),
         (OMEGA, "force-leave omgea", 3, "", "gossipctl: no member is named 'omgea'; did you mean 'omega'?\n"),
@@ -100,8 +101,8 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
             "forget omega",
             4,
             "'omega' forgotten, confirmed by 1 of 3 members\n",
-            "gossipctl: no confirmation, as they run Serf: gamma\n"
-            "gossipctl: no response, they forget it when they are back: beta\n",
+            "gossipctl: these members run Serf, which sends no confirmation: gamma\n"
+            "gossipctl: these members did not respond, and will forget it when they are back: beta\n",
         ),
         (
             {"refuse": "'beta' is alive: stop it first"},
@@ -139,7 +140,7 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
             {},
             "status --nagios --warn-failed x",
             3,
-            "UNKNOWN: option --warn-failed: 'x' is not a number from 1 to 1000000\n",
+            "UNKNOWN: option --warn-failed: 'x' is not an integer from 1 to 1000000\n",
             "",
         ),
         (
@@ -187,14 +188,14 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
             2,
             "",
             (
-                "gossipctl: --version is an option of gossipctl itself; before a payload like this, write -- "
+                "gossipctl: --version is an option of gossipctl itself; to send it as text, write -- before it "
                 "(see: gossipctl query --help)\n"
             ),
         ),
         ({}, "--version", 0, f"gossipctl {__version__}\n", ""),
     ],
 )
-def test_what_is_typed_and_what_is_shown(ctl, daemon, backend, line, code, out, err):
+def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, code, out, err):
     vars(daemon.backend).update(backend)
     assert ctl(*line.split()) == (code, out, err)
 
@@ -203,7 +204,7 @@ def test_what_is_typed_and_what_is_shown(ctl, daemon, backend, line, code, out, 
 
 
 @pytest.mark.parametrize("reason", KEY_REASONS)
-def test_a_join_that_fails_for_its_key_says_what_to_type(ctl, daemon, reason):
+def test_a_join_with_the_wrong_key_says_what_to_run(ctl, daemon, reason):
     daemon.backend.join_outcome = 0, f"Failed to join 10.0.0.1: {SERFS_WORDS[reason]}"
     code, _, said = ctl("join", "10.0.0.1")
     assert code == 1 and "gossipctl invite" in said
@@ -237,7 +238,7 @@ def test_no_match_is_exit_3_and_still_json(ctl):
     assert (code, json.loads(out)) == (3, {"members": []})
 
 
-def test_json_has_every_key_whoever_answers(ctl, daemon):
+def test_json_has_every_key_with_serf_and_gossipd(ctl, daemon):
     daemon.backend.member_list[:] = [SUSPECT]
     assert json.loads(ctl("members", "-o", "json")[1]) == {
         "members": [
@@ -305,13 +306,13 @@ def test_reload_finds_the_daemon_of_the_unit_wherever_its_socket_is(ctl, daemon,
     ("words", "text", "record"),
     [
         (["join", "a", "b"], "joined through 1 of 2 addresses\n", {"addresses": 2, "contacted": 1}),
-        (["leave"], "left the cluster for good\n", {"left": True}),
+        (["leave"], "left the cluster permanently\n", {"left": True}),
         (["force-leave", "--prune", "omega"], "'omega' pruned\n", {"name": "omega", "pruned": True}),
         (["event", "deploy\x9b"], "event 'deploy\\x9b' sent\n", {"name": "deploy\x9b"}),
         (["respond", "7"], "", {"query": 7}),
         (
             ["tags", "set", "a=b"],
-            "tags take 11 of 512 bytes\n",
+            "tags changed: role=web\n",
             {"tags": {"role": "web"}, "bytes": 11, "bytes_max": 512},
         ),
     ],
@@ -325,10 +326,10 @@ def test_what_changes_something_says_so_as_text_or_json(ctl, daemon, words, text
 
 def test_tags_are_shown_and_changed(ctl, daemon):
     daemon.backend.tags = {"role": "web"}
-    assert ctl("tags", "set", "n=1", "dc=") == (0, "tags take 11 of 512 bytes\n", "")
-    assert ctl("tags", "unset", "dc") == (0, "tags take 11 of 512 bytes\n", "")
+    assert ctl("tags", "set", "n=1", "dc=") == (0, "tags changed: role=web\n", "")
+    assert ctl("tags", "unset", "dc") == (0, "tags changed: role=web\n", "")
     daemon.backend.numbers["keeps_tags"] = "true"
-    assert ctl("tags", "unset", "dc")[1] == "tags take 11 of 512 bytes; they stay after a reload or restart\n"
+    assert ctl("tags", "unset", "dc")[1] == "tags saved: role=web\n"
     assert ctl("tags", "list") == (0, "KEY   VALUE\nrole  web\n\ntags take 11 of 512 bytes\n", "")
     assert json.loads(ctl("tags", "list", "-o", "json")[1]) == {"tags": {"role": "web"}, "bytes": 11, "bytes_max": 512}
     assert daemon.backend.commands == [SetTags({"dc": "", "n": "1"}), *[SetTags({}, ["dc"])] * 2]
@@ -408,14 +409,14 @@ def test_events_go_on_after_a_restart_of_the_daemon(ctl, daemon, monkeypatch):
     command = ("events", "--type", "user:deploy", "--count", "2")
     code, out, err = ctl(*command)
     assert code == 0 and [line.split()[2] for line in out.splitlines()] == ["deploy", "deploy"]
-    assert err == "gossipctl: the daemon was restarted: connected again\n"
+    assert err == "gossipctl: reconnected after a restart of the daemon\n"
     assert ctl(*command, "--json")[2] == ""
 
 
 def test_events_end_with_a_daemon_that_does_not_come_back(ctl, daemon, monkeypatch):
-    monkeypatch.setattr(events, "LASTING_S", 0.0)
+    monkeypatch.setattr(events, "SHORT_CONNECTION_S", 0.0)
     monkeypatch.setattr("gossipd.ctl.connection.RETRY_S", 0.01)
-    monkeypatch.setattr(events, "RESTART_S", 0.05)
+    monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.05)
     connect = events.connect
 
     def connect_once(arguments):
@@ -558,11 +559,13 @@ NO_GROUP = 4294967294
 @pytest.mark.parametrize(
     ("mode", "gid", "group"), [(0o750, 0, "root"), (0o755, 0, ""), (0o700, 0, ""), (0o750, NO_GROUP, "")]
 )
-def test_who_may_not_open_the_socket_is_told_which_group_may(ctl, monkeypatch, tmp_path, mode, gid, group):
+def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_path, mode, gid, group):
     need_root("directories of other groups")
 
     def refuse(*words, **options):
-        raise Unreachable(f"{tmp_path}/run/rpc.sock: Permission denied")
+        raise Unreachable(
+            f"{tmp_path}/run/rpc.sock: Permission denied", address=f"{tmp_path}/run/rpc.sock", errno=errno.EACCES
+        )
 
     (tmp_path / "run").mkdir()
     (tmp_path / "run").chmod(mode)
@@ -573,7 +576,7 @@ def test_who_may_not_open_the_socket_is_told_which_group_may(ctl, monkeypatch, t
     assert json.loads(ctl("members", "-o", "json")[2]) == {"error": error, "exit_status": 6}
 
 
-def test_without_any_word_the_users_own_socket_is_tried(ctl, monkeypatch, tmp_path):
+def test_the_users_own_socket_is_tried_by_default(ctl, monkeypatch, tmp_path):
     monkeypatch.delenv("GOSSIPCTL_RPC")
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr("gossipd.paths.SYSTEM_SOCKET", str(tmp_path / "no"))

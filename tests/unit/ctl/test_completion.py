@@ -7,9 +7,10 @@ import subprocess
 import pytest
 
 from gossipd.config.flags import FLAGS
-from gossipd.ctl.commands.completion import FILE_VALUES, SHELLS, daemon_options
+from gossipd.ctl.commands.completion import FILE_METAVARS, SHELLS, daemon_options
 from gossipd.ctl.main import main
-from gossipd.ctl.spec import COMMANDS, FILES, FLAG, GLOBAL_OPTIONS
+from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
+from gossipd.ctl.spec_types import FILES, FLAG
 from tests.support.require import need_program
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -48,7 +49,7 @@ def test_gossipds_options_are_those_of_its_parser(offered):
     assert (options["--check"].kind == FLAG) and (options["--join"].kind != FLAG)
     of_files = [name for name, option in options.items() if option.hint == FILES]
     assert of_files == ["--config", "--rpc-socket", "--snapshot", "--event-handler"]
-    assert {FLAGS[name][2] for name in of_files if name in FLAGS} <= set(FILE_VALUES)
+    assert {FLAGS[name][2] for name in of_files if name in FLAGS} <= set(FILE_METAVARS)
 
 
 MEMBERS, ANY_FILE = {"alpha", "beta"}, {""}

@@ -24,9 +24,9 @@ LINKS = [{"Interface": "eth0", "Family": "ipv4", "Trouble": ""}, {"Interface": "
 
 @pytest.fixture
 def found(daemon, monkeypatch):
-    """What the daemon knows; and nobody really waits."""
-    monkeypatch.setattr("gossipd.ctl.commands.network.sleep", lambda seconds: found.update(waited=seconds))
-    monkeypatch.setattr("gossipd.ctl.commands.network.time", lambda: WALL + 5)
+    """Give the daemon discovered nodes, and replace gossipctl's sleep and clock."""
+    monkeypatch.setattr("gossipd.ctl.commands.discover.sleep", lambda seconds: found.update(waited=seconds))
+    monkeypatch.setattr("gossipd.ctl.commands.discover.time", lambda: WALL + 5)
     found = daemon.backend.sightings = {"Cluster": "app", "Links": LINKS, "Seen": [BEA]}
     return found
 

@@ -77,7 +77,7 @@ def documents(words, output):
     [(*words, "-o", "jsonl" if words == ("events",) else "json") for words in COMMANDS],
     ids=lambda words: " ".join(words),
 )
-def test_json_says_any_bytes_as_text_and_what_people_read_obeys_nobody(ctl, hostile, words):
+def test_arbitrary_bytes_are_escaped_in_json_and_in_text(ctl, hostile, words):
     code, out, err = ctl(*words)
     assert code in MAY_FAIL and "Traceback" not in err
     found = [text for document in documents(words, out) for text in strings(document)]

@@ -10,10 +10,10 @@ import pytest
 
 from gossipd.client.blocking import Client
 from gossipd.ctl.commands.invite import _systemctl
-from gossipd.ctl.pasted import invitation_in
+from gossipd.ctl.invitation_text import extract_invitation
 from gossipd.daemon.rpc.session import COMMANDS
 from tests.unit.ctl.conftest import Ctl
-from tests.unit.ctl.test_asking import stdin
+from tests.unit.ctl.test_cluster_commands import stdin
 
 LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
 SYSTEMCTL = """#!/bin/sh
@@ -30,14 +30,14 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
     "about, line, code, out, err",
     [
         ({}, "invite", 0, COMMAND, ""),
-        ({"NewKey": True}, "invite", 0, COMMAND, "gossipctl: made an encryption key for this cluster\n"),
+        ({"NewKey": True}, "invite", 0, COMMAND, "gossipctl: generated an encryption key for this cluster\n"),
         ({"Encrypted": False}, "invite", 0, COMMAND, "gossipctl: this cluster is not encrypted\n"),
         (
             {"Label": True},
             "invite",
             0,
             COMMAND,
-            "gossipctl: set encryption.label on the new machine first, as it is here\n",
+            "gossipctl: first set encryption.label on the new machine to the same value as here\n",
         ),
         (
             {"Loopback": True, "Line": "127.0.0.1/x"},
@@ -45,7 +45,8 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
             0,
             "gossipctl accept 127.0.0.1/x\n",
             (
-                "gossipctl: 127.0.0.1 is reached from this machine only: set network.bind or network.advertise, or use "
+                "gossipctl: 127.0.0.1 is reachable only from this machine: set network.bind or "
+                "network.advertise, or use "
                 "--address\n"
             ),
         ),
@@ -60,17 +61,14 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
             f"accept {LINE}",
             0,
             JOINED,
-            "gossipctl: encryption.key in a.toml, line 12, is not used any more: take it out\n",
+            "gossipctl: encryption.key in a.toml, line 12, is no longer used: remove it from the settings\n",
         ),
         (
             {"Kept": False},
             f"accept {LINE}",
             0,
             JOINED,
-            (
-                "gossipctl: gossipd has no state directory here: when it is started again, it will not return to the "
-                "cluster\n"
-            ),
+            ("gossipctl: gossipd has no state directory, so it will not rejoin the cluster after a restart\n"),
         ),
         (
             {"Udp": False},
@@ -78,8 +76,9 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
             4,
             JOINED,
             (
-                "gossipctl: no UDP packet comes back from 10.0.0.5:7946: open UDP port 7946 on both machines, or this one will "
-                "be taken for failed\n"
+                "gossipctl: no UDP packets arrive from 10.0.0.5:7946: open UDP port 7946 on both "
+                "machines, or this one will "
+                "be declared failed\n"
             ),
         ),
     ],
@@ -112,7 +111,7 @@ def test_options_are_those_of_the_invitation(ctl, daemon):
 def test_on_a_terminal_it_says_what_to_do_with_it(ctl, monkeypatch, words, note):
     monkeypatch.setattr("gossipd.ctl.commands.invite.sys.stderr.isatty", lambda: True, raising=False)
     where = "each" if "--uses=20" in words else "the"
-    assert ctl("invite", *words)[2] == f"gossipctl: type this on {where} new machine, as root; {note}\n"
+    assert ctl("invite", *words)[2] == f"gossipctl: run this on {where} new machine, as root; {note}\n"
 
 
 def test_open_invitations_are_a_table(ctl, daemon, monkeypatch):
@@ -181,7 +180,7 @@ def a_systemctl(called: Path, then: str) -> None:
 def test_root_starts_gossipd_for_good(ctl, stopped, daemon, words, out):
     a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
     code, shown, said = ctl(*words)
-    assert (code, said) == (0, "gossipctl: started gossipd, now and at each boot\n")
+    assert (code, said) == (0, "gossipctl: started gossipd and enabled it at boot\n")
     assert shown == out
     assert stopped.read_text() == "start --quiet gossipd\nenable --quiet gossipd\n"
 
@@ -211,7 +210,7 @@ def test_without_systemd_or_the_service_the_usual_error_is_shown(ctl, stopped, m
     assert (code, out) == (6, "") and "No such file or directory. Is gossipd running?" in said
 
 
-NO_ROOT, NO_DAEMON = "gossipd is not running: type this as root, which starts it\n", "Is gossipd running?"
+NO_ROOT, NO_DAEMON = "gossipd is not running: run this command as root to start it\n", "Is gossipd running?"
 
 
 @pytest.mark.parametrize(
@@ -300,7 +299,7 @@ def test_an_invitation_is_found_in_a_chat_message(ctl, daemon, monkeypatch, addr
 )
 def test_an_invitation_may_be_wrapped_anywhere(command, address, wrap):
     line = f"{address}/{SECRET}"
-    assert {invitation_in(command + line[:at] + wrap + line[at:]) for at in range(len(line))} == {line}
+    assert {extract_invitation(command + line[:at] + wrap + line[at:]) for at in range(len(line))} == {line}
 
 
 @pytest.mark.parametrize(
@@ -313,4 +312,4 @@ def test_an_invitation_may_be_wrapped_anywhere(command, address, wrap):
     ],
 )
 def test_words_before_a_numeric_address_are_no_part_of_it(text):
-    assert invitation_in(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"
+    assert extract_invitation(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"

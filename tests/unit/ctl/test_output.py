@@ -1,12 +1,15 @@
+"""The JSON encoding, escaping, tables and time formats of gossipctl."""
+
 from __future__ import annotations
 
+import io
 import json
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.ctl.output import age, json_line, json_text, printable, rfc3339, table
+from gossipd.ctl.output import format_duration, json_line, json_text, printable, rfc3339, table
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
@@ -29,7 +32,7 @@ def test_bytes_that_are_not_utf8_become_escapes_in_json():
 
 @given(st.text())
 def test_json_cannot_command_a_terminal_either(text):
-    """Nor can the controls above ASCII, or what turns the direction of text."""
+    """This includes control characters above ASCII, and those that reverse the direction of text."""
     assert json_line(text)[:-1].isprintable() and json.loads(json_line(text)) == text
     assert json_line("\x9b2J\u202e") == '"\\u009b2J\\u202e"\n'
 
@@ -61,8 +64,17 @@ def test_columns_are_as_wide_as_what_a_terminal_shows():
     ],
 )
 def test_ages_have_two_units_at_most(seconds, text):
-    assert age(seconds) == text
+    assert format_duration(seconds) == text
 
 
 def test_moments_are_utc_in_milliseconds():
     assert rfc3339(1_700_000_000.0615) == "2023-11-14T22:13:20.061Z"
+
+
+def test_only_the_strings_that_need_it_are_escaped_to_ascii():
+    assert json_line(["é", "é\u2028", 'NaN "\\', [], {}]) == '["é", "\\u00e9\\u2028", "NaN \\"\\\\", [], {}]\n'
+
+
+def test_json_is_ascii_if_standard_output_is_not_utf8(monkeypatch):
+    monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), encoding="latin-1"))
+    assert json_line("é") == '"\\u00e9"\n'

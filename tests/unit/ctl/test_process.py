@@ -56,12 +56,16 @@ def test_a_reader_that_goes_away_ends_what_would_not_end(daemon, line, read):
     [
         ("event x - <&-", 2, "gossipctl: standard input is closed (see: gossipctl event --help)\n"),
         ("members <&-", 0, ""),
-        ("members >/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
-        ("members >&-", 1, "gossipctl: cannot write: Bad file descriptor\n"),
+        ("members >/dev/full", 1, "gossipctl: cannot write to standard output: No space left on device\n"),
+        ("members >&-", 1, "gossipctl: cannot write to standard output: Bad file descriptor\n"),
         ("bogus 2>&-", 2, ""),
         ("bogus 2>/dev/full", 2, ""),
         ("members 2>&-", 0, ""),
-        ("members -o json >/dev/full", 1, '{"error": "cannot write: No space left on device", "exit_status": 1}\n'),
+        (
+            "members -o json >/dev/full",
+            1,
+            '{"error": "cannot write to standard output: No space left on device", "exit_status": 1}\n',
+        ),
     ],
 )
 def test_closed_and_full_standard_files_are_no_traceback(daemon, line, code, said):

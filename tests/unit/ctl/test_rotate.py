@@ -19,7 +19,7 @@ from tests.sim.host import HostState
 from tests.sim.real import real_world
 from tests.sim.recorders import restart_from_disk
 from tests.sim.world import World
-from tests.unit.ctl.test_asking import stdin
+from tests.unit.ctl.test_cluster_commands import stdin
 from tests.unit.daemon.rpc.fakes import FakeBackend
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))
@@ -82,8 +82,8 @@ def cluster(daemon, monkeypatch):
     return daemon.backend
 
 
-def the_key(cluster: Cluster) -> bytes:
-    """The only one, on all nodes."""
+def only_key(cluster: Cluster) -> bytes:
+    """Return the cluster's key, asserting that all nodes have this key and no other."""
     (ring,) = {tuple(ring) for ring in cluster.rings().values()}
     (key,) = ring
     return key
@@ -91,8 +91,8 @@ def the_key(cluster: Cluster) -> bytes:
 
 def test_all_members_have_one_new_key(ctl, cluster):
     code, out, err = ctl("keys", "rotate")
-    assert (code, err) == (0, "") and the_key(cluster) != OLD
-    assert out == f"the key of the cluster is {fingerprint(the_key(cluster))} now, and all others are removed\n"
+    assert (code, err) == (0, "") and only_key(cluster) != OLD
+    assert out == f"the key of the cluster is {fingerprint(only_key(cluster))} now, and all others are removed\n"
     assert [command.action for command in cluster.commands] == [
         "list",
         "install",
@@ -110,8 +110,8 @@ TEXT = b64encode(NEW)
 def test_a_key_comes_only_from_standard_input_as_editors_save_it(ctl, cluster, monkeypatch):
     for written in (TEXT + b"\n", b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT[:20] + b" \r\n" + TEXT[20:], b"\n" + TEXT):
         stdin(monkeypatch, written)
-        assert ctl("keys", "rotate", "-")[0] == 0 and the_key(cluster) == NEW
-        assert ctl("keys", "rotate")[0] == 0 and the_key(cluster) != NEW
+        assert ctl("keys", "rotate", "-")[0] == 0 and only_key(cluster) == NEW
+        assert ctl("keys", "rotate")[0] == 0 and only_key(cluster) != NEW
     stdin(monkeypatch, b"")
     assert ctl("keys", "rotate", "-")[0] == 2
     code, _, err = ctl("keys", "rotate", b64encode(OLD).decode())
@@ -137,7 +137,7 @@ def test_several_keys_and_other_encodings_are_refused(ctl, cluster, monkeypatch,
     stdin(monkeypatch, written)
     code, _, err = ctl("keys", action, "-")
     assert code == 2 and err.startswith(f"gossipctl: {why} (see: ")
-    assert the_key(cluster) == OLD and cluster.commands == []
+    assert only_key(cluster) == OLD and cluster.commands == []
 
 
 @pytest.mark.parametrize("carried_out", [False, True])
@@ -156,7 +156,7 @@ def test_an_interrupted_rotation_is_repeated_and_ends_with_one_key(ctl, cluster,
     assert ctl("keys", "rotate")[0] == 130
     assert len(cluster.commands) == step
     assert ctl("keys", "rotate")[0] == 0
-    assert OLD != the_key(cluster)
+    assert OLD != only_key(cluster)
     assert cluster.agreement.holds()
 
 
@@ -164,12 +164,12 @@ def test_a_failed_member_is_named_and_nothing_changes_unless_forced(ctl, cluster
     cluster.world.crash("n3")
     cluster.world.run_for(FAILED_S)
     code, out, err = ctl("keys", "rotate")
-    assert (code, out) == (4, "") and err.startswith("gossipctl: n3: has failed\ngossipctl: stopped, ")
+    assert (code, out) == (4, "") and err.startswith("gossipctl: n3: has failed\ngossipctl: rotation stopped, ")
     assert cluster.rings() == dict.fromkeys(cluster.world.hosts, [OLD])
     assert json.loads(ctl("keys", "rotate", "-o", "json")[1])["missing"] == {"n3": "has failed"}
     code, out, err = ctl("keys", "rotate", "--force")
     assert code == 4 and "all others are removed" in out
-    assert err == "gossipctl: n3: has failed; it may have only the old key; gossipctl invite lets it in again\n"
+    assert err == "gossipctl: n3: has failed; it may have only the old key; to readmit it, run: gossipctl invite\n"
     assert cluster.rings().pop("n3") == [OLD]
     assert {len(ring) for ring in cluster.rings().values()} == {1} and cluster.rings()["n0"] != [OLD]
 
@@ -185,7 +185,7 @@ def test_a_member_that_joins_meanwhile_is_not_cut_off(ctl, cluster):
     assert {ring[0] for ring in cluster.rings().values()} == {OLD}
     cluster.before_submit = lambda: None
     assert ctl("keys", "rotate")[0] == 0
-    assert the_key(cluster) != OLD
+    assert only_key(cluster) != OLD
 
 
 @pytest.mark.parametrize("slow_s", [5.0, 8.0])
@@ -197,13 +197,13 @@ def test_a_member_that_is_slow_to_write_its_keys_is_waited_for(ctl, cluster, slo
         node.serf._timers.set((kept, ""), now + slow_s)
 
     node.serf.keys._changes._save = slow_disk
-    assert ctl("keys", "rotate")[::2] == (0, "") and the_key(cluster) != OLD
+    assert ctl("keys", "rotate")[::2] == (0, "") and only_key(cluster) != OLD
 
 
 def test_a_rotation_that_was_held_up_says_so_and_blames_nobody(ctl, cluster):
     cluster.after_submit = lambda: cluster.world.run_for(60.0 if len(cluster.commands) == 2 else 0.0)
     code, _, err = ctl("keys", "rotate")
-    assert code == 1 and "was held up" in err and "somebody" not in err and the_key(cluster) == OLD
+    assert code == 1 and "was stalled" in err and "another key change" not in err and only_key(cluster) == OLD
 
 
 def test_the_daemon_never_cuts_itself_off(ctl, cluster):
@@ -219,7 +219,9 @@ def test_a_member_that_is_stopped_is_not_shut_out(ctl, cluster):
     cluster.world.leave("n3", returns=True)
     cluster.world.run_for(FAILED_S)
     code, out, err = ctl("keys", "rotate")
-    assert (code, out) == (4, "") and err.startswith("gossipctl: n3: has left, or is stopped\ngossipctl: stopped, ")
+    assert (code, out) == (4, "") and err.startswith(
+        "gossipctl: n3: has left, or is stopped\ngossipctl: rotation stopped, "
+    )
     cluster.world.command("n0", Forget("n3"))
     cluster.world.run_for(FAILED_S)
     assert ctl("keys", "rotate")[0] == 0
@@ -230,7 +232,7 @@ def test_more_keys_than_fit_a_response_are_removed(ctl, cluster):
         for host in cluster.world.hosts.values():
             host.core.keyring.add(bytes([number]) * 32)
     assert ctl("keys", "rotate")[::2] == (0, "")
-    assert the_key(cluster) != OLD
+    assert only_key(cluster) != OLD
 
 
 @pytest.mark.parametrize(("step", "actions", "used"), [(3, ["install"], OLD), (5, ["install", "use"], NEW)])
@@ -243,10 +245,10 @@ def test_of_two_rotations_one_stops_and_no_key_in_use_is_removed(ctl, cluster, s
 
     cluster.before_submit = meanwhile
     code, out, err = ctl("keys", "rotate")
-    assert (code, out) == (1, "") and "somebody else" in err
+    assert (code, out) == (1, "") and "another key change" in err
     assert {ring[0] for ring in cluster.rings().values()} == {used}
     assert ctl("keys", "rotate")[0] == 0
-    assert the_key(cluster) != NEW
+    assert only_key(cluster) != NEW
 
 
 def test_a_node_may_die_at_any_moment_and_returns_with_its_own_files(ctl, cluster):
@@ -262,7 +264,7 @@ def test_a_node_may_die_at_any_moment_and_returns_with_its_own_files(ctl, cluste
         assert world.wait_for(cluster.agreement.holds, BACK_S) is not None, cluster.agreement.disagreements()
         cluster.through = rng.choice(list(world.hosts))
         assert ctl("keys", "rotate")[0] == 0
-        the_key(cluster)
+        only_key(cluster)
         cluster.commands.clear()
     assert len(lengths) > 2, "they died at different steps"
 
@@ -286,5 +288,9 @@ def test_a_key_is_changed_by_its_fingerprint(ctl, cluster):
     for action in ("install", "use"):  # whoever lacks it gets it
         assert ctl("keys", action, fingerprint(NEW))[0] == 0
     assert ctl("keys", "remove", fingerprint(OLD).upper())[0] == 0
-    assert the_key(cluster) == NEW
-    assert ctl("keys", "use", fingerprint(OLD)) == (1, "", f"gossipctl: no member has a key {fingerprint(OLD)}\n")
+    assert only_key(cluster) == NEW
+    assert ctl("keys", "use", fingerprint(OLD)) == (
+        1,
+        "",
+        f"gossipctl: no member has a key with the fingerprint {fingerprint(OLD)}\n",
+    )

@@ -1,4 +1,4 @@
-"""gossipctl status, metrics, and what people type before they have read anything."""
+"""`gossipctl status` and `metrics`, and the suggestions for commands that newcomers guess."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ import pytest
 
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
-from gossipd.ctl.journal import since
+from gossipd.ctl.journal import since_option
 from tests.unit.daemon.rpc.fakes import a_member
 
 CRASHED = {
     "Cause": "crash",
     "Members": ["web2"],
     "Since": 1.7e9,
-    "Reason": "gossipd does not run there",
+    "Reason": "gossipd is not running",
     "Advice": "on web2: systemctl start gossipd",
 }
 OVERLOADED = CRASHED | {"Cause": "overload", "Members": ["alpha"], "Reason": "responds late", "Advice": "uptime"}
@@ -33,8 +33,8 @@ FAILED = a_member("web2", 12, "failed")
 FAILED_UNIT = "Result=exit-code ExecMainPID=7 ExecMainStatus=78 ExecMainExitTimestampMonotonic=100000000"
 
 
-def a_journal(directory: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> None:
-    """Let this shell script be journalctl, and the service gossipd have failed."""
+def fake_journalctl(directory: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> None:
+    """Install `script` as journalctl, and a systemctl that reports gossipd.service as failed."""
     for name, text in (("journalctl", script), ("systemctl", f"printf '%s\\n' {FAILED_UNIT}")):
         program = directory / name
         program.write_text(f"#!/bin/sh\n{text}\n")
@@ -42,13 +42,13 @@ def a_journal(directory: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> 
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
 
 
-def test_a_trouble_is_told_with_what_to_type(ctl, daemon):
+def test_a_trouble_is_shown_with_its_duration_and_advice(ctl, daemon):
     daemon.backend.member_list.append(FAILED)
     daemon.backend.troubles = [CRASHED]
     code, out, err = ctl("status")
     headline, _, what, advice = out.splitlines()
     assert (code, headline, err) == (4, "4 members, 1 failed", "")
-    assert what.startswith("web2: gossipd does not run there, for ")
+    assert what.startswith("web2: gossipd is not running (for ")
     assert advice == "    on web2: systemctl start gossipd"
 
 
@@ -81,7 +81,7 @@ def test_monitoring_plug_in(ctl, daemon, troubles, failed, options, level, limit
 
 def test_text_of_members_does_not_end_the_line_of_a_plug_in(ctl, daemon):
     daemon.backend.troubles = [CRASHED | {"Members": ["a|b\nc"]}]
-    assert "; a/b\\x0ac: gossipd does not run there | members=3" in ctl("status", "--nagios")[1]
+    assert "; a/b\\x0ac: gossipd is not running | members=3" in ctl("status", "--nagios")[1]
 
 
 def test_a_plug_in_without_a_daemon_is_critical_and_without_rights_unknown(ctl):
@@ -100,7 +100,7 @@ def test_the_line_of_a_plug_in_is_short_enough_for_its_numbers(ctl, daemon):
 
 def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_path, monkeypatch):
     line = """'{"MESSAGE": "%s", "__MONOTONIC_TIMESTAMP": "%s000000"}\\n'"""
-    a_journal(tmp_path, monkeypatch, f"printf {line} 'gossipd: the cause' 99 'an old error' 20")
+    fake_journalctl(tmp_path, monkeypatch, f"printf {line} 'gossipd: the cause' 99 'an old error' 20")
     assert ctl("status", "--nagios", "--rpc-socket", "/nowhere/rpc.sock")[1] == (
         "CRITICAL: gossipd has failed: the cause\n"
     )
@@ -122,19 +122,19 @@ def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_pat
         ("members role=web", 0, "alpha"),
         ("members --json", 0, '{\n  "members": ['),
         ("members --failed", 0, "web2"),
-        ("tag role=web", 2, "type: gossipctl tags set role=web"),
-        ("list", 2, "type: gossipctl members"),
-        ("remove 'a b'", 2, "type: gossipctl forget 'a b'"),
-        ("show web1", 2, "type: gossipctl members web1"),
-        ("logs", 2, "type: journalctl -u gossipd"),
+        ("tag role=web", 2, "run: gossipctl tags set role=web"),
+        ("list", 2, "run: gossipctl members"),
+        ("remove 'a b'", 2, "run: gossipctl forget 'a b'"),
+        ("show web1", 2, "run: gossipctl members web1"),
+        ("logs", 2, "run: journalctl -u gossipd"),
         ("exec uptime", 2, "man gossipd-handlers"),
-        ("send deploy v2", 2, "type: gossipctl event deploy v2"),
+        ("send deploy v2", 2, "run: gossipctl event deploy v2"),
         ("metrics", 0, "gossipd_members_failed 1"),
         ("help members", 0, "Usage: gossipctl members"),
-        ("help list", 2, "type: gossipctl members"),
+        ("help list", 2, "run: gossipctl members"),
     ],
 )
-def test_first_guesses(ctl, daemon, typed, code, said):
+def test_guessed_commands_work_or_get_a_suggestion(ctl, daemon, typed, code, said):
     daemon.backend.member_list.append(FAILED)
     daemon.backend.numbers = {"health_score": "0"}
     found, out, err = ctl(*shlex.split(typed))
@@ -164,7 +164,7 @@ def test_a_watched_list_is_shown_again_when_it_changes_but_not_because_time_pass
 
 def test_of_many_changes_the_page_has_the_last_ones(ctl, tmp_path, monkeypatch):
     line = """'{"__REALTIME_TIMESTAMP": "%s000000", "GOSSIPD_EVENT": "member-join", "GOSSIPD_MEMBER": "n%s"}\\n'"""
-    a_journal(
+    fake_journalctl(
         tmp_path,
         monkeypatch,
         f"""
@@ -181,7 +181,7 @@ def test_of_many_changes_the_page_has_the_last_ones(ctl, tmp_path, monkeypatch):
 
 def test_a_page_that_may_not_read_the_journal_does_not_fill_the_terminal(daemon, tmp_path, monkeypatch, capfd):
     monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
-    a_journal(tmp_path, monkeypatch, "echo insufficient permissions >&2; exit 1")
+    fake_journalctl(tmp_path, monkeypatch, "echo insufficient permissions >&2; exit 1")
     with web.Server(parse(["web"])) as server:
         page = HTTPConnection(web.HOST, server.server_port)
         page.request("GET", "/data", headers={"Cookie": server.cookie})
@@ -212,4 +212,4 @@ def test_metrics_by_http(ctl, monkeypatch):
     ],
 )
 def test_times_are_those_of_journalctl_and_also_a_while_ago(typed, option):
-    assert since(typed) == option
+    assert since_option(typed) == option

@@ -1,4 +1,4 @@
-"""gossipctl web: what the page costs. tests/processes/test_web.py has the rest."""
+"""How often `gossipctl web` reads the journal, and how it encodes data. tests/processes/test_web.py has the rest."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from json import loads
 
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
-from gossipd.ctl.output import json_line
+from gossipd.ctl.output import encode_json, json_line
 
 
 def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeypatch):
     """A page that is open for a night costs next to nothing."""
-    now, looks = [100.0], []
+    now, reads = [100.0], []
     monkeypatch.setattr(web, "monotonic", lambda: now[0])
-    monkeypatch.setattr(web, "past", lambda *options, silent: looks.append(now[0]) or [])
+    monkeypatch.setattr(web, "past", lambda *options, silent: reads.append(now[0]) or [])
     arguments = parse(["web"])
     with web.Server(arguments) as server:
 
         def stay_open(seconds: int) -> list[float]:
-            looks.clear()
+            reads.clear()
             for _ in range(seconds // 2):
                 for _tab in range(3):
-                    server.changes(web._data(arguments))
+                    server.changes(web._fetch_data(arguments))
                 now[0] += 2
-            return looks
+            return reads
 
         assert stay_open(60) == [100.0, 106.0]  # again, for lines that came late
         daemon.backend.member_list.pop()
@@ -33,4 +33,4 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeyp
 
 def test_the_page_gets_bytes_that_are_not_utf_8_as_gossipctl_prints_them():
     for text in ("é<b>", "x\udcff"):
-        assert loads(web._json({"note": text})) == loads(json_line({"note": text}))
+        assert loads(encode_json({"note": text}, for_terminal=False)) == loads(json_line({"note": text}))

@@ -1,4 +1,4 @@
-"""Which members a query is for, and what became of them."""
+"""A query's target members, and the result for each."""
 
 from __future__ import annotations
 
@@ -8,29 +8,38 @@ from gossipd.client.blocking import Client, Member, Query
 from gossipd.client.filters import whole
 from gossipd.ctl.output import printable
 
-REBOOT_S = 15 * 60  # a member that left less than this ago is expected back
+REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
+LABEL_WIDTH_MIN = 8  # the least width of the first column of the summary
 
 
 class QuerySummary:
-    """Names in the order of the output, over all batches of a query. After `acked`, a member is in one list."""
+    """The names of a query's members, grouped by result and accumulated over all batches.
+
+    `acked` lists every member that acknowledged the query. Apart from that, each member is in one list only.
+    """
 
     def __init__(self) -> None:
         self.acked: list[str] = []
-        self.answered: list[str] = []
-        self.done: list[str] = []
+        self.answered: list[str] = []  # sent a response
+        self.done: list[str] = []  # succeeded without a response
         self.failed: list[str] = []
-        self.no_result: list[str] = []
+        self.no_result: list[str] = []  # its handlers were still running at the end, or its machine went down
         self.no_handler: list[str] = []
-        self.unknown: list[str] = []
-        self.no_ack: list[str] | None = []  # None: nobody knows which members match
+        self.unknown: list[str] = []  # acknowledged and reported nothing else, as members that run Serf do
+        self.no_ack: list[str] | None = []  # None if it is unknown which members should have acknowledged
         self.not_alive: list[str] = []
-        self.not_asked: list[str] = []
+        self.not_asked: list[str] = []  # belongs to a batch that was not sent
 
-    def add(self, query: Query, silent: list[str] | None) -> None:
-        """`silent`: members that have not responded, but for those that `query` names."""
+    def add(self, query: Query, expected: list[str] | None) -> None:
+        """Record the results of one finished query or batch.
+
+        Those of the `expected` members from which nothing arrived go into `no_ack`. Pass None if it is unknown which
+        members should have responded.
+        """
         self.acked += query.acked
-        named: set[str] = set()
-        for names, found in (
+        assigned: set[str] = set()
+        # A member that is in several of the query's lists counts only for the first.
+        for group, names in (
             (self.failed, query.failed),
             (self.no_result, query.running),
             (self.answered, query.answered),
@@ -38,55 +47,112 @@ class QuerySummary:
             (self.no_handler, query.declined),
             (self.unknown, query.acked),
         ):
-            names += [name for name in found if name not in named]
-            named.update(found)
-        self.no_ack = None if silent is None else [*(self.no_ack or ()), *(one for one in silent if one not in named)]
+            group += [name for name in names if name not in assigned]
+            assigned.update(names)
+        if expected is None:
+            self.no_ack = None
+        else:
+            self.no_ack = (self.no_ack or []) + [name for name in expected if name not in assigned]
 
-    def without_success(self, needs_handler: bool = False) -> list[str]:
-        """Those where the work has to be done again, or looked at."""
-        without_handler = self.no_handler if needs_handler else []
+    def add_not_alive(self, names: list[str]) -> None:
+        """Record the members that were not alive when the query started, except those that responded after all."""
+        reached = {*self.acked, *self.answered, *self.done, *self.failed, *self.no_result}
+        self.not_alive += [name for name in names if name not in reached]
+
+    def add_not_asked(self, names: list[str]) -> None:
+        """Record the members that were not queried, because the run stopped before their batch."""
+        self.not_asked += names
+
+    def unsuccessful(self, require_handler: bool) -> list[str]:
+        """Return the sorted names of the queried members that are not known to have succeeded.
+
+        A member without a handler is included only if `require_handler` is set.
+        """
+        without_handler = self.no_handler if require_handler else []
         return sorted([*self.failed, *self.no_result, *self.unknown, *(self.no_ack or ()), *without_handler])
 
-    def text(self, acks: bool) -> str:
-        """A row for each list with names, and for those that have always been there."""
-        always = ("acked", "answered", "no_ack") if acks else ("answered", "no_ack")
-        rows = {word: names for word, names in vars(self).items() if names or word in always}
-        width = max(8, *map(len, rows))
+    def has_live_members(self) -> bool:
+        """Return True if any list other than `not_alive` has a member."""
+        groups = (self.acked, self.answered, self.done, self.failed, self.no_result, self.no_handler, self.unknown)
+        return any(groups) or bool(self.no_ack or self.not_asked)
+
+    def to_text(self, acks_requested: bool) -> str:
+        """Format the summary with one row per result. Empty rows are omitted, except for the basic ones."""
+        # Each row is a label, the names, and whether the row is shown even if it is empty.
+        all_rows = (
+            ("acked", self.acked, acks_requested),
+            ("answered", self.answered, True),
+            ("done", self.done, False),
+            ("failed", self.failed, False),
+            ("no result", self.no_result, False),
+            ("no handler", self.no_handler, False),
+            ("unknown", self.unknown, False),
+            ("no ack" if acks_requested else "no reply", self.no_ack, True),
+            ("not alive", self.not_alive, False),
+            ("not asked", self.not_asked, False),
+        )
+        rows = {label: names for label, names, always in all_rows if names or always}
+        width = max(LABEL_WIDTH_MIN, *map(len, rows))
         lines = []
-        for word, names in rows.items():
-            shown = "no reply" if word == "no_ack" and not acks else word.replace("_", " ")
+        for label, names in rows.items():
             count = "  ?" if names is None else f"{len(names):3}"
-            lines.append(f"{shown:{width}}  {count}  {printable(', '.join(sorted(names or ())))}".rstrip() + "\n")
+            lines.append(f"{label:{width}}  {count}  {printable(', '.join(sorted(names or ())))}".rstrip() + "\n")
         return "\n" + "".join(lines)
 
-    def json(self) -> dict[str, object]:
-        """As documented in docs/json.md; keys are only ever added."""
-        lists = {**vars(self)}
-        silent = lists.pop("no_ack")
-        return {**lists, "silent": silent}
+    def to_json(self) -> dict[str, object]:
+        """Return the lists under the JSON keys that docs/json.md describes. Keys may be added, but never removed."""
+        return {
+            "acked": self.acked,
+            "answered": self.answered,
+            "done": self.done,
+            "failed": self.failed,
+            "no_result": self.no_result,
+            "no_handler": self.no_handler,
+            "unknown": self.unknown,
+            "not_alive": self.not_alive,
+            "not_asked": self.not_asked,
+            "silent": self.no_ack,
+        }
 
 
 class Targets:
-    """Those that a query is for, as the daemon lists them before. At the end gossipd says which did not reply, but not
-    if it restarts meanwhile, and Serf's agent never does."""
+    """The members that --node and --tag select, according to the member list before the query is sent.
+
+    gossipd reports the silent members at the end of a query, but not if it restarts in the meantime, and Serf's agent
+    never does. gossipctl therefore works out the targets itself. All lists hold names:
+
+    * `alive`: the selected members that are alive.
+    * `not_alive`: the other selected members, and the `unknown_names`.
+    * `expected_back`: the selected members that are not alive, except those that left long ago.
+    * `unknown_names`: the values of --node that name no member.
+    * `filtered_out`: the values of --node that --tag excludes.
+
+    `filter_error` is "" unless gossipctl cannot evaluate a --tag expression, in which case no member is selected.
+    """
 
     def __init__(self, client: Client, nodes: list[str], tags: dict[str, str]) -> None:
-        listed = [member for member in client.members(unlisted=True) if not nodes or member.name in nodes]
-        self.unknown_names = sorted(set(nodes) - {member.name for member in listed})
-        listed, self.unknown_why = _matching(listed, tags) if tags else (listed, "")
-        self.filtered_out = sorted(set(nodes) - {*self.unknown_names, *(member.name for member in listed)})
-        self.alive = sorted(member.name for member in listed if member.status == "alive")
-        gone = [member for member in listed if member.status != "alive"]
-        self.not_alive = [member.name for member in gone] + self.unknown_names
-        self.expected_back = [member.name for member in gone if not _left_long_ago(member)]
+        members = [member for member in client.members(unlisted=True) if not nodes or member.name in nodes]
+        self.unknown_names = sorted(set(nodes) - {member.name for member in members})
+        self.filter_error = ""
+        if tags:
+            members, self.filter_error = _filter_by_tags(members, tags)
+        self.filtered_out = sorted(set(nodes) - {*self.unknown_names, *(member.name for member in members)})
+        self.alive = sorted(member.name for member in members if member.status == "alive")
+        absent = [member for member in members if member.status != "alive"]
+        self.not_alive = [member.name for member in absent] + self.unknown_names
+        self.expected_back = [member.name for member in absent if not _left_long_ago(member)]
 
 
 def _left_long_ago(member: Member) -> bool:
+    """Return True if the member left more than REBOOT_S ago."""
     return member.status == "left" and member.since is not None and time() - member.since > REBOOT_S
 
 
-def _matching(members: list[Member], tags: dict[str, str]) -> tuple[list[Member], str]:
-    """Or why it is unknown which match: other members may interpret an expression in another way."""
+def _filter_by_tags(members: list[Member], tags: dict[str, str]) -> tuple[list[Member], str]:
+    """Return the members that match all tag expressions and "", or no members and the error in an expression.
+
+    Such an error is not raised, because other members may be able to interpret the expression.
+    """
     from gossipd.re2.machine import Regex
     from gossipd.re2.parser import RegexError
 

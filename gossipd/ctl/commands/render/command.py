@@ -1,4 +1,9 @@
-"""gossipctl render: a file that follows the members, made from a template and the whole list."""
+"""`gossipctl render`: generates a file from a template and the current member list.
+
+This module selects the members, and leaves out those that the template or the --check command rejects, so that one bad
+member cannot block updates for the others. `template.py` renders the text, and `managed_file.py` replaces the file
+safely.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +18,22 @@ from time import time
 
 from gossipd.client.blocking import ClientError, ConnectionLost, Member
 from gossipd.ctl.arguments import Arguments, UsageError
-from gossipd.ctl.commands.members import find_bad_expression, member_json
-from gossipd.ctl.commands.render.managed_file import ManagedFile, Refused, beside, locked, read, replace_own
+from gossipd.ctl.commands.members import check_expressions, member_json
+from gossipd.ctl.commands.render.managed_file import (
+    ManagedFile,
+    Rejected,
+    hidden_sibling,
+    lock_directory,
+    read_if_exists,
+    replace_state_file,
+)
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, json_line, warn
 from gossipd.panic_threshold import Failure, serving_members, without_displaced
 
 
-def _how_to_install() -> str:
+def _jinja2_install_command() -> str:
+    """Return the command that installs Jinja2 for this Python: with pipx, with apt, or with pip in a venv."""
     if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")) or "/pipx/venvs/" in sys.prefix:
         return f"pipx inject {os.path.basename(sys.prefix)} jinja2"
     return "apt install python3-jinja2" if sys.prefix == sys.base_prefix else f"{sys.prefix}/bin/pip install jinja2"
@@ -29,19 +42,24 @@ def _how_to_install() -> str:
 try:
     import jinja2  # noqa: F401
 except ImportError:
-    raise ClientError(f"render needs Jinja2: {_how_to_install()}") from None
+    raise ClientError(f"render needs Jinja2: {_jinja2_install_command()}") from None
 else:
-    from gossipd.ctl.commands.render.template import Mistake, Record, Template
+    from gossipd.ctl.commands.render.template import Record, Template, TemplateBug
 
-HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)  # with others, HAProxy refuses the whole file
-FAILURES = "failed"  # the ending of the hidden file that remembers which failed members are in the file
+# Members with any other name are left out, because HAProxy would reject the whole file.
+HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)
 
-Make = Callable[[list[Record]], str]
-"""Makes the text for these members. Raises Refused."""
+# The suffix of the hidden file that records, between runs, which failed members are still in the generated file.
+FAILURES_SUFFIX = "failed"
+
+# A function that returns the file's text for the given members, or raises Rejected.
+Renderer = Callable[[list[Record]], str]
 
 
 def run(arguments: Arguments) -> int:
-    source, path = arguments.words[0], os.path.realpath(arguments.words[1])
+    """Update FILE from TEMPLATE, or with --diff show the difference, and return the exit status."""
+    source = arguments.words[0]
+    path = os.path.realpath(arguments.words[1])
     if os.path.realpath(source) == path or (path.endswith(".j2") and not source.endswith(".j2")):
         raise UsageError(f"{arguments.words[1]} is a template: name it first, then the file to write")
     if arguments.words[1] == "-":
@@ -50,42 +68,46 @@ def run(arguments: Arguments) -> int:
         _show_difference(arguments, Template(source), path)
         return Exit.OK
     try:
-        with locked(os.path.dirname(path)):  # before the list is read, so that no older one is written later
-            _update(arguments, Template(source), path)
-    except (Mistake, Refused, OSError) as error:
-        raise ClientError(f"{path} stays as it is: {getattr(error, 'strerror', error)}") from None
+        # Lock before fetching the members, so that an older list can never overwrite a newer one.
+        with lock_directory(os.path.dirname(path)):
+            _update_file(arguments, Template(source), path)
+    except (TemplateBug, Rejected, OSError) as error:
+        raise ClientError(f"{path} not updated: {getattr(error, 'strerror', error)}") from None
     return Exit.OK
 
 
 def _show_difference(arguments: Arguments, template: Template, path: str) -> None:
+    """Print a unified diff between the file at `path` and the newly rendered text."""
     from difflib import unified_diff
 
-    before = (read(path) or b"").decode(errors="backslashreplace")
-    after = text_for(_members(arguments, path)[0], template.fill_in)
+    before = (read_if_exists(path) or b"").decode(errors="backslashreplace")
+    after = _render_without_rejected(_select_members(arguments, path)[0], template.fill_in)
     sys.stdout.writelines(unified_diff(before.splitlines(True), after.splitlines(True), path, "new"))
 
 
-def _update(arguments: Arguments, template: Template, path: str) -> None:
-    def checked(members: list[Record]) -> str:
+def _update_file(arguments: Arguments, template: Template, path: str) -> None:
+    """Render and check the text, replace the file at `path` if it differs, and record the failed members."""
+
+    def render_and_check(members: list[Record]) -> str:
         text = template.fill_in(members)
         file.check(text.encode())
         return text
 
     with ManagedFile(path, arguments.text("check"), arguments.text("reload")) as file:
-        members, failures = _members(arguments, path)
-        with _signals_interrupt():  # a text that is being checked must not stay
-            text = text_for(members, checked)
+        members, failures = _select_members(arguments, path)
+        with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
+            text = _render_without_rejected(members, render_and_check)
         if file.update(text.encode()):
             sys.stdout.write(f"{path}: written\n")
     try:
-        replace_own(beside(path, FAILURES), json.dumps(failures).encode() if failures else None)
-    except (Refused, OSError) as error:
+        replace_state_file(hidden_sibling(path, FAILURES_SUFFIX), json.dumps(failures).encode() if failures else None)
+    except (Rejected, OSError) as error:
         raise ClientError(f"cannot record which members have failed: {error}") from None
 
 
 @contextmanager
-def _signals_interrupt() -> Iterator[None]:
-    """Meanwhile, SIGHUP and SIGTERM raise KeyboardInterrupt."""
+def _signals_as_interrupts() -> Iterator[None]:
+    """Make SIGHUP and SIGTERM raise KeyboardInterrupt inside the block, so that clean-up code runs."""
     before = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGHUP, signal.SIGTERM)}
     try:
         yield
@@ -94,17 +116,21 @@ def _signals_interrupt() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-# --- the members of a file
+# Selecting the members
 
 
-def _members(arguments: Arguments, path: str) -> tuple[list[Record], dict[str, Failure]]:
-    """The members for the template, and what to remember for the next run. Raises ClientError or UsageError."""
-    selected, everyone = _ask(arguments)
+def _select_members(arguments: Arguments, path: str) -> tuple[list[Record], dict[str, Failure]]:
+    """Return the member records for the template, and the failures to record for the next run.
+
+    Raises ClientError or UsageError.
+    """
+    selected, everyone = _fetch_members(arguments)
     if arguments.flag("failed"):
-        chosen, failures = without_displaced(selected, everyone), dict[str, Failure]()
+        chosen = without_displaced(selected, everyone)
+        failures: dict[str, Failure] = {}
     else:
-        before = _read_failures(beside(path, FAILURES))
-        chosen, failures = serving_members(selected, everyone, before, time(), _named_in(path, selected))
+        before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
+        chosen, failures = serving_members(selected, everyone, before, time(), _failed_members_in_file(path, selected))
     if arguments.warnings and not selected:
         raise UsageError("no member matches --tag, which looks like a list")
     if arguments.texts("tag") and not chosen:
@@ -112,100 +138,117 @@ def _members(arguments: Arguments, path: str) -> tuple[list[Record], dict[str, F
     for member in chosen:
         if not HOST_NAME.fullmatch(member.name):
             warn(f"{member.name} is left out: not a host name")
-    # through JSON, as a tag may have bytes that are not UTF-8: those would fit into no file
+    # The round trip through JSON escapes the bytes in tags that are not UTF-8, which could not be written to the file.
     records = [json.loads(json_line(member_json(member))) for member in chosen if HOST_NAME.fullmatch(member.name)]
     return records, failures
 
 
-def _ask(arguments: Arguments) -> tuple[list[Member], list[Member]]:
-    """The members that match, and all of them."""
+def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
+    """Return the members that match --tag, and the list against which to check their addresses for reuse.
+
+    The second list is the whole cluster if a filter is given and a selected member has failed, and otherwise the first
+    list again. Raises ClientError if the daemon's member list is not ready.
+    """
     tags = arguments.tag_filters()
     with connect(arguments) as client:
         try:
             selected = client.members(tags=tags, unlisted=True)
         except ConnectionLost:
-            find_bad_expression([*tags.values()])
+            check_expressions([*tags.values()])
             raise
-        everyone = client.members() if tags and any(one.status == "failed" for one in selected) else selected
-        until = client.stats().get("gossipd", {}).get("files_wait_until")
-    if until:
-        raise ClientError(f"this node has lost its cluster, or not found it yet: files stay as they are until {until}")
+        has_failed_member = any(member.status == "failed" for member in selected)
+        everyone = client.members() if tags and has_failed_member else selected
+        condition = client.stats().get("gossipd", {}).get("files_wait_until")
+    if condition:
+        raise ClientError(
+            f"this node has lost its cluster or has not found it yet: files are not updated until {condition}"
+        )
     return selected, everyone
 
 
-def _named_in(path: str, members: list[Member]) -> set[str]:
-    """The failed members whose name or host is a word of the file."""
+def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:
+    """Return the names of the failed `members` whose name or IP address appears as a word in the file at `path`."""
     failed = [member for member in members if member.status == "failed"]
-    text = (read(path) or b"").decode(errors="replace") if failed else ""
+    text = (read_if_exists(path) or b"").decode(errors="replace") if failed else ""
     words = {*HOST_NAME.findall(text), *re.findall(r"[0-9a-f:]+", text)}
     return {member.name for member in failed if member.name in words or member.host in words}
 
 
 def _read_failures(path: str) -> dict[str, Failure]:
+    """Return the failures that the previous run recorded at `path`, or none if that file is missing or damaged."""
     try:
         return {
             name: Failure(*(None if moment is None else float(moment) for moment in moments))
-            for name, moments in json.loads(read(path) or b"{}").items()
+            for name, moments in json.loads(read_if_exists(path) or b"{}").items()
         }
     except (ValueError, TypeError, AttributeError, RecursionError):
-        warn(f"{path} is damaged, and ignored")
+        warn(f"{path} is damaged; ignoring it")
         return {}
 
 
-# --- members that the template or the check refuses
+# Leaving out the members that the template or the check rejects
 
 
-def text_for(members: list[Record], make: Make) -> str:
-    """What `make` makes of the members, without those that it refuses: none can keep the others out. Raises Refused."""
+def _render_without_rejected(members: list[Record], render: Renderer) -> str:
+    """Return the text for `members`, leaving out with a warning those that cause `render` to reject it.
+
+    Raises Rejected if the fault appears to lie with the template or the check rather than with particular members.
+    """
     try:
-        return make(members)
-    except Refused as error:
-        refusal = error
+        return render(members)
+    except Rejected as error:
+        rejection = error
     half = len(members) // 2
     samples = [members[:half], members[half:], members[:1], members[-1:]]
-    if all(_refusal(sample, make) for sample in [*filter(None, samples), []]):
-        raise refusal  # the members are not at fault
-    left_out = _misfits(members, make, backwards=False)
-    if half < len(left_out) < len(members):  # perhaps one of the first conflicts with all others
-        left_out = min(left_out, _misfits(members, make, backwards=True), key=len)
+    if all(_rejection_reason(sample, render) for sample in [*filter(None, samples), []]):
+        raise rejection  # the members are not at fault
+    left_out = _find_rejected(members, render, backwards=False)
+    if half < len(left_out) < len(members):  # an early member may conflict with all the others
+        left_out = min(left_out, _find_rejected(members, render, backwards=True), key=len)
     remaining = len(members) - len(left_out)
     if not remaining:
-        raise refusal
+        raise rejection
     if remaining <= len(left_out):
-        # members that are fine alone, but not together, show a mistake in the template, such as a missing comma
-        conflicting = sum(not _refusal([member], make) for member in members if member["name"] in left_out)
-        if conflicting >= remaining:
-            raise refusal
-    for name, why in left_out.items():
-        warn(f"{name} is left out: {why}")
-    return make([member for member in members if member["name"] not in left_out])
+        # Members that are accepted alone but not together point to a bug in the template, such as a missing comma.
+        conflicting = [
+            member for member in members if member["name"] in left_out and not _rejection_reason([member], render)
+        ]
+        if len(conflicting) >= remaining:
+            raise rejection
+    for name, reason in left_out.items():
+        warn(f"{name} is left out: {reason}")
+    return render([member for member in members if member["name"] not in left_out])
 
 
-def _misfits(members: list[Record], make: Make, backwards: bool) -> dict[str, str]:
-    """Why each member is refused beside those before it. By halves: one bad member of a thousand costs 20 attempts."""
+def _find_rejected(members: list[Record], render: Renderer, backwards: bool) -> dict[str, str]:
+    """Return the name of each member that `render` rejects, with the reason.
+
+    Members are added to those accepted so far, from the first or, with `backwards`, from the last. Rejected groups are
+    bisected, so finding one bad member in a thousand takes about 20 attempts.
+    """
     accepted: list[Record] = []
-    misfits: dict[str, str] = {}
+    rejected: dict[str, str] = {}
 
     def add(part: list[Record]) -> None:
         together = part + accepted if backwards else accepted + part
-        why = _refusal(together, make)
-        if not why:
+        reason = _rejection_reason(together, render)
+        if not reason:
             accepted[:] = together
         elif len(part) == 1:
-            misfits[part[0]["name"]] = why
+            rejected[part[0]["name"]] = reason
         else:
             halves = [part[: len(part) // 2], part[len(part) // 2 :]]
             for half in reversed(halves) if backwards else halves:
                 add(half)
 
     add(members)
-    return misfits
+    return rejected
 
 
-def _refusal(members: list[Record], make: Make) -> str:
-    """Why `make` refuses these members; "" if it does not."""
+def _rejection_reason(members: list[Record], render: Renderer) -> str:
+    """Return the reason why `render` rejects these members, or "" if it accepts them."""
     try:
-        make(members)
-    except Refused as error:
+        render(members)
+    except Rejected as error:
         return str(error)
     return ""

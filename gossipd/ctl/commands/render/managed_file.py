@@ -1,8 +1,11 @@
-"""Replaces a configuration file of another program, not by a text that its check refuses, and not without a reload.
+"""Replaces another program's configuration file: only with text that passes its check, and always with a reload.
 
-The only state is beside the file, under hidden names, which programs that read a whole directory skip. `.FILE.old`,
-with the text before, is there until check and reload have succeeded. If a run is killed meanwhile, the next one makes
-up for them. `.FILE.orig` is the file as it was before it was replaced for the first time.
+All state is kept next to the file, under hidden names that programs skip when they read a whole directory:
+
+* `.FILE.new` holds the new text while it is checked or about to be installed.
+* `.FILE.old` holds the previous text until the check and the reload have succeeded. If a run is killed before that, the
+  next run finds this file and repeats both.
+* `.FILE.orig` holds the file as it was before it was first replaced.
 """
 
 from __future__ import annotations
@@ -21,21 +24,21 @@ from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.render.permissions import FilePermissions
 from gossipd.ctl.output import warn
 
-STDERR = 2
-CREATED = "user.gossipd.created"  # the extended attribute of a file that had no original
+STDERR_FD = 2
+CREATED_XATTR = "user.gossipd.created"  # marks a file that render created, which therefore has no original to save
 
 
-class Refused(ClientError):
-    """The text cannot be used."""
+class Rejected(ClientError):
+    """The file cannot be updated with this text, because the template, the check or the file system rejects it."""
 
 
 @contextmanager
-def locked(directory: str) -> Iterator[None]:
-    """One run at a time. Raises Refused if there is no such directory."""
+def lock_directory(directory: str) -> Iterator[None]:
+    """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it does not exist."""
     try:
         descriptor = os.open(directory, os.O_RDONLY)
     except FileNotFoundError:
-        raise Refused(f"there is no directory {directory}") from None
+        raise Rejected(f"there is no directory {directory}") from None
     try:
         try:
             flock(descriptor, LOCK_EX | LOCK_NB)
@@ -47,95 +50,109 @@ def locked(directory: str) -> Iterator[None]:
         os.close(descriptor)
 
 
-def beside(path: str, ending: str) -> str:
-    """The name of a hidden file that belongs to this one."""
-    return os.path.join(os.path.dirname(path), f".{os.path.basename(path)}.{ending}")
+def hidden_sibling(path: str, suffix: str) -> str:
+    """Return the path of the hidden file `.FILE.SUFFIX` in the same directory as `path`."""
+    return os.path.join(os.path.dirname(path), f".{os.path.basename(path)}.{suffix}")
 
 
 class ManagedFile:
-    """One attempt to change the file, as a context manager: unless `update` commits a text, the file is as before.
+    """A context manager for one attempt to change a file. Unless `update` commits a text, the file is restored.
 
-    `check` and `reload` are commands for /bin/sh, or "". In `check`, {} is a file with the new text. Without {}, the
-    command can only read the file itself, so the text is installed for it.
+    `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
+    Without {}, the command can read only the real file, so the text is installed there for the check.
     """
 
     def __init__(self, path: str, check: str, reload: str) -> None:
-        """Raises Refused or OSError."""
+        """Read the file and the state of earlier runs. Raises Rejected or OSError."""
         if os.path.exists(path) and not os.path.isfile(path):
-            raise Refused("it is not a regular file")
-        self._path, self._check, self._reload = path, check, reload
-        self._new, self._old, self._original = (beside(path, ending) for ending in ("new", "old", "orig"))
-        self._before = read(path)
-        self._interrupted = os.path.exists(self._old)
-        self._keeps_original = bool(self._before) and not (
-            os.path.exists(self._original) or CREATED in FilePermissions.of(path).attributes
+            raise Rejected("it is not a regular file")
+        self._path = path
+        self._check_command = check
+        self._reload_command = reload
+        self._new_path = hidden_sibling(path, "new")
+        self._old_path = hidden_sibling(path, "old")
+        self._original_path = hidden_sibling(path, "orig")
+        self._before = read_if_exists(path)  # None if the file does not exist yet
+        self._interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
+        self._saves_original = bool(self._before) and not (
+            os.path.exists(self._original_path) or CREATED_XATTR in FilePermissions.of(path).attributes
         )
-        self._uncommitted = False
-        self._verdicts: dict[bytes, bool] = {}  # of the check, by the hash of the text
+        self._uncommitted = False  # the file may hold text that has to be rolled back
+        self._check_statuses: dict[bytes, int] = {}  # the check's exit status, by the SHA-256 of the text
 
     def __enter__(self) -> ManagedFile:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        _remove(self._new)
+        _remove_if_exists(self._new_path)
         if self._uncommitted:
             self._roll_back()
-            if self._interrupted:  # the reload is still due
-                _write(self._old, read(self._path) or b"", self._path)
+            if self._interrupted:  # keep the marker, because the earlier run's reload is still due
+                _create_file(self._old_path, read_if_exists(self._path) or b"", self._path)
 
     def check(self, text: bytes) -> None:
-        """Raises Refused."""
-        # once a text was refused, the present one proves nothing: the check may refuse everything by now
-        if not self._check or (text == self._before and not self._interrupted and not self._verdicts):
+        """Run the check command on `text`, at most once for each text. Raises Rejected if it fails."""
+        # Unchanged text needs no check, unless another text was checked first: the check may now reject everything.
+        is_known_good = text == self._before and not self._interrupted and not self._check_statuses
+        if not self._check_command or is_known_good:
             return
         digest = sha256(text).digest()
-        if digest not in self._verdicts:
-            if "{}" in self._check:
-                _write(self._new, text, self._path)
+        if digest not in self._check_statuses:
+            if "{}" in self._check_command:
+                _create_file(self._new_path, text, self._path)
             else:
                 self._install(text)
-            self._verdicts[digest] = _succeeds(self._check.replace("{}", quote(self._new)))
-        if not self._verdicts[digest]:
-            raise Refused("the check refuses the text")
+            self._check_statuses[digest] = _run_shell(self._check_command.replace("{}", quote(self._new_path)))
+        if status := self._check_statuses[digest]:
+            raise Rejected(f"the --check command {_describe_exit(status)}")
 
     def update(self, text: bytes) -> bool:
-        """False if the file was right already. Raises ClientError or OSError: then it is as before."""
+        """Install `text` and run the reload command. Returns False if the file was already up to date.
+
+        Raises ClientError or OSError on failure, and the file then has its previous content.
+        """
         if text == self._before and not self._interrupted:
             return False
         self._install(text)
-        self._uncommitted = False  # if we are interrupted from here on, the text stays and its reload is due
-        if self._reload and not _succeeds(self._reload):
+        self._uncommitted = False  # after an interruption from here on, the text stays and the next run reloads
+        status = _run_shell(self._reload_command) if self._reload_command else 0
+        if status:
             self._roll_back()
-            _succeeds(self._reload)
-            raise ClientError(f"the reload failed, {self._path} is as before")
-        _remove(self._old)
-        if self._keeps_original and os.path.exists(self._original):
-            warn(f"the text before is kept in {self._original}")
+            _run_shell(self._reload_command)
+            raise ClientError(
+                f"{self._path} not updated: the --reload command {_describe_exit(status)}; "
+                "the previous content was restored"
+            )
+        _remove_if_exists(self._old_path)
+        if self._saves_original and os.path.exists(self._original_path):
+            warn(f"the original content is saved in {self._original_path}")
         return True
 
     def _install(self, text: bytes) -> None:
+        """Put `text` into the real file, first saving the previous text and, if necessary, the original."""
         if not self._uncommitted:
             if not self._interrupted:
-                _write(self._old, self._before or b"", self._path)
+                _create_file(self._old_path, self._before or b"", self._path)
             self._uncommitted = True
-            if self._keeps_original and not self._interrupted:
-                _write(self._original, self._before or b"", self._path)
-        if text != read(self._path):
-            _write(self._new, text, self._path)
-            _replace(self._path, self._new)
+            if self._saves_original and not self._interrupted:
+                _create_file(self._original_path, self._before or b"", self._path)
+        if text != read_if_exists(self._path):
+            _create_file(self._new_path, text, self._path)
+            _replace(self._path, self._new_path)
 
     def _roll_back(self) -> None:
+        """Restore the saved text, or remove the file if it did not exist, and delete the backup copies."""
         if self._before is None:
-            _remove(self._path)
-        elif read(self._old) != read(self._path):
-            _replace(self._path, self._old)
-        _remove(self._old)
-        if self._keeps_original:
-            _remove(self._original)
+            _remove_if_exists(self._path)
+        elif read_if_exists(self._old_path) != read_if_exists(self._path):
+            _replace(self._path, self._old_path)
+        _remove_if_exists(self._old_path)
+        if self._saves_original:
+            _remove_if_exists(self._original_path)
 
 
-def read(path: str) -> bytes | None:
-    """None if there is no such file."""
+def read_if_exists(path: str) -> bytes | None:
+    """Return the content of the file, or None if it does not exist."""
     try:
         with open(path, "rb") as file:
             return file.read()
@@ -143,75 +160,96 @@ def read(path: str) -> bytes | None:
         return None
 
 
-def replace_own(path: str, text: bytes | None) -> None:
-    """Replace one of our own hidden files in one step, or remove it if `text` is None. Raises OSError."""
+def replace_state_file(path: str, text: bytes | None) -> None:
+    """Atomically replace one of render's hidden files, or remove it if `text` is None. Raises OSError."""
     if text is None:
-        _remove(path)
-    elif text != read(path):
-        _write(f"{path}.new", text, path)
+        _remove_if_exists(path)
+    elif text != read_if_exists(path):
+        _create_file(f"{path}.new", text, path)
         os.replace(f"{path}.new", path)
 
 
-def _write(path: str, text: bytes, like: str) -> None:
-    """A new file with the permissions of `like`, or one that only we can read if we may not give it those."""
+def _create_file(path: str, text: bytes, like: str) -> None:
+    """Create the file `path` with `text` and the permissions of the file `like`, and sync it to disk.
+
+    If this user may not set those permissions, the file stays private. If `like` does not exist, the file is readable
+    by all and marked with CREATED_XATTR. Raises Rejected or OSError.
+    """
     permissions = FilePermissions.of(like) if os.path.exists(like) else None
-    _remove(path)
+    _remove_if_exists(path)
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else 0o644)
     except PermissionError:
-        raise Refused(
+        raise Rejected(
             f"this user may not create files in {os.path.dirname(path)}, where render keeps its copies"
         ) from None
     try:
         with open(descriptor, "wb") as file:
             file.write(text)
             file.flush()
-            with suppress(OSError):  # `_replace` compares the result
+            with suppress(OSError):  # `_replace` notices if the permissions differ
                 if permissions:
                     permissions.apply(descriptor)
                 else:
-                    os.setxattr(descriptor, CREATED, b"")
+                    os.setxattr(descriptor, CREATED_XATTR, b"")
             os.fsync(descriptor)
     except BaseException:
-        _remove(path)  # an incomplete copy must not be taken for the text before
+        _remove_if_exists(path)  # a later run must not mistake an incomplete copy for the previous text
         raise
 
 
 def _replace(path: str, source: str) -> None:
-    """In one step if the file keeps its permissions that way, and is no mount point. Otherwise in place."""
-    lost = FilePermissions.of(path).difference(FilePermissions.of(source)) if os.path.exists(path) else ""
-    if not lost:
+    """Move the content of `source` into `path`, and remove `source`.
+
+    This is an atomic rename if `source` has the same permissions and `path` is not a mount point. Otherwise `path` is
+    overwritten in place. Raises Rejected or OSError.
+    """
+    lost_permissions = (
+        FilePermissions.of(path).describe_difference(FilePermissions.of(source)) if os.path.exists(path) else ""
+    )
+    if not lost_permissions:
         try:
             return os.replace(source, path)
         except OSError as error:
             if error.errno != EBUSY:
                 raise
     elif os.access(path, os.W_OK):
-        warn(f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost}")
+        warn(
+            f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost_permissions}"
+        )
     else:
-        raise Refused(f"this user may not write to it, and cannot give a new file {lost}")
+        raise Rejected(f"this user may not write to it, and cannot give a new file {lost_permissions}")
     with open(path, "r+b", buffering=0) as file:
         before = file.read()
         try:
-            _fill(file, read(source) or b"")
+            _overwrite(file, read_if_exists(source) or b"")
         except OSError:
-            _fill(file, before)  # the disk is full, but has room for what was there
+            _overwrite(file, before)  # even a full disk has room for the previous content
             raise
-    _remove(source)
+    _remove_if_exists(source)
 
 
-def _fill(file: FileIO, text: bytes) -> None:
+def _overwrite(file: FileIO, text: bytes) -> None:
+    """Overwrite the whole content of an open, unbuffered file with `text`."""
     file.seek(0)
     while text:
         text = text[file.write(text) :]
     file.truncate()
 
 
-def _remove(path: str) -> None:
+def _remove_if_exists(path: str) -> None:
     with suppress(FileNotFoundError):
         os.unlink(path)
 
 
-def _succeeds(command: str) -> bool:
-    """Its output is ours, so nobody waits for what it leaves in the background."""
-    return subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, stdout=STDERR).returncode == 0
+def _run_shell(command: str) -> int:
+    """Run `command` with /bin/sh, and return its exit status, or minus the number of the signal that killed it.
+
+    Its output goes straight to standard error. A pipe would make gossipctl wait for any background process it starts.
+    """
+    return subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, stdout=STDERR_FD).returncode
+
+
+def _describe_exit(status: int) -> str:
+    """Describe a result of `_run_shell`, such as "exited with status 1"."""
+    return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"

@@ -1,4 +1,4 @@
-"""Who may do what with a file: its owner, its mode, and its extended attributes, among them the ACL."""
+"""Reads, copies and compares the permissions of files."""
 
 from __future__ import annotations
 
@@ -7,10 +7,13 @@ import stat
 from errno import ENOTSUP
 from typing import NamedTuple
 
-OF_THE_CONTENT = ("security.ima", "security.evm")  # attributes that the kernel computes for each file
+# The kernel computes these attributes for each file, so they are neither copied nor compared.
+COMPUTED_ATTRIBUTES = ("security.ima", "security.evm")
 
 
 class FilePermissions(NamedTuple):
+    """A file's owner, group, mode and extended attributes. The attributes include its ACL."""
+
     uid: int
     gid: int
     mode: int
@@ -18,10 +21,10 @@ class FilePermissions(NamedTuple):
 
     @classmethod
     def of(cls, file: str | int) -> FilePermissions:
-        """`file`: a path or a descriptor. Raises OSError."""
+        """Return the permissions of `file`, which is a path or a descriptor. Raises OSError."""
         status = os.stat(file)
         try:
-            names = [name for name in os.listxattr(file) if name not in OF_THE_CONTENT]
+            names = [name for name in os.listxattr(file) if name not in COMPUTED_ATTRIBUTES]
         except OSError as error:
             if error.errno != ENOTSUP:
                 raise
@@ -30,19 +33,22 @@ class FilePermissions(NamedTuple):
         return cls(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes)
 
     def apply(self, descriptor: int) -> None:
-        """Give them to a file that only we can use so far. Raises OSError, and has then given nobody else access."""
+        """Give these permissions to an open file that is still private.
+
+        Raises OSError if that fails. The order of the steps ensures that no other user has gained access by then.
+        """
         os.fchown(descriptor, self.uid, self.gid)
         present = FilePermissions.of(descriptor).attributes
         for name in present.keys() - self.attributes.keys():  # such as the default ACL of the directory
             os.removexattr(descriptor, name)
-        # the ACL comes last, as it may take away our own right to write
+        # The ACL comes last, because it may remove this user's permission to write.
         for name in sorted(self.attributes, key=lambda name: name.startswith("system.")):
             if present.get(name) != self.attributes[name]:
                 os.setxattr(descriptor, name, self.attributes[name])
         os.fchmod(descriptor, self.mode)
 
-    def difference(self, other: FilePermissions) -> str:
-        """What of these the other ones lack, for a message; "" if they are the same."""
+    def describe_difference(self, other: FilePermissions) -> str:
+        """Name the first of these permissions that `other` does not share, such as "its mode", or return ""."""
         if (self.uid, self.gid) != (other.uid, other.gid):
             return f"its owner and group ({self.uid}:{self.gid})"
         if self.attributes != other.attributes:

@@ -1,4 +1,9 @@
-"""Templates of gossipctl render: Jinja2, set up so that neither a typing mistake nor a member can spoil a file."""
+"""Jinja2 templates for `gossipctl render`, set up so that neither a typo nor a member can corrupt the file.
+
+Errors fall into two classes. An unknown variable or field is a TemplateBug, which stops the update. A missing tag, or a
+value that is not a plain word, depends on the members: it raises Rejected, and the caller tries again without the
+members at fault.
+"""
 
 from __future__ import annotations
 
@@ -14,61 +19,79 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.commands.render.managed_file import Refused
+from gossipd.ctl.commands.render.managed_file import Rejected
 
-WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)  # means the same in every configuration file
-ASK_WHETHER_DEFINED = ("default", "d", "defined", "undefined")
-CASE_SENSITIVE_AT = 4  # the position of this argument of `groupby`, after the environment and the items
+# Text that needs no quoting in any common configuration format.
+PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
 
+# The filters and tests whose purpose is to handle undefined values. All others reject unknown names.
+UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
+
+# The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
+CASE_SENSITIVE_POSITION = 4
+
+# A member's JSON record, as docs/json.md describes it.
 Record = dict[str, Any]
-"""A member as in docs/json.md."""
 
 
-class Mistake(ClientError, jinja2.TemplateRuntimeError):
-    """The template is wrong, whatever the members are."""
+class TemplateBug(ClientError, jinja2.TemplateRuntimeError):
+    """An error in the template that leaving out members cannot fix."""
 
 
 class Fields(dict[str, Any]):
-    """A member or a part of it. It has fixed keys, so asking for another one is a mistake."""
+    """A member's record, or a nested object in it. Its keys are fixed, so reading any other raises TemplateBug."""
 
-    def __init__(self, record: Record) -> None:
+    def __init__(self, record: Record, member_name: str) -> None:
         super().__init__(record)
         for key, value in record.items():
             if isinstance(value, dict):
-                self[key] = Tags(value) if key == "tags" else Fields(value)
+                self[key] = Tags(value, member_name) if key == "tags" else Fields(value, member_name)
 
     def __missing__(self, key: str) -> NoReturn:
-        raise Mistake(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if "tags" in self else ""))
+        raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if "tags" in self else ""))
 
     def get(self, key: str, default: Any = None) -> Any:
+        """Return the field `key`. The default is ignored, so that it cannot hide a misspelled name."""
         return self[key]
 
 
 class Tags(dict[str, str]):
-    """The tags of a member. Any name may be one, also that of a method of `dict`."""
+    """The tags of a member. A tag may have any name, including that of a `dict` method."""
+
+    def __init__(self, tags: dict[str, str], member_name: str) -> None:
+        super().__init__(tags)
+        self._member_name = member_name
+
+    def describe_missing(self, key: object) -> str:
+        """Return the error message for a template that uses the tag `key`, which this member lacks."""
+        return f'{self._member_name} has no tag "{key}"'
 
 
 class Missing(jinja2.Undefined):
-    """A value that is not there. It is an error when it is printed.
+    """Jinja2's undefined value, adapted to tell missing tags from unknown names.
 
-    A tag that a member does not have is also false, empty, no number, and sorted like "". So are other values that
-    depend on the members, such as `loop.previtem`. An unknown name is a Mistake in every use.
+    Printing it is always an error. Otherwise a missing tag is false, is empty, is not a number, and sorts like "". So
+    do other values that depend on the members, such as `loop.previtem`. An unknown name raises TemplateBug however it
+    is used.
     """
 
     __int__ = __float__ = None  # type: ignore[assignment]
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        is_key = type(self._undefined_obj) in (dict, Tags) or isinstance(self._undefined_name, int)
+        if isinstance(self._undefined_obj, Tags) and not self._undefined_hint:
+            self._undefined_hint = self._undefined_obj.describe_missing(self._undefined_name)
+        is_key = type(self._undefined_obj) is dict or isinstance(self._undefined_name, int)
         if not (self._undefined_hint or is_key):
-            self._undefined_exception = Mistake
+            self._undefined_exception = TemplateBug
 
     def check(self) -> None:
-        """Raises Mistake if this is an unknown name."""
-        if self._undefined_exception is Mistake:
+        """Raise TemplateBug if this value stands for an unknown name."""
+        if self._undefined_exception is TemplateBug:
             self._fail_with_undefined_error()
 
-    def _text(self) -> str:
+    def _as_empty_string(self) -> str:
+        """Return "", the value that a missing tag behaves like. Raises TemplateBug for an unknown name."""
         self.check()
         return ""
 
@@ -76,34 +99,36 @@ class Missing(jinja2.Undefined):
         self._fail_with_undefined_error()
 
     def __len__(self) -> int:
-        return len(self._text())
+        return len(self._as_empty_string())
 
     def __bool__(self) -> bool:
-        return bool(self._text())
+        return bool(self._as_empty_string())
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._text())
+        return iter(self._as_empty_string())
 
     def __hash__(self) -> int:
-        return hash(self._text())
+        return hash(self._as_empty_string())
 
     def __eq__(self, other: object) -> bool:
-        _check(self, other)
+        _reject_unknown_names(self, other)
         return isinstance(other, Missing)
 
     def __lt__(self, other: Any) -> Any:
-        return self._text() < other
+        return self._as_empty_string() < other
 
     def __gt__(self, other: Any) -> Any:
-        return self._text() > other
+        return self._as_empty_string() > other
 
 
 class Environment(jinja2.Environment):
+    """A Jinja2 environment that rejects unknown names everywhere, and prints only plain words."""
+
     def __init__(self, directory: str) -> None:
         super().__init__(
             loader=Loader(directory, encoding="utf-8-sig"),
             undefined=Missing,
-            finalize=one_word,
+            finalize=_require_plain_word,
             trim_blocks=True,
             lstrip_blocks=True,
             keep_trailing_newline=True,
@@ -111,7 +136,7 @@ class Environment(jinja2.Environment):
         self.filters["groupby"] = _case_sensitive(self.filters["groupby"])
         tables: list[dict[str, Any]] = [self.filters, self.tests]
         for table in tables:
-            table.update({name: _strict(call) for name, call in table.items() if name not in ASK_WHETHER_DEFINED})
+            table.update({name: _strict(call) for name, call in table.items() if name not in UNDEFINED_AWARE})
         self.filters[_MethodCalls.FILTER] = _strict(super().getattr)
 
     def getattr(self, obj: Any, attribute: str) -> Any:
@@ -120,19 +145,21 @@ class Environment(jinja2.Environment):
     def getitem(self, obj: Any, argument: Any) -> Any:
         return self._look_up(obj, argument, super().getitem)
 
-    def _look_up(self, obj: Any, key: Any, otherwise: Callable[[Any, Any], Any]) -> Any:
-        _check(obj, key)
+    def _look_up(self, obj: Any, key: Any, fallback: Callable[[Any, Any], Any]) -> Any:
+        """Evaluate `obj.key` or `obj[key]`. Tags and fields are only ever items; other objects go to `fallback`."""
+        _reject_unknown_names(obj, key)
         if isinstance(obj, Tags):
-            return obj[key] if key in obj else Missing(f"the tag {key!r} is missing")
-        return obj[key] if isinstance(obj, Fields) else otherwise(obj, key)
+            return obj[key] if key in obj else Missing(obj.describe_missing(key))
+        return obj[key] if isinstance(obj, Fields) else fallback(obj, key)
 
     def compile(self, source: Any, name: Any = None, filename: Any = None, *more: Any, **options: Any) -> Any:
+        """Compile a template as Jinja2 does, after rewriting its method calls with `_MethodCalls`."""
         tree = _MethodCalls().visit(self.parse(source, name, filename))
         return super().compile(tree.set_environment(self), name, filename, *more, **options)
 
 
 class _MethodCalls(NodeTransformer):
-    """Lets `m.tags.items()` call the method, while `m.tags.items` is a tag."""
+    """Rewrites method calls in a template, so that `m.tags.items()` calls the method while `m.tags.items` is a tag."""
 
     FILTER = "_method"
 
@@ -144,73 +171,89 @@ class _MethodCalls(NodeTransformer):
         return call
 
 
-def _check(*values: object) -> None:
+def _reject_unknown_names(*values: object) -> None:
+    """Raise TemplateBug if any of the values stands for an unknown name."""
     for value in values:
         if isinstance(value, Missing):
             value.check()
 
 
 def _strict(function: Callable[..., Any]) -> Callable[..., Any]:
-    """A filter or test that refuses unknown names."""
+    """Wrap a filter or test so that it raises TemplateBug if an argument is an unknown name."""
 
     @wraps(function)
     def call(*arguments: Any, **options: Any) -> Any:
-        _check(*arguments, *options.values())
+        _reject_unknown_names(*arguments, *options.values())
         return function(*arguments, **options)
 
     return call
 
 
 def _case_sensitive(function: Callable[..., Any]) -> Callable[..., Any]:
-    """`groupby`, but it keeps `web` and `Web` apart unless it is told otherwise, as tags do everywhere else."""
+    """Wrap the `groupby` filter so that it distinguishes `web` from `Web` by default, as tag filters do."""
 
     @wraps(function)
     def call(*arguments: Any, **options: Any) -> Any:
-        if len(arguments) <= CASE_SENSITIVE_AT:
+        if len(arguments) <= CASE_SENSITIVE_POSITION:
             options.setdefault("case_sensitive", True)
         return function(*arguments, **options)
 
     return call
 
 
-def one_word(value: object) -> object:
-    """What a `{{ }}` prints. Members choose their names and tags: none may add a line or a word. `|safe` and `|tojson`
-    are for templates that quote."""
-    if not hasattr(value, "__html__") and not WORD.fullmatch(str(value)):
-        raise ValueError(f"{str(value)!r} is not one plain word; for text of your own, add | safe")
+def _require_plain_word(value: object) -> object:
+    """Return the value of a `{{ }}` unchanged, or raise ValueError if it is not a single plain word.
+
+    Members choose their own names and tags, so they must not be able to inject a line or a word. A template that does
+    its own quoting can bypass this with `| safe` or `| tojson`.
+    """
+    if not hasattr(value, "__html__") and not PLAIN_WORD.fullmatch(str(value)):
+        raise ValueError(f"{str(value)!r} is not one plain word; if the text is trusted, add | safe")
     return value
 
 
 class Loader(jinja2.FileSystemLoader):
-    """Names the file that is not UTF-8, which may be an included one."""
+    """A template loader that reports the file and line of text that is not UTF-8, even in an included file."""
 
     def get_source(self, environment: jinja2.Environment, template: str) -> tuple[str, str, Callable[[], bool]]:
         try:
             return super().get_source(environment, template)
         except UnicodeDecodeError as error:
-            path, number = os.path.join(self.searchpath[0], template), error.object.count(b"\n", 0, error.start) + 1
-            raise jinja2.TemplateSyntaxError("is not UTF-8 text: save it as UTF-8", number, template, path) from None
+            path = os.path.join(self.searchpath[0], template)
+            line = error.object.count(b"\n", 0, error.start) + 1
+            raise jinja2.TemplateSyntaxError("is not UTF-8 text: save it as UTF-8", line, template, path) from None
 
 
 class Template:
+    """A template file, which may include other templates from its directory."""
+
     def __init__(self, path: str) -> None:
-        self._path, self._environment = path, Environment(os.path.dirname(path) or ".")
+        self._path = path
+        self._environment = Environment(os.path.dirname(path) or ".")
 
     def fill_in(self, members: list[Record]) -> str:
-        """Raises Mistake, or Refused if other members might do."""
-        try:
-            return self._environment.get_template(os.path.basename(self._path)).render(members=[*map(Fields, members)])
-        except jinja2.TemplateSyntaxError as error:
-            raise Mistake(f"{error.filename or self._path}:{error.lineno}: {error.message}") from None
-        except Mistake as error:
-            raise Mistake(self._describe(error)) from None
-        except Exception as error:  # a template can raise anything
-            raise Refused(self._describe(error)) from None
+        """Render the template for `members`.
 
-    def _describe(self, error: Exception) -> str:
-        """Jinja2 puts the lines of templates into the traceback."""
-        places = [frame for frame in extract_tb(error.__traceback__) if not frame.filename.endswith(".py")]
-        text = f"no key {error}" if isinstance(error, KeyError) else str(error) or type(error).__name__
+        Raises TemplateBug if the template is wrong, and Rejected if it might work with other members.
+        """
+        records = [Fields(member, member["name"]) for member in members]
+        try:
+            return self._environment.get_template(os.path.basename(self._path)).render(members=records)
+        except jinja2.TemplateSyntaxError as error:
+            raise TemplateBug(f"{error.filename or self._path}:{error.lineno}: {error.message}") from None
+        except TemplateBug as error:
+            raise TemplateBug(self._describe_error(error)) from None
+        except Exception as error:  # a template can raise anything
+            raise Rejected(self._describe_error(error)) from None
+
+    def _describe_error(self, error: Exception) -> str:
+        """Return the message for `error`, with the template's file name and, if known, the line number."""
+        # Jinja2 adds a frame to the traceback for each template line involved.
+        frames = [frame for frame in extract_tb(error.__traceback__) if not frame.filename.endswith(".py")]
         if isinstance(error, jinja2.TemplateNotFound):
             text = f"there is no template {error.name}"
-        return f"{places[-1].filename}: {text} (line {places[-1].lineno})" if places else f"{self._path}: {text}"
+        elif isinstance(error, KeyError):
+            text = f"no key {error}"
+        else:
+            text = str(error) or type(error).__name__
+        return f"{frames[-1].filename}: {text} (line {frames[-1].lineno})" if frames else f"{self._path}: {text}"

@@ -1,4 +1,4 @@
-"""What gossipctl says while it waits, and how it says that something went wrong, to people and to programs."""
+"""Progress messages while gossipctl waits, and errors in text and JSON form."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CLEAR = "\r\x1b[K"
 
 @pytest.fixture
 def slow_daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
-    """Takes commands and never finishes them."""
+    """A daemon that accepts commands and never finishes them."""
     with a_daemon(tmp_path / "slow.sock", FakeBackend(slow=True)) as daemon:
         yield daemon
 
@@ -126,11 +126,11 @@ def test_pipes_and_terminals_that_cannot_erase_get_no_progress(slow_daemon):
     [
         (["members", "-o", "json", "--name", "("], 1, "expression '(': missing closing )"),
         (["info", "--output=json", "--xyz"], 2, "unknown option '--xyz'"),
-        (["events", "--json", "--count", "x"], 2, "option --count: 'x' is not a number from 1 to 1000000000"),
+        (["events", "--json", "--count", "x"], 2, "option --count: 'x' is not an integer from 1 to 1000000000"),
         (
             ["query", "-ojsonl", "load", "--relay-factor", "-1"],
             2,
-            "option --relay-factor: '-1' is not a number from 0 to 255",
+            "option --relay-factor: '-1' is not an integer from 0 to 255",
         ),
         (["rtt", "-o", "json", "nobody"], 3, "no coordinate for 'nobody': unknown member, or not measured yet"),
         (["force-leave", "-o", "json", "nobody"], 3, "no member is named 'nobody'"),
@@ -146,7 +146,7 @@ def test_errors_are_json_where_json_was_asked_for(ctl, words, code, error):
 
 
 def test_a_daemon_that_cannot_be_reached_or_hangs_up_is_json_too(ctl, daemon, monkeypatch):
-    monkeypatch.setattr(events, "RESTART_S", 0.0)
+    monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.0)
     code, _, said = ctl("members", "-o", "jsonl", "--rpc-socket", "/nowhere/rpc.sock")
     assert code == 6 and json.loads(said)["error"] == "/nowhere/rpc.sock: No such file or directory"
     daemon.events = [UserEvent("deploy", None, 1, True)]

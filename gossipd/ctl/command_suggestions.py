@@ -1,12 +1,13 @@
-"""What people type who know other programs, and what it is called here."""
+"""Suggests the right command when a user tries a name from another tool, such as `ls` or `kick`."""
 
 from __future__ import annotations
 
 from shlex import join
 
-ARGUMENTS = "{}"  # stands for the arguments that were typed
-CALLED = {
-    # word: command to type
+ARGUMENTS = "{}"  # in a suggestion, stands for the arguments that the user gave
+
+# The command line to suggest for each unknown command.
+SUGGESTIONS = {
     **dict.fromkeys(["list", "ls", "nodes", "peers", "node", "member", "cluster"], "gossipctl members {}"),
     **dict.fromkeys(["show", "describe", "get", "why", "explain"], "gossipctl members {}"),
     **dict.fromkeys(
@@ -30,18 +31,20 @@ CALLED = {
     "start": "systemctl start gossipd",
     "stop": "systemctl stop gossipd",
 }
-RUN = ("exec", "run", "ssh", "shell")
+
+# Names of commands that would run arbitrary programs on members, which gossipctl deliberately lacks.
+REMOTE_EXECUTION = ("exec", "run", "ssh", "shell")
 
 
-def meant(words: list[str]) -> str:
-    """One line that says what to type instead of these words, "" if it is not known."""
+def suggest_command(words: list[str]) -> str:
+    """Return an error message that says what to run instead of the unknown command in `words`, or "" if unknown."""
     word, *arguments = words
-    if word in RUN:
+    if word in REMOTE_EXECUTION:
         return (
-            f"gossipctl {word} does not exist: members run only what their handlers allow. "
-            "With a handler for query:NAME, type: gossipctl query NAME; man gossipd-handlers shows how"
+            f"gossipctl {word} does not exist: members run only the handlers that they have configured. "
+            "Add a handler for query:NAME (see: man gossipd-handlers), then run: gossipctl query NAME"
         )
-    command = CALLED.get(word)
+    command = SUGGESTIONS.get(word)
     if command is None:
         return ""
-    return f"unknown command {word!r}; type: {command.replace(ARGUMENTS, join(arguments)).strip()}"
+    return f"unknown command {word!r}; run: {command.replace(ARGUMENTS, join(arguments)).strip()}"

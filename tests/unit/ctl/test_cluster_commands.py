@@ -15,7 +15,7 @@ import pytest
 from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, Respond, SendEvent, StartQuery
 from gossipd.core.serf.coordinates import Coordinate, distance_ns
 from gossipd.core.serf.tags import encode_tags
-from gossipd.ctl.commands.daemon import bytes_taken
+from gossipd.ctl.commands.tags import encoded_size
 from tests.unit.ctl.daemon import a_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
@@ -64,13 +64,13 @@ ANSWERS = [
 ]
 
 
-def asking(daemon, outcome):
+def set_query_outcome(daemon, outcome):
     daemon.backend.parts = ANSWERS
     daemon.backend.results[StartQuery] = outcome, ""
 
 
 def test_a_query_shows_answers_as_they_come_and_at_the_end_who_did_what(ctl, daemon):
-    asking(daemon, QueryOutcome(["alpha", "beta"], ["beta", "alpha"], ["gamma"]))
+    set_query_outcome(daemon, QueryOutcome(["alpha", "beta"], ["beta", "alpha"], ["gamma"]))
     assert ctl("query", "load") == (
         4,
         (
@@ -113,7 +113,9 @@ def test_a_query_takes_filters_and_the_rest(ctl, daemon, monkeypatch):
 
 BOTH, NEW_SCRIPT = ["alpha", "beta"], r"load --tag role=\p{Garay}"
 NO_MATCH = "gossipctl: no live member matches\n"
-OBSCURE = "gossipctl: it is unknown which members match: expression '\\\\p{Garay}': unknown character class 'Garay'\n"
+OBSCURE = (
+    "gossipctl: cannot determine which members match: expression '\\\\p{Garay}': unknown character class 'Garay'\n"
+)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +134,8 @@ OBSCURE = "gossipctl: it is unknown which members match: expression '\\\\p{Garay
             (["alpha"], ["beta"], []),
             "load --node alpha --node alhpa",
             4,
-            "acked        1  alpha\nanswered     1  beta\nunknown      1  alpha\nno ack       0\nnot alive    1  alhpa\n",
+            "acked        1  alpha\nanswered     1  beta\nunknown      1  alpha\nno ack       "
+            "0\nnot alive    1  alhpa\n",
             "",
         ),
         (
@@ -156,7 +159,7 @@ OBSCURE = "gossipctl: it is unknown which members match: expression '\\\\p{Garay
     ],
 )
 def test_at_the_end_of_a_query_each_member_is_in_one_row(ctl, daemon, parts, outcome, line, code, rows, err):
-    asking(daemon, QueryOutcome(*outcome))
+    set_query_outcome(daemon, QueryOutcome(*outcome))
     daemon.backend.parts = parts
     found, out, said = ctl("query", *line.split())
     assert (found, out.rpartition("\n\n")[2].lstrip(), said) == (code, rows, err)
@@ -185,7 +188,7 @@ def test_a_query_goes_on_after_a_restart_of_the_daemon(ctl, daemon):
 
 
 def test_a_query_as_json(ctl, daemon):
-    asking(daemon, QueryOutcome(["alpha", "beta"], ["beta", "alpha"], ["gamma"]))
+    set_query_outcome(daemon, QueryOutcome(["alpha", "beta"], ["beta", "alpha"], ["gamma"]))
     answers = [
         {"type": "answer", "node": "beta", "payload": "0.5\n\x1b[2J\tx\n", "payload_base64": None},
         {"type": "answer", "node": "alpha", "payload": None, "payload_base64": "/w=="},
@@ -229,7 +232,7 @@ def test_a_query_as_json(ctl, daemon):
         (["--tag", "role=\\p{Garay}"], None),
     ],
 )
-def test_of_serfs_agent_it_is_worked_out_who_did_neither(ctl, tmp_path, monkeypatch, words, expected):
+def test_silent_members_are_computed_for_a_serf_agent(ctl, tmp_path, monkeypatch, words, expected):
     backend = FakeBackend([*FakeBackend().member_list, a_member("gone", 15, "failed")])
     backend.parts = ANSWERS
     monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
@@ -238,8 +241,8 @@ def test_of_serfs_agent_it_is_worked_out_who_did_neither(ctl, tmp_path, monkeypa
     assert (json.loads(out)["silent"], code) == (expected, 0 if expected == [] else 4)
 
 
-def test_what_is_too_much_work_for_all_members_at_once_is_worked_out_from_those_who_are_there(ctl, daemon):
-    asking(daemon, QueryOutcome(["alpha", "beta"], ["beta"], None))
+def test_gossipctl_evaluates_filters_that_are_too_expensive_for_the_daemon(ctl, daemon):
+    set_query_outcome(daemon, QueryOutcome(["alpha", "beta"], ["beta"], None))
     code, out, err = ctl("query", "load", "--tag", "role=^(web|db|)$", "-o", "json")
     assert (code, json.loads(out)["silent"], err) == (4, ["gamma"], "")
 
@@ -391,20 +394,20 @@ def test_monitor_shows_the_log_until_the_daemon_goes(ctl, tmp_path):
     "tags",
     [{}, {"role": "web"}, {"a" * 31: "b" * 32, "é": "\udcff"}, {"x": "y" * 300}, {f"key{n}": "" for n in range(17)}],
 )
-def test_the_bytes_that_tags_take_are_those_that_travel(tags):
-    assert bytes_taken(tags) == len(encode_tags(tags, 5))
+def test_the_size_of_tags_matches_the_wire_encoding(tags):
+    assert encoded_size(tags) == len(encode_tags(tags, 5))
 
 
 # --- the command line ---
 
 
 @pytest.mark.parametrize("payload", ["it's  v2", "a\nb", "$HOME", "\x1b[2J'\\", "é", "-"])
-def test_the_command_to_go_on_has_the_same_payload_in_a_shell(ctl, daemon, monkeypatch, payload):
+def test_the_resume_command_has_the_same_payload_in_a_shell(ctl, daemon, monkeypatch, payload):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"from standard input")))
-    asking(daemon, QueryOutcome([], [], ["alpha"]))
+    set_query_outcome(daemon, QueryOutcome([], [], ["alpha"]))
     daemon.backend.parts = []
     code, _, err = ctl("query", "--batch=1", "deploy", payload)
-    command = err.partition("to go on: ")[2]
+    command = err.partition("To resume: ")[2]
     assert code == 4 and command.strip("\n").isprintable()
     shown = subprocess.run(["bash", "-c", f"gossipctl() {{ printf '%s|' \"$@\"; }}; {command}"], capture_output=True)
     expected = "from standard input" if payload == "-" else payload

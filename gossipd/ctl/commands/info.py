@@ -1,0 +1,52 @@
+"""`gossipctl info`: shows the daemon's statistics or its settings."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import SettingInfo
+from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.connection import connect
+from gossipd.ctl.output import BOLD, Exit, colored, colors_wanted, printable, show, table
+
+
+def run(arguments: Arguments) -> int:
+    """Show the statistics by section, or with --settings the settings, and return the exit status."""
+    with connect(arguments) as client:
+        if arguments.flag("settings"):
+            _show_settings(arguments, client.settings())
+            return Exit.OK
+        stats = client.stats()
+    stats = {section: dict(sorted(stats[section].items())) for section in sorted(stats)}
+    use_color = colors_wanted()
+    lines = []
+    for section, values in stats.items():
+        lines.append(colored(printable(section), BOLD) if use_color else printable(section))
+        key_width = max(map(len, values), default=0)
+        lines += [f"  {printable(key):{key_width}}  {printable(value)}".rstrip() for key, value in values.items()]
+    show(arguments, stats, "\n".join(lines) + "\n")
+    return Exit.OK
+
+
+def _show_settings(arguments: Arguments, settings: list[SettingInfo]) -> None:
+    """Print each setting with its value and origin, as a table or as JSON."""
+    records = [
+        {
+            "name": setting.name,
+            "value": setting.value,
+            "source": setting.source or None,
+            "needs_restart": setting.needs_restart,
+            "changed": setting.changed or None,
+        }
+        for setting in settings
+    ]
+    rows = [[setting.name, printable(setting.value), _describe_origin(setting)] for setting in settings]
+    show(arguments, {"settings": records}, table(["SETTING", "VALUE", "FROM"], rows))
+
+
+def _describe_origin(setting: SettingInfo) -> str:
+    """Return the FROM cell of a setting: where it was set, and why that value may not be in effect."""
+    text = printable(setting.source) or "default"
+    if setting.needs_restart:
+        text += ", needs a restart"
+    if setting.changed:
+        text += f", but {printable(setting.changed)}"
+    return text

@@ -1,0 +1,53 @@
+"""`gossipctl join`: makes the daemon join a cluster through the given addresses."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import ClientError, JoinFailed
+from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.connection import connect
+from gossipd.ctl.output import Exit, show, warn
+from gossipd.ctl.progress import Progress
+
+
+def run(arguments: Arguments) -> int:
+    """Make one attempt to join, report how many addresses responded, and return the exit status."""
+    addresses = arguments.words
+    with connect(arguments) as client:
+        try:
+            with Progress(lambda: "joining"):
+                count = client.join(addresses, replay=arguments.flag("replay"))
+        except JoinFailed as error:
+            arguments.check_names(addresses)
+            raise ClientError(_failure_message(error)) from None
+        text = f"joined through {count} of {len(addresses)} addresses" if len(addresses) > 1 else "joined"
+        show(arguments, {"addresses": len(addresses), "contacted": count}, text + "\n")
+        if count < len(addresses):
+            warn(f"{len(addresses) - count} of {len(addresses)} addresses could not be contacted")
+            return Exit.PARTIAL
+        # A join can succeed with the node itself: Serf's agent allows it, and gossipd does it through NAT.
+        if len(client.members(status="alive")) < 2:
+            warn("no other member is alive yet: if you gave this machine's own address, join another machine")
+    return Exit.OK
+
+
+def _failure_message(error: JoinFailed) -> str:
+    """Return the error message for a failed join, with advice if the reason is a known one."""
+    from gossipd.ctl.serf_errors import JoinFailure, classify_join_failure
+
+    advice = {
+        JoinFailure.ONLY_REMOTE_ENCRYPTED: (
+            'the cluster is encrypted: run "gossipctl invite" on a member, then run its output here'
+        ),
+        JoinFailure.ONLY_LOCAL_ENCRYPTED: (
+            'the other node has no encryption key: run "gossipctl invite" here, then run its output there'
+        ),
+        JoinFailure.KEY_MISMATCH: (
+            "the other node has a different encryption key, or none: "
+            'run "gossipctl invite" on a member, then run its output on the new machine'
+        ),
+        JoinFailure.CONNECTION_CLOSED: (
+            "the other node closed the connection: check the port, and that encryption.label is the same on both nodes"
+        ),
+    }
+    failure = classify_join_failure(error)
+    return f"could not join: {error}" if failure is None else f"could not join: {error}; {advice[failure]}"

@@ -1,0 +1,43 @@
+"""Asks systemd and the journal why gossipd.service has failed."""
+
+from __future__ import annotations
+
+from subprocess import run
+
+from gossipd.ctl.journal import NO_ACCESS, decode_field, may_read_system_journal, read_entries
+
+LINES_MAX = 10  # how many journal lines are quoted at most
+RECENT_S = 5.0  # errors logged longer than this before the process exited did not cause the exit
+ERROR_PRIORITY = 3  # syslog's LOG_ERR
+_PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
+
+
+def describe_service_failure() -> str:
+    """Return a message that says why the service's last process failed, or "" if it did not or there is no systemd."""
+    try:
+        result = run(["systemctl", "show", f"--property={_PROPERTIES}", "gossipd"], capture_output=True, text=True)
+    except FileNotFoundError:
+        return ""
+    unit = dict(line.partition("=")[::2] for line in result.stdout.splitlines())
+    if unit.get("Result", "success") == "success":
+        return ""
+    if lines := _last_errors(unit["ExecMainPID"], int(unit["ExecMainExitTimestampMonotonic"]) / 1e6):
+        return f"gossipd has failed: {'; '.join(lines)}"
+    advice = "see: journalctl -u gossipd" if may_read_system_journal() else NO_ACCESS
+    return f"gossipd has failed ({unit['Result']}, status {unit['ExecMainStatus']}); {advice}"
+
+
+def _last_errors(pid: str, exited_at: float) -> list[str]:
+    """Return the errors that the process `pid` logged just before it exited, oldest first.
+
+    `exited_at` is in seconds since boot. The list is empty if the journal cannot be read.
+    """
+    options = ["--quiet", "--boot", "--reverse", f"--lines={LINES_MAX}", f"--priority={ERROR_PRIORITY}", f"_PID={pid}"]
+    try:
+        return [
+            decode_field(entry["MESSAGE"]).removeprefix("gossipd: ")
+            for entry in read_entries(options, silent=True)
+            if int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6 > exited_at - RECENT_S
+        ][::-1]
+    except (FileNotFoundError, ValueError):
+        return []

@@ -1,0 +1,117 @@
+"""The classes in which `spec.py` describes gossipctl's commands and options.
+
+They are plain classes because importing `dataclasses` or `enum` would slow down every start of gossipctl.
+"""
+
+from __future__ import annotations
+
+# The kinds of option.
+FLAG = "flag"  # takes no value
+VALUE = "value"  # takes a value; if it is repeated, the last one counts
+LIST = "list"  # takes a value, and may be repeated
+
+# The values of --output.
+TABLE = "table"
+WIDE = "wide"
+NAME = "name"
+JSON = "json"
+JSONL = "jsonl"
+TEXT = "text"
+JSON_FORMATS = (JSON, JSONL)
+
+# Completion hints: complete the word with member names, or with file names.
+MEMBERS = "members"
+FILES = "files"
+
+
+class Option:
+    """A command-line option.
+
+    `names` holds its spellings, separated by spaces and with the long one last: "-o --output". `metavar` stands for
+    its value in the help. `choices`, if given, lists all valid values. `hint` is what shell completion offers: MEMBERS,
+    FILES or a tuple of words, by default the choices.
+
+    With `may_be_empty`, an empty value selects the default. Options that limit the effect of a command must not allow
+    this, because an empty value usually comes from an unset shell variable.
+    """
+
+    __slots__ = ("names", "metavar", "kind", "help", "choices", "hint", "may_be_empty")
+
+    def __init__(
+        self,
+        names: str,
+        metavar: str,
+        help: str,
+        kind: str = VALUE,
+        choices: tuple[str, ...] = (),
+        hint: str | tuple[str, ...] = "",
+        may_be_empty: bool = False,
+    ) -> None:
+        self.names = names.split()
+        self.metavar = metavar
+        self.help = help
+        self.kind = kind
+        self.choices = choices
+        self.hint = hint or choices
+        self.may_be_empty = may_be_empty
+
+    @property
+    def key(self) -> str:
+        """The key under which `Arguments` stores the option's value: "rpc_addr" for "--rpc-addr"."""
+        return self.names[-1].lstrip("-").replace("-", "_")
+
+    @property
+    def json_choice(self) -> str:
+        """The first of the choices that is a JSON format, or "" if there is none."""
+        return next((choice for choice in self.choices if choice in JSON_FORMATS), "")
+
+
+class Command:
+    """A gossipctl command, such as `members`.
+
+    `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command. `arguments` is
+    the synopsis of its positional arguments, and `hint` is what shell completion offers for them: MEMBERS or FILES.
+    Each example is a pair of a command line and its explanation. A command that can write JSON automatically gets the
+    option --json.
+    """
+
+    __slots__ = (
+        "name",
+        "summary",
+        "module",
+        "arguments",
+        "min_arguments",
+        "max_arguments",
+        "options",
+        "examples",
+        "description",
+        "hint",
+    )
+
+    def __init__(
+        self,
+        name: str,
+        summary: str,
+        *,
+        module: str,
+        arguments: str = "",
+        min_arguments: int = 0,
+        max_arguments: int = 0,
+        options: tuple[Option, ...] = (),
+        examples: tuple[tuple[str, str], ...] = (),
+        description: str = "",
+        hint: str = "",
+    ) -> None:
+        self.name = name
+        self.summary = summary
+        self.module = module
+        self.arguments = arguments
+        self.min_arguments = min_arguments
+        self.max_arguments = max_arguments
+        self.options = options
+        self.examples = examples
+        self.description = description
+        self.hint = hint
+        for option in options:
+            if option.key == "output" and option.json_choice:
+                self.options += (Option("--json", "", f"the same as -o {option.json_choice}", FLAG),)
