@@ -392,7 +392,13 @@ def test_monitor_shows_the_log_until_the_daemon_goes(ctl, tmp_path):
 
 @pytest.mark.parametrize(
     "tags",
-    [{}, {"role": "web"}, {"a" * 31: "b" * 32, "é": "\udcff"}, {"x": "y" * 300}, {f"key{n}": "" for n in range(17)}],
+    [
+        {},
+        {"role": "web"},
+        {"a" * 31: "b" * 32, "é": "\udcff"},
+        {"x": "y" * 300},
+        *({f"key{n}": "" for n in range(count)} for count in (15, 16, 17)),
+    ],
 )
 def test_the_size_of_tags_matches_the_wire_encoding(tags):
     assert encoded_size(tags) == len(encode_tags(tags, 5))

@@ -603,3 +603,10 @@ def test_a_key_is_asked_for_and_checked(ctl, tmp_path, monkeypatch):
         assert ctl("members", *where, "--rpc-auth", "s3cret")[0] == 0
         monkeypatch.setenv("GOSSIPCTL_RPC_AUTH", "s3cret")
         assert ctl("members", *where)[0] == 0
+
+
+@pytest.mark.parametrize(("members", "warns"), [(1, True), (2, False)])
+def test_a_join_warns_if_this_node_is_still_alone(ctl, daemon, members, warns):
+    del daemon.backend.member_list[members:]
+    code, _, err = ctl("join", "a")
+    assert (code, "no other member is alive yet" in err) == (0, warns)

@@ -119,3 +119,18 @@ def test_a_run_stops_after_an_unsuccessful_batch_and_says_why(ctl, daemon, parts
     resume = "gossipctl query --batch 1 --node=alpha --node=beta --node=gamma -- deploy v2"
     assert (code, len(daemon.backend.commands)) == (4, 1)
     assert err.endswith(f"gossipctl: stopped: {reason}. To resume: {resume}\n")
+
+
+def test_a_member_that_responds_although_it_was_listed_as_failed_is_in_one_row_only(ctl, daemon, deploy):
+    daemon.backend.member_list[:] = [a_member("alpha", 1, "failed")]
+    code, out, _ = ctl("query", "--json", "--node=alpha", "deploy")
+    assert (code, json.loads(out)["done"], json.loads(out)["not_alive"]) == (0, ["alpha"], [])
+
+
+def test_a_missing_handler_stops_a_run_only_with_require_handler(ctl, daemon):
+    daemon.backend.member_list[:] = [a_member("alpha", 1)]
+    daemon.backend.parts = [QueryAnswer("alpha", ack=True, declined=True)]
+    daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], [], []), ""
+    assert ctl("query", "--batch=1", "deploy")[::2] == (3, "gossipctl: no member has a handler for this query\n")
+    code, _, err = ctl("query", "--batch=1", "--require-handler", "deploy")
+    assert code == 4 and "stopped: alpha has no handler. To resume: " in err

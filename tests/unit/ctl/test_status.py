@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import shlex
@@ -11,6 +12,7 @@ from socket import socket
 
 import pytest
 
+from gossipd.client.blocking import Unreachable
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
 from gossipd.ctl.journal import since_option
@@ -213,3 +215,27 @@ def test_metrics_by_http(ctl, monkeypatch):
 )
 def test_times_are_those_of_journalctl_and_also_a_while_ago(typed, option):
     assert since_option(typed) == option
+
+
+def test_a_socket_that_this_user_may_not_open_is_unknown_to_monitoring(ctl, monkeypatch):
+    def refuse(address, **options):
+        raise Unreachable(f"{address}: Permission denied", address=address, errno=errno.EACCES)
+
+    monkeypatch.setattr("gossipd.ctl.connection.Client", refuse)
+    code, out, _ = ctl("status", "--nagios")
+    assert code == 3 and out.startswith("UNKNOWN: ")
+
+
+@pytest.mark.parametrize(
+    ("cause", "age_s", "suffix"), [("crash", 0.5, ""), ("crash", 25, " (for 25s)"), ("own overload", 25, " (25s ago)")]
+)
+def test_a_trouble_shows_how_long_it_has_lasted(ctl, daemon, monkeypatch, cause, age_s, suffix):
+    monkeypatch.setattr("gossipd.ctl.commands.status.time", lambda: CRASHED["Since"] + age_s)
+    daemon.backend.troubles = [CRASHED | {"Cause": cause}]
+    assert ctl("status")[1].splitlines()[2] == f"web2: gossipd is not running{suffix}"
+
+
+def test_the_history_of_one_member_is_read_with_a_match_for_its_name(ctl, monkeypatch, tmp_path):
+    fake_journalctl(tmp_path, monkeypatch, f'echo "$@" > {tmp_path}/options')
+    assert ctl("members", "beta")[0] == 0
+    assert "GOSSIPD_MEMBER=beta" in (tmp_path / "options").read_text().split()
