@@ -51,17 +51,24 @@ class Invitation:
         return next(reversed(self.uses.values()), None)
 
 
+def never_suspended() -> float:
+    """Return 0, the time for which a simulated machine has been suspended."""
+    return 0.0
+
+
 class Invitations:
     """Has a length, as `Envelope.invitations`."""
 
-    def __init__(self, config: SwimConfig, roster: Roster, keyring: Keyring, entropy: Entropy) -> None:
+    def __init__(
+        self, config: SwimConfig, roster: Roster, keyring: Keyring, entropy: Entropy, suspended_s: Callable[[], float]
+    ) -> None:
+        """`suspended_s` returns the total time for which the machine has been suspended, which `now` does not count."""
         self._config, self._roster, self._keyring, self._entropy = config, roster, keyring, entropy
         self._known: list[Invitation] = []  # open ones, and ended ones that are remembered
         self._made = 0
         self.moving = False  # this node accepts an invitation itself: its keys are about to change
         self.counters: Counter[str] = Counter()
-        self.slept: Callable[[], float] = lambda: 0.0
-        """For how many seconds in all this machine has been suspended: `now` stands still meanwhile."""
+        self._suspended_s = suspended_s
         self._slept = 0.0  # of these, what the times of all invitations account for
 
     def __len__(self) -> int:
@@ -177,7 +184,7 @@ class Invitations:
 
     def _catch_up(self) -> None:
         """Invitations get older while the machine sleeps."""
-        slept = self.slept()
+        slept = self._suspended_s()
         missed_s = slept - self._slept
         if missed_s < SLEEP_MIN_S:
             return

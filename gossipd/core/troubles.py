@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 from itertools import chain
 from shlex import quote
 
@@ -28,6 +29,32 @@ ALLOW_UDP = "let UDP port 7946 through the firewall of this machine"
 
 FORGET = "if {0} is gone for good: gossipctl forget {0}"
 GONE = "gone since this node last ran"
+
+
+class TroubleCause(StrEnum):
+    """The values of `cause` in docs/json.md. Programs depend on them."""
+
+    ADDRESS = "address"
+    CRASH = "crash"
+    DISK = "disk"
+    DOWN = "down"
+    ISOLATED = "isolated"
+    KEY = "key"
+    MISSING = "missing"
+    NAME = "name"
+    OVERLOAD = "overload"
+    OWN_FIREWALL = "own firewall"
+    OWN_KEY = "own key"
+    OWN_OVERLOAD = "own overload"
+    RENAMED = "renamed"
+    RESTART = "restart"
+    SEEDS = "seeds"
+    SPLIT = "split"
+    STRANGER = "stranger"
+    UDP_HERE = "udp here"
+    UDP_THERE = "udp there"
+    UNKNOWN = "unknown"
+
 
 CAUSES = {
     # how a reason begins: the cause in a word; for people; what to do. {0} is the member

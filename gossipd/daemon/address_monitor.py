@@ -14,59 +14,70 @@ from gossipd.daemon.net.advertise import advertised_address, advertised_bytes, i
 from gossipd.daemon.net.interfaces import is_local_ip, routed_hosts
 from gossipd.errors import GossipdError
 
-POLL_INTERVAL_S = 1.0  # Listing the machine's addresses takes 0.1 ms.
+POLL_INTERVAL_S = 1.0  # Listing the machine's addresses takes only 0.1 ms.
 
 log = logging.getLogger("gossipd.address")
 
 
-async def follow_address(engine: Engine, config: Config, bind: Callable[[Address], None]) -> None:
-    """If the address of this node was found, look every POLL_INTERVAL_S whether the machine still has it. If not, move to
-    another one, or wait for one. `bind` moves the sockets of a node that uses one interface only."""
-    if not is_autodetected(config):
-        return
-    known = engine.node.address if engine.has_address.is_set() else None
-    displaced = False  # to an address that other machines may not reach, such as that of a container bridge
-    while True:
-        waiting_for = ""
-        try:
-            address = find_address(engine, config, displaced)
-            if address is None:
-                waiting_for = "a network address"
-            elif address != known:
-                move(engine, address, bind)
-        except GossipdError as error:
-            address, waiting_for = None, f"a network address: {error}"
-        except OSError:
-            address = known  # no free file descriptor: look again later
-        if address != known:
-            displaced = known is not None and address is not None and address[0] not in routed_hosts()
-        if waiting_for != engine.waiting_for:
-            engine.waiting_for = waiting_for
-            if waiting_for:
+class AddressMonitor:
+    """Checks that the machine still has the node's address, and finds another one if it does not."""
+
+    def __init__(self, engine: Engine, config: Config, rebind: Callable[[Address], None]) -> None:
+        """`rebind` moves the gossip sockets to an address, if they are bound to one interface."""
+        self._engine = engine
+        self._config = config
+        self._rebind = rebind
+        self.waiting_for = ""  # While there is no usable address, this completes the phrase "waiting for".
+
+    async def run(self) -> None:
+        """Poll the machine's addresses until cancelled. Return immediately if the address is configured."""
+        if not is_autodetected(self._config):
+            return
+        previous = self._engine.node.address if self._engine.has_address.is_set() else None
+        # This is True after a move to an address that other machines may not reach, such as a container bridge's.
+        on_fallback = False
+        while True:
+            waiting_for = ""
+            try:
+                address = self._choose_address(on_fallback)
+                if address is None:
+                    waiting_for = "a network address"
+                elif address != previous:
+                    self._move_to(address)
+            except GossipdError as error:
+                address = None
+                waiting_for = f"a network address: {error}"
+            except OSError:  # The process has no free file descriptor, so the next poll tries again.
+                address = previous
+            if address != previous:
+                on_fallback = previous is not None and address is not None and address[0] not in routed_hosts()
+            if waiting_for and waiting_for != self.waiting_for:
                 log.warning("this machine has no address that other members could use: waiting for %s", waiting_for)
-        known = address
-        await trio.sleep(POLL_INTERVAL_S)
+            self.waiting_for = waiting_for
+            previous = address
+            await trio.sleep(POLL_INTERVAL_S)
 
+    def _choose_address(self, on_fallback: bool) -> Address | None:
+        """Return the node's current address if the machine still has it, otherwise another one, or None.
 
-def move(engine: Engine, address: Address, bind: Callable[[Address], None]) -> None:
-    """Raises GossipdError if the sockets cannot be bound there."""
-    everywhere = engine.port.address[0] in WILDCARDS
-    if not everywhere and address != engine.port.address:
-        bind(address)
-    log.info(
-        "this node has the address %s now, before: %s",
-        format_address(address),
-        format_address(engine.node.address) if engine.has_address.is_set() else "none",
-    )
-    engine.moved(advertised_bytes(address, everywhere), address[1])
+        If `on_fallback` is True, an address that has a route to other machines replaces the current one.
+        """
+        engine = self._engine
+        current = engine.node.address
+        has_current = engine.has_address.is_set() and is_local_ip(current[0])
+        if has_current and not on_fallback:
+            return current
+        candidate = advertised_address(self._config, engine.port.address)
+        if has_current and not (candidate and candidate.address[0] in routed_hosts()):
+            return current
+        return candidate.address if candidate else None
 
-
-def find_address(engine: Engine, config: Config, displaced: bool) -> Address | None:
-    """The present address of this node if the machine still has it, else another one. With `displaced`, one that leads
-    to other machines is preferred."""
-    own = engine.node.address
-    if engine.has_address.is_set() and is_local_ip(own[0]):
-        better = advertised_address(config, engine.port.address) if displaced else None
-        return better.address if better and better.address[0] in routed_hosts() else own
-    found = advertised_address(config, engine.port.address)
-    return found.address if found else None
+    def _move_to(self, address: Address) -> None:
+        """Move the sockets and the node to `address`. Raises GossipdError if the sockets cannot be bound there."""
+        engine = self._engine
+        is_bound_to_wildcard = engine.port.address[0] in WILDCARDS
+        if not is_bound_to_wildcard and address != engine.port.address:
+            self._rebind(address)
+        previous = format_address(engine.node.address) if engine.has_address.is_set() else "none"
+        log.info("this node's address changed to %s (was %s)", format_address(address), previous)
+        engine.moved(advertised_bytes(address, is_bound_to_wildcard), address[1])

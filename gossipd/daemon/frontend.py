@@ -1,4 +1,4 @@
-"""The parts that `serf agent` replaces: log lines for events, joins at the start, signals, exit code."""
+"""The behaviour in which `gossipd` and `serf agent` differ: event log lines, initial joins, signals, exit status."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 
 from gossipd.config.schema import NEEDS_RESTART, Config
-from gossipd.core.addresses import Address
 from gossipd.core.events import Event
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
@@ -16,61 +15,63 @@ from gossipd.daemon.handlers.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.service_launcher import ServiceLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
-from gossipd.daemon.settings import ConfigReloader
+from gossipd.daemon.reload import Reloader
+from gossipd.daemon.settings import Settings
 from gossipd.daemon.signals import run_signals
 from gossipd.daemon.tasks import Tasks
 
 
-@dataclass(slots=True)
-class Running:
-    """A daemon whose subsystems have started. `tasks` is for tasks that live as long as it does."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunningDaemon:
+    """The parts of a started daemon that a frontend uses. Tasks started in `tasks` end with the daemon."""
 
-    settings: ConfigReloader
     engine: Engine
+    settings: Settings
+    reloader: Reloader
     joiner: Joiner
-    bound: Address  # of the gossip sockets
+    seeds: Seeds
     tasks: Tasks
-
-    @property
-    def config(self) -> Config:
-        """The settings in force."""
-        return self.settings.config
 
 
 class Frontend:
-    """gossipd's own; `serf agent` has another one."""
+    """The behaviour of `gossipd`. `serf agent` overrides it in a subclass."""
 
-    remembers = True
-    """Keys and tags that clients change survive a restart, without files for them in the settings."""
+    keeps_state = True
+    """Keys and tags that clients change survive a restart, even if the settings name no files for them."""
 
     rpc_needs_key = True
-    """TCP clients on other hosts are accepted only if the settings have a key."""
+    """RPC clients on other hosts are accepted only if the settings have an RPC key."""
+
+    accepts_own_address = False
+    """A join by gossipctl that reaches only this node counts as a success."""
 
     fixed: Collection[tuple[str, str]] = NEEDS_RESTART
-    """Settings that a reload leaves as they are."""
+    """A reload does not change these settings."""
 
-    def __init__(self, read: Callable[[], Config] | None = None) -> None:
-        """`read` reads files and flags again. Raises ConfigError."""
+    def __init__(self, read: Callable[[], Config]) -> None:
+        """`read` reads the settings files and flags again for a reload, and may raise ConfigError."""
         self.read = read
 
-    def log_member_event(self, event: Event) -> None:
-        """Log an event."""
+    def log_event(self, event: Event) -> None:
+        """Write the log lines for an event."""
         log_member_event(event)
 
-    def begin(self, daemon: Running) -> None:
-        """The subsystems run: join the cluster."""
-        daemon.joiner.takes_own_address = False
-        seeds = Seeds(daemon.engine, daemon.config.join, daemon.joiner.default_port)
-        daemon.settings.on_change["join"] = lambda config: seeds.replace(config.join)
-        daemon.tasks.start_loop(seeds.run)
+    def on_started(self, daemon: RunningDaemon) -> None:
+        """Start to join the cluster. This is called once all subsystems are running."""
+        daemon.tasks.start_loop(daemon.seeds.run)
 
-    def launcher(self, rpc: str) -> LocalLauncher:
-        """Who runs handlers: the packaged service has another one for them. `rpc`: the address for gossipctl."""
+    def launcher(self, rpc_address: str) -> LocalLauncher:
+        """Return the launcher for handlers: the handler service if the unit names its socket, otherwise this process.
+
+        Handlers receive `rpc_address` in their environment, so that they can run gossipctl.
+        """
         path = os.environ.get("GOSSIPD_HANDLERS", "")
-        return ServiceLauncher(path, rpc) if path else LocalLauncher(rpc)
+        return ServiceLauncher(path, rpc_address) if path else LocalLauncher(rpc_address)
 
-    async def run_signals(self, engine: Engine, signals: AsyncIterator[int], settings: ConfigReloader) -> None:
-        await run_signals(engine, signals, settings)
+    async def run_signals(self, daemon: RunningDaemon, signals: AsyncIterator[int]) -> None:
+        """Handle signals until cancelled."""
+        await run_signals(daemon.engine, signals, daemon.settings, daemon.reloader)
 
     def exit_code(self, life: Lifecycle) -> int:
+        """Return the exit status of a daemon that has stopped."""
         return life.exit_code

@@ -1,4 +1,9 @@
-"""`gossipctl invite` and `gossipctl accept`: one pasted line makes a machine a member of the cluster."""
+"""The daemon's side of `gossipctl invite` and `gossipctl accept`.
+
+`invite` creates a line with this node's address and a secret. `accept`, on the new machine, presents the secret to that
+address, receives the cluster's keys and name, and joins. core/invitations.py answers such requests on the inviting
+node, and core/wire/invitation.py has their format.
+"""
 
 from __future__ import annotations
 
@@ -20,221 +25,263 @@ from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.core.swim.table import Member
 from gossipd.core.wire.invitation import SECRET_BYTES, InvitationGrant, Invitee, read_secret
 from gossipd.daemon.engine import Done, Engine
-from gossipd.daemon.gossip.exchange import CHUNK_BYTES
-from gossipd.daemon.gossip.exchange import reason as reason_of
-from gossipd.daemon.gossip.join import is_own_endpoint, resolve_all, run_command
-from gossipd.daemon.gossip.seeds import reason
+from gossipd.daemon.gossip.exchange import CHUNK_BYTES, os_error_text
+from gossipd.daemon.gossip.join import is_own_endpoint
+from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.log.notices import describe_failure
+from gossipd.daemon.net.resolver import LookupFailure, resolve_all
 from gossipd.daemon.net.sockets import Connect
-from gossipd.daemon.settings import ConfigReloader
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError, WireError
 
 NEW_KEY_BYTES = 32
-ANSWER_S = 5.0  # to connect, ask and read the response
-TRIES_MAX = 2  # with the same request, which counts as one use
-ADDRESSES_MAX = 8  # of a host name
-HOST = re.compile(r"[\w.:%-]+", re.ASCII)
-RESPONSE_BYTES_MAX = 65536  # real ones have about 200
-DISK_S = 10.0  # for the snapshot
-UDP_S = 2.0  # for a ping to be acknowledged
-UDP_PAUSE_S = 0.1
+REPLY_TIMEOUT_S = 5.0  # This covers connecting to the inviter, sending the request and reading the reply.
+ATTEMPTS_MAX = 2  # Attempts repeat the same request, so together they count as one use of the invitation.
+ADDRESSES_MAX = 8  # At most this many addresses of a host name are tried.
+SHELL_SAFE_HOST = re.compile(r"[\w.:%-]+", re.ASCII)
+REPLY_BYTES_MAX = 65536  # A real reply has about 200 bytes.
+SAVE_TIMEOUT_S = 10.0  # `accept` waits this long for the snapshot to be written.
+PING_TIMEOUT_S = 2.0  # A peer has this long to acknowledge a ping.
+POLL_INTERVAL_S = 0.1
 
 log = logging.getLogger("gossipd.invitations")
 
 
-def slept_s() -> float:
-    """For how long this machine has been suspended since it booted."""
+def suspended_s() -> float:
+    """Return the total time for which this machine has been suspended since it booted."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
 
 
 class InvitationCommands:
-    """Each result is the body of the reply; `done` is called as for other commands. One `invite` or `accept` at a time:
-    they change the keyring."""
+    """Runs the RPC commands about invitations. Each result is the body of the RPC reply.
 
-    def __init__(self, engine: Engine, connect: Connect, tasks: Tasks, settings: ConfigReloader) -> None:
-        self._engine, self._connect, self._tasks, self._settings = engine, connect, tasks, settings
-        self._turn = trio.Lock()
-        engine.node.invitations.slept = slept_s
-        self._asked: tuple[bytes, Invitee] | None = None  # a secret, until this machine is let in and has joined
-        self._entrance: Address | None = None  # where it was let in: perhaps a translated address of a member
+    Only one `invite` or `accept` runs at a time, because both may change the keyring.
+    """
+
+    def __init__(
+        self, engine: Engine, connect: Connect, tasks: Tasks, settings: Settings, seeds: Seeds, snapshot: SnapshotWriter
+    ) -> None:
+        self._engine = engine
+        self._connect = connect
+        self._tasks = tasks
+        self._settings = settings
+        self._seeds = seeds
+        self._snapshot = snapshot
+        self._lock = trio.Lock()
+        # The secret and its request are kept until the join succeeds, so that a retry is not counted as another use.
+        self._pending: tuple[bytes, Invitee] | None = None
+        # This is the address that admitted this node. Behind NAT, it is not in the member list.
+        self._inviter_address: Address | None = None
 
     def invite(self, uses: int, ttl_s: int, address: str, done: Done) -> None:
-        """`address`: where others reach this machine, "" for the advertised one."""
+        """Start to create an invitation. `address` is where others reach this machine, or "" for the advertised one."""
         self._tasks.start(self._run, partial(self._invite, uses, ttl_s, address), done)
 
     def accept(self, line: str, done: Done) -> None:
+        """Start to join the cluster of an invitation. `line` is the ADDRESS/SECRET that `invite` printed."""
         self._tasks.start(self._run, partial(self._accept, line), done)
 
     def all_open(self) -> dict[str, Any]:
-        found = self._engine.node.invitations.all_open(self._engine.clock())
-        return {"Invitations": [self._describe(one) for one in found]}
+        """Return the reply that lists the open invitations."""
+        invitations = self._engine.node.invitations.all_open(self._engine.clock())
+        return {"Invitations": [self._invitation_body(invitation) for invitation in invitations]}
 
     def revoke(self, id: int) -> dict[str, Any]:
-        """0: all."""
+        """Revoke one invitation, or all of them if `id` is 0, and return the reply."""
         return {"Revoked": self._engine.node.invitations.revoke(id, self._engine.clock())}
 
-    def _describe(self, one: Invitation) -> dict[str, Any]:
-        last = one.last_use()
+    def may_have_cluster(self) -> bool:
+        """Return True if this node has or had other members, or is configured to find some by seeds or discovery.
+
+        Such a node must not create a key of its own, which would lock the others out.
+        """
+        return (
+            self._engine.node.knows_others
+            or bool(self._settings.config.discovery.cluster)
+            or bool(self._seeds.other_nodes())
+        )
+
+    def _invitation_body(self, invitation: Invitation) -> dict[str, Any]:
+        """Return the RPC record of an invitation, without its secret."""
+        last_use = invitation.last_use()
         return {
-            "Id": one.id,
-            "Uses": one.uses_max,
-            "Used": len(one.uses),
-            "Expires": self._engine.wall(one.expires),
-            "Name": last.name if last else "",
-            "Host": last.host if last else "",
+            "Id": invitation.id,
+            "Uses": invitation.uses_max,
+            "Used": len(invitation.uses),
+            "Expires": self._engine.wall(invitation.expires),
+            "Name": last_use.name if last_use else "",
+            "Host": last_use.host if last_use else "",
         }
 
     async def _run(self, work: Callable[[], Awaitable[dict[str, Any]]], done: Done) -> None:
-        result, error = None, "internal error"
+        """Run `work` under the lock, and pass its result or its error to `done`."""
+        result = None
+        error = "internal error"
         with self._engine.guard:
             try:
-                async with self._turn:
-                    result, error = await work(), ""
+                async with self._lock:
+                    result = await work()
+                    error = ""
             except CommandError as refusal:
                 error = refusal.full
         done(result, error)
 
-    async def _submit(self, command: Command) -> None:
-        """Raises CommandError if the keyring cannot be written."""
-        _, error = await run_command(self._engine, command)
-        if error:
-            raise CommandError(error)
+    async def _change_keyring(self, command: Command) -> None:
+        """Run a command that changes the keyring. Raises CommandError if the keyring cannot be written."""
+        reply = await self._engine.run_command(command)
+        if reply.error:
+            raise CommandError(reply.error)
 
-    # the machine that is in the cluster
+    # On the inviting machine
 
     async def _invite(self, uses: int, ttl_s: int, address: str) -> dict[str, Any]:
-        engine, node = self._engine, self._engine.node
-        host, port = reachable(address, node.address[1]) if address else node.address
-        # the first use of cryptography takes 50 ms, in which the daemon has to respond to probes
+        """Create an invitation, and an encryption key too if this node starts a new cluster. Raises CommandError."""
+        engine = self._engine
+        node = engine.node
+        host, port = parse_inviter_address(address, node.address[1]) if address else node.address
+        # The first use of cryptography takes 50 ms. It happens in a thread, so that probes are still answered.
         await in_thread(Invitee, bytes(SECRET_BYTES), "", "", os.urandom)
         invitation = node.invitations.make(uses, ttl_s, engine.clock())
-        makes_key = not node.keyring and node.keeps_keys and not self.may_have_cluster()
-        if makes_key:
+        creates_key = not node.keyring and node.keeps_keys and not self.may_have_cluster()
+        if creates_key:
             try:
-                await self._submit(AdoptKey(os.urandom(NEW_KEY_BYTES)))
+                await self._change_keyring(AdoptKey(os.urandom(NEW_KEY_BYTES)))
                 invitation.key = node.keyring.primary
             except CommandError:
                 node.invitations.revoke(invitation.id, engine.clock())
                 raise
         log.info("invitation made id=%d uses=%d ttl_s=%d", invitation.id, uses, ttl_s)
-        # without the usual port, IPv6 needs no brackets, which some shells take for a pattern
+        # Omitting the default port saves the brackets around an IPv6 address, which some shells treat as a pattern.
         where = host if port == DEFAULT_PORT else format_address((host, port))
         return {
-            **self._describe(invitation),
+            **self._invitation_body(invitation),
             "Line": f"{where}/{invitation.text}",
-            "NewKey": makes_key,
+            "NewKey": creates_key,
             "Encrypted": bool(node.keyring),
             "Loopback": is_loopback(host),
             "Label": bool(node.config.swim.label),
         }
 
-    def may_have_cluster(self) -> bool:
-        """Whether a key of our own might keep other nodes out: they are members, were members, are seeds, or
-        are discovered."""
-        config = self._settings.config
-        seeds = self._engine.seeds() or dict.fromkeys(config.join.seeds, "not looked up yet")
-        return (
-            self._engine.node.knows_others
-            or bool(config.discovery.cluster)
-            or any(state != "this node" for state in seeds.values())
-        )
-
-    # the new machine
+    # On the new machine
 
     async def _accept(self, line: str) -> dict[str, Any]:
-        engine, node = self._engine, self._engine.node
-        address, secret = _read(line)
-        (found,) = await resolve_all([format_address(address)], DEFAULT_PORT, engine.guard)
-        if isinstance(found, str):
-            raise CommandError(f"{address[0]}: {reason(found)}")
-        found = [one for one in found if not is_own_endpoint(engine, one)] or found  # our own node says what is wrong
-        if self.may_have_cluster():  # after a start, the members are about to be found
-            with trio.move_on_after(UDP_S):
-                while not self._others():
-                    await trio.sleep(UDP_PAUSE_S)
-        others = self._others()
-        if others and not is_own_endpoint(engine, found[0]):
-            addresses = {(unpack_ip(member.addr), member.port): member.name for member in others}
-            # by its key, a member is also known at a translated address
-            members = [one for one in found if node.keyring or one in addresses or one == self._entrance]
-            if await self._responds(members):
-                return {**self._membership(), "Already": True}
-            for one in members:  # only UDP may be blocked; after a change of keys, a stream fails, too
-                if one in addresses and (await run_command(engine, Join([one])))[0]:
-                    return {**self._membership(), "Already": True, "Peer": format_address(one), "Udp": False}
-            rest = [one for one in addresses if one not in found][:ADDRESSES_MAX]
-            if await self._responds(rest):
-                raise CommandError(
-                    f"{node.name} is a member of another cluster, with {addresses[rest[0]]}: "
-                    f"gossipctl leave first{self._brings_back()}"
-                )
-            # else this node is cut off, and does not know it yet: perhaps it missed a change of keys
-        if not others and (guest := node.invitations.guest(engine.clock())):
-            raise CommandError(f"{guest} is joining this machine: try again in a few seconds")
-        node.invitations.moving = True
+        """Join the inviter's cluster, unless this node is in it already or in another one. Raises CommandError."""
+        engine = self._engine
+        address, secret = _parse_line(line)
+        (resolved,) = await resolve_all([format_address(address)], DEFAULT_PORT, engine.guard)
+        if isinstance(resolved, LookupFailure):
+            raise CommandError(f"{address[0]}: {resolved.description}")
+        # If the line leads only to this node, it is sent there anyway, and the refusal explains the error.
+        addresses = [candidate for candidate in resolved if not is_own_endpoint(engine, candidate)] or resolved
+        if self.may_have_cluster():  # Just after a start, the members may be about to be found.
+            with trio.move_on_after(PING_TIMEOUT_S):
+                while not self._other_members():
+                    await trio.sleep(POLL_INTERVAL_S)
+        others = self._other_members()
+        if others and not is_own_endpoint(engine, addresses[0]):
+            if result := await self._check_current_cluster(addresses, others):
+                return result
+        if not others and (invitee := engine.node.invitations.guest(engine.clock())):
+            raise CommandError(f"{invitee} is joining this machine: try again in a few seconds")
+        engine.node.invitations.moving = True
         try:
-            return await self._move(found, secret, others)
+            return await self._join_inviter(addresses, secret, others)
         finally:
-            node.invitations.moving = False
+            engine.node.invitations.moving = False
 
-    async def _move(self, addresses: list[Address], secret: bytes, others: list[Member]) -> dict[str, Any]:
-        """Into the cluster of one of these addresses, which may be that of `others`."""
-        engine, node = self._engine, self._engine.node
-        to, welcome = await self._ask(addresses, secret)
-        if not others and (joined := self._others()):
-            raise CommandError(f"{joined[0].name} has joined this machine meanwhile: gossipctl leave first")
+    async def _check_current_cluster(self, addresses: list[Address], others: list[Member]) -> dict[str, Any] | None:
+        """Find out how the inviter at `addresses` relates to the cluster that this node is in.
+
+        Return the reply if the inviter is in the same cluster, and raise CommandError if it is in another one. Return
+        None if no member responds: this node is then cut off without knowing it, perhaps after a missed key rotation.
+        """
+        node = self._engine.node
+        names = {(unpack_ip(member.addr), member.port): member.name for member in others}
+        # In an encrypted cluster, an ack proves membership even if it comes from an address that NAT translates.
+        candidates = [
+            address for address in addresses if node.keyring or address in names or address == self._inviter_address
+        ]
+        if await self._any_acks_ping(candidates):
+            return {**self._membership_body(), "Already": True}
+        # If a join by TCP succeeds, only UDP is blocked. After a key rotation, TCP fails as well.
+        for address in candidates:
+            if address in names and (await self._engine.run_command(Join([address]))).result:
+                return {**self._membership_body(), "Already": True, "Peer": format_address(address), "Udp": False}
+        remaining = [address for address in names if address not in addresses][:ADDRESSES_MAX]
+        if await self._any_acks_ping(remaining):
+            raise CommandError(
+                f"{node.name} is a member of another cluster, with {names[remaining[0]]}. "
+                f"First run: gossipctl leave{self._rejoin_settings_advice()}"
+            )
+        return None
+
+    async def _join_inviter(self, addresses: list[Address], secret: bytes, others: list[Member]) -> dict[str, Any]:
+        """Fetch the cluster's keys and name from the inviter, adopt them and join. Raises CommandError.
+
+        `others` are the members that were alive when `accept` began.
+        """
+        engine = self._engine
+        node = engine.node
+        inviter, grant = await self._request_grant(addresses, secret)
+        if not others and (joined := self._other_members()):
+            raise CommandError(f"{joined[0].name} joined this machine in the meantime. First run: gossipctl leave")
         config = self._settings.config
         required = config.core.get("swim.cluster", "")
-        if required and (refusal := node.config.swim.refusal(welcome.cluster)):
-            raise CommandError(f"cannot join {format_address(to)}: {refusal}")
-        cluster = required if ("network", "cluster") in config.given else welcome.cluster
-        contacted, error = 0, ""
-        for _ in range(TRIES_MAX):  # the keys of the cluster may be changed meanwhile, without this node
-            await self._submit(AdoptCluster(welcome.keys, cluster, welcome.by, to))
-            self._entrance = to
-            contacted, error = await run_command(engine, Join([to]))
+        if required and (refusal := node.config.swim.refusal(grant.cluster)):
+            raise CommandError(f"cannot join {format_address(inviter)}: {refusal}")
+        cluster = required if ("network", "cluster") in config.given else grant.cluster
+        # A key rotation may be in progress without this node, so the keys are fetched again after the join.
+        for _ in range(ATTEMPTS_MAX):
+            await self._change_keyring(AdoptCluster(grant.keys, cluster, grant.by, inviter))
+            self._inviter_address = inviter
+            reply = await engine.run_command(Join([inviter]))
             with suppress(CommandError):
-                _, welcome = await self._ask([to], secret)
-            if welcome.keys == node.keyring.keys:
+                _, grant = await self._request_grant([inviter], secret)
+            if grant.keys == node.keyring.keys:
                 break
-        if not contacted:
-            raise CommandError(f"let in by {format_address(to)}, but cannot join: {reason(error)}; trying on")
-        self._asked = None
-        await engine.save(DISK_S)  # from here on, a power cut is a restart like any other
-        udp = await self._responds([to])
+        if reply.error:
+            cause = describe_failure(reply.failures[0].cause) if reply.failures else reply.error
+            raise CommandError(
+                f"{format_address(inviter)} accepted the invitation, but the join failed: {cause}. "
+                "Retrying in the background"
+            )
+        self._pending = None
+        await self._snapshot.save(SAVE_TIMEOUT_S)  # From here on, the membership survives a power failure.
+        udp_works = await self._any_acks_ping([inviter])
         result = {
-            **self._membership(),
-            "Peer": format_address(to),
-            "Udp": udp,
-            "UnusedKey": self._unused_key(),
+            **self._membership_body(),
+            "Peer": format_address(inviter),
+            "Udp": udp_works,
+            "UnusedKey": self._unused_key_location(),
             "Kept": node.keeps_keys and node.keeps_members,
         }
-        log.info(
-            "accepted by=%s cluster=%s keys=%d members=%d", welcome.by, cluster, len(welcome.keys), result["Members"]
-        )
+        log.info("accepted by=%s cluster=%s keys=%d members=%d", grant.by, cluster, len(grant.keys), result["Members"])
         return result
 
-    def _brings_back(self) -> str:
-        """The end of an advice to leave: what would bring this node back to its cluster."""
-        places = [
-            f"{section}.{key} out of {source}"
+    def _rejoin_settings_advice(self) -> str:
+        """Return advice to remove the settings that would undo a leave, or "" if there are none."""
+        removals = [
+            f"{section}.{key} from {source}"
             for section, key in (("join", "seeds"), ("discovery", "cluster"))
             if (source := self._settings.config.source(section, key))
         ]
-        return f", and take {' and '.join(places)}" if places else ""
+        return f", and remove {' and '.join(removals)}" if removals else ""
 
-    def _others(self) -> list[Member]:
-        """The other members that are alive."""
+    def _other_members(self) -> list[Member]:
+        """Return the members that are alive, except this node."""
         node = self._engine.node
         return [member for member in node.members() if member.status == "alive" and member.name != node.name]
 
-    def _membership(self) -> dict[str, Any]:
+    def _membership_body(self) -> dict[str, Any]:
+        """Return the reply to `accept` for the current cluster, with default values for the remaining keys."""
         node = self._engine.node
         return {
             "Already": False,
             "Cluster": node.config.swim.cluster,
-            "Members": 1 + len(self._others()),
+            "Members": 1 + len(self._other_members()),
             "Encrypted": bool(node.keyring),
             "Peer": "",
             "Udp": True,
@@ -242,72 +289,78 @@ class InvitationCommands:
             "UnusedKey": "",
         }
 
-    def _unused_key(self) -> str:
-        """Where a key is configured that the cluster does not use, "" for nowhere."""
+    def _unused_key_location(self) -> str:
+        """Return where the settings have a key that the cluster does not use, or "" if they have none."""
         config = self._settings.config
         if not config.encryption.key or config.encryption.key in self._engine.node.keyring.keys:
             return ""
         return config.where("encryption", "key")
 
-    async def _ask(self, addresses: list[Address], secret: bytes) -> tuple[Address, InvitationGrant]:
-        """Which address responded, and what it said. Raises CommandError."""
-        if self._asked is None or self._asked[0] != secret:
+    async def _request_grant(self, addresses: list[Address], secret: bytes) -> tuple[Address, InvitationGrant]:
+        """Present the secret at each address in turn. Return the first address that accepts it, with its grant.
+
+        A single address is tried again if it does not reply. Raises CommandError with the last failure.
+        """
+        if self._pending is None or self._pending[0] != secret:
             cluster = self._settings.config.core.get("swim.cluster", "")
-            self._asked = secret, await in_thread(Invitee, secret, self._engine.node.name, cluster, os.urandom)
-        newcomer, failure = self._asked[1], ""
-        for to in addresses[:ADDRESSES_MAX] if len(addresses) > 1 else addresses * TRIES_MAX:
-            where = format_address(to)
-            failure = f"{where} does not answer within {ANSWER_S:.0f} s: is TCP port {to[1]} open there?"
-            with trio.move_on_after(ANSWER_S):
+            self._pending = secret, await in_thread(Invitee, secret, self._engine.node.name, cluster, os.urandom)
+        _, invitee = self._pending
+        failure = ""
+        attempts = addresses[:ADDRESSES_MAX] if len(addresses) > 1 else addresses * ATTEMPTS_MAX
+        for address in attempts:
+            where = format_address(address)
+            failure = f"{where} did not reply within {REPLY_TIMEOUT_S:.0f} s: is its TCP port {address[1]} open?"
+            with trio.move_on_after(REPLY_TIMEOUT_S):
                 try:
-                    response = await self._exchange(to, newcomer.request)
+                    reply = await self._exchange(address, invitee.request)
                 except OSError as error:
-                    failure = f"{where}: {reason_of(error).lower()}"
+                    failure = f"{where}: {os_error_text(error).lower()}"
                     continue
                 failure = (
-                    f"{where} does not know this line: was gossipd restarted there? Type gossipctl invite there again"
+                    f"{where} does not know this invitation, perhaps because its gossipd was restarted. "
+                    "On that machine, run: gossipctl invite"
                 )
-                if response and (welcome := _welcome(newcomer, response, where)):
-                    return to, welcome
-                if response and len(addresses) == 1:
+                if reply and (grant := _read_grant(invitee, reply, where)):
+                    return address, grant
+                if reply and len(addresses) == 1:
                     break
         raise CommandError(failure)
 
     async def _exchange(self, to: Address, request: bytes) -> bytes:
-        """What the peer sends until it closes the connection. Raises OSError if there is none."""
-        response = b""
+        """Send a request by TCP and return all that the peer sends back. Raises OSError if the connection fails."""
+        reply = b""
         async with await self._connect(to) as stream:
-            try:
+            with suppress(trio.BrokenResourceError):
                 await stream.send_all(self._engine.node.label_header + request)
-                while len(response) < RESPONSE_BYTES_MAX and (data := await stream.receive_some(CHUNK_BYTES)):
-                    response += data
-            except trio.BrokenResourceError:
-                pass
-        return response
+                while len(reply) < REPLY_BYTES_MAX and (data := await stream.receive_some(CHUNK_BYTES)):
+                    reply += data
+        return reply
 
-    async def _responds(self, peers: list[Address]) -> bool:
-        """Whether one of them acknowledges a ping by UDP."""
+    async def _any_acks_ping(self, peers: list[Address]) -> bool:
+        """Return True if one of the peers acknowledges a UDP ping and can be joined, within PING_TIMEOUT_S."""
+        if not peers:
+            return False
         ping = Join(peers, replay=True, intent=False, ping=True)
-        with trio.move_on_after(UDP_S * bool(peers)):
-            while not (await run_command(self._engine, ping))[0]:
-                await trio.sleep(UDP_PAUSE_S)
+        with trio.move_on_after(PING_TIMEOUT_S):
+            while not (await self._engine.run_command(ping)).result:
+                await trio.sleep(POLL_INTERVAL_S)
             return True
         return False
 
 
-def reachable(text: str, default_port: int) -> Address:
-    """An address for a line that people paste into a shell. Raises CommandError."""
+def parse_inviter_address(text: str, default_port: int) -> Address:
+    """Parse the address for an invitation, which must be safe to paste into a shell. Raises CommandError."""
     try:
         host, port = parse_address(text, default_port)
     except ValueError as error:
         raise CommandError(str(error)) from None
-    if not HOST.fullmatch(host) or host in WILDCARDS or not port:
-        raise CommandError(f"{text!r} is no address at which other machines reach this one")
+    if not SHELL_SAFE_HOST.fullmatch(host) or host in WILDCARDS or not port:
+        raise CommandError(f"{text!r} is not an address at which other machines can reach this one")
     return host, port
 
 
-def _read(line: str) -> tuple[Address, bytes]:
-    """Address and secret. Raises CommandError."""
+def _parse_line(line: str) -> tuple[Address, bytes]:
+    """Return the address and the secret of an invitation. Raises CommandError."""
     where, slash, text = line.strip().rpartition("/")
     try:
         address = parse_address(where, DEFAULT_PORT) if slash and "/" not in where else None
@@ -321,12 +374,12 @@ def _read(line: str) -> tuple[Address, bytes]:
         raise CommandError(str(error)) from None
 
 
-def _welcome(newcomer: Invitee, response: bytes, where: str) -> InvitationGrant | None:
-    """None if the peer does not have the secret. Raises CommandError with its reason to refuse."""
+def _read_grant(invitee: Invitee, reply: bytes, where: str) -> InvitationGrant | None:
+    """Decrypt the inviter's reply. Return None if it does not know the secret; raise CommandError if it refuses."""
     try:
-        welcome = newcomer.read(response)
+        grant = invitee.read(reply)
     except WireError:
         return None
-    if isinstance(welcome, str):
-        raise CommandError(f"{where} says: {welcome}")
-    return welcome
+    if isinstance(grant, str):
+        raise CommandError(f"{where} refused: {grant}")
+    return grant

@@ -1,25 +1,25 @@
-"""How the daemon ends, and its exit code."""
+"""The stages in which the daemon ends, and its exit status."""
 
 from __future__ import annotations
 
 import trio
 
-EXIT_ENDED = 0  # somebody ended it: a signal, `gossipctl leave`
-EXIT_GAVE_UP = 1  # no seed responded within `join.retry_max`
-EXIT_NAME_LOST = 3  # the cluster gave our name to another node
+EXIT_ENDED = 0  # The daemon was asked to end, by a signal or by `gossipctl leave`.
+EXIT_GAVE_UP = 1  # No seed responded within `join.retry_max` attempts.
+EXIT_NAME_LOST = 3  # The cluster voted that another node owns this node's name.
 
 
 class Lifecycle:
-    """Running, then perhaps leaving, then stopping. `app.serve` waits for these events and stops the subsystems."""
+    """The daemon runs, then optionally leaves the cluster, then stops. `app.serve` waits for each of these steps."""
 
     def __init__(self) -> None:
-        self.end_requested = trio.Event()  # a leave or a stop
-        self.may_stop = trio.Event()  # the leave is complete, or none is wanted
-        self.has_left = False  # a leave was completed before the end
+        self.end_requested = trio.Event()  # This is set when a leave or a stop begins.
+        self.may_stop = trio.Event()  # This is set when the leave is complete, or if there is none.
+        self.has_left = False  # This is True if a leave succeeded before the daemon stopped.
         self.exit_code = EXIT_ENDED
 
     def stop(self, exit_code: int = EXIT_ENDED) -> None:
-        """Stop at once, without leaving the cluster. The exit code is that of the first cause."""
+        """Stop immediately, without leaving the cluster. If the daemon is ending already, its exit status stays."""
         if not self.end_requested.is_set():
             self.exit_code = exit_code
         self.end_requested.set()

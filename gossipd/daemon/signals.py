@@ -1,4 +1,4 @@
-"""Signals: SIGINT leaves the cluster, SIGTERM stops, SIGHUP reloads the settings."""
+"""Signal handling: by default SIGINT leaves the cluster, SIGTERM stops the daemon and SIGHUP reloads the settings."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 
 from gossipd.config.schema import LeaveSection
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.settings import ConfigReloader
-from gossipd.daemon.tasks import open_tasks
+from gossipd.daemon.reload import Reloader
+from gossipd.daemon.settings import Settings
 from gossipd.errors import CommandError
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -17,19 +17,20 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 log = logging.getLogger("gossipd.signals")
 
 
-async def run_signals(engine: Engine, signals: AsyncIterator[int], settings: ConfigReloader) -> None:
-    """INT leaves, TERM stops, unless configured otherwise, HUP reloads; a second signal stops at once."""
-    async with open_tasks(engine.guard) as tasks:
-        async for number in signals:
-            if number == signal.SIGHUP:
-                if not engine.life.end_requested.is_set():
-                    tasks.start(settings.serve)
-            else:
-                on_signal(engine, signal.Signals(number), settings.config.leave)
+async def run_signals(engine: Engine, signals: AsyncIterator[int], settings: Settings, reloader: Reloader) -> None:
+    """Handle signals until cancelled. SIGHUP is ignored once the daemon is shutting down."""
+    async for number in signals:
+        if number != signal.SIGHUP:
+            on_signal(engine, signal.Signals(number), settings.config.leave)
+        elif not engine.life.end_requested.is_set():
+            reloader.start_reload()
 
 
 def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, returns: bool = True) -> None:
-    """`returns`: after a leave, too, the next start brings the node back to its cluster."""
+    """Leave the cluster or stop, as `leave` configures for SIGINT or SIGTERM. A second signal stops immediately.
+
+    If `returns` is True, a node that leaves rejoins its cluster at the next start.
+    """
     life = engine.life
     if life.end_requested.is_set():
         log.warning("%s during shutdown: stopping at once", number.name)
@@ -38,16 +39,20 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
         log.info("%s: leaving the cluster%s", number.name, " until the next start" if returns else "")
         leave_and_log(engine, returns)
     else:
-        log.info("%s: stopping without leaving; other members see this node fail unless it is soon back", number.name)
+        log.info(
+            "%s: stopping without leaving; other members will mark this node failed unless it returns soon", number.name
+        )
         engine.stop()
 
 
 def signal_means_leave(number: int, leave: LeaveSection) -> bool:
-    """Whether SIGINT or SIGTERM makes the node leave before it stops."""
+    """Return True if this signal, SIGINT or SIGTERM, makes the node leave the cluster before it stops."""
     return leave.on_interrupt if number == signal.SIGINT else leave.on_terminate
 
 
 def leave_and_log(engine: Engine, returns: bool) -> None:
+    """Start a graceful leave and log its error, if any. If the leave cannot start, stop the daemon."""
+
     def done(result: object, error: str) -> None:
         if error:
             log.error("leaving failed error=%r", error)

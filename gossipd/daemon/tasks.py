@@ -15,7 +15,7 @@ import trio
 
 from gossipd.core.guard import Guard
 
-RESTART_PAUSE_S = 1.0  # before a loop that has raised an exception runs again
+RESTART_PAUSE_S = 1.0  # A loop that has raised an exception is restarted after this pause.
 
 P = ParamSpec("P")
 
@@ -24,14 +24,15 @@ class Tasks:
     """A nursery whose tasks report unexpected exceptions to `guard` instead of raising them."""
 
     def __init__(self, nursery: trio.Nursery, guard: Guard) -> None:
-        self._nursery, self._guard = nursery, guard
+        self._nursery = nursery
+        self._guard = guard
 
     @property
     def cancel_scope(self) -> trio.CancelScope:
         return self._nursery.cancel_scope
 
     def __len__(self) -> int:
-        """The number of tasks that have not ended."""
+        """Return the number of tasks that have not ended."""
         return len(self._nursery.child_tasks)
 
     def start(self, work: Callable[P, Awaitable[object]], *arguments: P.args, **options: P.kwargs) -> None:
@@ -43,16 +44,17 @@ class Tasks:
         self._nursery.start_soon(self._repeat, partial(loop, *arguments, **options), name=loop)
 
     async def _repeat(self, loop: Callable[[], Awaitable[object]]) -> None:
+        """Run `loop` until it returns normally, with a pause after each exception."""
         while not await self._run(loop):
             await trio.sleep(RESTART_PAUSE_S)
 
     async def _run(self, work: Callable[[], Awaitable[object]]) -> bool:
-        """Return whether the work ended without an exception."""
+        """Run `work` and report its exceptions to the guard. Return True if there were none."""
         succeeded = False
         try:
             await work()
             succeeded = True
-        except* Exception as group:  # a nursery inside the task may raise it together with a cancellation
+        except* Exception as group:  # A nursery inside the task may raise it together with a cancellation.
             for error in _leaves(group):
                 self._guard.report(error)
         return succeeded
@@ -66,7 +68,7 @@ async def open_tasks(guard: Guard) -> AsyncIterator[Tasks]:
 
 
 def _leaves(error: Exception) -> Iterator[Exception]:
-    """The exceptions in a group, which know where they were raised."""
+    """Yield the individual exceptions in a nested group. Unlike the group, they record where they were raised."""
     if isinstance(error, ExceptionGroup):
         for inner in error.exceptions:
             yield from _leaves(inner)

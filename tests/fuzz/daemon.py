@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from gossipd.client.msgpack import pack
-from gossipd.config.schema import Config
 from gossipd.core.addresses import Address
 from gossipd.core.commands import Join
 from gossipd.core.effects import OpenExchange
 from gossipd.core.events import Event
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot import RestoredState
@@ -20,16 +22,14 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.handlers.environment import standard_input, variables
-from gossipd.daemon.invitations import InvitationCommands
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
 from gossipd.daemon.log.output import LogRing
-from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import Session
-from gossipd.daemon.settings import ConfigReloader
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
+from tests.support.subsystems import a_backend
 
 NAME = "t"
 OWN: Address = ("10.0.0.1", 7946)
@@ -50,13 +50,6 @@ class Defects(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and record.exc_info[1]:
             self.found.append(record.exc_info[1])
-
-
-class NoTasks:
-    """In the place of `Tasks`: what would be begun here waits for the network."""
-
-    def start(self, *task: Any) -> None:
-        pass
 
 
 def request(command: str, seq: int, body: Any = None) -> bytes:
@@ -90,21 +83,17 @@ class Daemon:
     def _connect(self) -> None:
         engine = self.engine
         for purpose in ("ping", "sync"):
-            engine.dialers[purpose] = self._dial
-        engine.listeners.append(log_member_event)
-        engine.listeners.append(self._handle)
+            engine._dialers[purpose] = self._dial
+        engine.add_listener(log_member_event)
+        engine.add_listener(self._handle)
         self.client = self.session()
         self.client.receive(
             HANDSHAKE + request("stream", 1, {"Type": "*"}) + request("monitor", 2, {"LogLevel": "DEBUG"}), self.now
         )
-        engine.listeners.append(lambda event: self.client.on_event(event, self.now))
+        engine.add_listener(lambda event: self.client.on_event(event, self.now))
 
     def backend(self) -> Backend:
-        backend = Backend(self.engine, self._join)
-        settings = ConfigReloader(Config())
-        backend.invitations = InvitationCommands(self.engine, connect_tcp, NoTasks(), settings)  # type: ignore[arg-type]
-        backend.reload, backend.settings = lambda done: done(None, "not here"), settings.report
-        return backend
+        return replace(a_backend(self.engine), joiner=SimpleNamespace(join=self._join))
 
     def session(self, auth_key: str = "") -> Session:
         return Session(
@@ -135,7 +124,7 @@ class Daemon:
             if machine.next_deadline() <= self.now:
                 self.engine.resume(machine.advance)
         while self._open:
-            self.engine.exchange_done(self._open.pop().id, None, FAILURES[fate % len(FAILURES)])
+            self.engine.exchange_done(self._open.pop().id, None, ExchangeFailure.parse(FAILURES[fate % len(FAILURES)]))
         while self.client.take_output():
             pass
 
@@ -144,7 +133,7 @@ class Daemon:
         with suppress(CommandError):
             self.engine.submit(Join([PEERS[0]]), lambda result, error: None)
         if self._open:
-            self.engine.exchange_done(self._open.pop().id, message, "")
+            self.engine.exchange_done(self._open.pop().id, message, None)
 
     def check(self) -> None:
         """Raises what was caught and logged."""

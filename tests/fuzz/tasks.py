@@ -26,6 +26,7 @@ from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request
+from tests.support.subsystems import AlwaysReady
 
 STEPS = 6
 TIMEOUTS_NS = (0, 1, 1000, 100_000, 10**9, 3600 * 10**9, 2**63 - 1, -1, -(2**63))
@@ -91,12 +92,14 @@ class Life:
             client.setblocking(False)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(engine.run_timers, engine.node.serf)
-                dispatcher = await nursery.start(run_handlers, engine, NoScripts(self._rng))
+                dispatcher = await nursery.start(
+                    run_handlers, engine, NoScripts(self._rng), AlwaysReady(), trio.lowlevel.checkpoint
+                )
                 dispatcher.begin(self._handlers())
                 rpc = await nursery.start(run_rpc, daemon.backend(), [listener], daemon.ring)
                 client.send(HANDSHAKE)
                 for number in range(1, STEPS + 1):
-                    self._step(number, handlers, client)
+                    self._step(number, dispatcher, client)
                     trio.lowlevel.current_clock().jump(self._rng.choice(BUSY_S))
                     await trio.sleep(self._rng.choice(PAUSES_S))
                 await dispatcher.close()
@@ -112,7 +115,7 @@ class Life:
             for _ in range(rng.choice((1, 2, 2, 4)))
         ]
 
-    def _step(self, number: int, handlers: Dispatcher, client: socket.socket) -> None:
+    def _step(self, number: int, dispatcher: Dispatcher, client: socket.socket) -> None:
         rng, engine = self._rng, self._daemon.engine
         name, payload, timeout_ns = rng.choice(NAMES), b"p" * rng.choice(SIZES), rng.choice(TIMEOUTS_NS)
         match rng.randrange(5):

@@ -100,9 +100,9 @@ class Bench:
         """Start a push/pull that is answered with `state` at once. Returns what `done` was told."""
         results: list[str] = []
         self.membership.push_pulls.start(
-            STRANGER, state.join, lambda failure, now, out: results.append(failure), now, self.out
+            STRANGER, state.join, lambda failure, now, out: results.append(str(failure or "")), now, self.out
         )
-        self.membership.exchanges.finished(self.exchanges("sync")[-1].id, state, "", now, self.out)
+        self.membership.exchanges.finished(self.exchanges("sync")[-1].id, state, None, now, self.out)
         return results
 
     def forget_news(self) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Hashable, Mapping
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import WARNING, Effect, Notice, Reply
+from gossipd.core.failures import JoinFailure, serf_error_list
 from gossipd.core.serf.change_queue import ChangeQueue, Save
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
@@ -19,17 +20,6 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError
-
-
-def list_of_errors(errors: list[str]) -> str:
-    """Several errors as one text, as Serf writes them."""
-    count = f"{len(errors)} error occurred:" if len(errors) == 1 else f"{len(errors)} errors occurred:"
-    return count + "".join(f"\n\t* {error}" for error in errors) + "\n\n"
-
-
-def lines_of_errors(text: str) -> list[str]:
-    """The errors that `list_of_errors` joined, or the one that `text` is."""
-    return text.strip().split("\n\t* ")[1:] or [text]
 
 
 def still_alive(name: str) -> str:
@@ -79,8 +69,11 @@ class LocalNode:
     # join
 
     def join(self, command: Join, id: int, now: float, out: list[Effect]) -> None:
-        def done(reached: int, failures: list[str], now: float, out: list[Effect]) -> None:
-            out.append(Reply(id, reached) if reached else Reply(id, 0, list_of_errors(failures)))
+        def done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
+            if reached:
+                out.append(Reply(id, reached))
+            else:
+                out.append(Reply(id, 0, serf_error_list([failure.serf_text for failure in failures]), failures))
 
         self.connect(command, done, now, out)
 
@@ -89,7 +82,7 @@ class LocalNode:
         if self._roster.leaving:
             raise CommandError("Serf can't Join after Leave or Shutdown", "this node is leaving or has left")
 
-        def done(reached: int, failures: list[str], now: float, out: list[Effect]) -> None:
+        def done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
             if not command.replay:
                 self.ignoring_old -= 1
                 if not self.ignoring_old:
@@ -97,7 +90,7 @@ class LocalNode:
             if reached and command.intent and not self._roster.leaving:
                 self._roster.announce_alive(now, JOIN_DELAY_S)
             if reached and failures:
-                shown = "; ".join(failures[:FAILURES_SHOWN])
+                shown = "; ".join(failure.serf_text for failure in failures[:FAILURES_SHOWN])
                 out.append(Notice(WARNING, f"joined, but some addresses failed count={len(failures)} error={shown!r}"))
             then(reached, failures, now, out)
 
@@ -215,7 +208,7 @@ class LocalNode:
             return
 
         def over(sent: bool, now: float, out: list[Effect]) -> None:
-            out.append(Reply(id, error="" if sent else TAGS_NOT_SENT))
+            out.append(Reply(id, error="" if sent else TAGS_NOT_SENT, applied=True))
 
         self._memberlist.update_meta(self._wait(over, now), now, out)
 

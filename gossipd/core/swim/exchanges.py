@@ -6,10 +6,11 @@ from collections.abc import Callable
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect, OpenExchange
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.wire.messages import Message
 
-ExchangeDone = Callable[[Message | None, str, float, list[Effect]], None]
-"""(the peer's message or None, what failed or "", now, out)"""
+ExchangeDone = Callable[[Message | None, ExchangeFailure | None, float, list[Effect]], None]
+"""(the peer's message or None, the failure or None, now, out)"""
 
 
 class Exchanges:
@@ -24,7 +25,9 @@ class Exchanges:
         self._waiting[self._last] = done
         out.append(OpenExchange(self._last, to, request, deadline, purpose))
 
-    def finished(self, id: int, message: Message | None, failure: str, now: float, out: list[Effect]) -> None:
+    def finished(
+        self, id: int, message: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]
+    ) -> None:
         """Once for each; an unknown id is ignored."""
         done = self._waiting.pop(id, None)
         if done is not None:

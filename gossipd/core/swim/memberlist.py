@@ -8,6 +8,7 @@ from random import Random
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect
+from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.swim.broadcasts import BroadcastQueue, Done
 from gossipd.core.swim.claim_checks import ClaimChecks
 from gossipd.core.swim.config import SwimConfig
@@ -110,7 +111,7 @@ class Memberlist:
     def join(self, addresses: list[Address], done: JoinDone, now: float, out: list[Effect]) -> None:
         """Push/pull with all of these addresses."""
 
-        def joined(contacted: int, failures: list[str], now: float, out: list[Effect]) -> None:
+        def joined(contacted: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
             if contacted:
                 self.gossiper.joined(now)
             done(contacted, failures, now, out)
@@ -133,7 +134,7 @@ class Memberlist:
             if not waiting and acked:
                 self.join(acked[:JOINS_AFTER_PINGS], done, now, out)
             elif not waiting:
-                done(0, [f"Failed to join {host}: no response" for host, _ in addresses], now, out)
+                done(0, [JoinFailure(address, ExchangeFailure(FailureKind.NO_ACK)) for address in addresses], now, out)
 
         if not addresses:
             done(0, [], now, out)

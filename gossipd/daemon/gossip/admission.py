@@ -1,29 +1,31 @@
-"""Limits for incoming TCP streams: an attacker who opens many must not keep members out."""
+"""Limits incoming TCP streams, so that an attacker who opens many of them cannot lock members out."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Set
 from dataclasses import dataclass
 
-STREAMS_MAX = 128  # at once; memberlist serves 127 push/pulls
-STREAMS_PER_SOURCE_MAX = 64  # of one host: half, as a whole test cluster may live behind one address
-STREAM_BYTES_MAX = 48 << 20  # of memory for all streams together; a push/pull of 65,000 members takes 35 MB
+STREAMS_MAX = 128  # This many streams may be open at once. memberlist serves 127 push/pulls.
+STREAMS_PER_SOURCE_MAX = 64  # One host may use half of them, because a whole test cluster may share one address.
+STREAM_BYTES_MAX = 48 << 20  # All streams together may hold this much memory. A push/pull of 65,000 members has 35 MB.
 
 
 @dataclass(slots=True, eq=False)
 class IncomingStream:
+    """One accepted TCP connection and the resources that it uses."""
+
     host: str
-    arrived: float  # seconds, monotonic
-    dismiss: Callable[[], None]  # close it without a reply
-    moved: int = 0  # bytes of request and reply
-    held: int = 0  # bytes of memory
+    arrived: float  # This is a monotonic time.
+    dismiss: Callable[[], None]  # This closes the stream without a reply.
+    transferred_bytes: int = 0
+    held_bytes: int = 0  # This is the memory that the request or the reply occupies.
 
 
 class IncomingStreams:
-    """All incoming streams, oldest first.
+    """The open incoming streams, oldest first.
 
-    At a limit the slowest stream is closed: honest peers send their request as soon as they are connected. Streams from
-    members' hosts are closed only for other members, never for strangers.
+    When a limit is reached, the slowest stream is closed, because honest peers send their request as soon as they
+    connect. A stream from a member's host is closed only to make room for another member.
     """
 
     def __init__(self, member_hosts: Callable[[], Set[str]]) -> None:
@@ -37,8 +39,10 @@ class IncomingStreams:
         return incoming in self._streams
 
     def admit(self, incoming: IncomingStream) -> bool:
-        """Accept `incoming`, and close another stream for it if necessary. False if none may be closed."""
-        same_host = [one for one in self._streams if one.host == incoming.host]
+        """Add a stream, and close another one to make room if necessary. Return False if no stream may be closed for
+        it.
+        """
+        same_host = [other for other in self._streams if other.host == incoming.host]
         if len(same_host) >= STREAMS_PER_SOURCE_MAX:
             self._dismiss(_slowest(same_host, incoming.arrived))
         elif len(self._streams) >= STREAMS_MAX:
@@ -50,28 +54,34 @@ class IncomingStreams:
         return True
 
     def _replaceable_by(self, host: str) -> list[IncomingStream]:
-        """Streams that may be closed for one from `host`: strangers' if there are any, else members' for a member."""
-        members = self._member_hosts()
-        strangers = [incoming for incoming in self._streams if incoming.host not in members]
-        return strangers or (list(self._streams) if host in members else [])
+        """Return the streams that may be closed for one from `host`.
 
-    def progress(self, incoming: IncomingStream, moved: int, held: int) -> None:
-        """`moved` more bytes were received or will be sent, and `incoming` now takes `held` bytes of memory. Above the
-        limit for all streams the largest are closed."""
-        incoming.moved += moved
-        incoming.held = held
-        while sum(one.held for one in self._streams) > STREAM_BYTES_MAX:
-            self._dismiss(max(self._replaceable_by(incoming.host), key=lambda one: one.held))
+        These are the streams of non-members if there are any. Otherwise a member may replace any stream.
+        """
+        members = self._member_hosts()
+        non_members = [incoming for incoming in self._streams if incoming.host not in members]
+        return non_members or (list(self._streams) if host in members else [])
+
+    def progress(self, incoming: IncomingStream, transferred_bytes: int, held_bytes: int) -> None:
+        """Record that a stream has transferred more bytes and now occupies `held_bytes` of memory.
+
+        While all streams together exceed STREAM_BYTES_MAX, the largest replaceable one is closed.
+        """
+        incoming.transferred_bytes += transferred_bytes
+        incoming.held_bytes = held_bytes
+        while sum(stream.held_bytes for stream in self._streams) > STREAM_BYTES_MAX:
+            self._dismiss(max(self._replaceable_by(incoming.host), key=lambda stream: stream.held_bytes))
 
     def _dismiss(self, incoming: IncomingStream) -> None:
+        """Close a stream without a reply and stop tracking it."""
         incoming.dismiss()
         self.remove(incoming)
 
     def remove(self, incoming: IncomingStream) -> None:
-        """The stream has ended; it may have been dismissed before."""
+        """Stop tracking a stream that has ended. It may have been dismissed already."""
         self._streams.pop(incoming, None)
 
 
 def _slowest(streams: list[IncomingStream], now: float) -> IncomingStream:
-    """The one with least progress for its age; of equal ones the oldest."""
-    return max(streams, key=lambda one: (now - one.arrived) / (1 + one.moved))
+    """Return the stream that has transferred the fewest bytes for its age. The oldest one wins a tie."""
+    return max(streams, key=lambda stream: (now - stream.arrived) / (1 + stream.transferred_bytes))

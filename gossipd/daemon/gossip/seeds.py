@@ -1,245 +1,239 @@
-"""Configured seeds: names, files and commands become addresses for the search in the core, again and again."""
+"""Keeps this node joined to its configured seeds.
+
+One task for each seed resolves it periodically and offers the addresses to the core (core/serf/rejoin.py), which joins
+those at which no member is alive. The pause between look-ups, and its back-off, is set here. The pause between attempts
+to join a known address is set in the core.
+"""
 
 from __future__ import annotations
 
 import logging
-import os
-import re
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import partial
 from random import Random
 
 import trio
 
 from gossipd.config.schema import JoinSection
-from gossipd.config.source import TEXT_BYTES_MAX, read_text
-from gossipd.config.value_types import seeds_in, split_seed
+from gossipd.config.value_types import split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.serf.local_node import FAILURES_SHOWN
 from gossipd.core.serf.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, AddressSource
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.join import is_own_endpoint, resolve_all
-from gossipd.daemon.handlers.environment import inherited
-from gossipd.daemon.handlers.process import Child
+from gossipd.daemon.gossip.join import is_own_endpoint
+from gossipd.daemon.gossip.seed_sources import expand_seed
 from gossipd.daemon.lifecycle import EXIT_GAVE_UP
-from gossipd.daemon.log.notices import hint
+from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
-from gossipd.daemon.system.threads import in_thread
+from gossipd.daemon.net.resolver import LookupFailure, resolve_all
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import GossipdError
 
-LOOK_TIMEOUT_S = 10.0  # for a DNS server or a command
-ENTRIES_MAX = 1024  # of a file, a command, or DNS service records, that are looked up at a time
-WARNING_INTERVAL_S = 600.0  # for seeds with the same error
-REASON_MAX = 200  # characters of what a peer may have sent
-
-NO_RESPONSE = "no response"
-STDERR = 2
-CREDENTIALS = b"CREDENTIALS_DIRECTORY"
-_SERFS_WORDS = re.compile(r"^Failed to (join|resolve) .*?: (dial tcp .*?: |lookup .*?: )?(connect: )?")
+WARNING_INTERVAL_S = 600.0  # Seeds that fail with the same error are logged once in this time.
 
 log = logging.getLogger("gossipd.gossiper")
 
 
+class SeedState(Enum):
+    """How far this node has got with one seed."""
+
+    JOINING = auto()
+    """The first look-up or the first attempt to join has not finished."""
+    MEMBER = auto()
+    """A member is alive at the seed's address, or at all addresses of a seed that lists several nodes."""
+    THIS_NODE = auto()
+    """The seed stands only for this node."""
+    FAILING = auto()
+    """The last look-up or the last attempt to join failed."""
+
+
 @dataclass(slots=True, eq=False)
 class Seed:
+    """One entry of `join.seeds` and the result of its last look-up."""
+
     text: str
     source: AddressSource
-    problems: dict[str, str] = field(default_factory=dict)  # of the last look-up, by name
-    next_look: float = 0.0  # 0: there was none yet
+    lookup_errors: dict[str, str] = field(default_factory=dict)  # The keys are the names that were not resolved.
+    next_lookup: float = 0.0  # This monotonic time is 0 until the first look-up has finished.
 
     @property
     def is_host(self) -> bool:
-        """One node, perhaps with several addresses. Else each address is a node."""
-        return not split_seed(self.text)[0]
+        """True if the seed is one node, which may have several addresses. Otherwise each address is another node."""
+        kind, _ = split_seed(self.text)
+        return not kind
 
 
 class Seeds:
+    """All configured seeds. `run` keeps joining them, and the other methods report their state."""
+
     def __init__(self, engine: Engine, join: JoinSection, default_port: int) -> None:
-        self._engine, self._search, self._default_port = engine, engine.node.search, default_port
-        self._rng, self._tasks = Random(), trio.CancelScope()
+        self._engine = engine
+        self._rejoiner = engine.node.search
+        self._default_port = default_port
+        self._rng = Random()
+        self._scope = trio.CancelScope()  # It contains the tasks for the current settings.
         self._warnings = Throttle(WARNING_INTERVAL_S)
         self._seeds: dict[str, Seed] = {}
         self.replace(join)
-        engine.seeds, engine.failing_seeds = self.report, self.failing
 
     def replace(self, join: JoinSection) -> None:
-        """Use these settings from now on. What is known about seeds that stay remains."""
-        before, self._seeds, self._join = self._seeds, {}, join
+        """Use these settings from now on. Seeds that remain in the list keep their state."""
+        previous = self._seeds
+        self._seeds = {}
+        self._join = join
         for text in dict.fromkeys(join.seeds):
-            self._seeds[text] = before.pop(text) if text in before else Seed(text, AddressSource(f"joined seed={text}"))
-            self._seeds[text].source.pause_max_s = join.retry_interval_s
-        for seed in before.values():
-            self._engine.resume(partial(self._search.offer, seed.source, ()))
-        self._search.replay = join.replay
-        self._tasks.cancel()
+            seed = previous.pop(text, None) or Seed(text, AddressSource(f"joined seed={text}"))
+            seed.source.pause_max_s = join.retry_interval_s
+            self._seeds[text] = seed
+        for removed in previous.values():
+            self._engine.resume(partial(self._rejoiner.offer, removed.source, ()))
+        self._rejoiner.replay = join.replay
+        self._scope.cancel()
 
     async def run(self) -> None:
-        """Until the daemon ends or leaves."""
+        """Keep joining the seeds until the daemon stops or leaves. The tasks restart after each `replace`."""
         while not self._engine.life.end_requested.is_set():
             async with open_tasks(self._engine.guard) as tasks:
-                self._tasks = tasks.cancel_scope
+                self._scope = tasks.cancel_scope
                 for seed in self._seeds.values():
-                    tasks.start_loop(self._keep, seed)
+                    tasks.start_loop(self._poll, seed)
                 if self._join.retry_max:
-                    tasks.start(self._give_up)
+                    tasks.start(self._stop_if_none_reached)
                 await self._engine.life.end_requested.wait()
                 tasks.cancel_scope.cancel()
 
     def report(self) -> dict[str, str]:
-        """The state of each seed."""
+        """Return a description of each seed's state, by seed."""
         return {text: self._describe(seed) for text, seed in self._seeds.items()}
 
+    def other_nodes(self) -> list[str]:
+        """Return "SEED (state)" for each seed that is not known to be this node itself."""
+        return [
+            f"{text} ({self._describe(seed)})"
+            for text, seed in self._seeds.items()
+            if self._state(seed) is not SeedState.THIS_NODE
+        ]
+
     def failing(self) -> list[str]:
-        return [f"{text} ({problem})" for text, seed in self._seeds.items() if (problem := self._problem(seed))]
+        """Return "SEED (error)" for each seed that cannot be resolved or joined."""
+        return [f"{text} ({error})" for text, seed in self._seeds.items() if (error := self._error(seed))]
+
+    def _state(self, seed: Seed) -> SeedState:
+        if self._is_member(seed):
+            return SeedState.MEMBER
+        if self._error(seed):
+            return SeedState.FAILING
+        if seed.source.addresses or not seed.next_lookup:
+            return SeedState.JOINING
+        return SeedState.THIS_NODE
 
     def _describe(self, seed: Seed) -> str:
-        if self._is_member(seed):
-            return "member" if seed.is_host else f"{len(seed.source.addresses)} members"
-        problem = self._problem(seed)
-        if not problem:
-            return "joining" if seed.source.addresses or not seed.next_look else "this node"
-        wait_s = min(seed.next_look, self._search.next_attempt(seed.source)) - self._engine.clock()
-        return f"{problem}, next attempt {f'in {wait_s:.0f}s' if wait_s >= 1 else 'now'}"
+        """Return the seed's state as `gossipctl info` shows it."""
+        match self._state(seed):
+            case SeedState.MEMBER:
+                return "member" if seed.is_host else f"{len(seed.source.addresses)} members"
+            case SeedState.JOINING:
+                return "joining"
+            case SeedState.THIS_NODE:
+                return "this node"
+            case SeedState.FAILING:
+                wait_s = min(seed.next_lookup, self._rejoiner.next_attempt(seed.source)) - self._engine.clock()
+                when = f"in {wait_s:.0f}s" if wait_s >= 1 else "now"
+                return f"{self._error(seed)}, next attempt {when}"
 
     def _is_member(self, seed: Seed) -> bool:
-        count, empty = len(seed.source.addresses), len(self._search.empty(seed.source))
-        return empty < count if seed.is_host else not empty and count > 0
+        """Return True if a member is alive at one address of a host, or at every address of another kind of seed."""
+        total = len(seed.source.addresses)
+        missing = len(self._rejoiner.empty(seed.source))
+        if seed.is_host:
+            return missing < total
+        return missing == 0 and total > 0
 
-    def _problem(self, seed: Seed) -> str:
-        """Why it is no member, or ""."""
+    def _error(self, seed: Seed) -> str:
+        """Return why the seed could not be resolved or joined, or "" if nothing has failed."""
         if self._is_member(seed):
             return ""
-        failed = {
-            address: problem
-            for address in self._search.empty(seed.source)
-            if (problem := seed.source.addresses[address].problem)
-        }
-        problems = seed.problems | {format_address(address): reason(problem) for address, problem in failed.items()}
-        if not problems:
+        errors = dict(seed.lookup_errors)
+        for address in self._rejoiner.empty(seed.source):
+            if failure := seed.source.addresses[address].last_failure:
+                errors[format_address(address)] = describe_failure(failure.cause)
+        if not errors:
             return ""
-        where, why = next(iter(problems.items()))
-        return why if seed.is_host else f"{where}: {why}" + (f", and {len(problems) - 1} more" * (len(problems) > 1))
+        name, error = next(iter(errors.items()))
+        if seed.is_host:
+            return error
+        if len(errors) == 1:
+            return f"{name}: {error}"
+        return f"{name}: {error}, and {len(errors) - 1} more"
 
-    async def _keep(self, seed: Seed) -> None:
-        """Look up its addresses again and again. The core joins those where no member is alive."""
+    async def _poll(self, seed: Seed) -> None:
+        """Resolve a seed periodically and offer its addresses to the core. Warn if it keeps failing."""
         await self._engine.has_address.wait()
-        pause_s, failures = FIRST_PAUSE_S, 0
+        backoff_s = FIRST_PAUSE_S
+        failures = 0
         while True:
-            if not (seed.is_host and self._is_member(seed)):  # other kinds of seeds may have new addresses
+            # A list of nodes may grow, so only a single host that is a member needs no look-up.
+            if not (seed.is_host and self._is_member(seed)):
                 with self._engine.guard:
-                    found = await self._look_up(seed) or [*seed.source.addresses]  # those may still be right
-                    self._engine.resume(partial(self._search.offer, seed.source, found))
+                    # If the look-up fails, the previous addresses may still be right.
+                    addresses = await self._resolve(seed) or [*seed.source.addresses]
+                    self._engine.resume(partial(self._rejoiner.offer, seed.source, addresses))
             longest_s = self._join.retry_interval_s
             if not self._engine.node.live_addresses():
                 longest_s = min(longest_s, ALONE_PAUSE_S)
-            problem = self._problem(seed)
-            failures = failures + 1 if problem else 0
-            settled = self._is_member(seed) or not (problem or seed.source.addresses)  # this node, then
-            pause_s = FIRST_PAUSE_S if settled else min(2 * pause_s, longest_s)
-            nap_s = (longest_s if settled else pause_s) * self._rng.uniform(0.8, 1.2)
-            seed.next_look = self._engine.clock() + nap_s
-            if failures >= QUIET_ATTEMPTS and (held := self._warnings.admit(problem, self._engine.clock())) is not None:
-                log.warning(
-                    "seed not reached, trying again seed=%s error=%r in_s=%.1f%s",
-                    seed.text,
-                    problem,
-                    nap_s,
-                    suppressed_suffix(held),
-                )
-            await trio.sleep(nap_s)
+            error = self._error(seed)
+            failures = failures + 1 if error else 0
+            is_this_node = not error and not seed.source.addresses
+            if self._is_member(seed) or is_this_node:
+                backoff_s = FIRST_PAUSE_S
+                pause_s = longest_s
+            else:
+                backoff_s = min(2 * backoff_s, longest_s)
+                pause_s = backoff_s
+            pause_s *= self._rng.uniform(0.8, 1.2)
+            seed.next_lookup = self._engine.clock() + pause_s
+            if failures >= QUIET_ATTEMPTS:
+                self._warn_unreachable(seed, error, pause_s)
+            await trio.sleep(pause_s)
 
-    async def _look_up(self, seed: Seed) -> list[Address]:
-        """Its addresses, without those of this node."""
-        try:
-            texts = await entries(seed.text)
-        except GossipdError as error:
-            seed.problems = {seed.text: str(error)}
-            return []
-        found = await resolve_all(texts, self._default_port, self._engine.guard)
-        seed.problems = {text: reason(one) for text, one in zip(texts, found, strict=True) if isinstance(one, str)}
-        living = self._engine.node.live_addresses()
-        return [
-            address
-            for one in found
-            if not isinstance(one, str)
-            for address in one
-            if address in living or not is_own_endpoint(self._engine, address)
-        ]
-
-    async def _give_up(self) -> None:
-        patience_s = self._join.retry_max * self._join.retry_interval_s
-        await trio.sleep(patience_s)
-        problems = [f"{seed.text}: {problem}" for seed in self._seeds.values() if (problem := self._problem(seed))]
-        if not self._search.met and problems:
-            log.error(
-                "no seed reached, giving up after_s=%.0f error=%r", patience_s, "; ".join(problems[:FAILURES_SHOWN])
+    def _warn_unreachable(self, seed: Seed, error: str, pause_s: float) -> None:
+        """Log that a seed fails, unless the same error was logged within WARNING_INTERVAL_S."""
+        suppressed = self._warnings.admit(error, self._engine.clock())
+        if suppressed is not None:
+            log.warning(
+                "seed not reached, trying again seed=%s error=%r in_s=%.1f%s",
+                seed.text,
+                error,
+                pause_s,
+                suppressed_suffix(suppressed),
             )
+
+    async def _resolve(self, seed: Seed) -> list[Address]:
+        """Return the seed's addresses except this node's own, and record the look-up errors in the seed."""
+        try:
+            texts = await expand_seed(seed.text)
+        except GossipdError as error:
+            seed.lookup_errors = {seed.text: str(error)}
+            return []
+        resolved = await resolve_all(texts, self._default_port, self._engine.guard)
+        live = self._engine.node.live_addresses()
+        seed.lookup_errors = {}
+        addresses: list[Address] = []
+        for result in resolved:
+            if isinstance(result, LookupFailure):
+                seed.lookup_errors[result.text] = result.description
+            else:
+                addresses += [
+                    address for address in result if address in live or not is_own_endpoint(self._engine, address)
+                ]
+        return addresses
+
+    async def _stop_if_none_reached(self) -> None:
+        """Stop the daemon if seeds still fail after `join.retry_max` intervals and it has never met another member."""
+        timeout_s = self._join.retry_max * self._join.retry_interval_s
+        await trio.sleep(timeout_s)
+        errors = [f"{seed.text}: {error}" for seed in self._seeds.values() if (error := self._error(seed))]
+        if errors and not self._rejoiner.met:
+            log.error("no seed reached, giving up after_s=%.0f error=%r", timeout_s, "; ".join(errors[:FAILURES_SHOWN]))
             self._engine.life.stop(EXIT_GAVE_UP)
-
-
-def reason(error: str) -> str:
-    """Why a look-up or a join failed, for people: without Serf's words around it."""
-    lines = error.strip().split("\n\t* ")
-    text = _SERFS_WORDS.sub("", lines[-1])
-    if text == "i/o timeout":
-        text = "the name service does not respond" if "lookup " in error else NO_RESPONSE
-    return hint(text) or text[:REASON_MAX]
-
-
-# --- where addresses come from ---------------------------------------------------------------------------------------
-
-
-async def entries(seed: str) -> list[str]:
-    """The addresses or names that a seed stands for now. Raises GossipdError with the reason if there are none.
-
-    Of a longer list, each call returns another sample, so that every address is tried sooner or later.
-    """
-    kind, rest = split_seed(seed)
-    try:
-        if kind == "srv":
-            found = await in_thread(_service_records, rest)
-        elif kind == "file":
-            found = [text for _, text in seeds_in(await in_thread(read_text, rest, "replace"))]
-        elif kind == "exec":
-            found = [text for _, text in seeds_in(await _output(rest))]
-        else:
-            return [rest]
-    except OSError as error:
-        raise GossipdError(str(error)) from None
-    if not found:
-        raise GossipdError("no addresses")
-    return found if len(found) <= ENTRIES_MAX else Random().sample(found, ENTRIES_MAX)
-
-
-def _service_records(name: str) -> list[str]:
-    """In a thread, as the import takes 100 ms."""
-    from dns.exception import DNSException
-    from dns.resolver import Resolver
-
-    try:
-        # a new one reads resolv.conf again; with its search domains, as `dns:` has them
-        records = Resolver().resolve(name, "SRV", lifetime=LOOK_TIMEOUT_S, search=True)
-    except DNSException as error:
-        raise GossipdError(str(error)[:REASON_MAX]) from None
-    found = [(record.target.to_text(omit_final_dot=True), record.port) for record in records]
-    if [target for target, _ in found] == ["."]:  # RFC 2782
-        raise GossipdError("the name service says that there is no such service")
-    return [f"{target}:{port}" for target, port in found]
-
-
-async def _output(command: str) -> str:
-    """What it writes to stdout. Its stderr is that of this daemon."""
-    environment = inherited(os.environb)
-    if credentials := os.environb.get(CREDENTIALS):  # it runs in our sandbox, and may need a token from there
-        environment[CREDENTIALS] = credentials
-    try:
-        child = Child(command, environment, b"", errors=STDERR, kept_bytes=TEXT_BYTES_MAX)
-    except ValueError as error:
-        raise GossipdError(str(error)) from None
-    ended = await child.finish(LOOK_TIMEOUT_S, lambda: None)
-    if ended.timed_out or ended.status:
-        raise GossipdError("the command timed out" if ended.timed_out else f"the command failed, {ended.describe()}")
-    if ended.left_out:
-        raise GossipdError(f"the command printed more than {TEXT_BYTES_MAX >> 20} MiB")
-    return ended.output.decode("utf-8-sig", "replace")

@@ -18,13 +18,14 @@ from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.event_filters import ANY, QUERY
 from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.environment import describe, has_safe_name
-from gossipd.daemon.handlers.executor import Executor, about
+from gossipd.daemon.handlers.environment import has_safe_name
+from gossipd.daemon.handlers.executor import Executor, SaveSnapshot, about
 from gossipd.daemon.handlers.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.handlers.reconciler import Reconciler
 from gossipd.daemon.handlers.results import responses_in, result_of
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
+from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError
 
@@ -43,18 +44,26 @@ log = logging.getLogger("gossipd.handlers")
 class Dispatcher:
     """All handlers. Turns has the order in which their scripts run."""
 
-    def __init__(self, engine: Engine, launcher: LocalLauncher, tasks: Tasks) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        launcher: LocalLauncher,
+        readiness: ViewReadiness,
+        save_snapshot: SaveSnapshot,
+        tasks: Tasks,
+    ) -> None:
         """`tasks`: for scripts that wait or run."""
+        self._readiness = readiness
         self._handlers: tuple[Handler, ...] = ()
         self._confirmed: tuple[Handler, ...] = ()
         self._engine, self._launcher, self._tasks = engine, launcher, tasks
-        self._scripts = Executor(engine, self._launcher)
+        self._scripts = Executor(engine, launcher, save_snapshot)
         self._waiting: Counter[str] = Counter()  # runs that are not over, by script
         self._followers: dict[Handler, Reconciler] = {}
         self._drops, self._unsafe_names = Throttle(), Throttle()
         self.stopped, self.idle = trio.Event(), trio.Event()
-        engine.listeners.append(self.on_event)
-        engine.responders.append(self.may_respond)
+        engine.add_listener(self.on_event)
+        engine.add_responder(self.may_respond)
 
     def begin(self, handlers: Sequence[Handler]) -> None:
         """With these handlers. Scripts run from the next checkpoint on."""
@@ -65,7 +74,6 @@ class Dispatcher:
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Use these handlers from the next event on. Queued events still run the previous ones."""
         self._handlers = tuple(handlers)
-        self._engine.event_handlers = describe(self._handlers)
         self._scripts.check(handlers)
         self._follow()
 
@@ -84,7 +92,7 @@ class Dispatcher:
             self._followers.pop(handler).stop()
         for handler in handlers:
             if handler not in self._followers:
-                self._followers[handler] = Reconciler(self._engine, handler, self._scripts)
+                self._followers[handler] = Reconciler(self._engine, handler, self._scripts, self._readiness)
                 self._tasks.start(self._followers[handler].run)
 
     def run_for_members(self) -> None:
@@ -213,7 +221,7 @@ class Dispatcher:
                 for one in ended
                 if result.succeeded and one is not result and one.output and not one.left_out
             ]
-            self._report(query.token, result, self._engine.is_last(query, self.may_respond), others)
+            self._report(query.token, result, self._engine.is_only_responder(query, self.may_respond), others)
             await self._launcher.reported(query.token)
 
     async def _run_all(
@@ -277,12 +285,14 @@ class Dispatcher:
 async def run_handlers(
     engine: Engine,
     launcher: LocalLauncher,
+    readiness: ViewReadiness,
+    save_snapshot: SaveSnapshot,
     *,
     task_status: trio.TaskStatus[Dispatcher] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run scripts until closed."""
     async with open_tasks(engine.guard) as tasks:
-        handlers = Dispatcher(engine, launcher, tasks)
+        handlers = Dispatcher(engine, launcher, readiness, save_snapshot, tasks)
         task_status.started(handlers)
         await handlers.stopped.wait()
     handlers.idle.set()

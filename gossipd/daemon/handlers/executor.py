@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 
 import trio
@@ -25,9 +25,13 @@ LOGGED_BYTES_MAX = 1000  # of a failed script's output, its last
 
 log = logging.getLogger("gossipd.handlers")
 
+SaveSnapshot = Callable[[], Awaitable[None]]
+"""A function that returns when the snapshot is on the disk, or after a short timeout."""
+
 
 class Executor:
-    def __init__(self, engine: Engine, launcher: LocalLauncher) -> None:
+    def __init__(self, engine: Engine, launcher: LocalLauncher, save_snapshot: SaveSnapshot) -> None:
+        self._save_snapshot = save_snapshot
         self._engine, self._launcher = engine, launcher
         self._room = trio.Semaphore(CHILDREN_MAX)
         self.turns = RunOrder(self._log_wait)  # for `run`
@@ -77,7 +81,7 @@ class Executor:
         self._engine.count("handler runs")
         environment = variables(event, self._engine.node.name, self._engine.tags)
         phase, outcome = "not started", None
-        await self._engine.save()  # else a script that ends this machine would run again after each start
+        await self._save_snapshot()  # else a script that ends this machine would run again after each start
         try:
             token = event.token if isinstance(event, QueryEvent) else b""
             finish = await self._launcher.start(handler, environment, standard_input(event), token)

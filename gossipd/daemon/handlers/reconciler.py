@@ -14,6 +14,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import has_safe_name
 from gossipd.daemon.handlers.executor import Executor
 from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import open_tasks
 from gossipd.panic_threshold import Failure, serving_members
 
@@ -28,7 +29,8 @@ class Reconciler:
     """Runs one script when the cluster is found, and after changes: one run at a time, which covers all changes before
     it. None while the list is a guess."""
 
-    def __init__(self, engine: Engine, handler: Handler, scripts: Executor) -> None:
+    def __init__(self, engine: Engine, handler: Handler, scripts: Executor, readiness: ViewReadiness) -> None:
+        self._readiness = readiness
         self._engine, self._handler, self._scripts = engine, handler, scripts
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}
@@ -80,9 +82,9 @@ class Reconciler:
                 self._scope.cancel()
 
     async def _wait_for_certainty(self) -> None:
-        if not (until := self._engine.not_ready_reason()):
+        if not (until := self._readiness.not_ready_reason()):
             return
         log.info("files wait until %s script=%r", until, self._handler.script)
-        while self._engine.not_ready_reason():
+        while self._readiness.not_ready_reason():
             await trio.sleep(LOOK_S)
         await trio.sleep(SETTLE_S)

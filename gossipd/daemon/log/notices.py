@@ -1,11 +1,13 @@
-"""Log lines that peers can cause: rejected input, notices of the core, internal errors. All have a rate limit."""
+"""Log lines that peers can cause: rejected input, notices from the core and internal errors. All are rate limited."""
 
 from __future__ import annotations
 
 import logging
+from dataclasses import dataclass
 
 from gossipd.core.addresses import format_address
 from gossipd.core.effects import DEBUG, Notice, Rejected
+from gossipd.core.failures import PEER_TEXT_MAX, ExchangeFailure, FailureKind
 from gossipd.core.guard import place_of
 from gossipd.core.wire.reasons import (
     CLOSED,
@@ -15,100 +17,136 @@ from gossipd.core.wire.reasons import (
     OTHER_CLUSTER,
     PLAINTEXT_REFUSED,
     RESET,
-    SERFS_WORDS,
     WRONG_LABEL,
 )
 from gossipd.daemon.log.member_events import fields
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
-HINT_INTERVAL_S = 60.0  # between lines about one peer whose settings differ from ours
-INTERNAL_ERROR_INTERVAL_S = 60.0  # between tracebacks from one place in the code
-FOREIGN_S, HOSTS_MAX = 60.0, 64  # how long, and of how many, it is known that they have another key
-_CLOSED = "perhaps a label mismatch: nodes with another label close without an error"
+HINT_INTERVAL_S = 60.0  # A peer whose settings differ from ours is logged once in this time.
+INTERNAL_ERROR_INTERVAL_S = 60.0  # A traceback from one place in the code is logged once in this time.
+KEY_MISMATCH_KEPT_S = 60.0  # A host's key mismatch is forgotten this long after its last message.
+HOSTS_MAX = 64  # Key mismatches are remembered for at most this many hosts.
+
+_CLOSED_HINT = "the peer closed the connection without an error, which may mean that encryption.label differs"
 _HINTS = {
-    OTHER_CLUSTER: "if they belong together, set the same network.cluster",
-    WRONG_LABEL: "label mismatch: it has another label than this node, or one of us has none",
-    # a version of encryption that does not exist is a message type
-    f"{DECRYPT_FAILED}: encryption version": "not encrypted, while this node encrypts",
-    DECRYPT_FAILED: "it has another encryption key than this node, or none",
-    PLAINTEXT_REFUSED: "not encrypted, while this node encrypts",
-    NO_KEY: "encrypted, while this node has no key",
-    RESET: _CLOSED,
-    CLOSED: _CLOSED,
+    OTHER_CLUSTER: "if the nodes belong together, give them the same network.cluster",
+    WRONG_LABEL: "encryption.label differs between the peer and this node",
+    DECRYPT_FAILED: "the peer's encryption key is missing or does not match this node's",
+    PLAINTEXT_REFUSED: "the peer does not use encryption, but this node does",
+    NO_KEY: "the peer uses encryption, but this node has no key",
+    RESET: _CLOSED_HINT,
+    CLOSED: _CLOSED_HINT,
 }
 
 log = logging.getLogger("gossipd.node")
 
 
-def hint(failure: str) -> str:
-    """The setting that probably differs between us and a peer, for a `WireError` or a failed exchange, also in Serf's
-    words; "" for none."""
-    return next(
-        (text for start, text in _HINTS.items() if failure.startswith((start, SERFS_WORDS.get(start, start)))), ""
-    )
+def mismatch_hint(reason: str, detail: str) -> str:
+    """Return which setting probably differs from a peer whose message was rejected for `reason`, or "" if none."""
+    if reason == DECRYPT_FAILED and detail.startswith("encryption version"):
+        return _HINTS[PLAINTEXT_REFUSED]  # The supposed version is the type byte of a plaintext message.
+    return _HINTS.get(reason, "")
+
+
+def failure_hint(failure: ExchangeFailure) -> str:
+    """Return which setting probably differs from the peer of a failed exchange, or "" if none."""
+    return mismatch_hint(failure.reason, failure.detail) if failure.kind is FailureKind.BAD_REPLY else ""
+
+
+def describe_failure(failure: ExchangeFailure) -> str:
+    """Return a short explanation for people of why a join failed. It does not include the address."""
+    match failure.kind:
+        case FailureKind.REFUSED:
+            return "connection refused"
+        case FailureKind.CONNECT_TIMEOUT | FailureKind.NO_ACK:
+            return "no response"
+        case FailureKind.READ_TIMEOUT:
+            return "connected, but the peer did not reply"
+        case FailureKind.CONNECT_ERROR:
+            return failure.detail
+        case FailureKind.ONLY_THIS_NODE:
+            return "the address leads back to this node"
+        case _:
+            return failure_hint(failure) or str(failure)[:PEER_TEXT_MAX]
+
+
+@dataclass(slots=True)
+class _KeyMismatch:
+    """When a host was first and last seen with a different key, and whether this node had connected to it."""
+
+    first_seen: float
+    last_seen: float
+    dialled: bool = False
 
 
 class NodeLog:
+    """Writes the rate-limited log lines of one node, and remembers which hosts have a different encryption key."""
+
     def __init__(self) -> None:
-        self._rejections, self._mismatches = Throttle(), Throttle(HINT_INTERVAL_S)
-        self._notices, self._errors = Throttle(), Throttle(INTERNAL_ERROR_INTERVAL_S)
-        self._foreign: dict[str, tuple[float, float, bool]] = {}  # by host: first and last such message, dialled
+        self._rejections = Throttle()
+        self._hints = Throttle(HINT_INTERVAL_S)
+        self._notices = Throttle()
+        self._errors = Throttle(INTERNAL_ERROR_INTERVAL_S)
+        self._key_mismatches: dict[str, _KeyMismatch] = {}
 
     def key_mismatches(self, now: float) -> dict[str, tuple[float, bool]]:
-        """By address, since when a host has another key, and whether we have dialled it."""
-        self._foreign = {host: seen for host, seen in self._foreign.items() if now < seen[1] + FOREIGN_S}
-        return {host: (first, dialled) for host, (first, _, dialled) in self._foreign.items()}
+        """Return, for each host that recently had a different key, since when and whether this node dialled it."""
+        self._key_mismatches = {
+            host: seen for host, seen in self._key_mismatches.items() if now < seen.last_seen + KEY_MISMATCH_KEPT_S
+        }
+        return {host: (seen.first_seen, seen.dialled) for host, seen in self._key_mismatches.items()}
 
-    def joined(self, host: str) -> None:
-        """This host has a member: whatever its key was, it is ours now."""
-        self._foreign.pop(host, None)
+    def clear_key_mismatch(self, host: str) -> None:
+        """Forget a host's key mismatch, because a member has joined from that host."""
+        self._key_mismatches.pop(host, None)
 
-    def note_key_mismatch(self, host: str, reason: str, now: float, dialled: bool = False) -> None:
-        """A message of this host was rejected, or it rejected ours after we had `dialled` it."""
-        if reason.removeprefix("remote error: ").startswith(KEY_REASONS) and (
-            host in self._foreign or len(self._foreign) < HOSTS_MAX
-        ):
-            first, _, before = self._foreign.get(host, (now, now, False))
-            self._foreign[host] = first, now, dialled or before
+    def note_key_mismatch(self, host: str, now: float, dialled: bool = False) -> None:
+        """Remember that `host` has a different key. `dialled` is True if this node had connected to it."""
+        if host in self._key_mismatches or len(self._key_mismatches) < HOSTS_MAX:
+            seen = self._key_mismatches.setdefault(host, _KeyMismatch(now, now))
+            seen.last_seen = now
+            seen.dialled = seen.dialled or dialled
 
     def rejected(self, rejected: Rejected, now: float) -> None:
-        """At most one line a second for each reason, and one a minute for a host whose settings differ from ours."""
-        reason, detail, source = rejected.reason, rejected.detail, rejected.source
-        cause = hint(f"{reason}: {detail}")
-        self.note_key_mismatch(source[0], reason, now)
-        peer = f"{cause} {source[0]}"
-        if cause and not self._mismatches.is_due(peer, now):
-            self._mismatches.admit(peer, now)
+        """Log rejected input: once a second for each reason, and once a minute for a host with mismatched settings."""
+        host = rejected.source[0]
+        if rejected.reason in KEY_REASONS:
+            self.note_key_mismatch(host, now)
+        hint = mismatch_hint(rejected.reason, rejected.detail)
+        hint_key = f"{hint} {host}"
+        if hint and not self._hints.is_due(hint_key, now):
+            self._hints.admit(hint_key, now)  # This only counts the line as suppressed.
             return
-        held = self._rejections.admit(reason, now)
-        if held is not None:
-            if cause:
-                held += self._mismatches.admit(peer, now) or 0
-            log.warning(
-                "rejected input reason=%r source=%s%s%s%s",
-                reason,
-                format_address(source),
-                f" detail={detail!r}" if detail not in ("", reason) else "",
-                f" hint={cause!r}" if cause else "",
-                suppressed_suffix(held),
-            )
+        suppressed = self._rejections.admit(rejected.reason, now)
+        if suppressed is None:
+            return
+        if hint:
+            suppressed += self._hints.admit(hint_key, now) or 0
+        log.warning(
+            "rejected input reason=%r source=%s%s%s%s",
+            rejected.reason,
+            format_address(rejected.source),
+            f" detail={rejected.detail!r}" if rejected.detail not in ("", rejected.reason) else "",
+            f" hint={hint!r}" if hint else "",
+            suppressed_suffix(suppressed),
+        )
 
     def notice(self, notice: Notice, now: float) -> None:
-        level, text = notice.level, notice.text
-        held = self._notices.admit(notice.kind or text, now) if level > DEBUG else 0
-        if held is not None:
-            log.log(
-                level, "%s%s", text, suppressed_suffix(held), extra=fields([notice.member] if notice.member else [])
-            )
+        """Log a notice from the core. Above the debug level, notices of one kind share a rate limit."""
+        suppressed = self._notices.admit(notice.kind or notice.text, now) if notice.level > DEBUG else 0
+        if suppressed is not None:
+            members = [notice.member] if notice.member else []
+            log.log(notice.level, "%s%s", notice.text, suppressed_suffix(suppressed), extra=fields(members))
 
     def internal_error(self, error: Exception, now: float) -> None:
+        """Log an unexpected exception with its traceback, at most once a minute for each place in the code."""
         place = place_of(error)
-        held = self._errors.admit(place, now)
-        if held is not None:
+        suppressed = self._errors.admit(place, now)
+        if suppressed is not None:
             log.error(
                 "internal error, input dropped place=%s error=%s%s",
                 place,
                 type(error).__name__,
-                suppressed_suffix(held),
+                suppressed_suffix(suppressed),
                 exc_info=error,
             )

@@ -103,7 +103,7 @@ def test_a_newcomer_gets_the_keys_and_the_invitation_is_used_up():
 
 def test_an_invitation_expires_while_the_machine_sleeps():
     inviter = InvitingNode(KEY)
-    inviter.node.invitations.slept = lambda: slept_s
+    inviter.node.invitations._suspended_s = lambda: slept_s
     slept_s = 5000.0  # before it was made
     one, other = inviter.invites(ttl_s=600.0), inviter.invites(ttl_s=7200.0)
     slept_s += 3000.0

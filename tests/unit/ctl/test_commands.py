@@ -17,8 +17,8 @@ from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.wire.reasons import KEY_REASONS, SERFS_WORDS
 from gossipd.ctl.commands import events
 from gossipd.ctl.spec import COMMANDS
+from gossipd.daemon.reload import Changes
 from gossipd.daemon.rpc import session
-from gossipd.daemon.settings import Changes
 from gossipd.errors import how_to_get_access
 from tests.support.require import need_root
 from tests.unit.ctl.daemon import a_daemon

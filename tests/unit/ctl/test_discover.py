@@ -37,7 +37,7 @@ def found(daemon, monkeypatch):
 )
 def test_it_asks_and_waits_unless_told_otherwise(ctl, daemon, found, options, waited, asks):
     asked = []
-    daemon.backend.discovered = lambda ask: asked.append(ask) or {**found, "Seen": [BEA]}
+    daemon.backend.discovered_body = lambda ask: asked.append(ask) or {**found, "Seen": [BEA]}
     assert ctl("discover", *options)[0] == 0
     assert found.get("waited") == waited and asked == ([True, False] if asks else [False])
 

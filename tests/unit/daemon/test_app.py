@@ -27,10 +27,12 @@ from gossipd.config.schema import (
     RpcSection,
 )
 from gossipd.daemon import app
-from gossipd.daemon.app import Sockets
+from gossipd.daemon.frontend import Frontend
 from gossipd.daemon.lifecycle import EXIT_ENDED
+from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.net.sockets import bind_gossip
 from gossipd.daemon.rpc import listeners as rpcsocket
+from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.rpc.fakes import NoLog
@@ -58,7 +60,7 @@ async def running(config: Config) -> AsyncIterator[Outcome]:
     outcome = Outcome()
 
     async def run() -> None:
-        outcome.code = await app.run(config, NoLog())
+        outcome.code = await app.run(config, NoLog(), Frontend(lambda: config))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run)
@@ -167,7 +169,7 @@ async def test_a_start_that_fails_halfway_leaves_nothing_bound(tmp_path):
         rpc=RpcSection(socket=str(tmp_path / "file" / "s")),
     )
     with pytest.raises(GossipdError, match="cannot create the directory") as held:
-        Sockets(config)
+        ListeningSockets(config, SocketStore(), rpc_needs_key=True)
     for one in bind_gossip(address):
         one.close()
     assert held.value.__traceback__ is not None  # what failed is not closed by being forgotten
@@ -178,12 +180,16 @@ async def test_a_second_daemon_of_a_user_can_do_with_tcp_alone(tmp_path, monkeyp
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(rpcsocket, "SYSTEM_SOCKET", "/nonexistent/rpc.sock")
     alone = replace(a_config(tmp_path), rpc=RpcSection())
-    first = Sockets(alone)
+    first = ListeningSockets(alone, SocketStore(), rpc_needs_key=True)
     with pytest.raises(GossipdError, match="another daemon is listening"):
-        Sockets(alone)
-    second = Sockets(replace(alone, rpc=RpcSection(tcp="127.0.0.1:0")))
+        ListeningSockets(alone, SocketStore(), rpc_needs_key=True)
+    second = ListeningSockets(replace(alone, rpc=RpcSection(tcp="127.0.0.1:0")), SocketStore(), rpc_needs_key=True)
     assert "clients must use TCP" in caplog.text and len(second.rpc) == 1
     with pytest.raises(GossipdError, match="another daemon is listening"):
-        Sockets(replace(alone, rpc=RpcSection(tcp="127.0.0.1:0", socket=first.rpc[0].path)))
+        ListeningSockets(
+            replace(alone, rpc=RpcSection(tcp="127.0.0.1:0", socket=first.rpc[0].path)),
+            SocketStore(),
+            rpc_needs_key=True,
+        )
     first.close()
     second.close()

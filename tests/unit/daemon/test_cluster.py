@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Any
 
 import trio
 
-from gossipd.config.schema import JoinSection
+from gossipd.config.schema import Config, JoinSection
 from gossipd.core.addresses import Address
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MemberEvent
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.exchange import run_timer_loops
-from gossipd.daemon.gossip.join import Joiner
-from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.gossip.protocol_loops import run_gossiper, run_prober
 from gossipd.daemon.gossip.transport import run_transport
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
+from tests.support.subsystems import a_backend
 from tests.support.virtual import in_virtual_time
 
 
@@ -47,8 +47,10 @@ class Daemon:
         self.port = network.port(self.address)
         self.engine = Engine(node, self.port, Lifecycle(), trio.current_time, lambda: 0.0)
         self.events: list[str] = []
-        self.engine.listeners.append(self._hear)
+        self.engine.add_listener(self._hear)
         self.scope = trio.CancelScope()
+        self.config = Config()
+        self.connect = partial(network.connect, source=self.address)
 
     def _hear(self, event: Any) -> None:
         if isinstance(event, MemberEvent):
@@ -57,12 +59,16 @@ class Daemon:
     async def run(self) -> None:
         with self.scope:
             async with trio.open_nursery() as nursery:
+                config = replace(self.config, join=JoinSection(seeds=self.seeds))
+                self.backend = a_backend(
+                    self.engine, config, Tasks(nursery, self.engine.guard), lambda to: self.connect(to)
+                )
+                self.joiner = self.backend.joiner
                 self.engine.start()
                 await nursery.start(run_transport, self.engine, self.port)
-                await nursery.start(run_timer_loops, self.engine, partial(self.network.connect, source=self.address))
-                self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), 7946)
-                if self.seeds:
-                    nursery.start_soon(Seeds(self.engine, JoinSection(seeds=self.seeds), 7946).run)
+                for subsystem in (run_prober, run_gossiper):
+                    await nursery.start(subsystem, self.engine, partial(self.network.connect, source=self.address))
+                nursery.start_soon(self.backend.seeds.run)
 
     def kill(self) -> None:
         self.scope.cancel()

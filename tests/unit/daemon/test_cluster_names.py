@@ -68,7 +68,7 @@ async def test_a_crashed_members_name_and_address_may_go_to_a_node_of_another_cl
             await trio.sleep(pause_s)
             bakery = [start(3, "bakery"), start(4, "bakery", 3)]
             received: list[str] = []
-            bakery[0].engine.listeners.append(
+            bakery[0].engine.add_listener(
                 lambda event, received=received: received.append(event.name) if isinstance(event, UserEvent) else None
             )
             await trio.sleep(5)

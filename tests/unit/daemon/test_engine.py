@@ -16,11 +16,11 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.throttle import KINDS_MAX
-from gossipd.daemon.rpc.backend import Backend
 from gossipd.errors import CommandError
 from tests.support.fakenode import FakeMachine, FakeNode, refusing
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken
+from tests.support.subsystems import a_backend
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -46,7 +46,7 @@ def exchange(id: int = 1, purpose: str = "sync") -> OpenExchange:
 def test_effects_are_carried_out_in_their_order():
     engine = an_engine()
     heard = []
-    engine.listeners.append(lambda event: heard.append((event, len(engine.port.sent))))
+    engine.add_listener(lambda event: heard.append((event, len(engine.port.sent))))
     event = MemberEvent(MEMBER_JOIN)
     does(engine, SendDatagram(b"1", BEA), Emit(event), SendDatagram(b"2", BEA))
 
@@ -101,8 +101,8 @@ def test_a_query_may_be_answered_if_anybody_might_and_is_declined_if_nobody_else
     asked: list[Any] = []
     engine.node.on_command = lambda command, id: asked.append(command) or [Reply(id)]
     one, other = (lambda query: query.name in "ab"), (lambda query: query.name in "bc")
-    engine.responders.append(one)
-    engine.responders.append(other)
+    engine.add_responder(one)
+    engine.add_responder(other)
     queries = {name: QueryEvent(id, name, None, 1, "bea", 200.0) for id, name in enumerate("abcd")}
     assert [name for name, query in queries.items() if engine.may_respond(query)] == ["a", "b", "c"]
     for name in "ab":
@@ -155,7 +155,7 @@ def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(mon
 def test_an_exchange_that_cannot_begin_fails_at_once(dial):
     engine = an_engine()
     if dial:
-        engine.dialers["sync"] = dial
+        engine._dialers["sync"] = dial
     engine.node.on_datagram = lambda data: [exchange(7)]
     engine.node.on_exchange = lambda id, message, failure: [SendDatagram(failure.encode(), BEA)]
     engine.receive(b"x", BEA)
@@ -166,8 +166,8 @@ def test_an_exchange_that_cannot_begin_fails_at_once(dial):
 def test_exchanges_go_to_the_dialer_of_their_purpose():
     engine = an_engine()
     pings, syncs = [], []
-    engine.dialers["ping"] = lambda exchange: pings.append(exchange.id) or True
-    engine.dialers["sync"] = lambda exchange: syncs.append(exchange.id) or True
+    engine._dialers["ping"] = lambda exchange: pings.append(exchange.id) or True
+    engine._dialers["sync"] = lambda exchange: syncs.append(exchange.id) or True
     does(engine, exchange(1, "ping"), exchange(2, "sync"))
     assert pings == [1] and syncs == [2]
 
@@ -212,10 +212,10 @@ def test_a_refused_leave_ends_nothing():
 
 def test_when_all_is_over_nobody_is_joined_or_dialled_any_more():
     engine, asked = an_engine(), []
-    engine.dialers["sync"] = lambda exchange: asked.append(exchange) or True
+    engine._dialers["sync"] = lambda exchange: asked.append(exchange) or True
     engine.life.stop()
     with pytest.raises(CommandError, match="Serf can't Join after Leave or Shutdown"):
-        Joiner(engine, None, 7946).join(["bea"], False, lambda result, error: None)
+        Joiner(engine, None, 7946, accepts_own_address=True).join(["bea"], False, lambda result, error: None)
     does(engine, exchange(7))
     assert asked == [] and [id for id, _, _ in engine.node.exchanges] == [7]
 
@@ -224,7 +224,7 @@ def test_stats_are_text_in_serfs_sections_and_show_what_was_refused():
     engine = an_engine()
     engine.count("send ENOBUFS")
     engine.reject("wrong label", ("10.0.0.9", 7946))
-    stats = Backend(engine, None).stats()
+    stats = a_backend(engine).stats()
     assert {"agent", "runtime", "serf", "tags", "event_handlers"} <= set(stats)
     assert stats["agent"] == {"name": "ann"} and stats["tags"] == {"role": "web"}
     assert stats["gossipd"] == {
@@ -241,18 +241,18 @@ def test_the_status_says_who_failed_and_whether_anybody_responds():
     engine = an_engine()
     others = [a_member("ann", 1), a_member("bea", 2)]
     engine.node.members = lambda: others
-    backend = Backend(engine, None)
-    assert backend.status() == "2 members, no encryption key"
+    backend = a_backend(engine)
+    assert backend.health.status_line() == "2 members, no encryption key"
     engine.node.keyring = Keyring([bytes(16)])
-    assert backend.status() == "2 members"
+    assert backend.health.status_line() == "2 members"
     engine.node.failed_names = ["web3"]
     engine.node.found = [Trouble("crash", ("web3",), 90.0, "gossipd does not run there", "")]
-    assert backend.status() == "3 members, 1 failed; web3: gossipd does not run there"
+    assert backend.health.status_line() == "3 members, 1 failed; web3: gossipd does not run there"
     del others[1]
     assert "isolated_s" not in backend.stats()["gossipd"]
     engine.node.isolated_since = 88.0
     since = time.strftime("%H:%M:%S", time.localtime(999_988.0))
-    assert backend.status() == f"isolated, no member has responded since {since}: alone, 1 failed"
+    assert backend.health.status_line() == f"isolated, no member has responded since {since}: alone, 1 failed"
     assert backend.stats()["gossipd"]["isolated_s"] == "12"
 
 
@@ -261,8 +261,8 @@ def test_the_status_fits_systemds_4096_bytes_although_many_members_failed():
     engine.node.failed_names = [f"web{i}.example.org" for i in range(500)]
     engine.node.found = [Trouble("split", tuple(engine.node.failed_names), 90.0, "stopped responding together", "")]
     assert (
-        Backend(engine, None)
-        .status()
+        a_backend(engine)
+        .health.status_line()
         .endswith("; web0.example.org, web1.example.org, web2.example.org and 497 more: stopped responding together")
     )
 
@@ -271,7 +271,7 @@ def test_a_defect_in_the_search_for_troubles_does_not_end_the_daemon():
     engine = an_engine()
     engine.guard.report = (reported := []).append
     engine.node.troubles = broken
-    assert Backend(engine, None).status() == "alone, no encryption key" and len(reported) == 1
+    assert a_backend(engine).health.status_line() == "alone, no encryption key" and len(reported) == 1
 
 
 # --- log lines -------------------------------------------------------------------------------------------------------

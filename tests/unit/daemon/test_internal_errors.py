@@ -23,7 +23,6 @@ from gossipd.daemon.gossip import join
 from gossipd.daemon.handlers.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
 from gossipd.daemon.log.output import text_of
-from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import COMMANDS, Session
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError
@@ -98,7 +97,7 @@ def is_idle(node: Any) -> list[bool]:
 
 def hear_events(daemon: Daemon) -> list[str]:
     heard: list[str] = []
-    daemon.engine.listeners.append(lambda event: heard.append(event.name) if isinstance(event, UserEvent) else None)
+    daemon.engine.add_listener(lambda event: heard.append(event.name) if isinstance(event, UserEvent) else None)
     return heard
 
 
@@ -139,7 +138,7 @@ async def test_whatever_raises_in_one_daemon_its_cluster_works_afterwards(entran
             setattr(machine, name, before)
         errors = one.engine.counters["internal error"]
         assert 0 < errors < 100 * BROKEN_S  # it does not spin
-        assert Backend(one.engine, one.joiner.join).stats()["gossipd"]["internal error"] == str(errors)
+        assert one.backend.stats()["gossipd"]["internal error"] == str(errors)
 
         alive = {"n1": "alive", "n2": "alive", "n3": "alive", "n4": "failed"}
         await seconds_until(lambda: all(daemon.sees() == alive for daemon in (one, *others)), HEALED_S)
@@ -170,8 +169,8 @@ async def test_a_join_whose_answer_cannot_be_merged_is_told_once(monkeypatch):
 
 def test_an_effect_that_cannot_be_carried_out_keeps_nothing_from_the_others(caplog):
     engine, heard = an_engine(), []
-    engine.listeners.append(broken)
-    engine.listeners.append(heard.append)
+    engine.add_listener(broken)
+    engine.add_listener(heard.append)
     event = MemberEvent(MEMBER_JOIN)
     engine.node.on_datagram = lambda data: [Emit(event), SendDatagram(b"1", BEA)]
     engine.receive(b"x", BEA)
@@ -244,10 +243,10 @@ async def test_a_handler_whose_result_raises_goes_on_with_the_next_event(tmp_pat
 
 @in_virtual_time
 async def test_a_name_whose_look_up_raises_is_one_that_was_not_found(monkeypatch):
-    monkeypatch.setattr(join, "parse_address", broken)
+    monkeypatch.setattr("gossipd.daemon.net.resolver.parse_address", broken)
     engine, outcomes = an_engine(), []
     async with trio.open_nursery() as nursery:
-        joiner = join.Joiner(engine, Tasks(nursery, engine.guard), 7946)
+        joiner = join.Joiner(engine, Tasks(nursery, engine.guard), 7946, accepts_own_address=True)
         joiner.join(["bea", "cleo"], False, lambda result, error: outcomes.append((result, error)))
         await trio.sleep(1)
         nursery.cancel_scope.cancel()

@@ -19,16 +19,23 @@ from gossipd.core.effects import Effect
 from gossipd.core.invitations import SAME_NAME_S
 from gossipd.core.serf.change_queue import OnSaved
 from gossipd.core.wire.invitation import Invitee, read_secret, secret_text
-from gossipd.daemon.invitations import ANSWER_S, RESPONSE_BYTES_MAX, TRIES_MAX, UDP_S, InvitationCommands, reachable
-from gossipd.daemon.settings import ConfigReloader
-from gossipd.daemon.tasks import Tasks
+from gossipd.daemon.invitations import (
+    ATTEMPTS_MAX,
+    PING_TIMEOUT_S,
+    REPLY_BYTES_MAX,
+    REPLY_TIMEOUT_S,
+    InvitationCommands,
+    parse_inviter_address,
+)
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import at_once, in_virtual_time
 from tests.unit.daemon.test_cluster import Daemon
 
 OLD, NEW = b"o" * 32, b"n" * 32
-AGAIN = "does not know this line: was gossipd restarted there? Type gossipctl invite there again"
+AGAIN = (
+    "does not know this invitation, perhaps because its gossipd was restarted. On that machine, run: gossipctl invite"
+)
 
 
 @pytest.fixture(autouse=True)
@@ -42,19 +49,12 @@ class Machine(Daemon):
     def __init__(self, network: MemoryNetwork, number: int, settings: Config | None = None, **changes: Any) -> None:
         super().__init__(network, number, (), **changes)
         self.engine.node.keeps_keys = True
-        self.settings = settings or Config(core={"swim.cluster": changes.get("cluster", "")})
+        self.config = settings or Config(core={"swim.cluster": changes.get("cluster", "")})
         self.connect: Callable[[Address], Any] = network.connect
 
-    async def run(self) -> None:
-        async with trio.open_nursery() as nursery:
-            self.commands = InvitationCommands(
-                self.engine,
-                lambda to: self.connect(to),
-                Tasks(nursery, self.engine.guard),
-                ConfigReloader(self.settings),
-            )
-            await super().run()
-            nursery.cancel_scope.cancel()
+    @property
+    def commands(self) -> InvitationCommands:
+        return self.backend.invitations
 
     async def ask(self, start: Callable[..., None], *arguments: Any) -> Any:
         """The result of a command, or its error."""
@@ -151,7 +151,7 @@ async def test_three_machines_at_once_and_one_use():
         winner = next(name for name in one.sees() if name != "n1")
         assert (
             refused
-            == [f"127.0.0.1:7946 says: this invitation was used already, by {winner} from 127.0.0.1, 0 s ago"] * 2
+            == [f"127.0.0.1:7946 refused: this invitation was used already, by {winner} from 127.0.0.1, 0 s ago"] * 2
         )
 
 
@@ -192,8 +192,8 @@ async def test_a_host_that_cannot_be_reached_or_does_not_answer():
         machine.connect = no_route
         assert await machine.accept(line) == "10.0.0.5:7946: no route to host"
         machine.connect, began = silent, trio.current_time()
-        assert await machine.accept(line) == ("10.0.0.5:7946 does not answer within 5 s: is TCP port 7946 open there?")
-        assert trio.current_time() - began == pytest.approx(TRIES_MAX * ANSWER_S, abs=0.1)
+        assert await machine.accept(line) == ("10.0.0.5:7946 did not reply within 5 s: is its TCP port 7946 open?")
+        assert trio.current_time() - began == pytest.approx(ATTEMPTS_MAX * REPLY_TIMEOUT_S, abs=0.1)
 
 
 @in_virtual_time
@@ -225,7 +225,7 @@ async def test_who_does_not_know_the_line():
         async with trio.open_nursery() as nursery:
             machine.connect = endless
             assert await machine.accept(f"10.0.0.5/{secret}") == f"10.0.0.5:7946 {AGAIN}"
-        assert sent < 2 * RESPONSE_BYTES_MAX and machine.sees() == alive(3) and machine.keys == []
+        assert sent < 2 * REPLY_BYTES_MAX and machine.sees() == alive(3) and machine.keys == []
 
 
 @in_virtual_time
@@ -236,7 +236,7 @@ async def test_a_member_of_another_cluster_stays_there():
         three.joiner.join(["127.0.0.2"], False, lambda result, error: None)
         await trio.sleep(2)
         line = (await one.invite())["Line"]
-        assert await three.accept(line) == "n3 is a member of another cluster, with n2: gossipctl leave first"
+        assert await three.accept(line) == "n3 is a member of another cluster, with n2. First run: gossipctl leave"
         assert three.keys == [OLD] == two.keys
         assert one.engine.node.invitations.counters == {}
 
@@ -246,7 +246,7 @@ async def test_a_line_typed_where_it_was_made():
     """Alone, and with other members."""
     async with started(2) as (one, two):
         made = await one.invite()
-        made_here = "127.0.0.1:7946 says: this line was made here: type it on the new machine"
+        made_here = "127.0.0.1:7946 refused: this line was made here: type it on the new machine"
         assert await one.accept(made["Line"]) == made_here
         assert (await two.accept(made["Line"]))["Members"] == 2
         assert await one.accept((await one.invite())["Line"]) == made_here
@@ -328,7 +328,10 @@ async def test_a_join_that_fails_is_tried_again():
                 submit(command, done, part)
 
         two.engine.submit = broken  # type: ignore[method-assign]
-        assert await two.accept(line) == "let in by 127.0.0.1:7946, but cannot join: no response; trying on"
+        assert (
+            await two.accept(line)
+            == "127.0.0.1:7946 accepted the invitation, but the join failed: no response. Retrying in the background"
+        )
         two.engine.submit = submit  # type: ignore[method-assign]
         await trio.sleep(5)
         assert one.sees() == two.sees() == alive(1, 2)
@@ -343,7 +346,7 @@ async def test_a_closed_udp_port_is_noticed_within_two_seconds():
         began = trio.current_time()
         accepted = await two.accept(line)
         assert (accepted["Udp"], accepted["Peer"], accepted["Members"]) == (False, "127.0.0.1:7946", 2)
-        assert UDP_S <= trio.current_time() - began < UDP_S + 0.5
+        assert PING_TIMEOUT_S <= trio.current_time() - began < PING_TIMEOUT_S + 0.5
         again = await two.accept(line)
         assert (again["Already"], again["Udp"], again["Peer"]) == (True, False, "127.0.0.1:7946")
 
@@ -383,7 +386,7 @@ async def test_the_cluster_name_comes_with_the_invitation(caplog):
         assert one.sees() == two.sees() == alive(1, 2)
         assert (await two.accept((await one.invite())["Line"]))["Cluster"] == "shop"
         assert await lab.accept((await one.invite())["Line"]) == (
-            "127.0.0.1:7946 says: this is cluster 'shop', and the settings of this machine say 'lab'"
+            "127.0.0.1:7946 refused: this is cluster 'shop', and the settings of this machine say 'lab'"
         )
 
 
@@ -393,13 +396,14 @@ async def test_only_the_first_machine_of_a_cluster_makes_a_key():
         one, two, seeded, forgetful = start(1), start(2), start(3), start(4)
         await trio.sleep(1)
         two.joiner.join(["127.0.0.1"], False, lambda result, error: None)
-        seeded.engine.seeds = lambda: {"10.0.0.9": "no response"}
+        seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.9",)))
         forgetful.engine.node.keeps_keys = False
         await trio.sleep(2)
         for machine in one, seeded, forgetful:
             made = await machine.invite()
             assert (made["NewKey"], made["Encrypted"], machine.keys) == (False, False, [])
-        seeded.engine.seeds = lambda: {"127.0.0.3": "this node"}
+        seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.3",)))
+        await trio.sleep(1)
         assert (await seeded.invite())["NewKey"]
         five = start(5)
         await trio.sleep(1)
@@ -411,10 +415,12 @@ async def test_only_the_first_machine_of_a_cluster_makes_a_key():
 async def test_seeds_may_lead_to_a_cluster_before_anything_is_known_about_them():
     """A script for `members` that runs at the start would write a file without members."""
     async with machines() as start:
-        seeded = start(1, settings=Config(join=JoinSection(seeds=("10.0.0.9",))))
+        seeded = start(1)
         await trio.sleep(0.01)
-        assert seeded.engine.seeds() == {} and seeded.commands.may_have_cluster()
-        seeded.engine.seeds = lambda: {"10.0.0.9": "this node"}
+        seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.1",)))
+        assert seeded.backend.seeds.report() == {"127.0.0.1": "joining"} and seeded.commands.may_have_cluster()
+        await trio.sleep(1)
+        assert seeded.backend.seeds.report() == {"127.0.0.1": "this node"}
         assert not seeded.commands.may_have_cluster()
 
 
@@ -475,7 +481,7 @@ async def test_open_invitations_are_listed_and_revoked():
         assert [one.commands.revoke(id) for id in (7, 1, 0)] == [{"Revoked": count} for count in (0, 1, 0)]
         three = start(3)
         await trio.sleep(1)
-        assert await three.accept(line) == "127.0.0.1:7946 says: this invitation was revoked"
+        assert await three.accept(line) == "127.0.0.1:7946 refused: this invitation was revoked"
 
 
 @in_virtual_time
@@ -526,7 +532,7 @@ async def test_a_line_that_was_made_before_its_machine_moved_lets_nobody_into_th
         await two.accept((await shop.invite())["Line"])
         assert two.commands.all_open() == {"Invitations": []}
         assert await stranger.accept(line) == (
-            "127.0.0.2:7946 says: the keys of the cluster have changed since: this needs a new invitation"
+            "127.0.0.2:7946 refused: the keys of the cluster have changed since: this needs a new invitation"
         )
 
 
@@ -557,7 +563,7 @@ async def test_machines_that_accept_each_other_at_once_say_so_and_can_repeat_it(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(accept, one, lines[1])
             nursery.start_soon(accept, two, lines[0])
-        busy = "says: this machine is joining a cluster itself: try again in a few seconds"
+        busy = "refused: this machine is joining a cluster itself: try again in a few seconds"
         assert busy in "".join(answer for answer in answers if isinstance(answer, str))
         await two.accept(lines[0])
         await trio.sleep(5)
@@ -582,7 +588,7 @@ async def test_a_host_name_may_have_several_addresses(monkeypatch):
 )
 def test_only_an_address_can_be_in_a_line_that_is_pasted_into_a_shell(address):
     with pytest.raises(CommandError):
-        reachable(address, 7946)
+        parse_inviter_address(address, 7946)
 
 
 @in_virtual_time
@@ -594,7 +600,7 @@ async def test_who_leaves_first_is_told_of_seeds_that_would_bring_it_back():
         await trio.sleep(1)
         assert (await new.accept((await old.invite())["Line"]))["Members"] == 2
         assert (await new.accept((await one.invite())["Line"])).endswith(
-            "with n2: gossipctl leave first, and take join.seeds out of /etc/gossipd/x.toml"
+            "with n2. First run: gossipctl leave, and remove join.seeds from /etc/gossipd/x.toml"
         )
 
 
@@ -619,7 +625,7 @@ async def test_a_healthy_member_does_not_follow_one_that_lost_its_state():
         one.engine.node.keyring.replace([NEW])
         assert last.sees()["n1"] == "alive"
         assert await last.accept((await one.invite())["Line"]) == (
-            "n4 is a member of another cluster, with n2: gossipctl leave first"
+            "n4 is a member of another cluster, with n2. First run: gossipctl leave"
         )
 
 

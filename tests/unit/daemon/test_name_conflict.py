@@ -9,7 +9,7 @@ import pytest
 
 from gossipd.core.effects import Effect, NameLost
 from gossipd.daemon.lifecycle import EXIT_ENDED, EXIT_NAME_LOST, Lifecycle
-from gossipd.daemon.rpc.backend import Backend
+from tests.support.subsystems import a_backend
 from tests.unit.daemon.test_engine import an_engine
 
 BEA = ("127.0.0.2", 7946)
@@ -39,9 +39,9 @@ def test_told_to_stay_it_stays_and_shows_it(caplog):
     loses_its_name(engine)
     assert not engine.life.end_requested.is_set()
     assert caplog.messages == [f"name conflict: {WHY}: keeping the name, as configured"]
-    assert Backend(engine, None).stats()["gossipd"]["name_conflict"] == WHY
+    assert a_backend(engine).stats()["gossipd"]["name_conflict"] == WHY
     engine.node.name_conflict = ""
-    assert "name_conflict" not in Backend(engine, None).stats()["gossipd"]
+    assert "name_conflict" not in a_backend(engine).stats()["gossipd"]
 
 
 @pytest.mark.parametrize("leave_is_over", [True, False])

@@ -22,7 +22,7 @@ from gossipd.core.effects import NameLost
 from gossipd.daemon import app
 from gossipd.daemon.access import PeerCredentials
 from gossipd.daemon.check import read_settings
-from gossipd.daemon.frontend import Frontend, Running
+from gossipd.daemon.frontend import Frontend, RunningDaemon
 from gossipd.daemon.rpc import server
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
@@ -41,15 +41,15 @@ class Daemon(Frontend):
             f'rpc.socket = "{self.socket}"\nserf.leave_propagate_delay = "10ms"\n'
         )
         super().__init__(partial(read_settings, [str(self.file)], ConfigSource({})))
-        self.running: Running
+        self.running: RunningDaemon
         self.code = -1
 
     def write(self, text: str) -> None:
         self.file.write_text(self._base + text)
 
-    def begin(self, daemon: Running) -> None:
+    def on_started(self, daemon: RunningDaemon) -> None:
         self.running = daemon
-        super().begin(daemon)
+        super().on_started(daemon)
 
     def client(self) -> Client:
         return Client(str(self.socket))

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import os
 import signal
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from gossipd.config.schema import Config, LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.core.effects import Reply
 from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle
-from gossipd.daemon.settings import ConfigReloader
+from gossipd.daemon.settings import Settings
 from gossipd.daemon.signals import SIGNALS, on_signal, run_signals
 from tests.support.fakenode import refusing
 from tests.support.virtual import in_real_time
@@ -90,12 +91,19 @@ def test_a_signal_during_a_leave_by_rpc_stops_at_once():
 
 @in_real_time
 async def test_real_signals_arrive():
+    reloads = []
     engine = an_engine()
     with trio.open_signal_receiver(*SIGNALS) as signals:
         os.kill(os.getpid(), HUP)  # before anybody listens: they wait
         os.kill(os.getpid(), TERM)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_signals, engine, signals, ConfigReloader(Config()))
+            nursery.start_soon(
+                run_signals,
+                engine,
+                signals,
+                Settings(Config(), dict),
+                SimpleNamespace(start_reload=lambda: reloads.append(True)),
+            )
             await engine.life.may_stop.wait()
             nursery.cancel_scope.cancel()
-    assert state(engine.life) == STOPS
+    assert state(engine.life) == STOPS and reloads == [True]

@@ -6,8 +6,8 @@ import pytest
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import Notice, Reply
+from gossipd.core.failures import ExchangeFailure, JoinFailure
 from gossipd.core.serf.change_queue import CHANGES_MAX
-from gossipd.core.serf.local_node import lines_of_errors
 from gossipd.core.serf.messages import JoinIntent, LeaveIntent, decode, encode_join, encode_leave
 from gossipd.core.swim.table import LEFT
 from gossipd.errors import CommandError, ConfigError
@@ -31,9 +31,11 @@ def test_a_join_is_followed_by_an_intent_with_our_clock_and_tells_how_many_answe
     bench.asks(Join([SEED]), 7)
     addresses, done = bench.lower.joins[0]
     assert addresses == [SEED] and bench.replies() == []
-    done(1, ["another refused"], bench.now, bench.out)
+    done(1, [JoinFailure(("x", 1), ExchangeFailure.other("a"))], bench.now, bench.out)
     notices = bench.takes(Notice)
-    assert [notice.text for notice in notices] == ["joined, but some addresses failed count=1 error='another refused'"]
+    assert [notice.text for notice in notices] == [
+        "joined, but some addresses failed count=1 error='Failed to join x: a'"
+    ]
     assert bench.replies() == [Reply(7, 1)]
     assert bench.gossips() == [encode_join(JoinIntent(1, "me"))] and bench.ltime("me") == 1
 
@@ -41,10 +43,11 @@ def test_a_join_is_followed_by_an_intent_with_our_clock_and_tells_how_many_answe
 def test_a_join_that_reaches_nobody_says_why_and_sends_nothing():
     bench = SerfBench()
     bench.asks(Join([SEED, SEED]), 7)
-    bench.lower.joins[0][1](0, ["x: refused", "y: timeout"], bench.now, bench.out)
-    serfs_text = "2 errors occurred:\n\t* x: refused\n\t* y: timeout\n\n"
-    assert bench.replies() == [Reply(7, 0, serfs_text)] and bench.gossips() == []
-    assert lines_of_errors(serfs_text) == ["x: refused", "y: timeout"]
+    failures = [JoinFailure(("x", 1), ExchangeFailure.other("a")), JoinFailure(("y", 1), ExchangeFailure.other("b"))]
+    bench.lower.joins[0][1](0, failures, bench.now, bench.out)
+    serfs_text = "2 errors occurred:\n\t* Failed to join x: a\n\t* Failed to join y: b\n\n"
+    (reply,) = bench.replies()
+    assert reply == Reply(7, 0, serfs_text) and reply.failures == failures and bench.gossips() == []
 
 
 def test_a_join_that_only_retries_what_was_known_sends_no_intent():

@@ -6,7 +6,8 @@ from itertools import pairwise
 
 from gossipd.core.commands import AdoptCluster, ForceLeave, Leave
 from gossipd.core.effects import INFO, WARNING, Notice, Reply
-from gossipd.core.serf.rejoin import ONLY_US, PING_PAUSE_S, PINGED_AT_ONCE, REAPED_KEPT_S, AddressSource
+from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
+from gossipd.core.serf.rejoin import PING_PAUSE_S, PINGED_AT_ONCE, REAPED_KEPT_S, AddressSource
 from gossipd.core.serf.snapshot import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
 
@@ -30,7 +31,12 @@ def answer(bench: SerfBench, reached: int = 0) -> tuple[str, int]:
     """The one join under way ends. Returns whom it was for."""
     ((addresses, done),) = bench.lower.joins
     bench.lower.joins.clear()
-    done(reached, [] if reached else ["refused"], bench.now, bench.out)
+    done(
+        reached,
+        [] if reached else [JoinFailure(("10.0.0.9", 7946), ExchangeFailure(FailureKind.REFUSED))],
+        bench.now,
+        bench.out,
+    )
     (address,) = addresses
     return address
 
@@ -174,7 +180,10 @@ def test_an_address_from_elsewhere_is_tried_while_no_member_is_alive_there():
     bench.serf.search.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
     assert tries_in(bench, 19.0) == []
     assert {*tries_in(bench, 60.0)} == {B} == {*bench.serf.search.empty(seed)}
-    assert seed.addresses[B].problem == "refused" and seed.addresses[B].failures == seed.failures > 3
+    assert (
+        seed.addresses[B].last_failure.cause.kind is FailureKind.REFUSED
+        and seed.addresses[B].failures == seed.failures > 3
+    )
     assert 15.0 < bench.serf.search.next_attempt(seed) - bench.now + 20.0 < 45.0
     bench.serf.search.offer(seed, [], bench.now, bench.out)
     assert tries_in(bench, 60.0) == []
@@ -196,7 +205,9 @@ def test_who_responds_at_a_translated_address_counts_until_a_member_goes():
     bench.serf.search.offer(seed, [B], bench.now, bench.out)
     bench.runs_until(bench.now)
     answer(bench, 1)
-    assert seed.addresses[B].problem == ONLY_US and bench.serf.search.empty(seed) == [B]
+    assert seed.addresses[B].last_failure.cause.kind is FailureKind.ONLY_THIS_NODE and bench.serf.search.empty(
+        seed
+    ) == [B]
     bench.joins("a")
     bench.runs_until(bench.now + 1.0)
     answer(bench, 1)

@@ -7,6 +7,7 @@ import pytest
 from gossipd.core.commands import Join, SendEvent
 from gossipd.core.effects import Rejected, Reply
 from gossipd.core.events import UserEvent
+from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.serf.coalesce import UserCoalescer
 from gossipd.core.serf.lamport import MESSAGES_IN_SLOT_MAX
 from gossipd.core.serf.messages import (
@@ -204,7 +205,9 @@ def test_events_wait_no_longer_than_the_join_nor_than_a_limit_of_time_and_number
     bench = SerfBench()
     bench.asks(Join([SOURCE]))
     bench.hears(event(1))
-    bench.lower.joins[0][1](0, ["refused"], bench.now, bench.out)
+    bench.lower.joins[0][1](
+        0, [JoinFailure(("10.0.0.9", 7946), ExchangeFailure(FailureKind.REFUSED))], bench.now, bench.out
+    )
     assert bench.told() == ["user:deploy:@1 cc=false"] and bench.hears(event(2))
 
     bench.asks(Join([SOURCE]), 2)

@@ -42,7 +42,7 @@ class Claiming(Bench):
         (exchange,) = self.exchanges("sync")
         assert exchange.to == member.address
         entry = PushPullEntry(member.name, addr or member.addr, port, meta, incarnation, ALIVE, member.vsn)
-        self.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), "", 11.0, self.out)
+        self.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), None, 11.0, self.out)
         self.out.clear()
 
 
@@ -137,7 +137,7 @@ def test_a_member_that_is_asked_speaks_for_itself_only() -> None:
         ],
         b"upper",
     )
-    bench.membership.exchanges.finished(exchange.id, state, "", 11.0, bench.out)
+    bench.membership.exchanges.finished(exchange.id, state, None, 11.0, bench.out)
     assert bench.bea.meta == b"new" and bench.member("cal").meta == b""
     assert bench.swim.members.get("dan") is None and bench.upper.states == []
 
@@ -161,7 +161,7 @@ def test_the_list_of_another_member_does_not_decide_a_far_incarnation() -> None:
     bench.membership.push_pulls.start(cal.address, False, lambda failure, now, out: None, 10.0, bench.out)
     (exchange,) = bench.exchanges("sync")
     entry = PushPullEntry("bea", bench.bea.addr, 7946, b"forged", 5000, ALIVE, bench.bea.vsn)
-    bench.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), "", 10.0, bench.out)
+    bench.membership.exchanges.finished(exchange.id, PushPull(False, [entry]), None, 10.0, bench.out)
     assert bench.bea.incarnation == 1
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Rejected, SendDatagram
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.gossiper import BACKLOG_PACKETS, BYTES_AT_ONCE, PACE_MAX_S, QUIET_S
 from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
@@ -307,11 +308,14 @@ def test_a_join_says_how_many_answered_and_why_others_did_not() -> None:
     bench = gossip_only()
     results: list[tuple[int, list[str]]] = []
     bench.membership.join(
-        [("10.0.0.1", 1), ("10.0.0.2", 2)], lambda n, failed, now, out: results.append((n, failed)), 0.0, bench.out
+        [("10.0.0.1", 1), ("10.0.0.2", 2)],
+        lambda n, failed, now, out: results.append((n, [failure.serf_text for failure in failed])),
+        0.0,
+        bench.out,
     )
     first, second = bench.exchanges("sync")
-    bench.membership.exchanges.finished(first.id, PushPull(True, [entry("bea")]), "", 0.1, bench.out)
-    bench.membership.exchanges.finished(second.id, None, "refused", 0.2, bench.out)
+    bench.membership.exchanges.finished(first.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    bench.membership.exchanges.finished(second.id, None, ExchangeFailure.parse("refused"), 0.2, bench.out)
     assert results == [(1, ["Failed to join 10.0.0.2: dial tcp 10.0.0.2:2: connect: connection refused"])]
 
 
@@ -320,13 +324,18 @@ def test_a_join_tells_failures_in_the_order_given_and_an_address_given_twice_cou
     results: list[tuple[int, list[str]]] = []
     one, two, bea = ("10.0.0.1", 1), ("10.0.0.2", 2), ("10.0.0.3", 3)
     for addresses in ([one, two, one], [bea, one, bea]):
-        bench.membership.join(addresses, lambda n, failed, now, out: results.append((n, failed)), 0.0, bench.out)
+        bench.membership.join(
+            addresses,
+            lambda n, failed, now, out: results.append((n, [failure.serf_text for failure in failed])),
+            0.0,
+            bench.out,
+        )
     first, second, third, fourth = bench.exchanges("sync")
     finished = bench.membership.exchanges.finished
-    finished(second.id, None, "connect: no route to host", 0.1, bench.out)
-    finished(first.id, None, "timeout", 0.1, bench.out)
-    finished(third.id, PushPull(True, [entry("bea")]), "", 0.1, bench.out)
-    finished(fourth.id, None, "closed", 0.1, bench.out)
+    finished(second.id, None, ExchangeFailure.parse("connect: no route to host"), 0.1, bench.out)
+    finished(first.id, None, ExchangeFailure.parse("timeout"), 0.1, bench.out)
+    finished(third.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    finished(fourth.id, None, ExchangeFailure.parse("closed"), 0.1, bench.out)
     late = "Failed to join 10.0.0.1: dial tcp 10.0.0.1:1: i/o timeout"
     away = "Failed to join 10.0.0.2: dial tcp 10.0.0.2:2: connect: no route to host"
     assert results == [(0, [late, away, late]), (2, ["Failed to join 10.0.0.1: EOF"])]
@@ -336,7 +345,7 @@ def test_a_node_that_joined_syncs_once_more_soon_after() -> None:
     bench = gossip_only()
     bench.membership.join([("10.0.0.1", 1)], lambda *_: None, 0.0, bench.out)
     (exchange,) = bench.exchanges("sync")
-    bench.membership.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), "", 0.1, bench.out)
+    bench.membership.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
     bench.run(1.9)
     assert len(bench.exchanges("sync")) == 1
     bench.run(5.2)

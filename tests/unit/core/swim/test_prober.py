@@ -6,6 +6,7 @@ import pytest
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Notice, Rejected
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.pings import PINGS_MAX
 from gossipd.core.swim.probe_history import PORT_REFUSED
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
@@ -116,7 +117,7 @@ def test_a_tcp_answer_of_a_node_that_is_refused_saves_nobody() -> None:
         bench, bea, ping, sent = probing("cal", cluster="shop", admit_unnamed=False)
         at(bench, sent + 0.5)
         exchange = bench.exchanges("ping")[0]
-        bench.membership.exchanges.finished(exchange.id, Ack(ping.seq, cluster=cluster), "", sent + 0.6, bench.out)
+        bench.membership.exchanges.finished(exchange.id, Ack(ping.seq, cluster=cluster), None, sent + 0.6, bench.out)
         at(bench, sent + 1.0)
         assert bea.state == state
 
@@ -348,7 +349,9 @@ def test_a_refused_tcp_connection_is_evidence_too_but_never_the_only_one() -> No
     for others, state in (((), SUSPECT), (("cal",), DEAD)):
         bench, bea, ping, sent = probing(*others)
         at(bench, sent + 0.5)
-        bench.membership.exchanges.finished(bench.exchanges("ping")[0].id, None, "refused", sent + 0.5, bench.out)
+        bench.membership.exchanges.finished(
+            bench.exchanges("ping")[0].id, None, ExchangeFailure.parse("refused"), sent + 0.5, bench.out
+        )
         refuse_by(bench, ping, 1, sent + 0.51)
         at(bench, sent + 2.0)
         assert bea.state == state

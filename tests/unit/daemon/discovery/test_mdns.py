@@ -17,6 +17,7 @@ from gossipd.daemon.discovery import links
 from gossipd.daemon.discovery import mdns as discovery
 from gossipd.daemon.discovery.links import find_links
 from gossipd.daemon.discovery.mdns import OpenLink, families_of
+from gossipd.daemon.frontend import Frontend
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.rpc.fakes import NoLog
 
@@ -38,7 +39,7 @@ def a_config(tmp_path, name, section=LO):
 async def running(*configs):
     async with trio.open_nursery() as nursery:
         for config in configs:
-            nursery.start_soon(app.run, config, NoLog())
+            nursery.start_soon(app.run, config, NoLog(), Frontend(Config))
         for config in configs:
             while not os.path.exists(config.rpc.socket):
                 await trio.sleep(0.001)

@@ -13,7 +13,8 @@ from gossipd.core.effects import OpenExchange
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ack
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.exchange import SYNCS_MAX, TCP_PINGS_MAX, Dialer, run_timer_loops
+from gossipd.daemon.gossip.exchange import Dialer
+from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX, run_gossiper, run_prober
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
 from tests.support.fakenode import FakeNode
@@ -137,7 +138,8 @@ def test_each_purpose_has_its_own_limit(purpose, limit):
     @in_virtual_time
     async def check() -> None:
         async with a_caller() as caller, trio.open_nursery() as nursery:
-            await nursery.start(run_timer_loops, caller.engine, caller.network.connect)
+            for subsystem in (run_prober, run_gossiper):
+                await nursery.start(subsystem, caller.engine, caller.network.connect)
             exchanges = [OpenExchange(id, BEA, b"hello", trio.current_time() + 5, purpose) for id in range(limit + 1)]
             caller.node.on_datagram = lambda data: exchanges
             caller.engine.receive(b"x", BEA)

@@ -11,15 +11,14 @@ import trio.testing
 
 from gossipd.core.commands import Join
 from gossipd.core.effects import Reply
-from gossipd.core.serf.local_node import lines_of_errors, list_of_errors
+from gossipd.core.failures import ExchangeFailure, JoinFailure, serf_error_list
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import (
-    ADDRESSES_OF_NAME_MAX,
     JOINS_MAX,
-    LOOKUP_TIMEOUT_S,
     Joiner,
 )
 from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.net.resolver import ADDRESSES_OF_NAME_MAX, LOOKUP_TIMEOUT_S
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError
 from tests.support.fakenode import FakeNode, refusing
@@ -65,16 +64,17 @@ class Joins:
         self.commands: list[Join] = []
         self.contacted = 1
         self.error = ""
+        self.failures: list[JoinFailure] = []
         self.node.on_command = self._join
         self.engine = Engine(  # type: ignore[arg-type]
             self.node, MemoryNetwork().port(("127.0.0.1", PORT)), Lifecycle(), trio.current_time, lambda: 0.0
         )
-        self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), PORT)
+        self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), PORT, accepts_own_address=True)
         self.outcomes: list[tuple[object, str]] = []
 
     def _join(self, command: Any, id: int) -> list[Any]:
         self.commands.append(command)
-        return [Reply(id, self.contacted, "" if self.contacted else self.error)]
+        return [Reply(id, self.contacted, "" if self.contacted else self.error, self.failures)]
 
     def join(self, *texts: str, replay: bool = False, own_client: bool = False) -> None:
         self.joiner.join(list(texts), replay, lambda result, error: self.outcomes.append((result, error)), own_client)
@@ -123,7 +123,7 @@ async def test_addresses_and_all_those_of_names_are_joined_in_the_order_given():
 @in_virtual_time
 async def test_a_join_by_gossipctl_must_reach_another_node(texts, responding, contacted, why):
     async with a_joiner(me=["127.0.0.1"], bea=["192.0.2.1"], both=["127.0.0.1", "192.0.2.1"]) as joins:
-        joins.joiner.takes_own_address, joins.contacted, joins.error = False, responding, "refused"
+        joins.joiner._accepts_own_address, joins.contacted, joins.error = False, responding, "refused"
         joins.join(*texts, own_client=True)
     ((result, error),) = joins.outcomes
     assert result == contacted and (why in error if why else not error)
@@ -134,7 +134,7 @@ async def test_a_join_by_gossipctl_must_reach_another_node(texts, responding, co
 @in_virtual_time
 async def test_a_node_joins_itself_for_serfs_clients_or_as_serf_agent(as_serf_agent):
     async with a_joiner() as joins:
-        joins.joiner.takes_own_address = as_serf_agent
+        joins.joiner._accepts_own_address = as_serf_agent
         joins.join("127.0.0.1", own_client=as_serf_agent)
     assert joins.outcomes == [(1, "")]
 
@@ -171,23 +171,26 @@ async def test_a_join_of_unknown_names_only_fails_with_a_line_for_each():
         joins.join(*WRONG)
     ((result, error),) = joins.outcomes
     assert result == 0 and joins.commands == []
-    assert lines_of_errors(error) == [f"Failed to resolve {text}: {why}" for text, why in WRONG.items()]
+    assert error == serf_error_list([f"Failed to resolve {text}: {why}" for text, why in WRONG.items()])
 
 
 @in_virtual_time
 async def test_a_join_that_nobody_answers_also_tells_the_unknown_names_each_in_its_place():
     async with a_joiner(two=["192.0.2.2", "192.0.2.3"], bea=["192.0.2.1"]) as joins:
         joins.contacted = 0
-        joins.error = list_of_errors(["1st", "2nd", "3rd"])
+        joins.failures = [JoinFailure(("h", PORT), ExchangeFailure.other(text)) for text in ("1st", "2nd", "3rd")]
+        joins.error = serf_error_list([failure.serf_text for failure in joins.failures])
         joins.join("two", "nosuch", "bea", "[::1")
     ((result, error),) = joins.outcomes
-    assert result == 0 and lines_of_errors(error) == [
-        "1st",
-        "2nd",
-        "Failed to resolve nosuch: lookup nosuch: no such host",
-        "3rd",
-        "Failed to resolve [::1: address '[::1': expected [host]:port",
-    ]
+    assert result == 0 and error == serf_error_list(
+        [
+            "Failed to join h: 1st",
+            "Failed to join h: 2nd",
+            "Failed to resolve nosuch: lookup nosuch: no such host",
+            "Failed to join h: 3rd",
+            "Failed to resolve [::1: address '[::1': expected [host]:port",
+        ]
+    )
 
 
 @in_virtual_time
@@ -199,7 +202,7 @@ async def test_a_slow_name_service_delays_for_a_limited_time():
         assert joins.outcomes == [(1, "")] and trio.current_time() - start < LOOKUP_TIMEOUT_S + 1
         joins.join("slow")
         await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
-        assert joins.outcomes[1] == (0, list_of_errors(["Failed to resolve slow: lookup slow: i/o timeout"]))
+        assert joins.outcomes[1] == (0, serf_error_list(["Failed to resolve slow: lookup slow: i/o timeout"]))
 
 
 @in_virtual_time

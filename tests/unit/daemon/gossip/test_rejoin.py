@@ -34,9 +34,8 @@ class Lan:
 
     async def run(self, daemon: Daemon) -> None:
         async with trio.open_nursery() as nursery:
-            backend: Any = SimpleNamespace(engine=daemon.engine, join=daemon.joiner.join)
             settings: Any = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
-            self.shells[daemon.address] = shell = MdnsDriver(backend, settings, nursery)
+            self.shells[daemon.address] = shell = MdnsDriver(daemon.engine, settings, nursery)
             sockets: Any = SimpleNamespace(
                 ask=lambda data: self.send(daemon.address, 40000, data, None),
                 tell=lambda data, to: self.send(daemon.address, 5353, data, to),
@@ -100,7 +99,7 @@ async def test_whoever_is_discovered_the_members_are_not_gone_through(monkeypatc
         await trio.sleep(0.001)
         nursery.start_soon(lan.run, daemon)
         await trio.sleep(1.0)
-        monkeypatch.setattr("gossipd.core.node.Node.living", broken)
+        monkeypatch.setattr("gossipd.core.node.Node.live_addresses", broken)
         shell = lan.shells[daemon.address]
         shell.join([("127.0.0.9", 7946)])
         assert [*shell._found.addresses] == [("127.0.0.9", 7946)]

@@ -18,10 +18,9 @@ import trio.testing
 from gossipd.config.schema import JoinSection
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.core.serf.config import SerfConfig
-from gossipd.daemon.gossip import seeds
+from gossipd.daemon.gossip import seed_sources
 from gossipd.daemon.gossip.join import is_own_endpoint
-from gossipd.daemon.gossip.seeds import entries, reason
-from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.gossip.seed_sources import expand_seed
 from gossipd.errors import GossipdError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_real_time, in_virtual_time
@@ -50,7 +49,7 @@ def whole(made: list[Daemon]) -> bool:
 
 
 def troubles(daemon: Daemon) -> list[dict[str, Any]]:
-    return Backend(daemon.engine, daemon.joiner.join).health()["Troubles"]
+    return daemon.backend.health_body()["Troubles"]
 
 
 def causes(daemon: Daemon) -> list[str]:
@@ -93,14 +92,14 @@ async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(co
 async def test_a_trouble_without_a_known_beginning_dates_from_when_it_was_first_seen():
     async with daemons(1, "127.0.0.9") as (first,):
         await trio.sleep(15.0)
-        backend, seen = Backend(first.engine, first.joiner.join), []
+        backend, seen = first.backend, []
         for unwritable in ("", "full", "full", "", "full"):
-            first.engine.unwritable = unwritable
-            seen.append({one.cause: one.since for one in backend.troubles()})
+            first.backend.health._snapshot.write_error = unwritable
+            seen.append({one.cause: one.since for one in backend.health.troubles()})
             await trio.sleep(1.0)
         assert [one["seeds"] for one in seen] == [15.0] * 5
         assert [one.get("disk") for one in seen] == [None, 16.0, 16.0, None, 19.0]
-        assert backend.status().count("127.0.0.9") == 1
+        assert backend.health.status_line().count("127.0.0.9") == 1
 
 
 @pytest.mark.parametrize("keys", [(bytes(range(16)),), ()], ids=["another key", "no key"])
@@ -121,10 +120,10 @@ async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_it
         await seconds_until(lambda: whole(made))
         made[1].kill()
         await seconds_until(lambda: made[0].engine.node.member_count() == 1)
-        assert made[0].engine.failing_seeds() and causes(made[0]) == ["isolated"]
+        assert made[0].backend.seeds.failing() and causes(made[0]) == ["isolated"]
     async with daemons(1, "127.0.0.9") as (first,):
-        await seconds_until(lambda: first.engine.failing_seeds())
-        first.engine.waiting_for = "an address"
+        await seconds_until(lambda: first.backend.seeds.failing())
+        first.backend.address.waiting_for = "an address"
         assert causes(first) == ["address"]
 
 
@@ -146,7 +145,7 @@ async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
     network = MemoryNetwork()
     async with daemons(2, "127.0.0.1", "web", "127.0.0.9", "nosuch", "dns:all", network=network) as (one, _):
         await trio.sleep(100.0)
-        shown = one.engine.seeds()
+        shown = one.backend.seeds.report()
         assert shown["127.0.0.1"] == "this node" and shown["web"] == "member"
         assert shown["127.0.0.9"].startswith("connection refused, next attempt ")
         assert shown["nosuch"].startswith("no such host, next attempt ")
@@ -159,7 +158,7 @@ async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_r
     async with daemons(1, "127.0.0.50", network=network) as (one,):
         network.ports["127.0.0.50", 7946] = one.port  # as a router translates it
         await trio.sleep(20.0)
-        assert one.engine.seeds()["127.0.0.50"].startswith("only this node responds there, next attempt ")
+        assert one.backend.seeds.report()["127.0.0.50"].startswith("the address leads back to this node, next attempt ")
         two = Daemon(network, 2, ())
         async with trio.open_nursery() as nursery:
             nursery.start_soon(two.run)
@@ -167,11 +166,11 @@ async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_r
             network.ports["127.0.0.50", 7946] = two.port
             assert await seconds_until(lambda: whole([one, two])) < 7.0
             await trio.sleep(60.0)
-            assert one.engine.seeds()["127.0.0.50"] == "member"
+            assert one.backend.seeds.report()["127.0.0.50"] == "member"
             two.kill()
             del network.ports["127.0.0.50", 7946]
             await trio.sleep(100.0)
-            assert one.engine.seeds()["127.0.0.50"].startswith("connection refused")
+            assert one.backend.seeds.report()["127.0.0.50"].startswith("connection refused")
             nursery.cancel_scope.cancel()
 
 
@@ -222,7 +221,7 @@ async def test_a_node_knows_its_own_addresses():
 
 async def failure(seed: str) -> str:
     with pytest.raises(GossipdError) as caught:
-        await entries(seed)
+        await expand_seed(seed)
     return str(caught.value)
 
 
@@ -231,13 +230,13 @@ async def test_a_file_has_one_address_a_line_and_is_read_each_time(tmp_path):
     path = tmp_path / "seeds"
     assert await failure(f"file:{path}") == f"{path}: No such file or directory"
     path.write_text("# ours\n10.0.0.1\n\n  db1.example:7947  # the old one\n")
-    assert await entries(f"file:{path}") == ["10.0.0.1", "db1.example:7947"]
+    assert await expand_seed(f"file:{path}") == ["10.0.0.1", "db1.example:7947"]
     path.write_bytes(b"\xef\xbb\xbf10.0.0.1, 10.0.0.2 # K\xf6ln\r\n10.0.0.3\tdb1 db1.example\r\n")
-    assert await entries(f"file:{path}") == ["10.0.0.1", "10.0.0.2", "10.0.0.3", "db1", "db1.example"]
+    assert await expand_seed(f"file:{path}") == ["10.0.0.1", "10.0.0.2", "10.0.0.3", "db1", "db1.example"]
     path.write_text("# none\n")
     assert await failure(f"file:{path}") == "no addresses"
     path.write_text("10.0.0.1\n" * 5000)
-    assert len(await entries(f"file:{path}")) == seeds.ENTRIES_MAX
+    assert len(await expand_seed(f"file:{path}")) == seed_sources.ENTRIES_MAX
 
 
 @in_real_time
@@ -245,19 +244,19 @@ async def test_a_command_writes_one_address_a_line(tmp_path, monkeypatch, capfd)
     script = tmp_path / "list"
     script.write_text("#!/bin/sh\necho 10.0.0.1\necho for the log >&2\necho $1\n")
     script.chmod(0o755)
-    assert await entries(f"exec:{script} 10.0.0.2") == ["10.0.0.1", "10.0.0.2"]
+    assert await expand_seed(f"exec:{script} 10.0.0.2") == ["10.0.0.1", "10.0.0.2"]
     assert capfd.readouterr().err == "for the log\n"
     assert await failure(f"exec:{script} ; exit 3") == "the command failed, status=3"
     names = [f"host-{number}.example.org" for number in range(1, 1001)]
-    assert await entries("exec:seq -f host-%g.example.org 1000") == names
-    first, second = [set(await entries("exec:seq -f host%g 5000")) for _ in range(2)]
-    assert len(first) == len(second) == seeds.ENTRIES_MAX and first != second
+    assert await expand_seed("exec:seq -f host-%g.example.org 1000") == names
+    first, second = [set(await expand_seed("exec:seq -f host%g 5000")) for _ in range(2)]
+    assert len(first) == len(second) == seed_sources.ENTRIES_MAX and first != second
     assert await failure(f"exec:head -c {TEXT_BYTES_MAX + 1} /dev/zero") == "the command printed more than 1 MiB"
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/notify")
     monkeypatch.setenv("ZONE", "eu")
     monkeypatch.setenv("CREDENTIALS_DIRECTORY", "/run/credentials")
-    assert await entries("exec:echo $ZONE$NOTIFY_SOCKET $CREDENTIALS_DIRECTORY") == ["eu", "/run/credentials"]
-    monkeypatch.setattr(seeds, "LOOK_TIMEOUT_S", 0.1)
+    assert await expand_seed("exec:echo $ZONE$NOTIFY_SOCKET $CREDENTIALS_DIRECTORY") == ["eu", "/run/credentials"]
+    monkeypatch.setattr(seed_sources, "SOURCE_TIMEOUT_S", 0.1)
     assert await failure("exec:/bin/sleep 60") == "the command timed out"
 
 
@@ -302,24 +301,11 @@ def name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @in_real_time
 async def test_service_records_name_hosts_and_ports(name_server):
-    assert sorted(await entries("srv:_gossip._tcp.example")) == ["a.example:7946", "b.example:7"]
+    assert sorted(await expand_seed("srv:_gossip._tcp.example")) == ["a.example:7946", "b.example:7"]
     assert "_nosuch._tcp.example" in await failure("srv:_nosuch._tcp.example")
 
 
 @in_real_time
 async def test_service_records_are_found_in_search_domains_and_may_deny_the_service(name_server):
-    assert await entries("srv:_gossip._tcp") == ["c.lan:7946"]
+    assert await expand_seed("srv:_gossip._tcp") == ["c.lan:7946"]
     assert await failure("srv:_gone._tcp") == "the name service says that there is no such service"
-
-
-def test_errors_are_shown_without_serfs_words_around_them():
-    errors = {
-        "Failed to join 10.0.0.5: dial tcp 10.0.0.5:7946: i/o timeout": "no response",
-        "Failed to join ::1: dial tcp [::1]:7946: connect: no route to host": "no route to host",
-        "Failed to resolve web1: lookup web1: no such host": "no such host",
-        "Failed to resolve web1: lookup web1: i/o timeout": "the name service does not respond",
-        "Failed to join 10.0.0.5: decrypt failed": "it has another encryption key than this node, or none",
-        "this node is leaving": "this node is leaving",
-    }
-    assert {error: reason(error) for error in errors} == errors
-    assert {reason(f"1 error occurred:\n\t* {error}\n\n") for error in errors} == set(errors.values())

@@ -32,6 +32,7 @@ from gossipd.errors import CommandError
 from tests.support.fakenode import FakeNode
 from tests.support.members import build_member
 from tests.support.memory import MemoryNetwork
+from tests.support.subsystems import AlwaysReady
 from tests.support.virtual import in_real_time, until
 
 ENVIRONMENT = dict(os.environb)
@@ -80,11 +81,17 @@ def table(script: str, *filters: tuple[str, str]) -> Handler:
 
 @asynccontextmanager
 async def running(
-    engine: Any, *specs: str | Handler, launcher: LocalLauncher | None = None
+    engine: Any,
+    *specs: str | Handler,
+    launcher: LocalLauncher | None = None,
+    readiness: Any = None,
+    save: Any = trio.lowlevel.checkpoint,
 ) -> AsyncIterator[Dispatcher]:
     handlers = [handler for spec in specs for handler in ([spec] if isinstance(spec, Handler) else parse_spec(spec))]
     async with trio.open_nursery() as nursery:
-        dispatcher = await nursery.start(run_handlers, engine, launcher or LocalLauncher())
+        dispatcher = await nursery.start(
+            run_handlers, engine, launcher or LocalLauncher(), readiness or AlwaysReady(), save
+        )
         dispatcher.begin(handlers)
         yield dispatcher
         await dispatcher.close()
@@ -267,7 +274,6 @@ async def test_a_script_hears_of_what_its_filter_names(tmp_path):
         emit(engine, user("other"), user("deploy", payload=b"v2"), MemberEvent(MEMBER_JOIN, engine.node.members()))
         assert await lines(out, 4) == ["user ann web", "v2", "member-join ann web", "ann\t127.0.0.1\tweb\trole=web"]
     assert engine.counters == {"handler runs": 2}
-    assert engine.event_handlers.keys() == {"user:deploy", "member-join:"}
 
 
 @in_real_time
@@ -406,7 +412,7 @@ async def test_it_is_declined_when_the_last_script_is_over_and_nobody_else_may_a
         await until(lambda: len(asked) == 2)
     assert sorted((type(one).__name__, one.query) for one in asked) == [("Decline", 1), ("Respond", 2)]
     asked.clear()
-    engine.responders.append(lambda query: query.name == "a")
+    engine.add_responder(lambda query: query.name == "a")
     async with running(engine, "query=true"):
         emit(engine, query(3, "a"), query(4, "b"))
         await until(lambda: asked)
@@ -575,8 +581,7 @@ async def test_an_event_is_in_the_snapshot_before_its_script_runs(tmp_path):
         with order.open("a") as file:
             file.write("saved\n")
 
-    engine.save = save
-    async with running(engine, f"*=echo $SERF_EVENT >>{order}"):
+    async with running(engine, f"*=echo $SERF_EVENT >>{order}", save=save):
         emit(engine, query(1), user("deploy"))
         await until(lambda: order.exists() and order.read_text().count("\n") == 4)
     assert order.read_text().split() == ["saved", "query", "saved", "user"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
 
 import trio
 import trio.testing
@@ -12,7 +12,6 @@ import trio.testing
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
 from gossipd.daemon.handlers import reconciler as follower
-from gossipd.daemon.health import ViewReadiness
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.test_dispatcher import an_engine, emit, lines, running, user
 
@@ -77,48 +76,14 @@ async def test_it_does_not_run_while_the_list_is_a_guess(tmp_path, monkeypatch):
     monkeypatch.setattr(follower, "SETTLE_S", 0.0)
     monkeypatch.setattr(follower, "LOOK_S", 0.01)
     engine, until = an_engine(), "another member is found"
-    engine.not_ready_reason = lambda: until
-    async with running(engine, a_handler(f"echo x >>{tmp_path}/log")):
+    async with running(
+        engine, a_handler(f"echo x >>{tmp_path}/log"), readiness=SimpleNamespace(not_ready_reason=lambda: until)
+    ):
         emit(engine, JOIN)
         await trio.sleep(0.2)
         assert not Path(tmp_path / "log").exists()
         until = ""
         await lines(tmp_path / "log", 1)
-
-
-def test_the_list_is_certain_once_most_known_nodes_are_back_or_had_a_minute():
-    class Node:
-        isolated_since: float | None = None
-        others, gone, lost = 0, 3, 1
-
-        def live_addresses(self) -> range:
-            return range(self.others)
-
-        def missing(self) -> int:
-            return self.gone
-
-        def failed(self) -> range:
-            return range(self.lost)
-
-    class Engine:
-        node, now, listeners = Node(), 0.0, []  # type: ignore[var-annotated]
-
-        def clock(self) -> float:
-            return self.now
-
-    engine: Any = Engine()
-    bearings = ViewReadiness(engine, lambda: True)
-    engine.now = 100.0
-    assert bearings.not_ready_reason() == "another member is found"
-    engine.node.others = 1
-    bearings._on_event(JOIN)
-    assert bearings.not_ready_reason() == "half of the members are back"  # 1 of 5
-    engine.now = 161.0
-    assert bearings.not_ready_reason() == ""
-    engine.node.isolated_since = 170.0
-    assert bearings.not_ready_reason() == "a member responds again"
-    engine.node.isolated_since, engine.node.others = None, 0
-    assert bearings.not_ready_reason() == ""  # the others left
 
 
 @in_real_time

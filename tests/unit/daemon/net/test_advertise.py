@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from gossipd.config.schema import Config, NetworkSection, NodeSection
-from gossipd.daemon.address_monitor import POLL_INTERVAL_S, follow_address
+from gossipd.daemon.address_monitor import POLL_INTERVAL_S, AddressMonitor
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.net import advertise, interfaces
@@ -281,17 +281,17 @@ class Machine:
         monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
         port = SimpleNamespace(address=(bound, 7946))
-        self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
-        self.engine.has_address = trio.Event()
+        self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0, has_address=False)
 
     async def has(self, *hosts: str) -> str:
         """The machine has these addresses now. What the daemon waits for a moment later."""
         self.found = [("eth0", host) for host in hosts]
         await trio.sleep(POLL_INTERVAL_S + 0.1)
-        return self.engine.waiting_for
+        return self.monitor.waiting_for
 
-    async def run(self, config: Config) -> None:
-        await follow_address(self.engine, config, self.binds.append)
+    async def run(self, config: Config, rebind=None) -> None:
+        self.monitor = AddressMonitor(self.engine, config, rebind or self.binds.append)
+        await self.monitor.run()
 
 
 @in_virtual_time
@@ -319,10 +319,10 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
             raise GossipdError("port in use")
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(follow_address, machine.engine, a_config(interface="eth0"), refuse)
+        nursery.start_soon(machine.run, a_config(interface="eth0"), refuse)
         machine.found = [("eth0", "10.0.0.1")]
         await trio.sleep(POLL_INTERVAL_S / 2)
-        assert machine.engine.waiting_for == "a network address: port in use"
+        assert machine.monitor.waiting_for == "a network address: port in use"
         assert await machine.has("10.0.0.1") == "" and machine.binds == [("10.0.0.1", 7946)] * 2
         nursery.cancel_scope.cancel()
 

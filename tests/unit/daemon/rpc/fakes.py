@@ -10,9 +10,9 @@ from msgpack import Unpacker, packb
 from gossipd.core.commands import Command, QueryOutcome, StartQuery
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
-from gossipd.daemon.engine import Done, OnPart
+from gossipd.daemon.engine import Done, OnPartialResult
+from gossipd.daemon.reload import Changes
 from gossipd.daemon.rpc.session import Session
-from gossipd.daemon.settings import Changes
 from gossipd.errors import CommandError
 from tests.support.members import build_member
 
@@ -111,7 +111,7 @@ class FakeBackend:
         self.numbers: dict[str, str] = {}  # of the section gossipd
         self.results: dict[type, tuple[object, str]] = {StartQuery: (QueryOutcome([], [], []), "")}
         self.parts: list[object] = []  # told before the next command is done
-        self.hearing: list[OnPart] = []  # of commands that run
+        self.hearing: list[OnPartialResult] = []  # of commands that run
         self.coordinates: dict[str, Coordinate] = {}
         self.invitations = FakeInvitations()
         self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
@@ -134,7 +134,7 @@ class FakeBackend:
             "gossipd": self.numbers,
         }
 
-    def discovered(self, ask: bool) -> dict[str, Any]:
+    def discovered_body(self, ask: bool) -> dict[str, Any]:
         self.asked_to_discover = ask
         return self.sightings
 
@@ -144,7 +144,7 @@ class FakeBackend:
     def coordinate(self, name: str) -> Coordinate | None:
         return self.coordinates.get(name)
 
-    def submit(self, command: Command, done: Done, part: OnPart | None = None) -> None:
+    def submit(self, command: Command, done: Done, part: OnPartialResult | None = None) -> None:
         if self.refuse:
             raise CommandError(self.refuse, self.refuse_detail)
         self.commands.append(command)
@@ -164,10 +164,10 @@ class FakeBackend:
     def reload(self, done: Done) -> None:
         self._end(done, *self.reload_outcome)
 
-    def settings(self) -> list[dict[str, Any]]:
+    def settings_body(self) -> list[dict[str, Any]]:
         return self.set
 
-    def health(self) -> dict[str, Any]:
+    def health_body(self) -> dict[str, Any]:
         failed = [member.name for member in self.member_list if member.status == "failed"]
         return {
             "Cluster": "",

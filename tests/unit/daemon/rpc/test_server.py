@@ -25,7 +25,6 @@ from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.rpc import connection
 from gossipd.daemon.rpc import listeners as rpcsocket
 from gossipd.daemon.rpc import server as rpc_module
-from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.connection import RECORDS_MAX as STREAM_RECORDS_MAX
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.rpc.server import (
@@ -40,6 +39,7 @@ from gossipd.errors import CommandError, GossipdError
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork
 from tests.support.require import need
+from tests.support.subsystems import a_backend
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.net.test_sockets import has_ipv6
 from tests.unit.daemon.rpc.fakes import NoLog
@@ -113,7 +113,7 @@ async def a_daemon(tmp_path: Path, *more: RpcListener, permissions: Permissions 
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
     engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(run_rpc, Backend(engine, no_join), [listener, *more], NoLog())
+        server = await nursery.start(run_rpc, a_backend(engine), [listener, *more], NoLog())
         yield Daemon(engine, server, path)
         nursery.cancel_scope.cancel()
     listener.close()

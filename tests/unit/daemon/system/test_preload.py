@@ -18,14 +18,10 @@ AT_THE_START = {
     # the only version that needs it loads it with the ciphers
     ("gossipd.core.wire.secure", "cryptography.hazmat.primitives.serialization"),
     ("gossipd.config.source", "gossipd.config.syntax_errors"),  # loaded with the settings
-    ("gossipd.daemon.gossip.seeds", "dns.exception"),
-    ("gossipd.daemon.gossip.seeds", "dns.resolver"),
-    ("gossipd.daemon.app", "gossipd.daemon.discovery.mdns"),  # loaded in a thread, if it is configured
-    ("gossipd.daemon.main", "logging"),
-    ("gossipd.daemon.main", "traceback"),
-    ("gossipd.daemon.main", "gossipd.daemon.log.output"),
+    ("gossipd.daemon.gossip.seed_sources", "dns.exception"),
+    ("gossipd.daemon.gossip.seed_sources", "dns.resolver"),
+    ("gossipd.daemon.discovery.supervisor", "gossipd.daemon.discovery.mdns"),  # loaded in a thread, if it is configured
     ("gossipd.daemon.main", "gossipd.daemon"),
-    ("gossipd.daemon.main", "gossipd.daemon.log"),
     ("gossipd.daemon.main", "gossipd.daemon.frontend"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
     ("gossipd.serfcli.agent.main", "gossipd.daemon"),

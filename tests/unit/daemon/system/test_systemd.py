@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from gossipd.config.schema import Config, NetworkSection, RpcSection
-from gossipd.daemon.app import Sockets
+from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system import systemd
 from gossipd.daemon.system.systemd import SIGNS_OF_LIFE, STOP_MORE_S, TIMER_LATE_MAX_S, Notifier, SocketStore
 from gossipd.errors import GossipdError
@@ -256,7 +256,7 @@ def config(tmp_path: Path) -> Config:
     )
 
 
-def waiting(sockets: Sockets) -> list[bytes]:
+def waiting(sockets: ListeningSockets) -> list[bytes]:
     got: list[bytes] = []
     sockets.udp.drain(lambda data, source: got.append(data))
     return got
@@ -264,14 +264,14 @@ def waiting(sockets: Sockets) -> list[bytes]:
 
 @in_real_time
 async def test_what_comes_between_two_processes_waits_for_the_second(keeper, config):
-    first = Sockets(config, keeper.start())
+    first = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     gossip, rpc = first.udp.address, config.rpc.socket
-    first.close(returns=True)
+    first.close(may_restart=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as peer:
         peer.sendto(b"ping", gossip)
     stream, client = socket.create_connection(gossip), socket.socket(socket.AF_UNIX)
     client.connect(rpc)
-    second = Sockets(config, keeper.start())
+    second = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     assert waiting(second) == [b"ping"]
     assert second.udp.address == second.tcp.address == gossip
     assert [listener.name for listener in second.rpc] == [config.rpc.tcp, rpc]
@@ -284,21 +284,25 @@ async def test_what_comes_between_two_processes_waits_for_the_second(keeper, con
 @in_real_time
 async def test_after_a_restart_the_socket_has_the_mode_that_the_settings_need_now(keeper, config):
     path = config.rpc.socket
-    Sockets(replace(config, rpc=replace(config.rpc, admin=())), keeper.start()).close(returns=True)
+    ListeningSockets(replace(config, rpc=replace(config.rpc, admin=())), keeper.start(), rpc_needs_key=True).close(
+        may_restart=True
+    )
     assert stat.S_IMODE(os.stat(path).st_mode) == 0o600
     before = os.stat(path).st_ino
-    Sockets(replace(config, rpc=replace(config.rpc, read=("0",))), keeper.start()).close(returns=True)
+    ListeningSockets(replace(config, rpc=replace(config.rpc, read=("0",))), keeper.start(), rpc_needs_key=True).close(
+        may_restart=True
+    )
     assert (stat.S_IMODE(os.stat(path).st_mode), os.stat(path).st_ino) == (0o666, before)
 
 
 @in_real_time
 async def test_a_port_is_given_up_when_the_settings_change(keeper, config, monkeypatch):
     """The same port at all addresses can only be bound once the manager has closed the old socket."""
-    Sockets(config, keeper.start()).close(returns=True)
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
     monkeypatch.setattr(systemd.time, "sleep", lambda duration_s: keeper.listen())
     port = int(config.network.bind.rpartition(":")[2])
     changed = replace(config, network=NetworkSection(bind=f"0.0.0.0:{port}"), rpc=RpcSection(socket=config.rpc.socket))
-    sockets = Sockets(changed, keeper.start())
+    sockets = ListeningSockets(changed, keeper.start(), rpc_needs_key=True)
     assert sockets.udp.address == sockets.tcp.address == ("0.0.0.0", port)
     keeper.listen()
     assert list(keeper.kept) == ["rpc", "udp", "tcp"]  # no longer the client's TCP port
@@ -309,13 +313,13 @@ async def test_a_port_is_given_up_when_the_settings_change(keeper, config, monke
 
 @in_real_time
 async def test_a_port_that_another_program_has_is_refused_as_ever(keeper, config, monkeypatch):
-    Sockets(config, keeper.start()).close(returns=True)
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
     monkeypatch.setattr(systemd, "RELEASE_S", 0.0)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
         bind = f"127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(GossipdError, match="Address already in use"):
-            Sockets(replace(config, network=NetworkSection(bind=bind)), keeper.start())
+            ListeningSockets(replace(config, network=NetworkSection(bind=bind)), keeper.start(), rpc_needs_key=True)
     keeper.listen()
     assert keeper.kept == {}  # what might have been in the way of the next attempt
 
@@ -324,12 +328,12 @@ async def test_a_port_that_another_program_has_is_refused_as_ever(keeper, config
 @in_real_time
 async def test_a_socket_file_that_was_removed_or_replaced_is_made_again(keeper, config, replaced):
     path = config.rpc.socket
-    Sockets(config, keeper.start()).close(returns=True)
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
     os.unlink(path)
     if replaced:
         with socket.socket(socket.AF_UNIX) as other:
             other.bind(path)
-    sockets = Sockets(config, keeper.start())
+    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(path)
         sockets.rpc[1].sock.accept()[0].close()
@@ -339,24 +343,26 @@ async def test_a_socket_file_that_was_removed_or_replaced_is_made_again(keeper, 
 @in_real_time
 async def test_the_socket_of_another_daemon_is_left_to_it(keeper, config, tmp_path):
     path = config.rpc.socket
-    Sockets(config, keeper.start()).close(returns=True)
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
     os.unlink(path)
     serve = "import socket, sys; s = socket.socket(1); s.bind(sys.argv[1]); s.listen(); print(flush=True); input()"
     with subprocess.Popen([sys.executable, "-c", serve, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdout and other.stdout.readline()
         with pytest.raises(GossipdError, match="another daemon is listening"):
-            Sockets(config, keeper.start())
+            ListeningSockets(config, keeper.start(), rpc_needs_key=True)
         other.communicate(b"\n")
 
 
 @in_real_time
 async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(keeper, config):
-    sockets = Sockets(config, keeper.start())
+    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     moved = ("127.0.0.1", free_port())
     keeper.listen()
     sockets.move(moved)
     sockets.close()
-    again = Sockets(replace(config, network=NetworkSection(bind=f"{moved[0]}:{moved[1]}")), keeper.start())
+    again = ListeningSockets(
+        replace(config, network=NetworkSection(bind=f"{moved[0]}:{moved[1]}")), keeper.start(), rpc_needs_key=True
+    )
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", int(config.network.bind.rpartition(":")[2])))
     again.close()
@@ -364,8 +370,8 @@ async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(keeper, c
 
 @in_real_time
 async def test_children_inherit_neither_the_sockets_nor_their_variables(keeper, config):
-    Sockets(config, keeper.start()).close(returns=True)
-    again = Sockets(config, keeper.start())
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
+    again = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     assert [name for name in os.environ if name.startswith("LISTEN_")] == []
     shown = subprocess.run(["ls", "/proc/self/fd"], close_fds=False, capture_output=True, text=True).stdout
     assert not {str(number) for number in range(FIRST, FIRST + 4)} & set(shown.split())
@@ -375,7 +381,7 @@ async def test_children_inherit_neither_the_sockets_nor_their_variables(keeper, 
 @in_real_time
 async def test_files_and_sockets_that_nobody_wants_are_closed(keeper, config):
     keeper.kept = {"file": os.open("/dev/null", os.O_RDONLY), "other": socket.socket().detach()}
-    sockets = Sockets(config, keeper.start())
+    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
     assert not {str(FIRST), str(FIRST + 1)} & set(os.listdir("/proc/self/fd"))
     sockets.close()
 
@@ -387,13 +393,17 @@ async def test_what_is_meant_for_another_process_is_not_touched(keeper, config, 
     os.dup2(keeper.kept["udp"], FIRST)
     monkeypatch.setenv("LISTEN_PID", "1")
     monkeypatch.setenv("LISTEN_FDS", "1")
-    Sockets(config, SocketStore(Notifier())).close()
+    ListeningSockets(config, SocketStore(Notifier()), rpc_needs_key=True).close()
     os.close(FIRST)  # still open
 
 
 @in_real_time
 async def test_the_socket_file_goes_with_a_daemon_that_left_or_has_no_manager(keeper, config):
-    Sockets(config, keeper.start()).close(returns=False)
+    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=False)
     assert not os.path.exists(config.rpc.socket)
-    Sockets(Config(network=NetworkSection(bind="127.0.0.1:0"), rpc=RpcSection(config.rpc.socket))).close(returns=True)
+    ListeningSockets(
+        Config(network=NetworkSection(bind="127.0.0.1:0"), rpc=RpcSection(config.rpc.socket)),
+        SocketStore(),
+        rpc_needs_key=True,
+    ).close(may_restart=True)
     assert not os.path.exists(config.rpc.socket)

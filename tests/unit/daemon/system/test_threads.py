@@ -5,7 +5,7 @@ import threading
 import pytest
 import trio
 
-from gossipd.daemon.gossip.join import resolve
+from gossipd.daemon.net.resolver import resolve
 from gossipd.daemon.system.threads import in_thread
 from tests.support.virtual import in_real_time
 
@@ -49,6 +49,5 @@ async def test_what_the_work_itself_raises_comes_through():
 @in_real_time
 async def test_a_name_that_no_thread_can_look_up_is_an_answer(no_more_threads):
     assert (
-        await resolve("name.invalid", 1) == "Failed to resolve name.invalid: lookup name.invalid: "
-        "can't start new thread"
-    )
+        await resolve("name.invalid", 1)
+    ).serf_text == "Failed to resolve name.invalid: lookup name.invalid: can't start new thread"

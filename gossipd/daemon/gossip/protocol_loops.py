@@ -1,0 +1,44 @@
+"""The prober and the gossiper: the two subsystems that run the timers of the core, each in its own nursery."""
+
+from __future__ import annotations
+
+import trio
+
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip.exchange import Dialer
+from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.tasks import open_tasks
+
+# This many TCP pings may run at once. The prober starts one probe at a time, so more would indicate a fault.
+TCP_PINGS_MAX = 64
+# This many outgoing push/pulls may run at once.
+SYNCS_MAX = 64
+
+
+async def run_prober(
+    engine: Engine, connect: Connect, *, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Probe members until cancelled: run the failure detector's timers and its TCP pings.
+
+    `nursery.start` returns the scope that cancels the subsystem.
+    """
+    async with open_tasks(engine.guard) as tasks:
+        with engine.dialing("ping", Dialer(engine, connect, tasks, TCP_PINGS_MAX).dial):
+            tasks.start_loop(engine.run_timers, engine.node.prober)
+            task_status.started(tasks.cancel_scope)
+            await trio.sleep_forever()
+
+
+async def run_gossiper(
+    engine: Engine, connect: Connect, *, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Gossip until cancelled: run the timers of the gossiper and of the Serf layer, and their push/pulls.
+
+    `nursery.start` returns the scope that cancels the subsystem.
+    """
+    async with open_tasks(engine.guard) as tasks:
+        with engine.dialing("sync", Dialer(engine, connect, tasks, SYNCS_MAX).dial):
+            tasks.start_loop(engine.run_timers, engine.node.gossiper)
+            tasks.start_loop(engine.run_timers, engine.node.serf)
+            task_status.started(tasks.cancel_scope)
+            await trio.sleep_forever()

@@ -1,0 +1,78 @@
+"""Binds, moves and closes all listening sockets of the daemon together."""
+
+from __future__ import annotations
+
+import logging
+import os
+
+from gossipd.config.schema import Config
+from gossipd.core.addresses import Address
+from gossipd.daemon.access import Permissions, read_permissions
+from gossipd.daemon.net.advertise import bind_address
+from gossipd.daemon.net.sockets import bind_gossip
+from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
+from gossipd.daemon.system.systemd import SocketStore
+from gossipd.errors import GossipdError
+
+log = logging.getLogger("gossipd.app")
+
+
+class ListeningSockets:
+    """The UDP and TCP sockets for gossip, and the RPC listeners."""
+
+    def __init__(self, config: Config, store: SocketStore, rpc_needs_key: bool) -> None:
+        """Bind the sockets, or take them from `store`. Raises GossipdError, and then leaves none of them bound."""
+        self._store = store
+        self.rpc: list[RpcListener] = []
+        try:
+            self.udp, self.tcp = bind_gossip(bind_address(config), store)
+            try:
+                self._bind_rpc(config, rpc_needs_key)
+            except BaseException:
+                self.close()
+                raise
+        finally:
+            store.close_others()  # An unused inherited socket may be the very reason why binding failed.
+
+    def _bind_rpc(self, config: Config, rpc_needs_key: bool) -> None:
+        """Bind the TCP listener for RPC, if one is configured, and the unix socket.
+
+        If the default path of the unix socket is taken by another daemon of this user, a daemon that also listens on
+        TCP starts without the unix socket.
+        """
+        rpc = config.rpc
+        if rpc.tcp:
+            self.rpc.append(bind_rpc_tcp(rpc.tcp, rpc.auth_key, self._store, rpc_needs_key))
+        permissions = read_permissions(os.getuid(), rpc.read, rpc.event, rpc.admin)
+        try:
+            self.rpc.append(bind_rpc_unix(rpc_socket_path(rpc.socket), permissions, self._store))
+        except GossipdError as error:
+            if rpc.socket or not self.rpc:
+                raise
+            log.warning("%s: clients must use TCP", error)
+
+    @property
+    def rpc_address(self) -> str:
+        """The address for gossipctl on this machine: the unix socket if there is one, otherwise the TCP address."""
+        return next((os.path.abspath(listener.path) for listener in self.rpc if listener.path), self.rpc[0].name)
+
+    def set_permissions(self, permissions: Permissions) -> None:
+        """Change who may use the unix socket."""
+        for listener in self.rpc:
+            listener.change_permissions(permissions)
+
+    def move(self, address: Address) -> None:
+        """Bind the gossip sockets to another address. Raises GossipdError."""
+        if self.tcp.address != address:  # The previous attempt may have moved TCP and failed for UDP.
+            self.tcp.move(address, self._store)
+        self.udp.move(address, self._store)
+
+    def close(self, may_restart: bool = False) -> None:
+        """Close all sockets.
+
+        If `may_restart` is True and systemd holds the sockets for the next process, the unix socket's file remains.
+        """
+        self.udp.close()
+        self.tcp.close()
+        for listener in self.rpc:
+            listener.close(stays=may_restart and self._store.keeps)

@@ -1,0 +1,46 @@
+"""Decides whether the member list is complete enough for a `members` handler to generate files from it.
+
+Just after a start, the list contains only this node, and an isolated node sees all others as failed. A file that was
+generated at such a time would, for example, remove every backend from a load balancer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+from gossipd.core.events import Event
+from gossipd.daemon.engine import Engine
+
+# After the first member is found, the node waits at most this long for half of the known members, for example after a
+# power failure.
+RETURN_TIMEOUT_S = 60.0
+
+
+class ViewReadiness:
+    """Tracks whether this node has found its cluster since it started, and is still connected to it."""
+
+    def __init__(self, engine: Engine, may_have_cluster: Callable[[], bool]) -> None:
+        """`may_have_cluster` returns False for a node that is meant to be alone, whose list is always complete."""
+        self._engine = engine
+        self._may_have_cluster = may_have_cluster
+        self._first_member_at = inf  # This is the monotonic time at which another member was first alive.
+        self._was_complete = False
+        engine.add_listener(self._note_first_member)
+
+    def _note_first_member(self, event: Event) -> None:
+        """Record the time of the first event at which another member is alive."""
+        if self._first_member_at == inf and self._engine.node.live_addresses():
+            self._first_member_at = self._engine.clock()
+
+    def not_ready_reason(self) -> str:
+        """Return what must happen before the list is ready, as a clause that follows "until", or "" if it is ready."""
+        node = self._engine.node
+        if not self._was_complete:
+            if self._first_member_at == inf and self._may_have_cluster():
+                return "another member is found"
+            half_are_up = len(node.live_addresses()) >= node.missing() + len(node.failed())
+            if not half_are_up and self._engine.clock() < self._first_member_at + RETURN_TIMEOUT_S:
+                return "half of the members are back"
+            self._was_complete = True
+        return "" if node.isolated_since is None else "a member responds again"

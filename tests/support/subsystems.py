@@ -1,0 +1,63 @@
+"""Builds the daemon's real parts around an engine, for tests that need neither sockets nor handlers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from gossipd.config.schema import Config
+from gossipd.daemon.address_monitor import AddressMonitor
+from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
+from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.gossip.join import Joiner
+from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.health import Health
+from gossipd.daemon.invitations import InvitationCommands
+from gossipd.daemon.net.sockets import connect_tcp
+from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.state.snapshot import SnapshotWriter
+
+
+class NoTasks:
+    """Replaces `Tasks` and discards the work, which would wait for the network."""
+
+    def start(self, *task: Any, **options: Any) -> None:
+        pass
+
+
+class NoReloads:
+    """Replaces `Reloader` and fails every reload."""
+
+    def start_reload(self, done: Done) -> None:
+        done(None, "this daemon has no settings files")
+
+
+class AlwaysReady:
+    """Replaces `ViewReadiness` for a node whose member list is always complete."""
+
+    def not_ready_reason(self) -> str:
+        return ""
+
+
+def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, connect: Any = connect_tcp) -> Backend:
+    """Return a backend with real parts, none of which is running. The node has no snapshot file."""
+    config = config or Config()
+    tasks = NoTasks() if tasks is None else tasks
+    settings = Settings(config, lambda: engine.tags)
+    snapshot = SnapshotWriter(engine, None)
+    address = AddressMonitor(engine, config, lambda address: None)
+    seeds = Seeds(engine, config.join, 7946)
+    invitations = InvitationCommands(engine, connect, tasks, settings, seeds, snapshot)
+    return Backend(
+        engine=engine,
+        joiner=Joiner(engine, tasks, 7946, accepts_own_address=True),
+        invitations=invitations,
+        settings=settings,
+        reloader=NoReloads(),
+        discovery=DiscoverySupervisor(engine, settings),
+        health=Health(engine, settings, seeds, snapshot, address),
+        seeds=seeds,
+        address=address,
+        readiness=ViewReadiness(engine, invitations.may_have_cluster),
+    )

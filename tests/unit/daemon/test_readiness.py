@@ -1,0 +1,85 @@
+"""When the member list is complete enough for `members` handlers."""
+
+from __future__ import annotations
+
+from gossipd.core.events import MEMBER_JOIN, MemberEvent
+from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
+
+NOT_FOUND = "another member is found"
+TOO_FEW = "half of the members are back"
+
+
+class Cluster:
+    """Replaces the engine and its node. The attributes count the other members."""
+
+    def __init__(self, in_snapshot=0, failed=0, may_have_cluster=True):
+        self.node = self
+        self.now = 100.0
+        self.alive = 0
+        self.in_snapshot = in_snapshot
+        self.failed_count = failed
+        self.isolated_since = None
+        self.reason = ViewReadiness(self, lambda: may_have_cluster).not_ready_reason
+
+    def add_listener(self, listener):
+        self.listener = listener
+
+    def clock(self):
+        return self.now
+
+    def live_addresses(self):
+        return range(self.alive)
+
+    def missing(self):
+        return self.in_snapshot
+
+    def failed(self):
+        return range(self.failed_count)
+
+    def join(self):
+        self.alive += 1
+        self.listener(MemberEvent(MEMBER_JOIN))
+
+
+def test_a_node_that_is_meant_to_be_alone_is_ready_at_once():
+    assert Cluster(may_have_cluster=False).reason() == ""
+
+
+def test_a_node_waits_for_its_first_member_however_long_it_takes():
+    cluster = Cluster()
+    cluster.listener(MemberEvent(MEMBER_JOIN))  # This is the node's own join.
+    cluster.now += 10 * RETURN_TIMEOUT_S
+    assert cluster.reason() == NOT_FOUND
+    cluster.join()
+    assert cluster.reason() == ""
+
+
+def test_failed_members_and_those_in_the_snapshot_both_count_as_absent():
+    for cluster in (Cluster(in_snapshot=3), Cluster(failed=3), Cluster(in_snapshot=1, failed=2)):
+        reasons = []
+        for _ in range(3):
+            cluster.join()
+            reasons.append(cluster.reason())
+        assert reasons == [TOO_FEW, TOO_FEW, ""]
+
+
+def test_the_wait_for_absent_members_is_counted_from_the_first_member():
+    cluster = Cluster(in_snapshot=9)
+    cluster.now += 1000
+    cluster.join()
+    cluster.now += RETURN_TIMEOUT_S - 1
+    cluster.join()
+    assert cluster.reason() == TOO_FEW
+    cluster.now += 1
+    assert cluster.reason() == ""
+
+
+def test_a_list_that_was_complete_stays_ready_unless_the_node_is_isolated():
+    cluster = Cluster()
+    cluster.join()
+    assert cluster.reason() == ""
+    cluster.alive = 0
+    cluster.failed_count = 5
+    assert cluster.reason() == ""
+    cluster.isolated_since = cluster.now
+    assert cluster.reason() == "a member responds again"

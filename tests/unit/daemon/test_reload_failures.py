@@ -1,0 +1,169 @@
+"""Reloads one after the other, and files that do not respond."""
+
+from __future__ import annotations
+
+import threading
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.loader import load
+from gossipd.config.schema import NEEDS_RESTART, Config
+from gossipd.config.source import ConfigSource
+from gossipd.core.effects import Reply
+from gossipd.core.guard import Guard
+from gossipd.daemon.check import read_settings
+from gossipd.daemon.reload import FILE_TIMEOUT_S, WAITING_MAX, Reloader
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.state.store import StateStore
+from gossipd.daemon.tasks import open_tasks
+from gossipd.errors import ConfigError
+from tests.support.subsystems import a_backend
+from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
+from tests.unit.daemon.test_engine import an_engine
+
+
+def a_reloader(read, tasks=None, engine=None, tags=dict):
+    """Return a reloader and its settings. The node is a fake, and there are no handlers or state files."""
+    engine = engine or an_engine()
+    backend = a_backend(engine)
+    settings = Settings(Config(), tags)
+    reloader = Reloader(
+        settings=settings,
+        read=read,
+        fixed=NEEDS_RESTART,
+        engine=engine,
+        store=StateStore(Config(), False),
+        seeds=backend.seeds,
+        discovery=backend.discovery,
+        dispatcher=SimpleNamespace(run_for_members=list, confirm=trio.lowlevel.checkpoint, replace=list),
+        set_permissions=lambda permissions: None,
+        tasks=tasks,
+    )
+    return reloader, settings
+
+
+def replying(**reply):
+    """Return an engine whose node answers every command with these fields."""
+    engine = an_engine()
+    engine.node.on_command = lambda command, id: [Reply(id, **reply)]
+    return engine
+
+
+def tagged():
+    return load([], ConfigSource({"node": {"tags": {"role": "web"}}}))
+
+
+class Files:
+    """Settings that are read when `there` is set."""
+
+    def __init__(self, tasks=None) -> None:
+        self.there, self.reads = threading.Event(), 0
+        self.reloader, _ = a_reloader(self.read, tasks)
+
+    def read(self) -> Config:
+        self.reads += 1
+        self.there.wait(20)
+        return Config()
+
+
+@in_virtual_time
+async def test_files_that_hang_fail_the_reload():
+    files, begun = Files(), trio.current_time()
+    with pytest.raises(ConfigError, match="timed out after 10 s"):
+        await files.reloader.reload()
+    assert trio.current_time() - begun == FILE_TIMEOUT_S
+    files.there.set()
+
+
+@in_virtual_time
+async def test_a_disk_that_hangs_fails_the_reload_and_the_next_one_is_tried(monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    reloader, _ = a_reloader(tagged)  # The fake node never replies.
+    for _ in range(2):
+        with pytest.raises(ConfigError, match="cannot write the tags or the key: timed out after 10 s"):
+            await reloader.reload()
+
+
+@in_virtual_time
+async def test_tags_that_are_stored_but_not_broadcast_fail_the_reload_only_if_the_node_is_ending(monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    reloader, settings = a_reloader(tagged, engine=replying(error="timeout", applied=True))
+    assert (await reloader.reload()).applied == ["node.tags"]
+    ending = replying(error="timeout", applied=True)
+    ending.life.end_requested.set()
+    for engine in (ending, replying(error="disk full")):
+        reloader, settings = a_reloader(tagged, engine=engine)
+        with pytest.raises(ConfigError, match="timeout|disk full"):
+            await reloader.reload()
+        assert settings.config == Config()
+
+
+@in_real_time
+async def test_while_files_hang_no_second_thread_waits_for_them():
+    files = Files()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(files.reloader.reload)
+        await until(lambda: files.reads)
+        nursery.cancel_scope.cancel()
+    with pytest.raises(ConfigError, match="an earlier reload is still waiting for them"):
+        await files.reloader.reload()
+    files.there.set()
+    await until(lambda: not files.reloader._reading.locked())
+    await files.reloader.reload()
+    assert files.reads == 2
+
+
+@in_real_time
+async def test_reloads_follow_each_other_and_only_so_many_wait():
+    errors = []
+    async with open_tasks(Guard()) as tasks:
+        files = Files(tasks)
+        for _ in range(WAITING_MAX + 3):
+            files.reloader.start_reload(lambda result, error: errors.append(error))
+        await until(lambda: len(errors) == 2 and files.reads)
+        assert errors == [f"more than {WAITING_MAX} reloads are waiting"] * 2 and files.reads == 1
+        files.there.set()
+    assert errors[2:] == [""] * (WAITING_MAX + 1) and files.reads == WAITING_MAX + 1
+
+
+@in_real_time
+async def test_a_bug_while_reading_ends_only_that_reload():
+    engine = an_engine()
+    errors = []
+    async with open_tasks(Guard()) as tasks:
+        reloader, _ = a_reloader(lambda: Config().value("no", "such"), tasks, engine)
+        reloader.start_reload(lambda result, error: errors.append(error))
+    assert errors == ["internal error"] and engine.counters == {"internal error": 1}
+
+
+def test_settings_are_compared_by_what_counts(tmp_path):
+    def config(text: str) -> Config:
+        (tmp_path / "x.toml").write_text(text)
+        return load([str(tmp_path / "x.toml")])
+
+    wan = config('network.profile = "wan"')
+    assert config("").differing(config('swim.probe_interval = "1s"\nnode.tags = {}')) == []
+    assert config("").differing(wan) == [("network", "profile")]
+    assert wan.differing(config('network.profile = "wan"\nswim.probe_interval = "5000ms"')) == []
+    assert wan.differing(config('network.profile = "wan"\nswim.gossip_nodes = 3')) == [("swim", "gossip_nodes")]
+
+
+@in_virtual_time
+async def test_a_reload_tells_warnings_and_tags_that_a_client_has_changed(tmp_path, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    path = tmp_path / "x.toml"
+    path.write_text('node.tags = {role = "web", dc = "eu"}\n[[handler]]\non = ["user:x"]\nrun = "/nowhere/x.sh"\n')
+    reloader, settings = a_reloader(
+        lambda: read_settings([str(path)], ConfigSource({})),
+        engine=replying(),
+        tags=lambda: {"role": "db", "more": "1"},
+    )
+    changes = await reloader.reload()
+    assert changes.warnings == [
+        "handler /nowhere/x.sh: No such file or directory",
+        f"{path}:1: node.tags: a client has set role=db, no dc",
+    ]
+    changed = {row["Name"]: row["Changed"] for row in settings.report()}
+    assert changed["node.tags"] == "a client has set role=db, no dc"
