@@ -34,7 +34,7 @@ from gossipd.daemon.net.sockets import bind_gossip
 from gossipd.daemon.rpc import listeners as rpcsocket
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
-from tests.support.virtual import in_real_time
+from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
 from tests.unit.daemon.rpc.test_server import Caller
 
@@ -51,16 +51,22 @@ def a_config(tmp_path: Path, name: str = "ann", **sections: Any) -> Config:
     )
 
 
-class Outcome:
+class Outcome(Frontend):
+    """Records the started daemon and its exit status."""
+
     code = -1
+
+    def on_started(self, daemon):
+        self.daemon = daemon
+        super().on_started(daemon)
 
 
 @asynccontextmanager
 async def running(config: Config) -> AsyncIterator[Outcome]:
-    outcome = Outcome()
+    outcome = Outcome(lambda: config)
 
     async def run() -> None:
-        outcome.code = await app.run(config, NoLog(), Frontend(lambda: config))
+        outcome.code = await app.run(config, NoLog(), outcome)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run)
@@ -101,7 +107,7 @@ async def test_who_joins_while_handlers_hold_up_the_end_is_refused_and_the_end_i
         caller = await Caller(await trio.open_unix_socket(str(tmp_path / "ann.sock"))).hello()
         await caller.ask("event", {"Name": "deploy", "Payload": b"", "Coalesce": False})
         os.kill(os.getpid(), signal.SIGINT)
-        await trio.sleep(0.1)  # all but the handlers and clients has ended
+        await until(lambda: outcome.daemon.engine.life.may_stop.is_set())  # Only handlers and clients remain.
         answer = await caller.ask("join", {"Existing": ["127.0.0.1:1"], "Replay": False})
         go.touch()
     assert answer["Error"] == "Serf can't Join after Leave or Shutdown"

@@ -151,16 +151,18 @@ def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(mon
         asks()
 
 
-@pytest.mark.parametrize("dial", [None, lambda exchange: False], ids=["no dialer", "a full one"])
-def test_an_exchange_that_cannot_begin_fails_at_once(dial):
+@pytest.mark.parametrize(
+    "dial, failure", [(None, "this node is not running"), (lambda exchange: False, "too many connections")]
+)
+def test_an_exchange_that_cannot_begin_fails_at_once(dial, failure):
     engine = an_engine()
     if dial:
         engine._dialers["sync"] = dial
     engine.node.on_datagram = lambda data: [exchange(7)]
     engine.node.on_exchange = lambda id, message, failure: [SendDatagram(failure.encode(), BEA)]
     engine.receive(b"x", BEA)
-    assert engine.node.exchanges == [(7, None, "too many connections")]
-    assert engine.port.sent == [(b"too many connections", BEA)]
+    assert engine.node.exchanges == [(7, None, failure)]
+    assert engine.port.sent == [(failure.encode(), BEA)]
 
 
 def test_exchanges_go_to_the_dialer_of_their_purpose():
@@ -292,20 +294,25 @@ def test_a_peer_with_other_settings_is_worth_a_line_a_minute_that_says_what_to_l
     engine.clock = lambda: now
     for _ in range(110):
         for host in ("127.0.0.2", "127.0.0.3"):
-            engine._rejected(Rejected("wrong label", (host, 7946)))
+            engine._record_rejection(Rejected("wrong label", (host, 7946)))
         now += 0.5
     first, second = caplog.messages
-    assert "127.0.0.2" in first and "127.0.0.3" in second and "label mismatch" in first and "label mismatch" in second
+    assert (
+        "127.0.0.2" in first
+        and "127.0.0.3" in second
+        and "encryption.label differs" in first
+        and "encryption.label differs" in second
+    )
     now += 5.0
-    engine._rejected(Rejected("wrong label", ("127.0.0.2", 7000)))
+    engine._record_rejection(Rejected("wrong label", ("127.0.0.2", 7000)))
     assert caplog.messages[2].endswith(" more=109")
 
 
 def test_peers_with_other_settings_of_any_number_take_no_memory():
     engine = an_engine()
     for number in range(5000):
-        engine._rejected(Rejected("wrong label", (f"10.0.{number >> 8}.{number & 255}", 7946)))
-    assert len(engine.log._mismatches._held) + len(engine.log._mismatches._last) <= 2 * KINDS_MAX + 2
+        engine._record_rejection(Rejected("wrong label", (f"10.0.{number >> 8}.{number & 255}", 7946)))
+    assert len(engine.log._hints._held) + len(engine.log._hints._last) <= 2 * KINDS_MAX + 2
 
 
 def test_a_notice_is_logged_at_its_level_and_found_by_the_name_of_its_member(caplog):

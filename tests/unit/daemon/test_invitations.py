@@ -15,7 +15,8 @@ from gossipd.config.schema import Config, EncryptionSection, Given, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
 from gossipd.core.commands import Join
-from gossipd.core.effects import Effect
+from gossipd.core.effects import Effect, Reply
+from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.invitations import SAME_NAME_S
 from gossipd.core.serf.change_queue import OnSaved
 from gossipd.core.wire.invitation import Invitee, read_secret, secret_text
@@ -162,8 +163,11 @@ async def test_three_machines_at_once_and_one_use():
         ("", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
         (f"/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
         (f"[x/{secret_text(bytes(15))}", "expected ADDRESS/SECRET, as gossipctl invite prints it"),
-        (f"10.0.0.5/{secret_text(bytes(15))[3:]}", "the line has 23 characters behind the /, not 26: is it complete?"),
-        (f"10.0.0.5/1{secret_text(bytes(15))[1:]}", "the line is mistyped"),
+        (
+            f"10.0.0.5/{secret_text(bytes(15))[3:]}",
+            "the invitation has 23 characters after the /, not 26: copy the whole line",
+        ),
+        (f"10.0.0.5/1{secret_text(bytes(15))[1:]}", "the invitation is mistyped: copy the line again"),
         (f"127.0.0.9/{secret_text(bytes(15))}", "127.0.0.9:7946: connection refused"),
         (f"127.0.0.9:1/{secret_text(bytes(15))}", "127.0.0.9:1: connection refused"),
     ],
@@ -280,7 +284,7 @@ async def test_a_lost_response_costs_one_use_and_the_second_attempt_succeeds():
             stream = await two.network.connect(to)
             attempts.append(to)
             if len(attempts) == 1:
-                await stream.send_all(two.commands._asked[1].request)  # type: ignore[index]
+                await stream.send_all(two.commands._pending[1].request)  # type: ignore[index]
                 await trio.sleep(0.1)
                 raise OSError(104, "Connection reset by peer")
             return stream
@@ -319,20 +323,20 @@ async def test_a_keyring_that_cannot_be_written_stops_it_and_the_same_line_works
 async def test_a_join_that_fails_is_tried_again():
     async with started(2) as (one, two):
         line = (await one.invite())["Line"]
-        submit = two.engine.submit
+        run_command = two.engine.run_command
 
-        def broken(command: Any, done: Any, part: Any = None) -> None:
-            if isinstance(command, Join):
-                done(0, "1 error(s) occurred:\n\t* Failed to join 127.0.0.1: dial tcp 127.0.0.1:7946: i/o timeout")
-            else:
-                submit(command, done, part)
+        async def time_out_joins(command: Any) -> Reply:
+            if not isinstance(command, Join):
+                return await run_command(command)
+            failure = JoinFailure(one.address, ExchangeFailure(FailureKind.CONNECT_TIMEOUT))
+            return Reply(0, 0, failure.serf_text, [failure])
 
-        two.engine.submit = broken  # type: ignore[method-assign]
+        two.engine.run_command = time_out_joins
         assert (
             await two.accept(line)
             == "127.0.0.1:7946 accepted the invitation, but the join failed: no response. Retrying in the background"
         )
-        two.engine.submit = submit  # type: ignore[method-assign]
+        two.engine.run_command = run_command
         await trio.sleep(5)
         assert one.sees() == two.sees() == alive(1, 2)
         assert (await two.accept(line))["Already"]
@@ -357,8 +361,8 @@ async def test_any_other_address_of_the_inviter_works_as_well_also_again():
         one.network.ports["203.0.113.5", 7946] = one.port
         line = (await one.invite(address="203.0.113.5"))["Line"]
         assert line.startswith("203.0.113.5/") and (await two.accept(line))["Members"] == 2
-        for entrance in two.commands._entrance, None:  # None: as after a restart
-            two.commands._entrance = entrance
+        for entrance in two.commands._inviter_address, None:  # None: as after a restart
+            two.commands._inviter_address = entrance
             assert (await two.accept(line))["Already"]
             await trio.sleep(5)
         assert one.engine.node.invitations.counters == {"invitations used": 1}
@@ -431,9 +435,9 @@ async def test_a_key_in_the_settings_that_the_cluster_does_not_use_is_named():
         one, two = start(1, keys=(NEW,)), start(2, settings, keys=(OLD,))
         await trio.sleep(1)
         assert (await two.accept((await one.invite())["Line"]))["UnusedKey"] == "encryption.key"
-        assert two.commands._unused_key() and two.keys == [NEW]
+        assert two.commands._unused_key_location() and two.keys == [NEW]
         two.engine.node.keyring.add(OLD)
-        assert two.commands._unused_key() == ""
+        assert two.commands._unused_key_location() == ""
 
 
 @pytest.mark.parametrize(
@@ -548,7 +552,7 @@ async def test_a_cluster_that_the_settings_exclude_changes_nothing():
             "cannot join 127.0.0.1:7946: node n2 is in cluster lab, which admits no nodes without a cluster name"
         )
         assert two.keys == []
-        assert "cannot join" in await unnamed.accept((await shop.invite())["Line"])
+        assert "the join failed" in await unnamed.accept((await shop.invite())["Line"])
 
 
 @in_virtual_time

@@ -30,7 +30,7 @@ def test_it_says_why_and_ends_at_once_with_a_code_of_its_own(caplog):
     assert EXIT_NAME_LOST not in (0, 1, 2, 78)
     (record,) = caplog.records
     assert record.levelno == logging.ERROR
-    assert record.getMessage().startswith(f"name conflict: {WHY}: stopping. Give this machine another name: ")
+    assert record.getMessage().startswith(f"name conflict: {WHY}: stopping. To rename this machine, run: ")
 
 
 def test_told_to_stay_it_stays_and_shows_it(caplog):

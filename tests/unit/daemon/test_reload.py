@@ -208,12 +208,12 @@ async def test_users_who_lose_a_right_are_disconnected_and_others_stay(tmp_path,
     monkeypatch.setattr(server, "peer_credentials", lambda sock: PeerCredentials(1, ANN, frozenset()))
     async with running(tmp_path, f'rpc.event = ["{ANN}"]') as daemon, daemon.client() as client:
         await client.send_event("x")
-        settings = daemon.running.settings
+        reloader = daemon.running.reloader
         daemon.write(f'rpc.event = ["{ANN}", "1002"]')
-        assert (await settings.reload()).applied == ["rpc.event"]
+        assert (await reloader.reload()).applied == ["rpc.event"]
         await client.send_event("x")
         daemon.write(f'rpc.read = ["{ANN}"]')
-        assert (await settings.reload()).applied == ["rpc.read", "rpc.event"]
+        assert (await reloader.reload()).applied == ["rpc.read", "rpc.event"]
         with pytest.raises(ConnectionLost):
             await client.members()
         async with daemon.client() as again:
@@ -221,7 +221,7 @@ async def test_users_who_lose_a_right_are_disconnected_and_others_stay(tmp_path,
             with pytest.raises(ClientError, match="Permission denied"):
                 await again.send_event("x")
         daemon.write("")
-        await settings.reload()
+        await reloader.reload()
         assert daemon.socket.stat().st_mode & 0o777 == 0o600
 
 

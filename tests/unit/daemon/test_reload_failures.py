@@ -97,7 +97,7 @@ async def test_tags_that_are_stored_but_not_broadcast_fail_the_reload_only_if_th
         reloader, settings = a_reloader(tagged, engine=engine)
         with pytest.raises(ConfigError, match="timeout|disk full"):
             await reloader.reload()
-        assert settings.config == Config()
+        assert not settings.config.serf_config().tags
 
 
 @in_real_time

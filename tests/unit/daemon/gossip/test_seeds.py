@@ -21,6 +21,7 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.gossip import seed_sources
 from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seed_sources import expand_seed
+from gossipd.daemon.lifecycle import EXIT_GAVE_UP
 from gossipd.errors import GossipdError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_real_time, in_virtual_time
@@ -39,6 +40,7 @@ async def daemons(
     async with trio.open_nursery() as nursery:
         for daemon in made:
             nursery.start_soon(daemon.run)
+        await trio.testing.wait_all_tasks_blocked()
         yield made
         nursery.cancel_scope.cancel()
 
@@ -196,6 +198,31 @@ async def test_a_node_gives_up_only_if_told_to_and_if_no_seed_was_ever_reached(s
         assert not one.engine.life.end_requested.is_set()
         await trio.sleep(2.0)
         assert one.engine.life.may_stop.is_set() == stops
+
+
+@in_virtual_time
+async def test_a_node_that_has_met_a_member_never_gives_up_on_its_seeds(monkeypatch):
+    monkeypatch.setattr("tests.unit.daemon.test_cluster.JoinSection", lambda seeds: JoinSection(seeds, retry_max=3))
+    async with daemons(3, "127.0.0.9") as (one, two, alone):
+        await trio.sleep(1.0)
+        assert await two.joiner.join_once(["127.0.0.1"], False) == (1, "")
+        await trio.sleep(10.0)
+        two.kill()
+        await trio.sleep(90.0)
+        assert one.backend.seeds.failing() and not one.engine.life.end_requested.is_set()
+        assert alone.engine.life.may_stop.is_set() and alone.engine.life.exit_code == EXIT_GAVE_UP
+
+
+@in_virtual_time
+async def test_a_seed_that_fails_is_resolved_less_and_less_often_up_to_a_limit():
+    names = Names()
+    trio.socket.set_custom_hostname_resolver(names)
+    async with daemons(1, "nosuch"):
+        await trio.sleep(10.0)
+        assert 4 <= len(names.asked) <= 6  # The pauses are about 0.5, 1, 2, 4 and 5 s.
+        names.asked.clear()
+        await trio.sleep(100.0)
+        assert 16 <= len(names.asked) <= 26  # A node that is alone pauses for about 5 s.
 
 
 # --- which addresses are this node's ---------------------------------------------------------------------------------

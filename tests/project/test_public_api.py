@@ -1,0 +1,77 @@
+"""The Python API of docs/compatibility.md still has everything that the last release had."""
+
+from __future__ import annotations
+
+import os
+import re
+from random import Random
+
+import pytest
+
+from gossipd.core.addresses import pack_ip
+from gossipd.core.node import Node, NodeConfig
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.rejoin import AddressSource
+from gossipd.core.swim.config import SwimConfig
+from tests.support.paths import ROOT, VECTORS
+from tests.support.public_api import MODULES, describe
+
+RELEASED = {
+    name: parameters
+    for name, *parameters in map(str.split, (VECTORS / "earlier/python_api.txt").read_text().splitlines())
+}
+
+
+def accepts_the_same_calls(old: list[str], new: list[str]) -> bool:
+    """Return True if every call that fits the `old` parameters also fits the `new` ones."""
+    old_positions = [name.rstrip("=") for name in old if not name.startswith("*")]
+    new_positions = [name.rstrip("=") for name in new if not name.startswith("*")]
+    old_required = {name.lstrip("*") for name in old if not name.endswith("=")}
+    new_required = {name.lstrip("*") for name in new if not name.endswith("=")}
+    return (
+        new_positions[: len(old_positions)] == old_positions
+        and new_required <= old_required
+        and {name.strip("*=") for name in old} <= {name.strip("*=") for name in new}
+    )
+
+
+@pytest.mark.parametrize(
+    "new, compatible",
+    [("a b= c=", True), ("a= b= *c=", True), ("a", False), ("a b", False), ("b= a", False), ("a b= *c", False)],
+)
+def test_the_comparison_of_parameters(new, compatible):
+    assert accepts_the_same_calls(["a", "b="], new.split()) == compatible
+
+
+def test_every_released_name_exists_and_accepts_the_same_calls():
+    current = describe()
+    assert sorted(RELEASED.keys() - current.keys()) == []
+    assert [name for name, old in RELEASED.items() if not accepts_the_same_calls(old, current[name])] == []
+
+
+def test_the_page_lists_exactly_the_modules_that_are_checked():
+    page = (ROOT / "docs/compatibility.md").read_text()
+    assert set(re.findall(r"`(gossipd\.[a-z_.]+)`", page)) == set(MODULES)
+
+
+def test_the_documentation_imports_only_public_modules():
+    pages = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("docs/examples/*.py"), *ROOT.glob("man/*")]
+    imported = {module for page in pages for module in re.findall(r"from (gossipd[\w.]*) import", page.read_text())}
+    assert imported and imported <= set(MODULES)
+
+
+def test_the_parts_that_a_node_hands_out_keep_their_names():
+    node = Node(NodeConfig(SwimConfig("ann", pack_ip("127.0.0.1")), SerfConfig()), Random(1), os.urandom)
+    node.start(0.0)
+    for machine in (node.prober, node.gossiper, node.serf):
+        machine.advance(now=0.0, out=[])
+        assert machine.next_deadline() > 0.0
+    node.search.offer(source=AddressSource("joined"), addresses=[], now=0.0, out=[])
+    assert node.invitations.make(uses=1, ttl_s=60, now=0.0).id == 1
+    assert callable(node.guard.report)
+    decoder = node.stream_decoder(dialled=False)
+    decoder.feed(b"")
+    assert not decoder.advance() and decoder.message is None and callable(decoder.eof)
+    (member,) = node.members()
+    assert (member.name, member.address, member.status, member.reason) == ("ann", ("127.0.0.1", 7946), "alive", "")
+    assert all(hasattr(member, name) for name in ("addr", "port", "meta", "state", "incarnation", "since", "rtt_s"))
