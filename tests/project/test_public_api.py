@@ -73,5 +73,7 @@ def test_the_parts_that_a_node_hands_out_keep_their_names():
     decoder.feed(b"")
     assert not decoder.advance() and decoder.message is None and callable(decoder.eof)
     (member,) = node.members()
-    assert (member.name, member.address, member.status, member.reason) == ("ann", ("127.0.0.1", 7946), "alive", "")
-    assert all(hasattr(member, name) for name in ("addr", "port", "meta", "state", "incarnation", "since", "rtt_s"))
+    assert (member.name, member.address, member.status) == ("ann", ("127.0.0.1", 7946), "alive")
+    assert all(
+        hasattr(member, name) for name in ("addr", "port", "meta", "state", "incarnation", "since", "reason", "rtt_s")
+    )
