@@ -109,7 +109,8 @@ def _parse_value(kind: str, name: str, value: str) -> object:
     if kind == TEXT:
         return value
     if kind == INTEGER:
-        if value.lstrip("+-").isdecimal() and len(value) <= _INTEGER_LENGTH_MAX:
+        digits = value[1:] if value.startswith(("+", "-")) else value
+        if digits.isascii() and digits.isdecimal() and len(value) <= _INTEGER_LENGTH_MAX:
             return int(value)
     else:
         from gossipd.config.value_types import read_duration  # This is slow to import, and only -timeout needs it.

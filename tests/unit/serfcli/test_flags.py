@@ -45,6 +45,8 @@ def test_flags_are_read_as_go_reads_them(argv, given, words):
         (["-on="], 'invalid boolean value "" for -on: parse error'),
         (["-on=yes"], 'invalid boolean value "yes" for -on: parse error'),
         (["-whole=x"], 'invalid value "x" for flag -whole: parse error'),
+        (["-whole=+-5"], 'invalid value "+-5" for flag -whole: parse error'),
+        (["-whole=٣"], 'invalid value "٣" for flag -whole: parse error'),
         (["-whole=99999999999999999999"], 'invalid value "99999999999999999999" for flag -whole: parse error'),
         (["-time=5"], 'invalid value "5" for flag -time: parse error'),
         (["-h=false"], ""),
