@@ -46,7 +46,7 @@ def heard(watches: list[Watch], sender: Agent, payloads: list[bytes]) -> dict[Ag
 
 @pytest.mark.parametrize("lengths", LENGTHS)
 @pytest.mark.parametrize("sender", ["gossipd", "serf"])
-def test_events_sent_back_to_back_are_heard_in_order_by_both_kinds(watches, sender, lengths):
+def test_events_sent_back_to_back_arrive_in_order_at_both_kinds(watches, sender, lengths):
     """Events between two Serf agents are exempt if their lengths differ, because Serf reorders them by length."""
     agents = [watch.agent for watch in watches]
     senders = [agent for agent in agents if agent.kind == sender]

@@ -15,7 +15,7 @@ LONG_QUERY_S = 25.0
 ALL = ["g1", "g2", "s1", "s2"]
 
 
-def test_events_of_every_agent_are_heard_once_by_all_with_payload_and_time(cluster):
+def test_events_of_every_agent_reach_all_members_once_with_payload_and_time(cluster):
     agents = [getattr(cluster, name) for name in ALL]
     watches = [agent.watch("user") for agent in agents]
     payloads = {"g1": None, "g2": bytes(range(256)), "s1": None, "s2": b"\xff\x00 v1\n"}

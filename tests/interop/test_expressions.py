@@ -68,7 +68,7 @@ class Generator:
         self._rng = Random(seed)
 
     def draw(self) -> tuple[str, list[str]]:
-        """An expression, valid or not, and values to try it on."""
+        """Return a valid or invalid expression, and values to try it on."""
         rng = self._rng
         if rng.random() < 0.25:
             expression = text = "".join(rng.choices(PIECES, k=rng.randint(1, 6)))
@@ -164,7 +164,7 @@ def as_received(text: str) -> str:
 
 
 def by_gossipd(expression: str, values: list[str]) -> list[bool] | None:
-    """Which values match; None if the expression is invalid."""
+    """Return which values match in gossipd, or None if the expression is invalid."""
     try:
         regex = Regex(expression)
     except RegexError:
@@ -173,7 +173,10 @@ def by_gossipd(expression: str, values: list[str]) -> list[bool] | None:
 
 
 def by_serf(connection: Connection, expression: str, values: list[str]) -> list[bool] | None:
-    """The same. With an empty alternative before it, an expression matches every value unless it is invalid."""
+    """Return which values match in Serf, or None if the expression is invalid.
+
+    With an empty alternative before it, an expression matches every value unless it is invalid.
+    """
     tags = {str(at): value for at, value in enumerate(values)}
     filters = {**{tag: {tag: expression} for tag in tags}, "valid": {"none": "|" + expression}, "end": {}}
     requests = ask("tags", {"Tags": tags}, OTHER)

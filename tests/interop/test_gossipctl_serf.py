@@ -66,7 +66,7 @@ def test_keys_are_listed_and_changed(cluster):
     code, output, errors = cluster.s1.ctl("keys", "remove", KEY)
     assert (code, output) == (1, "done on 0 of 4 members\n")
     assert "g1: Removing the primary key is not allowed" in errors and "4/4 nodes reported failure" in errors
-    code, output, errors = cluster.g1.ctl("keys", "remove", OTHER_KEY)  # which knows what each of them did
+    code, output, errors = cluster.g1.ctl("keys", "remove", OTHER_KEY)  # gossipd knows each member's result
     assert (code, errors) == (0, "")
     assert [line.split() for line in output.splitlines()[1:]] == [[name, "done"] for name in ALL]
 
@@ -97,7 +97,7 @@ def test_monitor_follows_the_log_of_a_serf_agent(cluster):
         text=True,
     )
     assert "[INFO] agent: Serf agent starting" in following.stdout.readline()
-    following.stdout.close()  # and nobody reads it any more
+    following.stdout.close()  # the reader goes away
     assert following.wait(SEEN_S) == 0
 
 

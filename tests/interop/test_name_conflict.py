@@ -11,7 +11,7 @@ from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.processes import Lab, wait_until_together
 
 VOTE_S = 40.0  # A vote takes 3.2 s.
-# How long gossipd is watched after its rival has exited. By then the vote that it started meanwhile has ended.
+# How long gossipd is watched after the other agent has exited. By then gossipd's own vote has ended.
 OBSERVE_S = 3.0
 SERF_LOST = 0  # how a Serf agent that lost its name exits
 

@@ -23,7 +23,7 @@ def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
     watches = [agent.watch("member-failed") for agent in (g1, s1)]
 
     def stopped() -> int:
-        """UDP packets of gossipd; sending them failed with EPERM."""
+        """Return the number of gossipd's UDP packets that the firewall has stopped with EPERM."""
         return int(re.findall(r"-p udp .*-c (\d+)", net["g1"].run("iptables", "-vS", "OUTPUT"))[0])
 
     for _ in range(ROUNDS):

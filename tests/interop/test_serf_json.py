@@ -270,7 +270,7 @@ SMALL = [
     {"protocol": 5.0, "retry_max_attempts": -1, "query_size_limit": -1, "user_event_size_limit": -1},
     {"tags": {"a": None, "b": "\ud800"}, "retry_max_attempts": 10**7, "query_size_limit": 10**7},
 ]
-"""Values of real files, usual mistakes, and values of no use with which Serf starts."""
+"""Values from real files, common errors, and useless values that Serf accepts."""
 TEXTS = [
     "null",
     "{}",

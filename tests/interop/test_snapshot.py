@@ -51,7 +51,7 @@ def clocks(agent: Agent) -> dict[str, int]:
 
 @pytest.mark.parametrize("first", [as_serf, as_gossipd], ids=["serf first", "gossipd first"])
 def test_a_snapshot_is_taken_over_and_given_back(lab, first):
-    """x changes its kind twice and never is told where the others are."""
+    """Node x switches between Serf and gossipd twice, and is never given the addresses of the others."""
     g, s = lab.gossipd("g"), lab.serf("s")
     x: Agent = first(lab)
     lab.gather(g, s, x)

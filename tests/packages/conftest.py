@@ -1,4 +1,4 @@
-"""Machines with the packages in dist/, which `make deb` has built."""
+"""Fixtures for booted machines with the packages that `make deb` has built in dist/."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ INSTALL = "apt-get install -y /root/gossipd_*.deb /root/python3-gossipd_*.deb"
 
 @pytest.fixture(scope="session")
 def packages() -> list[Path]:
-    """gossipd and python3-gossipd."""
+    """Return the package files of gossipd and python3-gossipd."""
     need_netns(WHAT)
     need_program("systemd-nspawn", WHAT)
     need((BASE / "ready").exists(), f"{WHAT}: no system in {BASE}, see tests/support/prepare")
@@ -30,7 +30,7 @@ def packages() -> list[Path]:
 
 @pytest.fixture(scope="session")
 def newer(packages: list[Path], tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
-    """The same packages with a higher version."""
+    """Return copies of the packages with a higher version."""
     made = []
     for package in packages:
         tree, target = tmp_path_factory.mktemp("package") / "tree", tmp_path_factory.mktemp("newer")
@@ -49,16 +49,16 @@ Boot = Callable[..., list[Machine]]
 
 @pytest.fixture
 def boot(packages: list[Path]) -> Iterator[Boot]:
-    """Boots machines with these names on one network; the packages are in /root."""
+    """Return a function that boots machines with the given names on one network, with the packages in /root."""
     with ExitStack() as stack:
         yield lambda *names, ipv6=False: list(stack.enter_context(Booted(names, packages, ipv6)).machines.values())
 
 
 @pytest.fixture(scope="module")
 def cluster(packages: list[Path]) -> Iterator[Booted]:
-    """web1, web2 and web3, set up as a sysadmin would do it. Tests leave it whole.
+    """Yield web1, web2 and web3, set up as an administrator would. Tests must leave all three alive.
 
-    Events come at once: a test must not see those of the one before.
+    Coalescing is off, so that a test does not see the delayed events of the previous one.
     """
     with Booted(["web1", "web2", "web3"], packages) as network:
         for machine in network.machines.values():
@@ -73,14 +73,14 @@ def cluster(packages: list[Path]) -> Iterator[Booted]:
 
 
 def follow_events(machine: Machine, options: str) -> subprocess.Popen[str]:
-    """`gossipctl events`, connected to the daemon."""
+    """Start `gossipctl events`, and wait until it has connected to the daemon."""
     following = machine.start(f"gossipctl events {options}")
-    machine.wait("test $(grep -c /run/gossipd/rpc.sock /proc/net/unix) -gt 1", 10)  # the first one listens
+    machine.wait("test $(grep -c /run/gossipd/rpc.sock /proc/net/unix) -gt 1", 10)  # one is the listening socket
     return following
 
 
 def wait_until_whole(network: Booted, within_s: float = 20.0) -> None:
-    """All machines list all machines as alive."""
+    """Wait until all machines list all machines as alive."""
     count = len(network.machines)
     for machine in network.machines.values():
         machine.wait(f"test $(gossipctl members --status alive | grep -c 10.47) = {count}", within_s)

@@ -27,7 +27,7 @@ run = "(sleep 0.1; touch /tmp/ended) >/dev/null 2>&1 &"
 
 
 class Container:
-    """A file system, and what the instructions say about its first process."""
+    """A root file system, and the Dockerfile's settings for the container's first process."""
 
     def __init__(self, root: Path, network: Network) -> None:
         self.root, self._host = root, network["box"]
@@ -42,7 +42,7 @@ class Container:
                 *sources, target = rest.split()
                 files = [file for source in sources for file in ROOT.glob(source)]
                 subprocess.run(["install", "-Dt", f"{self.root}{target}", *files], check=True)
-            case "RUN":  # the lists of packages are in the base system, and there is no network for newer ones
+            case "RUN":  # the base system has the package lists, and there is no network to update them
                 local = rest.replace("apt-get update && ", "").replace(" /var/lib/apt/lists/*", "")
                 with self.start(local) as process:
                     assert process.wait() == 0
@@ -58,7 +58,7 @@ class Container:
                 raise AssertionError(f"what does {instruction} do?")
 
     def start(self, command: str) -> subprocess.Popen[bytes]:
-        """As process 1 of its own."""
+        """Start a shell command as process 1 of a new PID namespace."""
         script = 'mount -t proc proc "$1/proc" && exec chroot --userspec="$2" "$1" sh -c "$3"'
         with self._host.inside():
             return subprocess.Popen(
@@ -80,7 +80,7 @@ class Container:
             )
 
     def run(self, first: int, command: str) -> str:
-        """As root beside process 1, which is `first` outside, like `docker exec`. What it writes."""
+        """Run a command as root, like `docker exec`, and return its stdout. `first` is the outside PID of process 1."""
         argv = ["nsenter", "-t", str(first), "--mount", "--pid", "--net", "chroot", self.root, "sh", "-c", command]
         return subprocess.run(argv, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True).stdout
 

@@ -1,4 +1,4 @@
-"""Handlers of the installed service: what they may do on the machine, and that they outlive the daemon."""
+"""Handlers of the installed service: their privileges on the machine, and that they outlive the daemon."""
 
 from __future__ import annotations
 
@@ -87,13 +87,13 @@ def test_a_query_returns_the_load(machine: Machine):
 
 
 def test_a_handler_runs_as_the_daemons_user_outside_of_its_service(machine: Machine):
-    said = machine.run("gossipctl query who")
-    assert "_gossipd" in said and "gossipd-handlers.service" in said
-    assert "GOSSIPCTL_RPC=/run/gossipd/rpc.sock" in said and "NOTIFY_SOCKET" not in said
+    output = machine.run("gossipctl query who")
+    assert "_gossipd" in output and "gossipd-handlers.service" in output
+    assert "GOSSIPCTL_RPC=/run/gossipd/rpc.sock" in output and "NOTIFY_SOCKET" not in output
     assert "_gossipd" in machine.run("journalctl -u gossipd-handlers")
 
 
-def test_a_handler_restarts_the_daemon_and_lives_on(machine: Machine):
+def test_a_handler_survives_restarting_the_daemon(machine: Machine):
     before = machine.run("systemctl show -P MainPID gossipd")
     events = follow_events(machine, "--type user:upgraded --count 1")
     machine.run("gossipctl event upgrade")
@@ -115,25 +115,25 @@ def test_events_that_wait_for_a_handler_survive_a_restart(machine: Machine):
 
 
 def test_a_handler_runs_when_its_own_machine_is_switched_off(machine: Machine):
-    machine.run("systemctl stop gossipd-handlers.service")  # as it does when it has nothing to do
+    machine.run("systemctl stop gossipd-handlers.service")  # the service also exits by itself when idle
     machine.power_off()
     machine.boot()
     assert machine.run("cat /root/left") == "x\n"
 
 
 @pytest.mark.parametrize(
-    "mistake",
+    "bad_edit",
     [
         "echo oops >>handlers.toml",
         "sed -i s/uptime/date/ handlers.toml; echo '[join' >typo.toml",
         "sed -i s/uptime/date/ handlers.toml; chmod 600 handlers.toml",
     ],
 )
-def test_after_a_refused_reload_the_handlers_are_as_before(machine: Machine, mistake):
+def test_a_refused_reload_leaves_the_handlers_unchanged(machine: Machine, bad_edit):
     machine.run("systemctl restart gossipd")
     try:
-        assert "refused" in machine.run(f"cd /etc/gossipd; {mistake}; systemctl reload gossipd || echo refused")
-        machine.run("systemctl stop gossipd-handlers.service")  # as it does when it has nothing to do
+        assert "refused" in machine.run(f"cd /etc/gossipd; {bad_edit}; systemctl reload gossipd || echo refused")
+        machine.run("systemctl stop gossipd-handlers.service")  # the service also exits by itself when idle
         assert "load average" in machine.run("gossipctl query load")
     finally:
         machine.write("/etc/gossipd/handlers.toml", HANDLERS)

@@ -1,4 +1,4 @@
-"""Three machines with the package installed become an encrypted cluster by three typed lines, and stay one."""
+"""Three commands turn three freshly installed machines into an encrypted cluster that survives reboots."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ ONE_KEY = "gossipctl keys list | grep -E '^[0-9a-f]{16}  3/3 +3/3'"
 WITHIN_S = 10.0
 
 
-def test_three_lines_make_a_cluster_that_outlives_a_power_cut_and_a_reboot_of_all(packages):
+def test_three_commands_make_a_cluster_that_survives_a_power_cut_and_a_full_reboot(packages):
     with Booted(["web1", "web2", "web3"], packages) as network:
         web1, web2, web3 = machines = [*network.machines.values()]
         for machine in machines:
@@ -18,7 +18,7 @@ def test_three_lines_make_a_cluster_that_outlives_a_power_cut_and_a_reboot_of_al
         line = web1.run("gossipctl invite --uses 2 2>/dev/null").strip()
         assert "joined: 2 members, encrypted" in web2.run(line)
         assert "joined: 3 members, encrypted" in web3.run(line)
-        for machine in machines:  # at once: the writes of none of them may still wait
+        for machine in machines:  # immediately, so that any delayed write would be lost
             machine.power_fails()
         for machine in machines:
             machine.boot()

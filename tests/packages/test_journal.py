@@ -1,4 +1,4 @@
-"""What gossipctl finds in a real journal: why a start failed, and past events."""
+"""gossipctl reads the reason for a failed start, and past events, from a real journal."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def machine(booted):
     ],
 )
 def test_status_names_the_reason_of_a_failed_start_and_no_older_error(machine, path, text, reason):
-    machine.run("systemctl start gossipd; echo old-mistake >/etc/gossipd/test.toml; ! systemctl reload gossipd")
+    machine.run("systemctl start gossipd; echo old-error >/etc/gossipd/test.toml; ! systemctl reload gossipd")
     machine.run("rm /etc/gossipd/test.toml")
     machine.write(path, text)
     machine.run("systemctl daemon-reload; ! systemctl restart gossipd")
@@ -63,11 +63,11 @@ def test_past_events_are_found_in_any_log_format_and_by_their_own_time(machine, 
 
 def test_a_user_who_may_not_read_the_journal_is_told_so(machine):
     machine.run("systemctl start gossipd")
-    said = machine.output("gossipctl events --since 1h; echo $?", "ann")
-    assert "may not read the system journal" in said and said.endswith("\n1\n")
+    output = machine.output("gossipctl events --since 1h; echo $?", "ann")
+    assert "may not read the system journal" in output and output.endswith("\n1\n")
 
 
-def test_the_history_is_that_of_the_daemon_that_is_asked(machine):
+def test_the_history_contains_only_the_events_of_the_selected_daemon(machine):
     machine.run(
         "systemctl start gossipd; systemd-run --uid=ann --unit=anns gossipd --node anns --bind 127.0.0.2:7000 "
         "--rpc-socket /home/ann/rpc.sock"
@@ -85,7 +85,7 @@ def test_the_check_warns_of_a_file_that_the_sandbox_hides(machine):
     assert "/home/seeds: the service cannot use this path" in machine.run("echo web2 >/home/seeds; gossipd --check")
 
 
-def test_an_invitation_says_why_the_service_does_not_start_and_does_not_leave_it_trying(machine):
+def test_invite_reports_why_the_service_does_not_start_and_stops_its_retries(machine):
     machine.write("/etc/gossipd/test.toml", '[network]\nbind = "10.47.9.9"\n')
     assert "gossipd has failed: cannot bind 10.47.9.9" in machine.run("! gossipctl invite")
     assert machine.output("systemctl is-active gossipd").strip() in ("inactive", "failed")

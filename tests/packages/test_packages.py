@@ -28,13 +28,13 @@ def state(machine: Machine) -> tuple[str, ...]:
 
 
 def files(machine: Machine) -> set[str]:
-    """Everything of gossipd outside of /root and what every package leaves in dpkg's and systemd's own records."""
+    """Return the paths of gossipd's files, except those in /root and in dpkg's and systemd's own records."""
     found = machine.run("find / -xdev \\( -path /root -o -path /proc \\) -prune -o -name '*gossip*' -print")
     return {path for path in found.split() if not re.search("^/(root|var/(log|cache|tmp))|cgroup", path)}
 
 
 @pytest.mark.parametrize("done", STATES)
-def test_the_service_stays_as_the_admin_left_it_until_the_package_goes(boot, newer, done):
+def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, newer, done):
     (machine,) = boot("a")
     assert machine.output("id _gossipd").startswith("id: ")
     machine.run(INSTALL)
@@ -46,23 +46,23 @@ def test_the_service_stays_as_the_admin_left_it_until_the_package_goes(boot, new
 
     for package in newer:
         machine.copy(package, "/root")
-    said = machine.run("apt-get install -y /root/*+1_all.deb")
-    assert state(machine) == STATES[done], said
+    output = machine.run("apt-get install -y /root/*+1_all.deb")
+    assert state(machine) == STATES[done], output
     if STATES[done][1] == "active":
         machine.wait("gossipctl members", 5)
         assert machine.run("systemctl show -P MainPID gossipd") != before
-        assert "2 settings files read: no errors" in said
+        assert "2 settings files read: no errors" in output
 
     machine.run("apt-get remove -y gossipd python3-gossipd")
     assert machine.output("pgrep -f bin/gossipd") == ""
     assert "Failed" not in machine.run("journalctl -u gossipd")
     assert {"/etc/gossipd", "/etc/gossipd/gossipd.toml"} <= files(machine)
 
-    said = machine.run("apt-get install -y /root/*+1_all.deb")
+    output = machine.run("apt-get install -y /root/*+1_all.deb")
     if STATES[done] == ("disabled", "active"):
-        assert state(machine) == ("disabled", "inactive") and "gossipd.service is a disabled" in said
+        assert state(machine) == ("disabled", "inactive") and "gossipd.service is a disabled" in output
     else:
-        assert state(machine) == STATES[done], said
+        assert state(machine) == STATES[done], output
 
     machine.run("apt-get purge -y gossipd python3-gossipd")
     masked = {"/etc/systemd/system/gossipd.service"} if "mask" in done else set()
@@ -77,8 +77,8 @@ def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(boot
     before = machine.run("systemctl show -P MainPID gossipd")
     for package in newer:
         machine.copy(package, "/root")
-    said = machine.run("apt-get install -y /root/*+1_all.deb")
-    assert "own.toml:2: node.nmae: unknown setting" in said and "systemctl restart gossipd" in said
+    output = machine.run("apt-get install -y /root/*+1_all.deb")
+    assert "own.toml:2: node.nmae: unknown setting" in output and "systemctl restart gossipd" in output
     assert machine.run("systemctl show -P MainPID gossipd") == before
     machine.run("gossipctl members")
 
@@ -92,14 +92,14 @@ def test_programs_can_import_the_client_and_the_launchers_ignore_other_copies(bo
 
 
 def test_the_packages_own_test_passes(boot):
-    """autopkgtest's, which needs no autopkgtest."""
+    """Run the package's autopkgtest script, which also works without autopkgtest."""
     (machine,) = boot("a")
     machine.run(INSTALL)
     machine.copy(ROOT / "packaging/debian/tests/smoke", "/root")
     machine.run("sh /root/smoke")
 
 
-def test_debians_serf_is_in_the_cluster_and_its_machine_goes_on_with_gossipd_serf(boot, packages):
+def test_debians_serf_joins_the_cluster_and_can_be_replaced_by_gossipd_serf(boot, packages):
     web1, old = boot("web1", "old")
     web1.run(INSTALL + " && systemctl start gossipd")
     old.write(
@@ -124,7 +124,7 @@ def test_debians_serf_is_in_the_cluster_and_its_machine_goes_on_with_gossipd_ser
     assert "Stopped serf.service - Serf agent (gossipd)." in log
     assert "Cannot store" not in log and "Failed with result" not in log
 
-    old.run("apt-get purge -y serf")  # what its removal left
+    old.run("apt-get purge -y serf")  # purges the files that its removal left
     assert old.run("systemctl is-enabled serf") == "enabled\n"
     old.power_off()
     web1.wait("gossipctl members | grep 'old.*left'", 20)
@@ -156,8 +156,8 @@ def test_the_packages_are_small(packages):
     assert sum(package.stat().st_size for package in packages) <= SIZE_MAX
 
 
-def test_two_builds_are_the_same(packages: list[Path], tmp_path):
-    """The second one in another directory, at another time, in another language and time zone."""
+def test_the_build_is_reproducible(packages: list[Path], tmp_path):
+    """The second build runs in another directory, at another time, and with another locale and time zone."""
     tree = tmp_path / "other"
     subprocess.run(["cp", "-r", ROOT / "build/deb/gossipd", tree], check=True)
     subprocess.run(

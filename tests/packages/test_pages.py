@@ -1,4 +1,4 @@
-"""Pages for users are true: their commands, typed on fresh machines, write what they show."""
+"""Runs the commands of the user guides on fresh machines, and compares their output with the pages."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.processes import wait_until
 FOR_ALL = "handlers.toml"  # the block with this file is for each machine
 SECRET = re.compile(r"/\w{26}\b")  # of an invitation
 READS = ("cat /", "grep ", "gossipctl members", "gossipctl query")
-"""Commands that may be typed again, until they show what they should."""
+"""Read-only commands, which may be repeated until they print the expected output."""
 OMITTED = "[...]"
 VARIES = {
     r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
@@ -35,7 +35,7 @@ TYPING_S = 1.5  # events that follow each other more closely may be reported tog
 
 
 def commands(page: str, names: Iterable[str], ipv6: bool) -> Iterator[tuple[str, str, str]]:
-    """Machine, command and output."""
+    """Yield (machine name, command, expected output) for each command on the page."""
     text = text_of(page)
     if ipv6:
         text = re.sub(r"10\.47\.0\.(\d)(/\w+)", r"fd47::\1\2", text)
@@ -47,14 +47,14 @@ def commands(page: str, names: Iterable[str], ipv6: bool) -> Iterator[tuple[str,
 
 
 def lines(output: str) -> list[str]:
-    """What counts of them, in any order, as members respond in any."""
+    """Return the normalized lines of `output`. They are sorted, because members respond in any order."""
     for pattern, word in VARIES.items():
         output = re.sub(pattern, word, output)
     return sorted(" ".join(line.split()) for line in output.splitlines() if line.strip())
 
 
 def show(machine: Machine, command: str, output: str) -> None:
-    """Type a command that reads something until this is its output."""
+    """Repeat a read-only command until it prints `output`."""
     found = [""]
 
     def attempt() -> bool:
@@ -65,12 +65,12 @@ def show(machine: Machine, command: str, output: str) -> None:
 
 
 @FAMILIES
-def test_the_first_cluster_is_as_on_its_page(boot, ipv6):
+def test_the_first_cluster_page_is_accurate(boot, ipv6):
     follow("first-cluster.md", {machine.name: machine for machine in boot("web1", "web2", "web3", ipv6=ipv6)}, ipv6)
 
 
 @FAMILIES
-def test_haproxy_balances_the_load_as_on_the_page_about_files_while_one_backend_after_the_other_dies(boot, ipv6):
+def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_one(boot, ipv6):
     lb, *webs = machines = boot("lb", "web1", "web2", "web3", ipv6=ipv6)
     for machine in machines:
         machine.run(INSTALL)
@@ -114,8 +114,8 @@ def test_haproxy_balances_the_load_as_on_the_page_about_files_while_one_backend_
 
 
 def follow(page: str, machines: dict[str, Machine], ipv6: bool) -> None:
-    """Type the commands of the page, and compare what they write."""
-    secrets: dict[str, str] = {}  # of the page: the one that was made here
+    """Run the commands of the page, and compare their output with the page."""
+    secrets: dict[str, str] = {}  # maps each secret on the page to the real one
     following = []
     for name, command, output in commands(page, machines, ipv6):
         machine = machines[name]
@@ -128,10 +128,10 @@ def follow(page: str, machines: dict[str, Machine], ipv6: bool) -> None:
             if command == "gossipctl events":
                 following.append((machine.start(f"{command} --count {len(lines(output))}"), output))
                 continue
-            said = machine.run(f"cd /root; {command}")
-            secrets |= dict(zip(SECRET.findall(output), SECRET.findall(said), strict=True))
+            actual = machine.run(f"cd /root; {command}")
+            secrets |= dict(zip(SECRET.findall(output), SECRET.findall(actual), strict=True))
             for shown, made in secrets.items():
                 output = output.replace(shown, made)
-            assert output.strip() == OMITTED or lines(said) == lines(output), f"{name}# {command}\n{said}"
+            assert output.strip() == OMITTED or lines(actual) == lines(output), f"{name}# {command}\n{actual}"
     for events, output in following:
         assert lines(events.communicate(timeout=10)[0]) == lines(output)

@@ -1,4 +1,4 @@
-"""The rpm packages, with Fedora's macros and without, on Debian machines: nothing else that boots is at hand."""
+"""The rpm packages, built with and without Fedora's macros. They run on Debian, the only bootable system here."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.require import ROOT, need, need_netns, need_program
 
 WHAT = "rpm packages on machines that boot"
 NEWER = re.sub(r"\d$", lambda digit: str((int(digit[0]) + 1) % 10), gossipd.__version__)
-"""As long as the present version."""
+"""A version string of the same length as the current one."""
 
 # what systemd's macros are documented to do: presets at the first installation; an upgrade marks the units, which
 # systemd's own package restarts at the end of the transaction
@@ -54,7 +54,7 @@ systemctl daemon-reload
 
 
 def rpmbuild(directory: Path, *arguments: str | Path) -> list[Path]:
-    """The packages that it builds."""
+    """Run rpmbuild, and return the packages that it built."""
     done = subprocess.run(
         ["rpmbuild", "--nodeps", "--nocheck", f"--define=_topdir {directory}", *arguments],
         stdout=subprocess.PIPE,
@@ -66,7 +66,7 @@ def rpmbuild(directory: Path, *arguments: str | Path) -> list[Path]:
 
 
 def build(directory: Path, version: str, *options: str) -> list[Path]:
-    """From the sources here, with this version and unchanged modification times."""
+    """Build the packages from this source tree, with the given version and unchanged modification times."""
     tree = directory / f"gossipd-{version}"
     shutil.copytree(ROOT, tree, ignore=shutil.ignore_patterns(".*", "build", "dist", "__pycache__"))
     for name in ("gossipd/__init__.py", "packaging/rpm/gossipd.spec"):
@@ -80,7 +80,7 @@ def build(directory: Path, version: str, *options: str) -> list[Path]:
 
 @pytest.fixture(scope="module", params=["with macros", "without macros"])
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Path]]:
-    """By version."""
+    """Build the packages, and return their files by version."""
     need_netns(WHAT)
     need_program("systemd-nspawn", WHAT)
     need_program("rpmbuild", WHAT)
@@ -99,7 +99,7 @@ def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 @pytest.fixture
 def cluster(packages: dict[str, list[Path]]) -> Iterator[Booted]:
-    """web1 and web2, running; the newer packages are in /root."""
+    """Yield the running machines web1 and web2, with the newer packages in /root."""
     with Booted(["web1", "web2"], [file for files in packages.values() for file in files]) as network:
         for machine in network.machines.values():
             if "systemd" in packages:
@@ -121,7 +121,7 @@ def main_pid(machine: Machine) -> str:
     return machine.run("systemctl show -P MainPID gossipd")
 
 
-def test_nobody_notices_an_upgrade_and_the_service_ends_with_the_package(cluster):
+def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(cluster):
     web1, web2 = cluster.machines.values()
     before = main_pid(web1)
     assert gossipd.__version__ in web1.run("gossipctl --version")
@@ -144,7 +144,7 @@ def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(clus
     web1 = cluster.machines["web1"]
     before = main_pid(web1)
     web1.write("/etc/gossipd/own.toml", "[node]\nnmae = 'x'\n")
-    said = rpm(web1, "--upgrade", f"*gossipd*-{NEWER}-*")
-    assert "own.toml:2: node.nmae: unknown setting" in said and "systemctl restart gossipd" in said
+    output = rpm(web1, "--upgrade", f"*gossipd*-{NEWER}-*")
+    assert "own.toml:2: node.nmae: unknown setting" in output and "systemctl restart gossipd" in output
     assert main_pid(web1) == before
     web1.run("gossipctl members")

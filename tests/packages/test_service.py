@@ -19,12 +19,12 @@ MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update"
 
 @contextmanager
 def unnoticed(cluster: Booted, name: str) -> Iterator[None]:
-    """Nothing that happens to `name` in this context is an event for the others, or loses a packet."""
+    """Check that the block causes no member event on the other machines, and that no ping to `name` is lost."""
     others = [machine for machine in cluster.machines.values() if machine.name != name]
     watches = [Watch(machine, MEMBER_EVENTS) for machine in others]
     with Pings(cluster[name].host, others[0].host.inside) as pings:
         yield
-        time.sleep(1.0)  # what is refused now would have been refused later
+        time.sleep(1.0)  # keeps pinging briefly, to catch late refusals
     wait_until_whole(cluster)
     assert [watch.told() for watch in watches] == [[], []]
     assert (pings.lost, pings.refused) == (0, []), pings.summary()
@@ -39,7 +39,7 @@ def test_the_members_and_events_of_the_cluster_are_seen_on_each_machine(cluster)
     web1.wait("systemctl status gossipd | grep '3 members'", 5)
 
 
-def test_changed_settings_take_effect_by_a_reload_and_a_mistake_changes_nothing(cluster):
+def test_changed_settings_take_effect_on_reload_and_an_invalid_file_changes_nothing(cluster):
     web3, web1 = cluster.machines["web3"], cluster.machines["web1"]
     web3.write("/etc/gossipd/tags.toml", '[node]\ntags = { role = "db" }\n')
     web3.run("systemctl reload gossipd")
@@ -55,7 +55,7 @@ def test_changed_settings_take_effect_by_a_reload_and_a_mistake_changes_nothing(
     wait_until_whole(cluster)
 
 
-def test_a_restart_is_a_success_that_nobody_notices(cluster):
+def test_a_restart_succeeds_and_is_not_noticed(cluster):
     with unnoticed(cluster, "web1"):
         cluster.machines["web1"].run("systemctl restart gossipd")
     assert "Failed with result" not in cluster.machines["web1"].run("journalctl -u gossipd")
@@ -70,7 +70,7 @@ def test_a_restart_that_takes_three_more_seconds_is_not_noticed(cluster):
     web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload")
 
 
-def test_an_upgrade_is_not_noticed_and_followed_events_go_on(cluster, newer):
+def test_an_upgrade_is_not_noticed_and_event_streams_resume(cluster, newer):
     web1 = cluster.machines["web1"]
     for package in newer:
         web1.copy(package, "/root")
@@ -101,8 +101,8 @@ def test_a_daemon_that_hangs_is_restarted_and_the_journal_shows_where_it_hung(cl
 
 
 def test_the_sandbox_is_as_tight_as_promised(cluster):
-    said = cluster.machines["web1"].run("systemd-analyze security --no-pager gossipd | tail -n 1")
-    assert float(said.split(":")[1].split()[0]) <= EXPOSURE_MAX
+    output = cluster.machines["web1"].run("systemd-analyze security --no-pager gossipd | tail -n 1")
+    assert float(output.split(":")[1].split()[0]) <= EXPOSURE_MAX
 
 
 def test_a_stop_is_a_leave_and_the_next_start_returns(cluster):
@@ -122,7 +122,7 @@ def test_the_power_failure_of_one_machine_is_a_failure_until_it_is_back(cluster)
     wait_until_whole(cluster)
 
 
-def test_after_all_were_switched_off_the_cluster_is_whole_though_the_network_comes_late(cluster):
+def test_the_cluster_recovers_from_a_full_shutdown_even_if_the_network_comes_up_late(cluster):
     for machine in cluster.machines.values():
         machine.power_off()
     for machine in cluster.machines.values():
@@ -136,8 +136,8 @@ def test_after_all_were_switched_off_the_cluster_is_whole_though_the_network_com
     wait_until_whole(cluster, 10)
 
 
-def test_who_may_use_gossipctl(cluster):
-    """Root, the group gossipctl, and users named in the settings; others are told what to do."""
+def test_only_permitted_users_may_use_gossipctl(cluster):
+    """Root, the group gossipctl and the users named in the settings have access. Other users get advice."""
     web1 = cluster.machines["web1"]
     web1.run("useradd admin -G gossipctl && useradd reader && useradd visitor")
     web1.write("/etc/gossipd/rights.toml", '[rpc]\nread = ["reader"]\n')

@@ -1,4 +1,4 @@
-"""A member crashes: the pages about troubles and monitoring are true, and people find out what happened."""
+"""After a member crashes, the commands on the troubleshooting and monitoring pages report it as documented."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ RETURN_S = 60.0  # after a start, a member may take a while to return before it 
 
 @pytest.fixture(scope="module")
 def web1(cluster):
-    """It has all files of the page about monitoring, and web2 has crashed."""
+    """Yield web1, with all files from the monitoring page installed, after web2 has crashed."""
     web1, web2, _ = cluster.machines.values()
     web1.run(f"useradd nagios; mkdir -p {TEXTFILES}")
     web1.write("/usr/sbin/sendmail", SENDMAIL, 0o755)
@@ -39,7 +39,7 @@ def web1(cluster):
 
 
 @pytest.mark.parametrize("page", ["trouble.md", "monitoring.md"])
-def test_commands_show_what_their_page_shows(web1, page):
+def test_commands_print_the_output_shown_on_their_page(web1, page):
     shown = [(command, output) for name, command, output in commands_in(text_of(page)) if name == "web1"]
     assert shown
     for command, output in shown:
@@ -50,20 +50,20 @@ def test_the_status_of_the_service_names_the_member_and_the_cause(web1):
     web1.wait("systemctl status gossipd | grep 'Status: .* 1 failed; web2: gossipd does not run there'", SOON_S)
 
 
-def test_a_handler_mails_who_failed_and_why(web1):
+def test_a_handler_mails_the_failed_member_and_the_reason(web1):
     mail = web1.wait("grep -q web2 /tmp/mail && cat /tmp/mail", SOON_S)
     assert re.fullmatch(r"to -i root\nSubject: member-failed\n\nweb2: declared dead by web\d: port refused, .*\n", mail)
 
 
 def test_the_plug_in_works_for_a_user_who_may_only_read(web1):
     (line,) = files_of("monitoring.md")["/etc/nagios/nrpe.d/gossipd.cfg"].splitlines()
-    said = web1.output(f"{line.partition('=')[2]}; echo $?", user="nagios")
-    assert said.startswith("CRITICAL: 3 members, 1 failed; web2: gossipd does not run there | ")
-    assert said.endswith("\n2\n")
+    output = web1.output(f"{line.partition('=')[2]}; echo $?", user="nagios")
+    assert output.startswith("CRITICAL: 3 members, 1 failed; web2: gossipd does not run there | ")
+    assert output.endswith("\n2\n")
     assert "not allowed" in web1.output("gossipctl event one", user="nagios")
 
 
-def test_prometheus_gets_numbers_by_a_file_and_by_http_and_no_old_ones(web1):
+def test_prometheus_gets_metrics_by_file_and_by_http_and_never_stale_ones(web1):
     web1.run("systemctl start gossipd-metrics")
     assert web1.run(f"ls {TEXTFILES}") == "gossipd.prom\n"
     assert FAILED in web1.run(f"cat {TEXTFILES}/gossipd.prom").splitlines()

@@ -26,14 +26,14 @@ GONE = """while read -r name rest; do sleep 0.02; sed -i "/^server $name /d" {fi
 
 
 class SerfByName(Serf):
-    """`serf agent`, as gossipd has it."""
+    """gossipd's implementation of `serf agent`."""
 
     def argv(self, join: Iterable[str]) -> list[str]:
         return [*SERF, *super().argv(join)[1:]]
 
 
 def balancer(lab: Lab, kind: str) -> Agent:
-    """With the two scripts, in the notation of this kind."""
+    """Set up the balancer's agent with the two scripts, configured in the syntax of this kind of agent."""
     snapshot = str(lab.directory / "snapshot")
     scripts = {
         events: script.replace("{file}", str(lab.directory / "backends"))
@@ -89,7 +89,7 @@ def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kin
         if number:
             lb.signal(number)
             lb.wait_for_end()
-            change(rng, webs, lb)  # it must hear of this, too
+            change(rng, webs, lb)  # the balancer must learn of this change too
             lb.start()
 
     def wrong() -> set[str]:

@@ -1,4 +1,4 @@
-"""`make bench`, as short as it can be."""
+"""Runs `make bench` with the shortest possible settings."""
 
 from __future__ import annotations
 

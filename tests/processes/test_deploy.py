@@ -134,7 +134,7 @@ def test_serfs_members_are_unknown_and_stop_a_rolling_deploy(lab):
 
 
 @pytest.mark.parametrize("size", [2000, 8192, 13_000, 300_000])
-def test_the_bytes_that_are_left_out_and_those_that_arrive_add_up_to_the_output(lab, size):
+def test_omitted_and_delivered_bytes_add_up_to_the_size_of_the_output(lab, size):
     (web1,) = cluster(lab, {"web1": f"head -c {size} /dev/zero | tr '\\0' x"})
     (result,) = json.loads(web1.ctl("query", "--json", "deploy")[1])["results"]
     assert result["left_out"] + len(result["payload"]) == size
@@ -161,7 +161,7 @@ def in_a_shell(agent: Gossipd, line: str) -> subprocess.CompletedProcess[str]:
         (">/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
     ],
 )
-def test_a_deploy_finishes_when_nobody_reads_its_output(lab, output, code, said):
+def test_a_deploy_finishes_even_if_its_output_is_not_read(lab, output, code, said):
     names, log = ["web1", "web2", "web3"], lab.directory / "deployed"
     web1, *_ = cluster(lab, dict.fromkeys(names, f"sleep 0.1; echo $SERF_SELF_NAME | tee -a {log}"))
     done = in_a_shell(web1, f"query --batch 1 deploy v2 {output}")
@@ -238,7 +238,7 @@ def test_filters_of_the_python_client_match_whole_values(lab, kind):
         assert list(client.query("x", tags={"role": "web)|(db"}, timeout_s=1.0)) == []
 
 
-def test_a_script_that_outlasts_a_short_timeout_is_no_success(lab):
+def test_a_script_that_outlasts_a_short_timeout_does_not_count_as_successful(lab):
     web1, _ = cluster(lab, {"web1": "true", "web2": "sleep 2; false"})
     code, out, _ = web1.ctl("query", "--timeout=0.45", "--node=web2", "deploy")
     assert code == 4 and "unknown" not in summary(out)

@@ -1,4 +1,4 @@
-"""docs/encryption.md is true: its commands, typed on three nodes, write what it shows, and all can read each other."""
+"""Runs the commands of docs/encryption.md on three nodes, and checks their output and that the nodes stay connected."""
 
 from __future__ import annotations
 
@@ -64,8 +64,8 @@ def reached(agent: Agent) -> set[str]:
 
 
 def follow(section: str, machines: list[Machine]) -> None:
-    """Type the commands of a section. All members can read each other after each change."""
-    made: dict[str, str] = {}  # keys on the page -> those that were made here
+    """Run the commands of a section, and check after each change that all members can still reach each other."""
+    made: dict[str, str] = {}  # maps each key on the page to the real one
     agents = [machine.node for machine in machines]
     text = text_of("encryption.md").partition(f"\n## {section}\n")[2].partition("\n## ")[0]
     assert text, section

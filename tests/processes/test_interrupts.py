@@ -18,8 +18,8 @@ from tests.support.processes import ROOT, die_with_parent
 from tests.support.require import ROUNDS
 
 LIVES = 8 * ROUNDS
-UP_S = 0.5  # a daemon is up by then, mostly
-PAUSE_S = 0.1  # at most, between two signals
+UP_S = 0.5  # the usual time for a daemon to start
+PAUSE_S = 0.1  # the longest pause between two signals
 END_S = 60.0
 SIGINT_BIT = 1 << signal.SIGINT - 1
 
@@ -64,7 +64,7 @@ def catches_sigint(pid: int) -> bool:
 
 @contextmanager
 def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """The process, killed if it still runs in the end."""
+    """Yield the process, and kill it at the end if it is still running."""
     with (
         log.open("wb") as output,
         subprocess.Popen(
@@ -78,10 +78,10 @@ def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def interrupted(command: list[str], log: Path, rng: Random) -> tuple[int, str]:
-    """(exit code, log) of a daemon that gets a signal at some moment, and a second one soon after it."""
+    """Signal a daemon at some moment and again soon afterwards, and return its exit status and log."""
     with running(command, log) as process:
         deadline = time.monotonic() + END_S
-        for caught in (True, False):  # by the interpreter, until our first lines
+        for caught in (True, False):  # the interpreter catches SIGINT until gossipd's first lines run
             while catches_sigint(process.pid) != caught:
                 assert process.poll() is None and time.monotonic() < deadline
                 time.sleep(0.0005)

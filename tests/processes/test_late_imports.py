@@ -1,4 +1,4 @@
-"""A running daemon goes on when its program's files are gone, and after a moment without file descriptors."""
+"""A running daemon survives the removal of its program files, and a temporary lack of file descriptors."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def a_launcher(lab: Lab, template: str) -> tuple[str, Path]:
 
 
 def use_everything(ann: Gossipd, bea: Gossipd, script_output: Path) -> None:
-    """Each feature for which something is imported."""
+    """Use every feature that imports a module."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((bea.host, 0))
         sock.settimeout(WAIT_S)

@@ -18,12 +18,12 @@ from tests.support.processes import ROOT, spawn, wait_until, wait_until_together
 from tests.support.require import need_program
 
 AVAHI, RESOLVED = ROOT / ".venv/avahi", ROOT / ".venv/resolved"
-NAME = (b"neighbor", b"local")  # what both answer for
+NAME = (b"neighbor", b"local")  # the name that both responders answer for
 
 
 @contextmanager
 def neighbor(net: Bridge, at: str, user: str, setup: str, program: str, libraries: list[Path]) -> Iterator[None]:
-    """A daemon of the system on that host, with a /run, a host name and a `user` of its own."""
+    """Run a system daemon on the host, with its own /run, host name and `user`."""
     directory = net.lab.directory
     users, groups = directory / "passwd", directory / "group"
     users.write_text(f"root:x:0:0::/:/bin/sh\n{user}:x:998:998::/:/bin/sh\n")
@@ -57,7 +57,7 @@ def avahi(net: Bridge, at: str):
 
 
 def resolved(net: Bridge, at: str):
-    """As networkd would configure it: multicast DNS on eth0."""
+    """Run systemd-resolved with multicast DNS on eth0, as networkd would configure it."""
     program = need_program("systemd-resolved", "discovery beside systemd-resolved")
     config = net.lab.directory / "resolved.conf"
     config.write_text("[Resolve]\nMulticastDNS=yes\nLLMNR=no\nDNSStubListener=no\n")
@@ -73,7 +73,7 @@ def resolved(net: Bridge, at: str):
 
 
 def ask(net: Bridge, at: str, question: Question, v6: bool = False) -> list[Record]:
-    """What the network answers within a second, to the asker alone."""
+    """Send a query, and return the unicast responses that arrive within a second."""
     with net[at].inside(), socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.settimeout(1.0)
         index = socket.if_nametoindex("eth0")
@@ -84,7 +84,7 @@ def ask(net: Bridge, at: str, question: Question, v6: bool = False) -> list[Reco
 
 
 def sharers(net: Bridge, at: str) -> set[str]:
-    """The programs that have port 5353 there."""
+    """Return the programs that have bound port 5353 on the host."""
     with net[at].inside():
         lines = subprocess.run(["ss", "-Hlunp", "sport = :5353"], capture_output=True, text=True, check=True).stdout
     return {part.split('"')[1] for part in lines.split() if part.startswith('users:(("')}

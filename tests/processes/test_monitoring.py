@@ -1,4 +1,4 @@
-"""The files on the page about monitoring, as they stand there, with the programs that read them."""
+"""Checks the example files on the monitoring page, unchanged, with the programs that read them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_
 
 @pytest.fixture(scope="module")
 def plug_in():
-    """Runs gossipctl's command lines with a daemon that is well."""
+    """Return a function that runs gossipctl command lines against a healthy daemon."""
     with Lab() as lab:
         ana = lab.gossipd("ana")
         ana.start()
@@ -71,7 +71,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
 @pytest.mark.parametrize(
     ("series", "alerts"),
     [
-        # by metric of web1, its values each minute; what is reported after 20 minutes
+        # Each case has web1's metrics, with one value a minute, and the alerts that fire after 20 minutes.
         (
             {
                 "gossipd_members": "3x20",
@@ -128,7 +128,7 @@ def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
     assert "SUCCESS" in promtool("test", "rules", str(tmp_path / "test"))
 
 
-def test_a_web_hook_gets_the_reason_as_it_is(tmp_path):
+def test_a_web_hook_gets_the_reason_unchanged(tmp_path):
     need_program("jq", WHAT)
     page = (ROOT / "docs/monitoring.md").read_text()
     script = tomllib.loads(re.search(r"^run = '''jq .*?'''$", page, re.MULTILINE | re.DOTALL)[0])["run"]

@@ -26,7 +26,7 @@ from tests.support.processes import ROOT, Lab, wait_until
 from tests.support.require import need, need_netns, need_program
 
 RECIPES = ROOT / "packaging/render"
-NO_PROBES = {"swim": {"probe_interval": "1h"}}  # so that nobody fails when the tests' machine is busy
+NO_PROBES = {"swim": {"probe_interval": "1h"}}  # keeps members from failing when the test machine is busy
 MEMBERS = {
     "bare": {},
     "web_1": {"role": "web", "port": "8080", "munin_group": "shop"},
@@ -52,7 +52,7 @@ OWN = {"both": ("10.47.0.2", "fd47::2"), "ipv4": ("10.47.0.3",), "ipv6": ("fd47:
 
 
 class Server(socketserver.ThreadingTCPServer):
-    """On all addresses of the members. `seen` has what it was asked, and at which address."""
+    """A server on all addresses of the members. `seen` records each request and the address that received it."""
 
     address_family, daemon_threads, request_queue_size = socket.AF_INET6, True, 64
 
@@ -61,7 +61,7 @@ class Server(socketserver.ThreadingTCPServer):
         self.seen = []
 
     def handle_error(self, request, client_address):
-        """Health checks reset their connections."""
+        """Ignore errors, because health checks reset their connections."""
 
 
 def reached_at(connection):
@@ -107,7 +107,7 @@ class MuninNode(socketserver.StreamRequestHandler):
 
 
 class Cluster:
-    """All members are on one host, which has their addresses and their servers."""
+    """A cluster whose members all run on one host, which has their addresses and their servers."""
 
     def __init__(self, lab):
         self.network = lab.keep(Network(["members", *OWN]))
@@ -128,7 +128,7 @@ class Cluster:
         ]
 
     def _member(self, lab, name, number):
-        """It gossips over IPv4 and IPv6, on a port of its own."""
+        """Create a member that gossips over IPv4 and IPv6 on its own port."""
         host, port = f"[{HOSTS[name]}]" if ":" in HOSTS[name] else HOSTS[name], 8000 + number
         return lab.gossipd(
             name,
@@ -162,7 +162,7 @@ def cluster():
 
 @pytest.fixture
 def boot(cluster):
-    """Makes a fresh machine on one of the hosts."""
+    """Return a function that creates a fresh machine on one of the hosts."""
     with ExitStack() as stack:
 
         def fresh(host):
@@ -199,14 +199,14 @@ def edit(machine, path, old, new):
 
 
 def hide_beside(machine, path, text):
-    """The files that gossipctl render may keep beside one that it writes."""
+    """Create the hidden files that `gossipctl render` may keep next to its target."""
     file = machine.file(path)
     for end in ("orig", "failed", "old", "new"):
         file.with_name(f".{file.name}.{end}").write_text(text)
 
 
 def request(client, host, method="GET", path="/", port=80):
-    """Status and text; 0 and the reason without a response."""
+    """Return the HTTP status and body, or 0 and the error if there is no response."""
     connection = HTTPConnection(host, port, timeout=SOON_S)
     try:
         with client.inside():
@@ -220,7 +220,7 @@ def request(client, host, method="GET", path="/", port=80):
 
 
 def wait_until_balanced(cluster, machine, addresses, servers=WEB):
-    """Until requests to each of the addresses reach exactly these servers, which a reload takes a moment for."""
+    """Wait until requests to each address reach exactly these servers. A reload takes a moment."""
 
     def responses():
         return [{request(cluster.host, address) for _ in range(4 * len(servers))} for address in addresses]
@@ -242,7 +242,7 @@ HAPROXY_CFG = "/etc/haproxy/haproxy.cfg"
 
 
 def haproxy_workers(machine):
-    """User, group and root directory of the processes that serve requests."""
+    """Return the user, group and root directory of the processes that serve requests."""
     return set(
         machine.run("""master=$(cat /run/haproxy.pid)
         for pid in $(cat /proc/$master/task/$master/children); do
@@ -372,7 +372,7 @@ NAMED = {name: host for name, host in HOSTS.items() if not name.endswith(".")}
 
 
 def ask(cluster, server, name, kind):
-    """The addresses, or the code of a response without any."""
+    """Return the addresses in the DNS response, or its response code if it has none."""
     query = dns.message.make_query(f"{name}.members.internal", kind)
     with suppress(dns.exception.Timeout, OSError), cluster.host.inside():
         response = dns.query.udp(query, server, timeout=1.0)

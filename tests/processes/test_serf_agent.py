@@ -1,4 +1,4 @@
-"""`serf agent` as it was recorded: each transcript of an agent, with gossipd behind the same command line."""
+"""Replays each recorded transcript of Serf's agent with gossipd's `serf agent` and the same command line."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.transcripts import (
 
 RE_JSON = {"tags": {"a": "1"}}
 FILES: dict[str, str] = {
-    # what the recordings find in /etc/serf/cfg
+    # The files that the recordings expect in /etc/serf/cfg.
     "arr.json": "[]",
     "baddur.json": '{"reconnect_interval": "10"}',
     "badtags.json": '{"tags": ["a"]}',
@@ -60,11 +60,11 @@ FILES: dict[str, str] = {
 ELSEWHERE = {
     "agent-bind-wildcard": "whether a machine has a private address is for tests/unit/config/test_advertise.py",
     "agent-mdns-iface": "0.9.4 did not know the flag, later ones and gossipd do: tests/unit/serfcli",
-    "agent-sighup-badlevel": "a reload with a mistake changes nothing (docs/from-serf.md)",
+    "agent-sighup-badlevel": "a reload with an error changes nothing (docs/from-serf.md)",
     "agent-syslog": "whether a machine has syslog is for tests/unit/serfcli",
 }
 STEPS = {
-    # what the recorder did while the agent ran
+    # The actions that the recorder took while the agent ran.
     "agent-cfg-nocomp": "INT",
     "agent-sigint": "INT",
     "agent-sigint-skip": "INT",
@@ -108,7 +108,7 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 
 
 def agent_argv(stage: Stage, transcript: Transcript) -> list[str]:
-    """Where the recording takes a default, this machine may have somebody else."""
+    """Return the agent's command line, without default addresses, which may be in use on this machine."""
     argv = [stage.here(word) for word in transcript.argv[1:]]
     if not any(word.startswith("-rpc-addr") for word in argv):
         argv.insert(0, f"-rpc-addr={stage.rpc}")
@@ -130,7 +130,7 @@ def agent_argv(stage: Stage, transcript: Transcript) -> list[str]:
 
 
 def compared(text: str) -> list[str]:
-    """What must be the same: the output, of the log the lines of LOG, and of errors that there is one."""
+    """Return the parts that must match: the output, the log lines in LOG, and whether there was an error."""
     kept: list[str] = []
     for line in lines_of(text):
         if line.startswith("==> ") and not WARNING.match(line):
@@ -150,7 +150,7 @@ def transcript_cluster(text: str) -> str:
 
 
 def play(agent: RunningAgent, steps: str, stage: Stage) -> None:
-    """Once it has told what it tells at start, do what the recorder did."""
+    """Wait for the agent's start-up output, and then repeat the recorder's actions."""
     agent.wait_for("EventMemberJoin")
     for number, step in enumerate(steps.split()):
         if number and steps != "USR1 TERM" and step in ("INT", "HUP"):

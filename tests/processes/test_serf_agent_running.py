@@ -1,4 +1,4 @@
-"""`serf agent` in operation: a reload, the log, who may ask it, whose name it is."""
+"""A running `serf agent`: reloads, logging, RPC access and name conflicts."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_an_agent_without_handlers_gets_some_by_a_reload(stage, start):
 
 
 def test_an_agent_that_other_hosts_can_ask_without_a_key_starts_and_warns(tmp_path):
-    """As in many settings of Serf; gossipd itself refuses them."""
+    """Many Serf configurations are like this, although `gossipd` itself refuses them."""
     need_netns("RPC on all addresses")
     host, log = Namespace(), tmp_path / "log"
     words = [sys.executable, "-m", "gossipd.serfcli"]
@@ -114,7 +114,7 @@ def test_the_initial_join_is_printed_before_the_log_begins(stage, start):
 
 
 def test_the_loser_of_a_name_conflict_exits_with_0(stage, start):
-    """Those who knew the first one vote for it."""
+    """The members that knew the first agent vote for it."""
     start("-node=same")
     start("-node=other", f"-join={stage.hosts[ALPHA]}", host=BETA)
     late = start("-node=same", host="192.0.2.13")

@@ -1,4 +1,4 @@
-"""The command line of `serf` as it was recorded: each transcript of a client, with gossipd on both sides."""
+"""Replays each recorded transcript of the `serf` command, with gossipd as both the client and the agent."""
 
 from __future__ import annotations
 
@@ -116,18 +116,18 @@ QUESTIONS = [name for name in all_names() if not name.startswith("agent-") and n
 """To a cluster of three."""
 
 DIFFERENT: dict[str, tuple[str, str]] = {
-    # transcript: how the line begins that ends differently, and why that is right
+    # For each transcript: the start of the line that ends differently, and the reason.
     "join-unresolvable": ("\t* ", "Go names its resolver"),
 }
 
 
 def of_a_set(line: str) -> str:
-    """Tags come in any order."""
+    """Normalize the order of the tags in a line."""
     return "  ".join(",".join(sorted(cell.split(","))) if "=" in cell else cell for cell in line.split("  "))
 
 
 def alike(transcript: Transcript, text: str) -> list[str]:
-    """Members, acks and keys come in any order; of errors the first words count."""
+    """Normalize output: members, acks and keys come in any order, and only the first words of an error count."""
     text = re.sub(r"^(Error [^:\n]+: ).+", r"\1WHY", text, flags=re.M).replace("starting stream", "starting monitor")
     begin = DIFFERENT.get(transcript.name, ("\0",))[0]
     lines = lines_of(text)
@@ -150,7 +150,7 @@ def replay(stage: Stage, name: str, interrupt_after: int = 0) -> None:
 def cluster(
     directory: Path, hosts: list[str], *flags: str, tags: bool = True
 ) -> Iterator[tuple[Stage, dict[str, RunningAgent]]]:
-    """Agents at these addresses, all of them joined."""
+    """Start agents at these addresses, and join them into one cluster."""
     # The invalid name fails without a name server, and the longer timeout lets a busy machine run the handlers.
     stage = Stage(directory, words={"no-such-host.invalid": "no..such.host", "-timeout=1s": "-timeout=3s"})
     script = directory / "answer.sh"
@@ -225,7 +225,7 @@ def test_an_interrupt_ends_the_wait(three, name):
 
 @pytest.mark.parametrize("name", ["info", "info-json"])
 def test_info_has_the_recorded_sections_and_figures(three, name):
-    """What the figures say, and of which runtime, is another matter; `gossipd` is a section of ours."""
+    """The values and the runtime may differ from the recording, and only gossipd has the section `gossipd`."""
     transcript = read_transcript(name)
     outcome = three.run(transcript)
     assert (outcome.code, outcome.stderr) == (0, "")
@@ -297,7 +297,7 @@ def test_members_that_freeze_fail_and_are_forgotten(tmp_path):
 
 
 def at_once(stage: Stage, names: list[str]) -> None:
-    """Before the state of things changes."""
+    """Replay the transcripts concurrently, before the cluster's state changes."""
     outcomes: dict[str, Outcome] = {}
     threads = [
         Thread(target=lambda name=name: outcomes.update({name: stage.run(read_transcript(name))})) for name in names
@@ -344,7 +344,7 @@ def test_monitor_shows_log_and_events(tmp_path):
 
 
 def monitor_lines(text: str) -> list[str]:
-    """Events, and the log lines about them; without the numbers of events before, and the format of their values."""
+    """Return the events and their log lines, without the event numbers and the formatting of values."""
     text = re.sub(r"(LTime|ID): \d+", r"\1: N", text)
     text = re.sub(r"(Payload|Members): .*", r"\1: VALUE", text)
     return sorted(

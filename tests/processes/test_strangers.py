@@ -31,7 +31,7 @@ def test_both_logs_say_once_what_does_not_match(lab, ours, theirs, we_say, they_
     for _ in range(5):
         with pytest.raises(ClientError):
             a.join(b.gossip)
-    # whoever is dialled sees an address of the machine, not the one that is bound
+    # The node that is dialled sees one of the machine's addresses, not the bound one.
     for agent, source, hint in ((a, f" to={b.gossip} ", we_say), (b, " source=127.", they_say)):
         agent.wait_for_log(hint)
         lines = [line for line in agent.log_text().splitlines() if "hint=" in line]

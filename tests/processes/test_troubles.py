@@ -25,7 +25,7 @@ SPARE = "spare"  # a machine without an agent
 KNOWN_S = 90.0  # A cause is usually known after 2 to 18 s.
 MENDED_S = 50.0  # A trouble usually ends 1 to 12 s after the repair.
 POLL_S = 0.5
-OF_THIS_MACHINE = "own overload"  # true, perhaps, where tests run
+OF_THIS_MACHINE = "own overload"  # troubles that the test machine may really have
 
 
 class Cluster(Network):

@@ -30,7 +30,7 @@ def members() -> Iterator[list[Gossipd]]:
 
 @pytest.fixture(scope="module")
 def address(members) -> Iterator[str]:
-    """What `gossipctl web` prints."""
+    """Return the URL that `gossipctl web` prints."""
     process = subprocess.Popen(
         [*GOSSIPCTL, f"--rpc-socket={members[0].socket}", "web"],
         cwd=ROOT,

@@ -1,4 +1,4 @@
-"""The documents: README leads to all of them, and every link between files of the project leads somewhere."""
+"""The README links to every document, and every link between the project's files has a target."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")]
 
 
 def linked(page: Path) -> set[Path]:
-    """The files that a page links or shows."""
+    """Return the files that a page links to or embeds."""
     targets = re.findall(r"\]\(([^)#]+)", page.read_text())
     return {(page.parent / target).resolve() for target in targets if "://" not in target}
 

@@ -120,14 +120,14 @@ def test_json_output_adds_only_the_json_package_and_its_dependencies(tmp_path):
 
 
 @pytest.mark.parametrize("format", ["table", "wide"])
-def test_gossipctl_members_imports_next_to_nothing(tmp_path, format):
+def test_gossipctl_members_imports_only_the_allowed_modules(tmp_path, format):
     with a_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, f"members -o {format}")
     assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT == set()
 
 
 def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
-    """The launcher does not look where Fedora has it, nor where Debian has it after `make install`."""
+    """The launcher does not search the directory where Fedora installs msgpack, nor Debian's after `make install`."""
     names = [f"web-{number:03}" for number in range(250)]
     with a_daemon(tmp_path / "rpc.sock") as daemon:
         daemon.backend.member_list = [a_member(name, host) for host, name in enumerate(names)]
@@ -135,7 +135,7 @@ def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
     assert shown.split() == names and "msgpack" not in imported
 
 
-def test_serf_members_imports_next_to_nothing(tmp_path):
+def test_serf_members_imports_only_the_allowed_modules(tmp_path):
     """The target is 24 ms, four times the 6 ms that the real serf takes."""
     script = SCRIPT.replace("gossipd.ctl.main", "gossipd.serfcli.main")
     done = subprocess.run(

@@ -88,7 +88,7 @@ def within(module: str, parts: tuple[str, ...]) -> bool:
     return any(inner == part or inner.startswith(part + ".") for part in parts)
 
 
-def test_a_module_imports_only_what_lies_below_it():
+def test_a_module_imports_only_lower_layers():
     assert [
         f"{path}:{line}: {own or 'gossipd'} must not import {target}"
         for name, path in MODULES.items()
@@ -134,7 +134,7 @@ def test_randomness_is_passed_in_and_not_taken_from_the_random_module():
     assert violations == []
 
 
-def test_nothing_of_gossipd_imports_the_client_for_trio():
+def test_no_module_of_gossipd_imports_the_trio_client():
     importers = [
         name for name, path in MODULES.items() if "gossipd.client.trio" in {target for _, target in imports(path)}
     ]

@@ -1,4 +1,4 @@
-"""The frame of the project: one version, two commands, nothing skipped in silence."""
+"""Project-wide conventions: a single version number, test packages, and no silently skipped tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 @cache
 def tracked_files() -> list[Path]:
-    """Every text file of the project, as git knows them; in a tree without git, all that is not generated."""
+    """Return the text files that git tracks. Outside a git checkout, return all that are not generated."""
     listed = subprocess.run(["git", "-C", str(ROOT), "ls-files", "-z"], capture_output=True, text=True)
     if listed.returncode == 0 and listed.stdout:
         paths = [ROOT / name for name in listed.stdout.split("\0") if name]
@@ -30,7 +30,7 @@ def python_files(directory: str) -> list[Path]:
     return [path for path in tracked_files() if path.suffix == ".py" and path.is_relative_to(ROOT / directory)]
 
 
-def test_the_version_stands_in_one_place():
+def test_the_version_is_defined_in_one_place():
     assert re.fullmatch(r"\d+\.\d+\.0", gossipd.__version__), "packaging/version has the last number"
     assert "version" in PYPROJECT["project"]["dynamic"] and "version" not in PYPROJECT["project"]
     quoted = [path for path in python_files("gossipd") if f'"{gossipd.__version__}"' in path.read_text()]
@@ -48,7 +48,7 @@ def test_every_directory_with_tests_is_a_package():
     assert sorted(path for path in wanted if not (path / "__init__.py").exists()) == []
 
 
-def test_no_test_is_skipped_in_silence():
+def test_no_test_is_skipped_silently():
     """Only `need` may skip: it says what was not tested, and fails where everything is required."""
     silent = re.compile(r"pytest\.(skip|importorskip|xfail)\(|mark\.(skip|skipif|xfail)\b|unittest\.skip")
     here = Path(__file__).resolve()

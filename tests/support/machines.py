@@ -21,10 +21,12 @@ SHOWN = 4
 
 
 class Machines(Network):
+    """A network with one agent on each machine. Machines whose names start with "s" run Serf."""
+
     def __init__(
         self, lab: Lab, *names: str, seeds: Iterable[str] = (), settings: Mapping[str, Mapping[str, Any]] | None = None
     ) -> None:
-        """`seeds` are names: every agent lists these machines, also itself. `settings` are gossipd's."""
+        """Create the agents. `seeds` names the machines that every agent joins, and `settings` apply to gossipd."""
         super().__init__(names)
         self.lab = lab
         lab.keep(self)
@@ -40,7 +42,7 @@ class Machines(Network):
         return self.lab.gossipd(name, host.host, host.inside, options=["--bind", "0.0.0.0"], settings=all_settings)
 
     def gather(self) -> None:
-        """Start all; they see each other, and gossipd's snapshots have it."""
+        """Start all agents, and wait until they see each other and gossipd's snapshots list every member."""
         self.lab.gather(*self.agents)
         for agent in self.agents:
             if agent.kind == "gossipd":
@@ -52,7 +54,7 @@ class Machines(Network):
                 )
 
     def move(self, name: str, host: str) -> None:
-        """To another address."""
+        """Give the machine `name` the new address `host`."""
         self[name].move(host)
         self.lab.agents[name].host = host
 
@@ -60,12 +62,16 @@ class Machines(Network):
         wait_until(self.is_whole, lambda: f"all see each other: {self.differences()}", within_s)
 
     def is_whole(self) -> bool:
-        """All agents see each other alive, each at its address, and nobody else."""
+        """Return True if every agent lists exactly these agents, as alive and at their current addresses."""
         return not any(self._differences(agent) for agent in self.agents)
 
     def differences(self) -> str:
-        """What they see instead: "g1: g2 failed 10.47.0.2, g3 unknown"."""
-        found = [f"{agent.name}: {', '.join(some)}" for agent in self.agents if (some := self._differences(agent))]
+        """Describe how the agents' member lists are wrong, as in "g1: g2 failed 10.47.0.2, g3 unknown"."""
+        found = [
+            f"{agent.name}: {', '.join(differences)}"
+            for agent in self.agents
+            if (differences := self._differences(agent))
+        ]
         return "; ".join(found[:SHOWN]) + (f"; and {len(found) - SHOWN} more" if len(found) > SHOWN else "")
 
     def _differences(self, agent: Agent) -> list[str]:
@@ -75,7 +81,7 @@ class Machines(Network):
             seen = {member.name: f"{member.status} {member.host}" for member in agent.members().values()}
         except ClientError:
             return ["does not respond"]
-        expected = {one.name: f"alive {one.host}" for one in self.agents}
+        expected = {other.name: f"alive {other.host}" for other in self.agents}
         return [
             f"{name} {seen.get(name, 'unknown')}"
             for name in {**expected, **seen}

@@ -1,4 +1,4 @@
-"""Command lines that do not mean what was intended: nothing is sent, or there is a warning."""
+"""Command lines that are probably not what the user meant: gossipctl refuses them, or prints a warning."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_a_mangled_option_is_a_usage_error_and_no_query_is_sent(ctl, daemon, wor
     assert (code, out, daemon.backend.commands) == (2, "", []) and err.count("\n") == 1
 
 
-def test_an_event_cannot_be_limited_by_a_mangled_option_either(ctl, daemon):
+def test_a_mangled_option_is_a_usage_error_for_events_too(ctl, daemon):
     assert ctl("event", "deploy", "v2\u3000--node\u3000web1")[0] == 2
     assert ctl("query", "deploy\u3000--node\u3000web1")[0] == 2 and daemon.backend.commands == []
 
@@ -108,7 +108,7 @@ def test_other_text_and_anything_after_two_hyphens_is_a_payload(ctl, daemon, wor
         ("query x --tag role=", "'role=^$'"),
     ],
 )
-def test_a_list_with_commas_draws_one_warning_with_the_right_form(ctl, line, right):
+def test_a_comma_separated_list_causes_one_warning_that_shows_the_right_form(ctl, line, right):
     err = ctl(*shlex.split(line))[2]
     assert err.count("warning: ") == 1 and right in err
 
@@ -124,7 +124,7 @@ def test_a_list_with_commas_draws_one_warning_with_the_right_form(ctl, line, rig
         "tags set roles=web,db",
     ],
 )
-def test_a_comma_that_is_meant_draws_none(ctl, line):
+def test_an_intended_comma_causes_no_warning(ctl, line):
     assert "warning" not in ctl(*shlex.split(line))[2]
 
 
@@ -138,7 +138,7 @@ def test_a_comma_that_is_meant_draws_none(ctl, line):
     ],
     ids=ascii,
 )
-def test_commands_that_choose_no_members_take_such_text(ctl, words):
+def test_commands_without_member_filters_accept_such_text(ctl, words):
     assert ctl(*words)[0] == 0
 
 
@@ -161,12 +161,12 @@ def test_tags_with_commas_stay_one_tag(ctl, daemon):
         "--nagios -h",
     ],
 )
-def test_bad_arguments_are_unknown_to_monitoring(ctl, line):
+def test_a_usage_error_is_reported_as_unknown_to_monitoring(ctl, line):
     code, out, _ = ctl("status", *shlex.split(line))
     assert code == 3 and out.startswith(("UNKNOWN: ", "Usage: ", "gossipctl 0"))
 
 
-def test_an_error_of_the_system_is_named_with_its_file(ctl, tmp_path):
+def test_an_os_error_is_reported_with_its_file_name(ctl, tmp_path):
     (tmp_path / "t.j2").touch()
     assert ctl("render", "--diff", str(tmp_path / "t.j2"), str(tmp_path)) == (
         1,

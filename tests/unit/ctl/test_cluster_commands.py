@@ -43,13 +43,13 @@ def without_times(record):
         (("deploy", "-"), SendEvent("deploy", b"\x00\xff\n", True)),
     ],
 )
-def test_an_event_goes_out_as_it_was_given(ctl, daemon, monkeypatch, words, expected):
+def test_an_event_is_sent_as_given(ctl, daemon, monkeypatch, words, expected):
     stdin(monkeypatch, b"\x00\xff\n")
     assert ctl("event", *words) == (0, "event 'deploy' sent\n", "")
     assert daemon.backend.commands == [expected]
 
 
-def test_standard_input_is_not_read_for_ever(ctl, monkeypatch):
+def test_only_a_limited_amount_of_standard_input_is_read(ctl, monkeypatch):
     stdin(monkeypatch, bytes(2_000_000))
     assert ctl("event", "big", "-")[0] == 2
 
@@ -69,7 +69,7 @@ def set_query_outcome(daemon, outcome):
     daemon.backend.results[StartQuery] = outcome, ""
 
 
-def test_a_query_shows_answers_as_they_come_and_at_the_end_who_did_what(ctl, daemon):
+def test_a_query_shows_answers_as_they_arrive_and_then_a_summary(ctl, daemon):
     set_query_outcome(daemon, QueryOutcome(["alpha", "beta"], ["beta", "alpha"], ["gamma"]))
     assert ctl("query", "load") == (
         4,
@@ -89,7 +89,7 @@ def test_a_query_shows_answers_as_they_come_and_at_the_end_who_did_what(ctl, dae
     assert daemon.backend.commands == [StartQuery("load", ack=True, early=True, results=True)]
 
 
-def test_a_query_takes_filters_and_the_rest(ctl, daemon, monkeypatch):
+def test_query_filters_and_options_are_passed_to_the_daemon(ctl, daemon, monkeypatch):
     stdin(monkeypatch, b"\x00")
     ctl(
         "query",
@@ -165,7 +165,7 @@ def test_at_the_end_of_a_query_each_member_is_in_one_row(ctl, daemon, parts, out
     assert (found, out.rpartition("\n\n")[2].lstrip(), said) == (code, rows, err)
 
 
-def test_a_query_goes_on_after_a_restart_of_the_daemon(ctl, daemon):
+def test_a_query_resumes_after_a_restart_of_the_daemon(ctl, daemon):
     sent = {"ltime": 7, "id": 5}
     daemon.backend.slow = True
     daemon.backend.parts = [
@@ -247,7 +247,7 @@ def test_gossipctl_evaluates_filters_that_are_too_expensive_for_the_daemon(ctl, 
     assert (code, json.loads(out)["silent"], err) == (4, ["gamma"], "")
 
 
-def test_expressions_that_are_too_much_work_for_gossipctl_too_are_named_as_such(ctl, daemon):
+def test_expressions_that_are_too_expensive_for_gossipctl_too_are_reported(ctl, daemon):
     text = "".join("ab"[int(bit)] for bit in f"{random.Random(1).getrandbits(20000):020000b}")
     daemon.backend.member_list = [a_member("alpha", 11, tags={"role": text})]
     daemon.backend.results[StartQuery] = QueryOutcome([], [], None), ""
@@ -269,7 +269,7 @@ def test_a_query_is_answered_by_its_number(ctl, daemon):
 # --- reachability ---
 
 
-def test_reachability_lists_everybody(ctl, daemon):
+def test_reachability_lists_every_member(ctl, daemon):
     daemon.backend.parts = ANSWERS[:2]
     daemon.backend.results[StartQuery] = QueryOutcome(["alpha", "beta"], [], []), ""
     code, out, err = ctl("reachability")
@@ -289,7 +289,7 @@ HERE = Coordinate((0.001,) * 8, 0.5, -0.0001, 0.0002)
 THERE = Coordinate((0.002, -0.003) * 4, 0.7, 0.0003, 0.0004)
 
 
-def test_rtt_is_what_serf_computes(ctl, daemon):
+def test_rtt_matches_the_value_that_serf_computes(ctl, daemon):
     daemon.backend.coordinates = {"alpha": HERE, "beta": THERE}
     expected_ms = distance_ns(HERE, THERE) / 1e6
     assert ctl("rtt", "beta", "alpha") == (0, f"beta <-> alpha: {expected_ms:.3f} ms\n", "")
@@ -307,7 +307,7 @@ OUTCOME = KeyOutcome(3, 2, 1, {"beta": "Removing the primary key is not allowed"
 
 
 @pytest.mark.parametrize("action", ["install", "use", "remove"])
-def test_a_change_of_keys_has_a_result_for_each_member(ctl, daemon, action, monkeypatch):
+def test_a_key_change_shows_a_result_for_each_member(ctl, daemon, action, monkeypatch):
     stdin(monkeypatch, KEY.encode() + b"\n")
     daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
     assert ctl("keys", action, "-") == (0, "NODE   RESULT\nalpha  done\n", "")
@@ -329,7 +329,7 @@ def test_a_change_of_keys_has_a_result_for_each_member(ctl, daemon, action, monk
     }
 
 
-def test_keys_are_listed_with_the_one_in_use_first(ctl, daemon):
+def test_the_primary_key_is_listed_first(ctl, daemon):
     old, new, lost = (b64encode(bytes([number]) * 16).decode() for number in range(3))
     keys, primaries = {old: 3, new: 3, lost: 1, "no": 1}, {new: 2, old: 1}
     daemon.backend.results[ChangeKeys] = KeyOutcome(3, 3, 0, {}, keys, primaries), ""
@@ -352,7 +352,7 @@ def test_keys_are_listed_with_the_one_in_use_first(ctl, daemon):
     ]
 
 
-def test_serfs_agent_says_less_of_keys(ctl, daemon, monkeypatch):
+def test_key_commands_show_less_detail_with_a_serf_agent(ctl, daemon, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
     daemon.backend.results[ChangeKeys] = OUTCOME, "1/3 nodes reported failure"
     assert ctl("keys", "use", KEY) == (
@@ -365,7 +365,7 @@ def test_serfs_agent_says_less_of_keys(ctl, daemon, monkeypatch):
 
 
 @pytest.mark.parametrize(("words", "size"), [([], 32), (["--bytes", "16"], 16), (["--bytes=24"], 24)])
-def test_a_new_key_needs_no_daemon(ctl, monkeypatch, words, size):
+def test_keygen_needs_no_daemon(ctl, monkeypatch, words, size):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nowhere/rpc.sock")
     code, one, _ = ctl("keygen", *words)
     assert (code, len(b64decode(one.strip(), validate=True))) == (0, size)
@@ -380,7 +380,7 @@ class Log(NoLog):
         return [f"2026/11/23 05:01:48 [ERR] x: level {level}", "two\nlines \x1b[2J"]
 
 
-def test_monitor_shows_the_log_until_the_daemon_goes(ctl, tmp_path):
+def test_monitor_shows_the_log_until_the_daemon_disconnects(ctl, tmp_path):
     with a_daemon(tmp_path / "log.sock", log=Log()) as daemon:
         code, out, err = ctl("monitor", "--level", "warning", "--rpc-socket", daemon.path)
     assert (code, out) == (6, "2026/11/23 05:01:48 [ERR] x: level 30\ntwo\nlines \\x1b[2J\n")

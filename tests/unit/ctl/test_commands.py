@@ -1,4 +1,4 @@
-"""gossipctl as people and scripts see it: output, errors in one line, exit codes."""
+"""The output, one-line errors and exit statuses of gossipctl's commands."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reporte
 @pytest.mark.parametrize(
     ("backend", "line", "code", "out", "err"),
     [
-        # what the daemon has; what is typed; what is shown
+        # Each row has the daemon's state, the command line, and the expected result.
         (
             {"member_list": three_members()[::-1]},
             "members",
@@ -216,7 +216,7 @@ def test_a_suspect_is_shown_and_found_as_suspect(ctl, daemon):
     assert ctl("members", "--status", "suspect", "-o", "name") == (0, "delta\n", "")
 
 
-def test_wide_shows_what_only_gossipd_knows(ctl, daemon):
+def test_wide_output_adds_the_columns_that_only_gossipd_provides(ctl, daemon):
     daemon.backend.member_list[:] = [SUSPECT]
     heading, row = ctl("members", "-o", "wide")[1].splitlines()
     assert heading.split() == ["NAME", "ADDRESS", "STATUS", "SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
@@ -224,14 +224,14 @@ def test_wide_shows_what_only_gossipd_knows(ctl, daemon):
     assert row.split()[4:] == ["7", "0.4ms", "5", "-", "beta:", "no", "ack"]
 
 
-def test_filters_go_to_the_daemon(ctl):
+def test_filters_are_sent_to_the_daemon(ctl):
     assert ctl("members", "--tag", "role=web|db", "--tag=dc=.*", "-oname")[1] == "alpha\nbeta\n"
     assert ctl("-o", "name", "members")[0] == 2
     assert ctl("members", "--name", "g.*", "-o=name")[1] == "gamma\n"
     assert ctl("members", "--name", "alph|eta", "-o=name")[0] == ctl("members", "--tag=role=we|b", "-o=name")[0] == 3
 
 
-def test_no_match_is_exit_3_and_still_json(ctl):
+def test_no_match_exits_with_3_and_still_prints_json(ctl):
     assert ctl("members", "--name", "nobody") == (3, "", "gossipctl: no member matches\n")
     assert ctl("members", "--name", "") == ctl("members", "--name=") == ctl("members"), "an empty variable of a script"
     code, out, _ = ctl("members", "--name", "nobody", "-o", "json")
@@ -266,7 +266,7 @@ def test_json_has_every_key_with_serf_and_gossipd(ctl, daemon):
     ("environment", "colored"),
     [({"TERM": "xterm"}, True), ({"TERM": "xterm", "NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)],
 )
-def test_colors_are_for_terminals_that_want_them(ctl, daemon, monkeypatch, environment, colored):
+def test_colors_are_used_only_on_terminals_that_allow_them(ctl, daemon, monkeypatch, environment, colored):
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
     monkeypatch.delenv("NO_COLOR", raising=False)
@@ -279,7 +279,7 @@ def test_colors_are_for_terminals_that_want_them(ctl, daemon, monkeypatch, envir
 # --- join, leave, force-leave, tags ---
 
 
-def test_what_changes_the_cluster_is_what_was_typed(ctl, daemon):
+def test_join_force_leave_and_forget_pass_their_arguments_to_the_daemon(ctl, daemon):
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
     daemon.backend.results[Forget] = ForgetOutcome(), ""
     for line in ("join --replay a b", "force-leave --prune omega", "forget omega"):
@@ -296,7 +296,7 @@ def test_forget_works_with_a_daemon_that_does_not_know_the_command_health(ctl, d
     assert ctl("forget", "omgea")[0] == 3
 
 
-def test_reload_finds_the_daemon_of_the_unit_wherever_its_socket_is(ctl, daemon, monkeypatch):
+def test_reload_finds_the_daemons_socket_through_mainpid(ctl, daemon, monkeypatch):
     monkeypatch.delenv("GOSSIPCTL_RPC")
     monkeypatch.setenv("MAINPID", str(os.getpid()))
     assert ctl("reload") == (0, "nothing changed\n", "")
@@ -317,7 +317,7 @@ def test_reload_finds_the_daemon_of_the_unit_wherever_its_socket_is(ctl, daemon,
         ),
     ],
 )
-def test_what_changes_something_says_so_as_text_or_json(ctl, daemon, words, text, record):
+def test_commands_that_change_state_confirm_it_in_text_or_json(ctl, daemon, words, text, record):
     daemon.backend.tags = {"role": "web"}
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
     assert ctl(*words)[1] == text
@@ -349,7 +349,7 @@ HAPPENED = [
 ]
 
 
-def test_events_are_a_line_each(ctl, daemon):
+def test_each_event_is_one_line(ctl, daemon):
     daemon.events = HAPPENED
     code, out, _ = ctl("events", "--count", "4")
     assert code == 0
@@ -361,7 +361,7 @@ def test_events_are_a_line_each(ctl, daemon):
     ]
 
 
-def test_events_say_what_was_different_before_and_why_a_member_is_gone(ctl, daemon):
+def test_events_show_previous_values_and_why_a_member_is_gone(ctl, daemon):
     daemon.events = [
         MemberEvent(
             "member-failed", [a_member("gamma", 13, "failed", reason="no answer", previous={"status": "alive"})]
@@ -398,13 +398,13 @@ def test_events_as_json_lines(ctl, daemon):
     assert (load["payload"], load["payload_base64"], load["id"]) == (None, None, 1)
 
 
-def test_events_can_be_counted_and_chosen(ctl, daemon):
+def test_events_can_be_limited_by_count_and_type(ctl, daemon):
     daemon.events = HAPPENED
     code, out, _ = ctl("events", "--type", "user:raw", "--type", "query", "--count", "2")
     assert code == 0 and [line.split()[1] for line in out.splitlines()] == ["user", "query"]
 
 
-def test_events_go_on_after_a_restart_of_the_daemon(ctl, daemon, monkeypatch):
+def test_events_resume_after_a_restart_of_the_daemon(ctl, daemon, monkeypatch):
     daemon.events = HAPPENED
     command = ("events", "--type", "user:deploy", "--count", "2")
     code, out, err = ctl(*command)
@@ -413,7 +413,7 @@ def test_events_go_on_after_a_restart_of_the_daemon(ctl, daemon, monkeypatch):
     assert ctl(*command, "--json")[2] == ""
 
 
-def test_events_end_with_a_daemon_that_does_not_come_back(ctl, daemon, monkeypatch):
+def test_events_exits_if_the_daemon_does_not_come_back(ctl, daemon, monkeypatch):
     monkeypatch.setattr(events, "SHORT_CONNECTION_S", 0.0)
     monkeypatch.setattr("gossipd.ctl.connection.RETRY_S", 0.01)
     monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.05)
@@ -508,13 +508,13 @@ DIGITS = "9" * 5000
         "invite list 3",
     ],
 )
-def test_wrong_usage_is_one_line_and_exit_2_and_no_daemon_is_looked_for(ctl, monkeypatch, line):
+def test_a_usage_error_is_one_line_and_exits_with_2_without_connecting(ctl, monkeypatch, line):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nowhere/rpc.sock")
     code, out, err = ctl(*shlex.split(line))
     assert (code, out, err.count("\n")) == (2, "", 1) and err.startswith("gossipctl: ")
 
 
-def test_a_mistyped_word_is_answered_with_the_nearest(ctl):
+def test_a_mistyped_word_gets_the_closest_suggestion(ctl):
     assert "did you mean members?" in ctl("membres")[2]
     assert "did you mean --status?" in ctl("members", "--statsu", "x")[2]
     assert "did you mean members?" in ctl("help", "membres")[2]
@@ -539,14 +539,14 @@ def test_every_command_has_help_with_options_and_examples(ctl, name):
 # --- finding the daemon ---
 
 
-def test_options_for_the_daemon_stand_before_or_after_the_command(ctl, daemon, monkeypatch):
+def test_connection_options_may_come_before_or_after_the_command(ctl, daemon, monkeypatch):
     monkeypatch.setenv("GOSSIPCTL_RPC", "/nowhere/rpc.sock")
     assert ctl("--rpc-socket", daemon.path, "members")[0] == 0
     assert ctl("members", f"--rpc-socket={daemon.path}")[0] == 0
     assert ctl("members")[0] == 6
 
 
-def test_a_daemon_that_is_not_there_is_exit_6_with_advice(ctl):
+def test_a_missing_daemon_exits_with_6_and_gives_advice(ctl):
     code, out, err = ctl("members", "--rpc-socket", "/nowhere/rpc.sock")
     assert (code, out, err.count("\n")) == (6, "", 1) and "/nowhere/rpc.sock" in err and "--rpc-socket" in err
     assert ctl("members", "--rpc-addr", "127.0.0.1:1")[0] == ctl("members", "--rpc-addr", "127.0.0.1:http")[0] == 6
@@ -586,7 +586,7 @@ def test_the_users_own_socket_is_tried_by_default(ctl, monkeypatch, tmp_path):
     assert f"{tmp_path}/gossipd/rpc.sock" in ctl("members")[2]
 
 
-def test_an_answer_that_is_nonsense_is_one_line_and_no_traceback(ctl, daemon):
+def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
     daemon.backend.stats = lambda: {"agent": 7}
     assert ctl("info") == (1, "", "gossipctl: internal error: AttributeError: 'int' object has no attribute 'items'\n")
     assert json.loads(ctl("info", "-o", "json")[2])["exit_status"] == 1
@@ -595,7 +595,7 @@ def test_an_answer_that_is_nonsense_is_one_line_and_no_traceback(ctl, daemon):
 # --- keys ---
 
 
-def test_a_key_is_asked_for_and_checked(ctl, tmp_path, monkeypatch):
+def test_the_rpc_auth_key_is_required_and_checked(ctl, tmp_path, monkeypatch):
     with a_daemon(tmp_path / "locked.sock", auth_key="s3cret") as locked:
         where = "--rpc-socket", locked.path
         assert ctl("members", *where) == (1, "", "gossipctl: Authentication required\n")

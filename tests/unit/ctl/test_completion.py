@@ -1,4 +1,4 @@
-"""Completion: what is offered where. What the shells make of it is in tests/processes/test_completion.py."""
+"""The words that completion offers at each position. tests/processes/test_completion.py tests real shells."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 @pytest.fixture
 def offered(ctl):
-    """The words, without descriptions, that may replace the last one."""
+    """Return the words, without their descriptions, that are offered in place of the last word."""
 
     def offered(*words: str) -> set[str]:
         code, out, err = ctl("__complete", "fish", *words)
@@ -28,7 +28,7 @@ def offered(ctl):
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_the_shell_can_read_its_script(shell, capsys, tmp_path):
+def test_each_shell_can_parse_its_completion_script(shell, capsys, tmp_path):
     assert main(["completion", shell]) == 0
     script = tmp_path / shell
     script.write_text(capsys.readouterr().out)
@@ -36,12 +36,12 @@ def test_the_shell_can_read_its_script(shell, capsys, tmp_path):
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_a_command_offers_its_own_options_and_those_of_all_commands(offered, name):
+def test_a_command_offers_its_own_and_the_global_options(offered, name):
     options = {word for option in (*COMMANDS[name].options, *GLOBAL_OPTIONS) for word in option.names}
     assert offered("gossipctl", name, "-") == options
 
 
-def test_gossipds_options_are_those_of_its_parser(offered):
+def test_the_options_offered_for_gossipd_match_its_parser(offered):
     options = daemon_options()
     assert offered("/usr/sbin/gossipd", "--") == options.keys()
     assert options.keys() >= FLAGS.keys() | {"-h", "--help", "--version", "--config", "--check", "--event-handler"}
@@ -80,7 +80,7 @@ MEMBERS, ANY_FILE = {"alpha", "beta"}, {""}
         ("keygen --bytes ", {"16", "24", "32"}),
     ],
 )
-def test_words_are_offered_where_they_may_stand(offered, daemon, line, words):
+def test_words_are_offered_only_at_valid_positions(offered, daemon, line, words):
     daemon.backend.member_list = [a_member(name, number) for number, name in enumerate(MEMBERS)]
     daemon.backend.members_version += 1
     assert offered("gossipctl", *line.split(" ")) == words
@@ -106,13 +106,13 @@ def test_names_that_need_more_than_quotes_are_not_offered(offered, daemon):
         ("gossipctl rtt x:y\\ \\$", "y\\ \\$z"),
     ],
 )
-def test_bash_gets_what_it_puts_behind_its_last_word_break(ctl, daemon, line, inserted):
+def test_bash_gets_only_the_text_after_its_last_word_break(ctl, daemon, line, inserted):
     daemon.backend.member_list = [a_member("x:y $z", 1), a_member("beta", 2)]
     daemon.backend.members_version += 1
     assert ctl("__complete", "bash", line, " \t\n\"'><=;|&(:") == (0, inserted + "\n", "")
 
 
-def test_scripts_that_users_saved_still_work(ctl, daemon):
-    """There was one for each program, and they asked for the names of members."""
+def test_completion_scripts_saved_from_earlier_versions_still_work(ctl, daemon):
+    """Earlier versions had one script for each program, and these asked gossipctl for the names of members."""
     assert ctl("completion", "members") == (0, "alpha\nbeta\ngamma\n", "")
     assert ctl("completion", "zsh", "gossipd") == ctl("completion", "zsh", "gossipctl") == ctl("completion", "zsh")

@@ -35,14 +35,14 @@ def found(daemon, monkeypatch):
     ("options", "waited", "asks"),
     [((), 1.0, True), (("--wait", "2.5"), 2.5, True), (("--wait=3s",), 3.0, True), (("--wait", "0"), None, False)],
 )
-def test_it_asks_and_waits_unless_told_otherwise(ctl, daemon, found, options, waited, asks):
+def test_discover_sends_a_query_and_waits_unless_options_disable_it(ctl, daemon, found, options, waited, asks):
     asked = []
     daemon.backend.discovered_body = lambda ask: asked.append(ask) or {**found, "Seen": [BEA]}
     assert ctl("discover", *options)[0] == 0
     assert found.get("waited") == waited and asked == ([True, False] if asks else [False])
 
 
-def test_members_heard_of_are_a_table_and_trouble_is_told(ctl, found):
+def test_discovered_nodes_are_listed_in_a_table_and_link_errors_are_reported(ctl, found):
     found.update(Seen=[BEA, EVE], Links=[{"Interface": "eth0", "Family": "ipv6", "Trouble": "Network is down"}])
     assert ctl("discover") == (
         0,
@@ -87,7 +87,7 @@ def test_json_has_every_key(ctl, found):
         ),
     ],
 )
-def test_nobody_is_exit_3_with_the_reason_and_at_once_if_discovery_is_off(ctl, found, about, why):
+def test_no_result_exits_with_3_and_the_reason_at_once_if_discovery_is_off(ctl, found, about, why):
     found.update(about, Seen=[])
     assert ctl("discover") == (3, "", f"gossipctl: {why}\n")
     assert ("waited" in found) == bool(found["Cluster"])

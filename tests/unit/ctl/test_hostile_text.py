@@ -1,4 +1,4 @@
-"""Names, tags, reasons and payloads of any bytes: gossipctl writes text, and JSON that strict parsers take."""
+"""Names, tags, reasons and payloads may hold any bytes. gossipctl still writes valid text and strict JSON."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_arbitrary_bytes_are_escaped_in_json_and_in_text(ctl, hostile, words):
     assert code in MAY_FAIL and "Traceback" not in err
     found = [text for document in documents(words, out) for text in strings(document)]
     assert all(text.isprintable() or SHOWN in text for text in found)
-    "".join(found).encode()  # raises if half a pair is left
+    "".join(found).encode()  # raises if a lone surrogate remains
     assert SHOWN in found or words[0] in ("event", "join")
     for format in ([], ["-o", "wide"], ["-o", "name"])[: 3 if words[0] == "members" else 1]:
         code, out, err = ctl(*words[:-2], *format)
@@ -90,7 +90,7 @@ def test_arbitrary_bytes_are_escaped_in_json_and_in_text(ctl, hostile, words):
         assert "a\\x80\\xff" in out or words[0] != "members"
 
 
-def test_an_error_in_json_says_any_bytes_as_text(ctl, daemon):
+def test_a_json_error_escapes_arbitrary_bytes(ctl, daemon):
     daemon.backend.refuse = BYTES
     code, out, err = ctl("keys", "list", "-o", "json")
     assert code == 1
@@ -98,6 +98,6 @@ def test_an_error_in_json_says_any_bytes_as_text(ctl, daemon):
 
 
 @pytest.mark.parametrize("tags", [{"\udcff": "1", "\\xff": "2"}, {"": "\udcff"}])
-def test_tags_that_look_alike_are_no_error(ctl, daemon, tags):
+def test_tags_that_look_alike_after_escaping_cause_no_error(ctl, daemon, tags):
     daemon.backend.member_list = [a_member("alpha", 11, tags=tags)]
     assert json.loads(ctl("members", "-o", "json")[1])["members"][0]["tags"]

@@ -1,4 +1,4 @@
-"""gossipctl invite, accept: what people see."""
+"""The output and exit statuses of `gossipctl invite` and `gossipctl accept`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
                 "--address\n"
             ),
         ),
-        ({"Line": "[fd00::5]:7947/x"}, "invite", 0, "gossipctl accept '[fd00::5]:7947/x'\n", ""),  # a pattern in zsh
+        # zsh would take it for a glob
+        ({"Line": "[fd00::5]:7947/x"}, "invite", 0, "gossipctl accept '[fd00::5]:7947/x'\n", ""),
         ({}, f"accept {LINE}", 0, JOINED, ""),
         ({"Encrypted": False}, f"accept {LINE}", 0, "joined shop: 3 members, NOT encrypted\n", ""),
         ({"Already": True}, f"accept {LINE}", 0, "already a member of shop: 3 members, encrypted\n", ""),
@@ -83,7 +84,7 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
         ),
     ],
 )
-def test_what_people_see(ctl, daemon, about, line, code, out, err):
+def test_output_and_exit_status_of_invite_and_accept(ctl, daemon, about, line, code, out, err):
     daemon.backend.invitations.made |= about
     daemon.backend.invitations.accepted |= about
     assert ctl(*line.split()) == (code, out, err)
@@ -92,7 +93,7 @@ def test_what_people_see(ctl, daemon, about, line, code, out, err):
 # invite
 
 
-def test_options_are_those_of_the_invitation(ctl, daemon):
+def test_options_are_passed_to_the_invitation(ctl, daemon):
     assert ctl("invite")[0] == 0
     assert ctl("invite", "--uses", "20", "--ttl", "1h", "--address", "example.org:7947")[0] == 0
     assert daemon.backend.invitations.asked == [(1, 600, ""), (20, 3600, "example.org:7947")]
@@ -108,13 +109,13 @@ def test_options_are_those_of_the_invitation(ctl, daemon):
         (("--ttl=24h",), "it works once, for 24 hours"),
     ],
 )
-def test_on_a_terminal_it_says_what_to_do_with_it(ctl, monkeypatch, words, note):
+def test_invite_prints_instructions_on_a_terminal(ctl, monkeypatch, words, note):
     monkeypatch.setattr("gossipd.ctl.commands.invite.sys.stderr.isatty", lambda: True, raising=False)
     where = "each" if "--uses=20" in words else "the"
     assert ctl("invite", *words)[2] == f"gossipctl: run this on {where} new machine, as root; {note}\n"
 
 
-def test_open_invitations_are_a_table(ctl, daemon, monkeypatch):
+def test_open_invitations_are_listed_in_a_table(ctl, daemon, monkeypatch):
     monkeypatch.setattr("gossipd.ctl.commands.invite.time", lambda: 1_700_000_000.0)
     assert ctl("invite", "list") == (
         0,
@@ -154,12 +155,12 @@ def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, tmp
     assert daemon.backend.invitations.asked == [(LINE,)]
 
 
-# the daemon is started
+# starting the daemon
 
 
 @pytest.fixture
 def stopped(ctl: Ctl, monkeypatch: Any, tmp_path: Path) -> Path:
-    """No daemon runs, and nothing says where one would be. Returns what `systemctl` was called with, if it was."""
+    """Simulate a machine without a running daemon, and return the file in which a fake systemctl records its calls."""
     monkeypatch.delenv("GOSSIPCTL_RPC")
     monkeypatch.setattr("gossipd.client.blocking.default_socket", lambda: str(tmp_path / "new.sock"))
     monkeypatch.setattr("os.geteuid", lambda: 0)
@@ -177,7 +178,7 @@ def a_systemctl(called: Path, then: str) -> None:
     "words, out",
     [(("invite",), f"gossipctl accept {LINE}\n"), (("accept", LINE), "joined shop: 3 members, encrypted\n")],
 )
-def test_root_starts_gossipd_for_good(ctl, stopped, daemon, words, out):
+def test_root_starts_and_enables_gossipd(ctl, stopped, daemon, words, out):
     a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
     code, shown, said = ctl(*words)
     assert (code, said) == (0, "gossipctl: started gossipd and enabled it at boot\n")
@@ -185,15 +186,15 @@ def test_root_starts_gossipd_for_good(ctl, stopped, daemon, words, out):
     assert stopped.read_text() == "start --quiet gossipd\nenable --quiet gossipd\n"
 
 
-def test_a_daemon_that_was_not_let_in_does_not_stay(ctl, stopped, daemon):
-    """Alone and without a key, it would let anybody in."""
+def test_a_daemon_started_for_a_failed_accept_is_stopped_again(ctl, stopped, daemon):
+    """The daemon would be alone and without a key, so any node could join it."""
     a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
     daemon.backend.invitations.error = "the line is mistyped"
     assert ctl("accept", LINE) == (1, "", "gossipctl: stopped gossipd again\ngossipctl: the line is mistyped\n")
     assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n"
 
 
-def test_what_systemctl_says_is_not_on_stdout(monkeypatch, tmp_path, capfd):
+def test_the_output_of_systemctl_does_not_go_to_stdout(monkeypatch, tmp_path, capfd):
     a_systemctl(tmp_path / "called", "")
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     assert _systemctl("start")
@@ -225,7 +226,7 @@ NO_ROOT, NO_DAEMON = "gossipd is not running: run this command as root to start 
         ("invite revoke all", 0, None, NO_DAEMON),
     ],
 )
-def test_a_daemon_is_started_only_by_root_only_where_it_helps_and_not_if_one_is_named(
+def test_the_daemon_is_started_only_by_root_when_useful_and_if_no_address_is_given(
     ctl, stopped, monkeypatch, line, user, environment, why
 ):
     a_systemctl(stopped, "")
@@ -236,7 +237,7 @@ def test_a_daemon_is_started_only_by_root_only_where_it_helps_and_not_if_one_is_
     assert (code, out) == (6, "") and why in said and not stopped.exists()
 
 
-def test_who_may_not_use_the_socket_is_told_which_group_may(ctl, stopped, monkeypatch):
+def test_a_user_without_access_to_the_socket_is_told_which_group_has_it(ctl, stopped, monkeypatch):
     def refuse(self: Client) -> None:
         raise PermissionError(13, "Permission denied")
 
@@ -247,7 +248,7 @@ def test_who_may_not_use_the_socket_is_told_which_group_may(ctl, stopped, monkey
     assert code == 6 and "this user is not allowed to use" in said and not stopped.exists()
 
 
-def test_a_serf_agent_has_no_invitations(ctl, monkeypatch):
+def test_a_serf_agent_does_not_support_invitations(ctl, monkeypatch):
     monkeypatch.delitem(COMMANDS, "accept")
     assert ctl("accept", LINE) == (1, "", "gossipctl: only gossipd has invitations, not a Serf agent\n")
 
@@ -311,5 +312,5 @@ def test_an_invitation_may_be_wrapped_anywhere(command, address, wrap):
         "in step 1 10.0.0.5",
     ],
 )
-def test_words_before_a_numeric_address_are_no_part_of_it(text):
+def test_words_before_a_numeric_address_are_not_part_of_it(text):
     assert extract_invitation(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"

@@ -18,7 +18,7 @@ VALUES = st.recursive(
 
 
 @given(VALUES)
-def test_json_reads_back_as_what_was_written(value):
+def test_json_output_round_trips(value):
     assert json.loads(json_text(value)) == value
     line = json_line(value)
     assert json.loads(line) == value and line.endswith("\n") and line.count("\n") == 1
@@ -31,7 +31,7 @@ def test_bytes_that_are_not_utf8_become_escapes_in_json():
 
 
 @given(st.text())
-def test_json_cannot_command_a_terminal_either(text):
+def test_json_output_escapes_terminal_control_characters(text):
     """This includes control characters above ASCII, and those that reverse the direction of text."""
     assert json_line(text)[:-1].isprintable() and json.loads(json_line(text)) == text
     assert json_line("\x9b2J\u202e") == '"\\u009b2J\\u202e"\n'
@@ -42,11 +42,11 @@ def test_json_is_indented_for_documents():
 
 
 @given(st.text())
-def test_what_is_printed_cannot_command_a_terminal(text):
+def test_text_output_escapes_terminal_control_characters(text):
     assert printable(text).isprintable()
 
 
-def test_columns_are_as_wide_as_what_a_terminal_shows():
+def test_column_widths_follow_the_display_width():
     assert table(["A", "B"], [["日本", "x"], ["n", "y"]]) == "A     B\n日本  x\nn     y\n"
 
 
@@ -67,7 +67,7 @@ def test_ages_have_two_units_at_most(seconds, text):
     assert format_duration(seconds) == text
 
 
-def test_moments_are_utc_in_milliseconds():
+def test_timestamps_are_utc_with_milliseconds():
     assert rfc3339(1_700_000_000.0615) == "2023-11-14T22:13:20.061Z"
 
 

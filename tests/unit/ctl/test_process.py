@@ -37,10 +37,10 @@ def test_an_interrupt_ends_events_cleanly(daemon):
         ("members --watch", 20),
         ("events --count 9", 0),
         ("events --json", 0),
-        ("monitor", 0),  # nothing more happens
+        ("monitor", 0),  # prints nothing more
     ],
 )
-def test_a_reader_that_goes_away_ends_what_would_not_end(daemon, line, read):
+def test_a_closed_pipe_ends_commands_that_run_forever(daemon, line, read):
     daemon.events, daemon.hangs_up = [EVENT] * 500 if read else [], False
     read_end, write_end = os.pipe()
     process = start(daemon, *line.split(), stdout=write_end)
@@ -68,7 +68,7 @@ def test_a_reader_that_goes_away_ends_what_would_not_end(daemon, line, read):
         ),
     ],
 )
-def test_closed_and_full_standard_files_are_no_traceback(daemon, line, code, said):
+def test_closed_or_full_standard_streams_cause_no_traceback(daemon, line, code, said):
     command = f"exec {sys.executable} -I {LAUNCHER} --rpc-socket {daemon.path} {line}"
     done = subprocess.run(["/bin/sh", "-c", command], capture_output=True, text=True, timeout=10)
     assert (done.returncode, done.stderr) == (code, said)
@@ -86,14 +86,14 @@ exec(compile(open(sys.argv[0]).read(), sys.argv[0], "exec"), {"__name__": "__mai
 
 
 @pytest.mark.parametrize("launcher", [LAUNCHER, SERF], ids=lambda launcher: launcher.name)
-def test_an_interrupt_while_it_starts_is_no_traceback(launcher):
+def test_an_interrupt_during_start_up_causes_no_traceback(launcher):
     command = [sys.executable, "-I", "-c", LATE, str(launcher), "keygen"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10)
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGINT, "", "")
 
 
 @pytest.mark.parametrize("closed", [">&-", "2>&-", "<&-", ">&- 2>&- <&-"])
-def test_serf_does_not_mind_closed_standard_files(closed):
+def test_serf_tolerates_closed_standard_streams(closed):
     done = subprocess.run(
         ["/bin/sh", "-c", f"exec {sys.executable} -I {SERF} keygen {closed}"],
         capture_output=True,
@@ -103,7 +103,7 @@ def test_serf_does_not_mind_closed_standard_files(closed):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_an_interrupt_that_is_ignored_from_the_beginning_stays_so(daemon):
+def test_a_sigint_that_is_ignored_at_start_up_stays_ignored(daemon):
     daemon.events, daemon.hangs_up = [EVENT], False
     process = subprocess.Popen(
         [

@@ -37,7 +37,7 @@ def slow_daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
 
 
 def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[int, str]:
-    """Exit code, and what stderr shows."""
+    """Run gossipctl with a terminal as its stderr, and return its exit status and the terminal's output."""
     ours, theirs = pty.openpty()
     argv = [sys.executable, "-I", str(LAUNCHER), "--rpc-socket", daemon.path, *words]
     process = subprocess.Popen(
@@ -63,7 +63,7 @@ def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[
         (["tags", "set", "a=b"], "updating the cluster"),
     ],
 )
-def test_a_terminal_shows_what_is_waited_for_and_nothing_of_it_stays(slow_daemon, words, progress):
+def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, progress):
     code, said = on_a_terminal(slow_daemon, "--timeout", "0.9", *words)
     assert code == 5
     assert f"{CLEAR}{progress}, 0 s " in said
@@ -71,12 +71,12 @@ def test_a_terminal_shows_what_is_waited_for_and_nothing_of_it_stays(slow_daemon
     assert last.startswith("gossipctl: no reply from ") and last.count("\n") == 1
 
 
-def test_a_query_shows_how_many_were_heard_so_far(slow_daemon):
+def test_a_query_shows_the_acks_and_answers_so_far(slow_daemon):
     slow_daemon.backend.parts = [QueryAnswer("beta", None, True)]
     assert f"{CLEAR}1 acked, 0 answered, 0 s " in on_a_terminal(slow_daemon, "--timeout", "0.9", "query", "load")[1]
 
 
-def test_a_query_that_does_not_even_begin_shows_progress_too(tmp_path):
+def test_a_query_that_never_starts_shows_progress_too(tmp_path):
     path = str(tmp_path / "hung.sock")
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)
@@ -87,7 +87,7 @@ def test_a_query_that_does_not_even_begin_shows_progress_too(tmp_path):
 
 
 @pytest.mark.parametrize("words", [["query", "x"], ["reachability"], ["members"], ["keys", "list"], ["monitor"]])
-def test_a_daemon_that_hangs_is_not_waited_for_beyond_the_deadline(tmp_path, capsys, words):
+def test_gossipctl_gives_up_on_a_hung_daemon_at_the_deadline(tmp_path, capsys, words):
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "hung.sock"))
         listener.listen()
@@ -96,7 +96,7 @@ def test_a_daemon_that_hangs_is_not_waited_for_beyond_the_deadline(tmp_path, cap
     assert time.monotonic() - begun < 3.0 and capsys.readouterr().err.startswith("gossipctl: no reply from ")
 
 
-def test_a_completion_ends_itself_if_the_daemon_hangs(tmp_path):
+def test_completion_gives_up_on_a_hung_daemon(tmp_path):
     path = str(tmp_path / "hung.sock")
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)
@@ -106,7 +106,7 @@ def test_a_completion_ends_itself_if_the_daemon_hangs(tmp_path):
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGALRM, b"", b"")
 
 
-def test_what_answers_soon_shows_no_progress(daemon):
+def test_a_quick_command_shows_no_progress(daemon):
     assert on_a_terminal(daemon, "tags", "set", "a=b") == (0, "")
 
 
@@ -138,14 +138,14 @@ def test_pipes_and_terminals_that_cannot_erase_get_no_progress(slow_daemon):
         (["rtt", "--output", "json"], 2, "rtt needs NODE [NODE]"),
     ],
 )
-def test_errors_are_json_where_json_was_asked_for(ctl, words, code, error):
+def test_errors_are_json_if_json_output_was_requested(ctl, words, code, error):
     got, out, said = ctl(*words)
     assert (got, out) == (code, "")
     assert json.loads(said) == {"error": error, "exit_status": code} and said.count("\n") == 1
     assert wrong(json.loads(said), "ERROR") == []
 
 
-def test_a_daemon_that_cannot_be_reached_or_hangs_up_is_json_too(ctl, daemon, monkeypatch):
+def test_connection_errors_are_json_too(ctl, daemon, monkeypatch):
     monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.0)
     code, _, said = ctl("members", "-o", "jsonl", "--rpc-socket", "/nowhere/rpc.sock")
     assert code == 6 and json.loads(said)["error"] == "/nowhere/rpc.sock: No such file or directory"

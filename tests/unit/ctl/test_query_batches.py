@@ -46,7 +46,7 @@ def test_with_batches_a_member_known_only_from_the_snapshot_counts_as_failed(dep
     assert deploy("left", 1, "--batch=1", into=daemon.backend.not_found) == (4, ["delta"], True)
 
 
-def test_a_batch_that_cannot_be_sent_is_no_success(ctl, daemon, deploy):
+def test_a_batch_that_cannot_be_sent_fails_the_run(ctl, daemon, deploy):
     submit = daemon.backend.submit
 
     def only_once(*arguments):

@@ -24,13 +24,13 @@ from tests.unit.daemon.rpc.fakes import FakeBackend
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))
 REPLY_S = 60.0
-BACK_S = 60.0  # until a node that was killed is a member again
+BACK_S = 60.0  # the deadline for a killed node to become a member again
 FAILED_S = 20.0
-STEPS = 6  # commands that a rotation sends before the last one: "list"
+STEPS = 6  # the number of commands that a rotation sends before its final "list"
 
 
 class Cluster(FakeBackend):
-    """What gossipctl finds at the node `through`. Time passes only while it waits for a reply."""
+    """A backend for the simulated node `through`. Time passes only while gossipctl waits for a reply."""
 
     def __init__(self, world: World) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class Cluster(FakeBackend):
         self.before_submit = self.after_submit = lambda: None
 
     def members(self):
-        self.members_version += 1  # the session asks each time
+        self.members_version += 1  # keeps the session from using a cached list
         return self.world.hosts[self.through].core.members()
 
     def stats(self):
@@ -65,7 +65,7 @@ class Cluster(FakeBackend):
         }
 
     def restart(self, name: str) -> None:
-        """With the files that it had: snapshot and keyring."""
+        """Restart the node with its own snapshot and keyring."""
         self.world.hosts[name].settings["keys"] = tuple(self.rings()[name])
         restart_from_disk(self.world, name)
 
@@ -89,7 +89,7 @@ def only_key(cluster: Cluster) -> bytes:
     return key
 
 
-def test_all_members_have_one_new_key(ctl, cluster):
+def test_all_members_end_with_the_same_new_key(ctl, cluster):
     code, out, err = ctl("keys", "rotate")
     assert (code, err) == (0, "") and only_key(cluster) != OLD
     assert out == f"the key of the cluster is {fingerprint(only_key(cluster))} now, and all others are removed\n"
@@ -107,7 +107,7 @@ def test_all_members_have_one_new_key(ctl, cluster):
 TEXT = b64encode(NEW)
 
 
-def test_a_key_comes_only_from_standard_input_as_editors_save_it(ctl, cluster, monkeypatch):
+def test_a_key_is_read_only_from_standard_input_in_the_forms_that_editors_save(ctl, cluster, monkeypatch):
     for written in (TEXT + b"\n", b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT[:20] + b" \r\n" + TEXT[20:], b"\n" + TEXT):
         stdin(monkeypatch, written)
         assert ctl("keys", "rotate", "-")[0] == 0 and only_key(cluster) == NEW
@@ -176,7 +176,7 @@ def test_a_failed_member_is_named_and_nothing_changes_unless_forced(ctl, cluster
 
 def test_a_member_that_joins_meanwhile_is_not_cut_off(ctl, cluster):
     def meanwhile():
-        if len(cluster.commands) == 4:  # before all change to the new key
+        if len(cluster.commands) == 4:  # just before the members switch to the new key
             cluster.world.hosts["n3"].core.keyring.replace([OLD])
 
     cluster.before_submit = meanwhile
@@ -200,7 +200,7 @@ def test_a_member_that_is_slow_to_write_its_keys_is_waited_for(ctl, cluster, slo
     assert ctl("keys", "rotate")[::2] == (0, "") and only_key(cluster) != OLD
 
 
-def test_a_rotation_that_was_held_up_says_so_and_blames_nobody(ctl, cluster):
+def test_a_stalled_rotation_says_so_and_does_not_blame_another_key_change(ctl, cluster):
     cluster.after_submit = lambda: cluster.world.run_for(60.0 if len(cluster.commands) == 2 else 0.0)
     code, _, err = ctl("keys", "rotate")
     assert code == 1 and "was stalled" in err and "another key change" not in err and only_key(cluster) == OLD
@@ -215,7 +215,7 @@ def test_the_daemon_never_cuts_itself_off(ctl, cluster):
     assert {ring[0] for ring in cluster.rings().values()} == {OLD}
 
 
-def test_a_member_that_is_stopped_is_not_shut_out(ctl, cluster):
+def test_a_stopped_member_is_not_locked_out(ctl, cluster):
     cluster.world.leave("n3", returns=True)
     cluster.world.run_for(FAILED_S)
     code, out, err = ctl("keys", "rotate")
@@ -227,7 +227,7 @@ def test_a_member_that_is_stopped_is_not_shut_out(ctl, cluster):
     assert ctl("keys", "rotate")[0] == 0
 
 
-def test_more_keys_than_fit_a_response_are_removed(ctl, cluster):
+def test_all_old_keys_are_removed_even_if_they_do_not_fit_one_response(ctl, cluster):
     for number in range(60):
         for host in cluster.world.hosts.values():
             host.core.keyring.add(bytes([number]) * 32)
@@ -236,7 +236,7 @@ def test_more_keys_than_fit_a_response_are_removed(ctl, cluster):
 
 
 @pytest.mark.parametrize(("step", "actions", "used"), [(3, ["install"], OLD), (5, ["install", "use"], NEW)])
-def test_of_two_rotations_one_stops_and_no_key_in_use_is_removed(ctl, cluster, step, actions, used):
+def test_one_of_two_concurrent_rotations_stops_and_no_key_in_use_is_removed(ctl, cluster, step, actions, used):
     def meanwhile():
         if len(cluster.commands) == step:
             for action in actions:
@@ -276,16 +276,16 @@ def test_a_cluster_without_encryption_says_so(ctl, daemon):
     assert ctl("keys", "rotate") == (1, "", "gossipctl: n0: Keyring is empty (encryption not enabled)\n")
 
 
-def test_serfs_agent_does_not_tell_enough(ctl, cluster, monkeypatch):
+def test_rotation_is_refused_through_a_serf_agent(ctl, cluster, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
     code, _, err = ctl("keys", "rotate")
     assert code == 1 and "connect to gossipd" in err and cluster.rings()["n1"] == [OLD]
 
 
-def test_a_key_is_changed_by_its_fingerprint(ctl, cluster):
+def test_key_commands_accept_a_fingerprint(ctl, cluster):
     cluster.world.command("n0", ChangeKeys("install", NEW))
     cluster.world.run_for(5.0)
-    for action in ("install", "use"):  # whoever lacks it gets it
+    for action in ("install", "use"):  # members that lack the key receive it
         assert ctl("keys", action, fingerprint(NEW))[0] == 0
     assert ctl("keys", "remove", fingerprint(OLD).upper())[0] == 0
     assert only_key(cluster) == NEW

@@ -54,7 +54,7 @@ def test_a_trouble_is_shown_with_its_duration_and_advice(ctl, daemon):
     assert advice == "    on web2: systemctl start gossipd"
 
 
-def test_hosts_that_anybody_could_imitate_do_not_alarm(ctl, daemon):
+def test_troubles_about_unauthenticated_hosts_do_not_change_the_exit_status(ctl, daemon):
     daemon.backend.troubles = [STRANGER]
     assert ctl("status")[0] == ctl("status", "--nagios")[0] == 0
 
@@ -73,7 +73,7 @@ def test_hosts_that_anybody_could_imitate_do_not_alarm(ctl, daemon):
         ([ISOLATED], 0, ["--crit-failed", "9"], 2, "0;8"),
     ],
 )
-def test_monitoring_plug_in(ctl, daemon, troubles, failed, options, level, limits):
+def test_nagios_output_and_exit_status(ctl, daemon, troubles, failed, options, level, limits):
     daemon.backend.member_list += [FAILED] * failed
     daemon.backend.troubles = troubles
     code, out, err = ctl("status", "--nagios", *options)
@@ -81,18 +81,18 @@ def test_monitoring_plug_in(ctl, daemon, troubles, failed, options, level, limit
     assert out.endswith(f" | members={3 + failed} failed={failed};{limits} troubles={len(troubles)};0\n")
 
 
-def test_text_of_members_does_not_end_the_line_of_a_plug_in(ctl, daemon):
+def test_text_from_members_cannot_break_the_nagios_line(ctl, daemon):
     daemon.backend.troubles = [CRASHED | {"Members": ["a|b\nc"]}]
     assert "; a/b\\x0ac: gossipd is not running | members=3" in ctl("status", "--nagios")[1]
 
 
-def test_a_plug_in_without_a_daemon_is_critical_and_without_rights_unknown(ctl):
+def test_nagios_status_is_critical_without_a_daemon_and_unknown_without_permission(ctl):
     code, out, _ = ctl("status", "--nagios", "--rpc-socket", "/nowhere/rpc.sock")
     assert code == 2 and out.startswith("CRITICAL: ")
     assert ctl("status", "--rpc-socket", "/nowhere/rpc.sock")[0] == 6
 
 
-def test_the_line_of_a_plug_in_is_short_enough_for_its_numbers(ctl, daemon):
+def test_the_nagios_line_is_shortened_to_leave_room_for_its_performance_data(ctl, daemon):
     split = CRASHED | {"Cause": "split", "Members": [f"web{i}.example.org" for i in range(500)]}
     daemon.backend.troubles = [split]
     out = ctl("status", "--nagios")[1]
@@ -100,7 +100,7 @@ def test_the_line_of_a_plug_in_is_short_enough_for_its_numbers(ctl, daemon):
     assert out.endswith(" | members=3 failed=0;0;0 troubles=1;0\n")
 
 
-def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_path, monkeypatch):
+def test_the_local_journal_is_not_read_for_a_remote_daemon(ctl, tmp_path, monkeypatch):
     line = """'{"MESSAGE": "%s", "__MONOTONIC_TIMESTAMP": "%s000000"}\\n'"""
     fake_journalctl(tmp_path, monkeypatch, f"printf {line} 'gossipd: the cause' 99 'an old error' 20")
     assert ctl("status", "--nagios", "--rpc-socket", "/nowhere/rpc.sock")[1] == (
@@ -118,7 +118,7 @@ def test_the_journal_says_nothing_about_a_daemon_on_another_machine(ctl, tmp_pat
 @pytest.mark.parametrize(
     ("typed", "code", "said"),
     [
-        # what people type before they read: it works, or one line says what to type instead
+        # Commands that newcomers guess. Each either works, or prints one line with a suggestion.
         ("status", 0, "4 members"),
         ("members alpha", 0, "\nalive"),
         ("members role=web", 0, "alpha"),
@@ -164,7 +164,7 @@ def test_a_watched_list_is_shown_again_when_it_changes_but_not_because_time_pass
     assert (code, out.count("NAME"), out.count("web2"), err.count("alpha is isolated")) == (0, 2, 1, 2)
 
 
-def test_of_many_changes_the_page_has_the_last_ones(ctl, tmp_path, monkeypatch):
+def test_the_web_page_shows_only_the_latest_of_many_changes(ctl, tmp_path, monkeypatch):
     line = """'{"__REALTIME_TIMESTAMP": "%s000000", "GOSSIPD_EVENT": "member-join", "GOSSIPD_MEMBER": "n%s"}\\n'"""
     fake_journalctl(
         tmp_path,
@@ -181,7 +181,7 @@ def test_of_many_changes_the_page_has_the_last_ones(ctl, tmp_path, monkeypatch):
     assert [change["names"] for change in json.loads(data)["changes"]] == [["n2"], ["n3"]]
 
 
-def test_a_page_that_may_not_read_the_journal_does_not_fill_the_terminal(daemon, tmp_path, monkeypatch, capfd):
+def test_a_web_page_without_journal_access_does_not_flood_the_terminal(daemon, tmp_path, monkeypatch, capfd):
     monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
     fake_journalctl(tmp_path, monkeypatch, "echo insufficient permissions >&2; exit 1")
     with web.Server(parse(["web"])) as server:
@@ -192,7 +192,7 @@ def test_a_page_that_may_not_read_the_journal_does_not_fill_the_terminal(daemon,
     assert capfd.readouterr().err == ""
 
 
-def test_metrics_by_http(ctl, monkeypatch):
+def test_metrics_are_served_over_http(ctl, monkeypatch):
     import io
 
     monkeypatch.setattr("sys.stdin", io.StringIO("GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"))
@@ -213,11 +213,11 @@ def test_metrics_by_http(ctl, monkeypatch):
         ("2023-11-14 23:13:20+01:00", "--since=@1700000000.000000"),
     ],
 )
-def test_times_are_those_of_journalctl_and_also_a_while_ago(typed, option):
+def test_since_accepts_journalctl_times_and_relative_durations(typed, option):
     assert since_option(typed) == option
 
 
-def test_a_socket_that_this_user_may_not_open_is_unknown_to_monitoring(ctl, monkeypatch):
+def test_a_socket_without_permission_is_reported_as_unknown_to_monitoring(ctl, monkeypatch):
     def refuse(address, **options):
         raise Unreachable(f"{address}: Permission denied", address=address, errno=errno.EACCES)
 

@@ -10,7 +10,7 @@ from gossipd.ctl.output import encode_json, json_line
 
 
 def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeypatch):
-    """A page that is open for a night costs next to nothing."""
+    """A page that stays open overnight must cause almost no load."""
     now, reads = [100.0], []
     monkeypatch.setattr(web, "monotonic", lambda: now[0])
     monkeypatch.setattr(web, "past", lambda *options, silent: reads.append(now[0]) or [])
@@ -25,7 +25,7 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeyp
                 now[0] += 2
             return reads
 
-        assert stay_open(60) == [100.0, 106.0]  # again, for lines that came late
+        assert stay_open(60) == [100.0, 106.0]  # the second read finds lines that arrived late
         daemon.backend.member_list.pop()
         assert stay_open(10) == [160.0, 166.0]
         assert len(stay_open(300)) <= 5

@@ -76,7 +76,7 @@ async def running(config: Config) -> AsyncIterator[Outcome]:
 
 
 @in_real_time
-async def test_handlers_hear_of_what_was_held_back_when_a_daemon_stops(tmp_path):
+async def test_handlers_receive_coalesced_events_when_the_daemon_stops(tmp_path):
     out = tmp_path / "out"
     handler = parse_spec(f"user=cat >>{out}; echo >>{out}")
     config = replace(
@@ -100,7 +100,7 @@ async def test_a_leave_that_takes_too_long_is_cut_off(tmp_path, caplog):
 
 
 @in_real_time
-async def test_who_joins_while_handlers_hold_up_the_end_is_refused_and_the_end_is_the_same(tmp_path):
+async def test_a_join_is_refused_while_handlers_delay_the_shutdown_and_the_shutdown_is_unaffected(tmp_path):
     go, done = tmp_path / "go", tmp_path / "done"
     script = f"until test -e {go}; do sleep 0.02; done; touch {done}"
     async with running(a_config(tmp_path, handlers=tuple(parse_spec(f"user={script}")))) as outcome:
@@ -115,7 +115,7 @@ async def test_who_joins_while_handlers_hold_up_the_end_is_refused_and_the_end_i
 
 
 @in_real_time
-async def test_a_daemon_that_leaves_lets_no_new_client_in(tmp_path, caplog):
+async def test_a_leaving_daemon_accepts_no_new_clients(tmp_path, caplog):
     config = replace(a_config(tmp_path), core={"serf.leave_propagate_delay_s": 60.0})
     with caplog.at_level(logging.INFO, "gossipd"):
         async with running(config) as outcome:
@@ -127,7 +127,7 @@ async def test_a_daemon_that_leaves_lets_no_new_client_in(tmp_path, caplog):
             await late.send_all(msgpack.packb({"Command": "members", "Seq": 1}))
             await trio.testing.wait_all_tasks_blocked()
             os.kill(os.getpid(), signal.SIGTERM)
-            with pytest.raises(trio.BrokenResourceError):  # reset: nobody took the connection
+            with pytest.raises(trio.BrokenResourceError):  # reset, because it was never accepted
                 await late.receive_some(100)
     assert outcome.code == EXIT_ENDED
 
@@ -148,7 +148,7 @@ async def test_two_daemons_join_by_rpc_and_log_what_they_see(tmp_path, caplog):
 
 
 @in_real_time
-async def test_the_service_manager_hears_ready_when_the_sockets_answer(tmp_path, monkeypatch):
+async def test_systemd_is_notified_of_readiness_when_the_sockets_work(tmp_path, monkeypatch):
     manager = trio.socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     await manager.bind(str(tmp_path / "notify"))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
@@ -178,11 +178,11 @@ async def test_a_start_that_fails_halfway_leaves_nothing_bound(tmp_path):
         ListeningSockets(config, SocketStore(), rpc_needs_key=True)
     for one in bind_gossip(address):
         one.close()
-    assert held.value.__traceback__ is not None  # what failed is not closed by being forgotten
+    assert held.value.__traceback__ is not None  # the traceback keeps garbage collection from closing the sockets
 
 
 @in_real_time
-async def test_a_second_daemon_of_a_user_can_do_with_tcp_alone(tmp_path, monkeypatch, caplog):
+async def test_a_users_second_daemon_can_run_with_tcp_rpc_only(tmp_path, monkeypatch, caplog):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(rpcsocket, "SYSTEM_SOCKET", "/nonexistent/rpc.sock")
     alone = replace(a_config(tmp_path), rpc=RpcSection())

@@ -1,4 +1,4 @@
-"""Real nodes, real subsystems, a network in memory, virtual time."""
+"""Clusters of real nodes with their subsystems, on an in-memory network in virtual time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.virtual import in_virtual_time
 
 
 class Daemon:
-    """A node with everything of a daemon but sockets and RPC."""
+    """A node with all parts of a daemon except sockets and RPC."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Daemon:
 
 @asynccontextmanager
 async def a_cluster(size: int, refuses: bool = True, **changes: Any) -> AsyncIterator[list[Daemon]]:
-    """Joined, and 10 s old."""
+    """Run a cluster whose nodes have joined and have run for 10 s."""
     network = MemoryNetwork(refuses=refuses)
     daemons = [Daemon(network, 1 + i, ("127.0.0.1",) if i else (), **changes) for i in range(size)]
     async with trio.open_nursery() as nursery:
@@ -136,7 +136,7 @@ async def test_a_host_that_falls_silent_is_seen_as_failed_by_all():
 
 
 @in_virtual_time
-async def test_a_graceful_leave_is_seen_as_left_by_all_and_ends_well():
+async def test_a_graceful_leave_is_seen_as_left_by_all_and_exits_cleanly():
     async with a_cluster(5) as daemons:
         daemons[4].engine.leave(lambda result, error: None)
         with trio.fail_after(10):
@@ -150,7 +150,7 @@ async def test_a_graceful_leave_is_seen_as_left_by_all_and_ends_well():
 
 
 @in_virtual_time
-async def test_encrypted_daemons_find_each_other_and_a_stranger_stays_outside():
+async def test_encrypted_daemons_find_each_other_and_a_node_without_the_key_stays_outside():
     async with a_cluster(2, keys=(b"k" * 16,)) as daemons:
         stranger = Daemon(daemons[0].network, 9, ("127.0.0.1",))
         async with trio.open_nursery() as nursery:
@@ -162,7 +162,7 @@ async def test_encrypted_daemons_find_each_other_and_a_stranger_stays_outside():
 
 
 @in_virtual_time
-async def test_garbage_is_counted_and_harms_nobody():
+async def test_garbage_is_counted_and_does_no_harm():
     async with a_cluster(2) as daemons:
         stranger = daemons[0].network.port(("127.0.0.99", 7946))
         rng = Random(1)

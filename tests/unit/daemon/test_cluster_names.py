@@ -19,7 +19,7 @@ Start = Callable[..., Daemon]
 
 @asynccontextmanager
 async def a_network() -> AsyncIterator[Start]:
-    """Yields a function that starts node `number`, which joins others by their numbers."""
+    """Yield a function that starts node `number`. Seeds are given by their numbers too."""
     network = MemoryNetwork()
     async with trio.open_nursery() as nursery:
 
@@ -59,7 +59,7 @@ async def test_a_node_with_a_seed_in_another_cluster_stays_out_and_both_sides_sa
 
 @in_virtual_time
 async def test_a_crashed_members_name_and_address_may_go_to_a_node_of_another_cluster():
-    """At once, before anybody has noticed the crash, or after it."""
+    """The new node starts either before or after the members have noticed the crash."""
     for pause_s in (0.0, 10.0):
         async with a_network() as start:
             shop = [start(1, "shop"), start(2, "shop", 1), start(3, "shop", 1)]
@@ -93,7 +93,7 @@ async def test_a_running_cluster_gets_a_name_one_node_after_the_other():
 
 
 @in_virtual_time
-async def test_a_node_without_a_name_is_refused_where_the_settings_say_so():
+async def test_a_node_without_a_cluster_name_is_refused_if_the_settings_require_one():
     async with a_network() as start:
         strict = start(1, "shop", admit_unnamed=False), start(2, "shop", 1, 3, admit_unnamed=False)
         unnamed = start(3, "", 1)
@@ -104,7 +104,7 @@ async def test_a_node_without_a_name_is_refused_where_the_settings_say_so():
 
 @in_virtual_time
 async def test_a_member_of_two_clusters_does_not_introduce_them_to_each_other():
-    """It has no name, as Serf's agents."""
+    """The shared member has no cluster name, like a Serf agent."""
     async with a_network() as start:
         shop, bakery = [start(1, "shop"), start(2, "shop", 1)], [start(3, "bakery"), start(4, "bakery", 3)]
         await trio.sleep(10)

@@ -1,3 +1,5 @@
+"""The engine passes inputs to the core, applies its effects, and runs its timers."""
+
 from __future__ import annotations
 
 import time
@@ -28,13 +30,13 @@ BEA = ("127.0.0.2", 7946)
 
 
 def an_engine(node: FakeNode | None = None) -> Any:
-    """An Engine with a fake node and a port in memory; `engine.port.sent` is what left."""
+    """Return an Engine with a fake node and an in-memory port. `engine.port.sent` records the sent datagrams."""
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
     return Engine(node or FakeNode(), port, Lifecycle(), lambda: 100.0, lambda: 1_000_000.0)  # type: ignore[arg-type]
 
 
 def does(engine: Any, *effects: Effect) -> None:
-    """What the node makes of a packet."""
+    """Deliver a packet for which the fake node returns `effects`."""
     engine.node.on_datagram = lambda data: [*effects]
     engine.receive(b"x", BEA)
 
@@ -43,7 +45,7 @@ def exchange(id: int = 1, purpose: str = "sync") -> OpenExchange:
     return OpenExchange(id, BEA, b"hello", 110.0, purpose)
 
 
-def test_effects_are_carried_out_in_their_order():
+def test_effects_are_applied_in_order():
     engine = an_engine()
     heard = []
     engine.add_listener(lambda event: heard.append((event, len(engine.port.sent))))
@@ -53,7 +55,7 @@ def test_effects_are_carried_out_in_their_order():
     assert engine.port.sent == [(b"1", BEA), (b"2", BEA)] and heard == [(event, 1)]
 
 
-def test_what_an_answer_sets_off_comes_after_the_effects_before_it():
+def test_effects_caused_by_a_reply_callback_follow_the_effects_already_queued():
     engine = an_engine()
     commands = {1: [Reply(1), SendDatagram(b"of the first", BEA)], 2: [SendDatagram(b"of the second", BEA), Reply(2)]}
     engine.node.on_command = lambda command, id: commands[id]
@@ -64,7 +66,7 @@ def test_what_an_answer_sets_off_comes_after_the_effects_before_it():
     assert [data for data, _ in engine.port.sent] == [b"of the first", b"of the second"]
 
 
-def test_answers_that_set_off_the_next_thing_do_not_pile_up():
+def test_a_long_chain_of_immediate_failures_does_not_overflow_the_stack():
     engine = an_engine()
     engine.node.on_datagram = lambda data: [exchange(0)]
     engine.node.on_exchange = lambda id, message, failure: [exchange(id + 1)] if id < 5000 else []
@@ -81,7 +83,7 @@ def test_a_command_is_answered_once_by_its_reply():
     assert outcomes == [(3, "")]
 
 
-def test_what_a_command_tells_goes_to_who_gave_it_until_the_reply():
+def test_partial_results_go_to_the_submitter_until_the_reply():
     engine = an_engine()
     effects = [
         PartialResult(1, "a"),
@@ -96,7 +98,7 @@ def test_what_a_command_tells_goes_to_who_gave_it_until_the_reply():
     assert told == ["a", "b", "done"]
 
 
-def test_a_query_may_be_answered_if_anybody_might_and_is_declined_if_nobody_else_might():
+def test_a_query_is_declined_only_if_no_other_responder_might_respond():
     engine = an_engine()
     asked: list[Any] = []
     engine.node.on_command = lambda command, id: asked.append(command) or [Reply(id)]
@@ -120,7 +122,7 @@ def test_a_refused_command_raises_and_its_reply_is_not_awaited():
     does(engine, Reply(1))
 
 
-def test_commands_under_way_are_limited(monkeypatch):
+def test_pending_commands_are_limited(monkeypatch):
     monkeypatch.setattr(engine_module, "COMMANDS_MAX", 2)
     engine = an_engine()
     for _ in range(2):
@@ -131,7 +133,7 @@ def test_commands_under_way_are_limited(monkeypatch):
         engine.submit(command, lambda result, error: None)
 
 
-def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(monkeypatch):
+def test_pending_queries_are_limited_and_do_not_block_other_commands(monkeypatch):
     monkeypatch.setattr(engine_module, "COMMANDS_MAX", 2)
     monkeypatch.setattr(engine_module, "QUERIES_MAX", 3)
     engine = an_engine()
@@ -144,7 +146,7 @@ def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(mon
     does(engine, Reply(1))
     engine.node.on_command = refusing("no")
     with pytest.raises(CommandError, match="no"):
-        asks()  # which does not count then
+        asks()  # the refused query does not count towards the limit
     engine.node.on_command = lambda command, id: []
     asks()
     with pytest.raises(CommandError, match="more than 3 queries"):
@@ -154,7 +156,7 @@ def test_queries_under_way_are_limited_and_keep_nothing_else_from_being_done(mon
 @pytest.mark.parametrize(
     "dial, failure", [(None, "this node is not running"), (lambda exchange: False, "too many connections")]
 )
-def test_an_exchange_that_cannot_begin_fails_at_once(dial, failure):
+def test_an_exchange_that_cannot_start_fails_at_once(dial, failure):
     engine = an_engine()
     if dial:
         engine._dialers["sync"] = dial
@@ -174,14 +176,14 @@ def test_exchanges_go_to_the_dialer_of_their_purpose():
     assert pings == [1] and syncs == [2]
 
 
-def test_refused_ports_are_told_to_the_core():
+def test_refused_ports_are_reported_to_the_core():
     engine = an_engine()
     engine.port.refused.append(BEA)
     assert engine.receive_batch() == 0
     assert engine.node.refused == [BEA]
 
 
-def test_packets_that_cannot_leave_are_told_to_the_core():
+def test_send_errors_are_reported_to_the_core():
     engine = an_engine()
     engine.port.send_error = "EPERM"
     does(engine, SendDatagram(b"1", BEA))
@@ -196,7 +198,7 @@ def test_a_leave_that_fails_ends_the_daemon_too():
 
 
 def test_a_second_leave_does_not_undo_the_first():
-    """A client may ask for it until the daemon has ended: its sockets and its exit code depend on the first."""
+    """A client may ask to leave until the daemon exits, but the first leave decides the sockets and the exit status."""
     engine = an_engine()
     engine.node.on_command = lambda command, id: [Reply(id)]
     for _ in range(2):
@@ -204,7 +206,7 @@ def test_a_second_leave_does_not_undo_the_first():
         assert engine.life.may_stop.is_set() and engine.life.has_left
 
 
-def test_a_refused_leave_ends_nothing():
+def test_a_refused_leave_does_not_end_the_daemon():
     engine = an_engine()
     engine.node.on_command = refusing("Leave already in progress")
     with pytest.raises(CommandError):
@@ -212,7 +214,7 @@ def test_a_refused_leave_ends_nothing():
     assert not engine.life.end_requested.is_set()
 
 
-def test_when_all_is_over_nobody_is_joined_or_dialled_any_more():
+def test_no_join_or_exchange_starts_after_the_shutdown():
     engine, asked = an_engine(), []
     engine._dialers["sync"] = lambda exchange: asked.append(exchange) or True
     engine.life.stop()
@@ -222,7 +224,7 @@ def test_when_all_is_over_nobody_is_joined_or_dialled_any_more():
     assert asked == [] and [id for id, _, _ in engine.node.exchanges] == [7]
 
 
-def test_stats_are_text_in_serfs_sections_and_show_what_was_refused():
+def test_stats_are_strings_in_serfs_sections_and_count_refused_input():
     engine = an_engine()
     engine.count("send ENOBUFS")
     engine.reject("wrong label", ("10.0.0.9", 7946))
@@ -239,7 +241,7 @@ def test_stats_are_text_in_serfs_sections_and_show_what_was_refused():
     assert all(isinstance(value, str) for section in stats.values() for value in section.values())
 
 
-def test_the_status_says_who_failed_and_whether_anybody_responds():
+def test_the_status_line_shows_failed_members_and_isolation():
     engine = an_engine()
     others = [a_member("ann", 1), a_member("bea", 2)]
     engine.node.members = lambda: others
@@ -269,7 +271,7 @@ def test_the_status_fits_systemds_4096_bytes_although_many_members_failed():
     )
 
 
-def test_a_defect_in_the_search_for_troubles_does_not_end_the_daemon():
+def test_a_bug_in_the_search_for_troubles_does_not_end_the_daemon():
     engine = an_engine()
     engine.guard.report = (reported := []).append
     engine.node.troubles = broken
@@ -288,7 +290,7 @@ def test_a_refusal_is_logged_with_reason_source_and_detail_at_most_once_a_second
     assert caplog.messages == ["rejected input reason='bad crc' source=127.0.0.2:7946 detail='packet'"]
 
 
-def test_a_peer_with_other_settings_is_worth_a_line_a_minute_that_says_what_to_look_at(caplog):
+def test_a_peer_with_mismatched_settings_is_logged_once_a_minute_with_a_hint(caplog):
     engine = an_engine()
     now = 100.0
     engine.clock = lambda: now
@@ -308,14 +310,14 @@ def test_a_peer_with_other_settings_is_worth_a_line_a_minute_that_says_what_to_l
     assert caplog.messages[2].endswith(" more=109")
 
 
-def test_peers_with_other_settings_of_any_number_take_no_memory():
+def test_any_number_of_peers_with_mismatched_settings_use_bounded_memory():
     engine = an_engine()
     for number in range(5000):
         engine._record_rejection(Rejected("wrong label", (f"10.0.{number >> 8}.{number & 255}", 7946)))
     assert len(engine.log._hints._held) + len(engine.log._hints._last) <= 2 * KINDS_MAX + 2
 
 
-def test_a_notice_is_logged_at_its_level_and_found_by_the_name_of_its_member(caplog):
+def test_a_notice_is_logged_at_its_level_with_the_name_of_its_member(caplog):
     engine = an_engine()
     engine.node.on_datagram = lambda data: [Notice(INFO, "member suspected", "bea"), Notice(INFO, "100% sure")]
     with caplog.at_level(INFO, "gossipd"):
@@ -326,7 +328,7 @@ def test_a_notice_is_logged_at_its_level_and_found_by_the_name_of_its_member(cap
     ]
 
 
-def test_a_flood_of_notices_is_no_flood_of_lines(caplog):
+def test_a_flood_of_notices_does_not_flood_the_log(caplog):
     engine = an_engine()
     engine.node.on_datagram = lambda data: [Notice(INFO, "said"), Notice(INFO, f"said of {data.decode()}")]
     with caplog.at_level(INFO, "gossipd"):
@@ -342,7 +344,7 @@ def test_a_flood_of_notices_is_no_flood_of_lines(caplog):
 
 
 @in_virtual_time
-async def test_a_machine_runs_when_it_is_due():
+async def test_a_state_machine_runs_when_its_timer_is_due():
     engine, machine = a_timed_engine()
     start = trio.current_time()
     machine.due = [start + 5.0, start + 7.0]
@@ -354,7 +356,7 @@ async def test_a_machine_runs_when_it_is_due():
 
 
 @in_virtual_time
-async def test_a_deadline_that_comes_forward_is_met():
+async def test_a_deadline_that_moves_earlier_is_met():
     engine, machine = a_timed_engine()
     start = trio.current_time()
     machine.due = [start + 50.0]
@@ -372,7 +374,7 @@ async def test_a_deadline_that_comes_forward_is_met():
 
 
 @in_virtual_time
-async def test_a_deadline_that_goes_away_wakes_nobody():
+async def test_a_cancelled_deadline_runs_nothing():
     engine, machine = a_timed_engine()
     machine.due = [trio.current_time() + 5.0]
     engine.node.on_command = lambda command, id: machine.due.clear() or [Reply(id)]
@@ -386,7 +388,7 @@ async def test_a_deadline_that_goes_away_wakes_nobody():
 
 
 @in_virtual_time
-async def test_a_timer_that_does_not_run_is_late():
+async def test_an_overdue_timer_is_reported_as_late():
     engine, _ = a_timed_engine()
     engine.node.next_deadline = lambda: 7.0
     await trio.sleep(6.0)

@@ -1,4 +1,4 @@
-"""`gossipctl invite` and `accept` as daemons carry them out, in virtual time."""
+"""The daemon's side of `gossipctl invite` and `gossipctl accept`, in virtual time."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def no_threads(monkeypatch: Any) -> None:
 
 
 class Machine(Daemon):
-    """Node `n1` at 127.0.0.1, and so on. `settings` are those of the file, other changes are of the node."""
+    """Node `n1` at 127.0.0.1, and so on. `settings` is its configuration; other arguments go to the node."""
 
     def __init__(self, network: MemoryNetwork, number: int, settings: Config | None = None, **changes: Any) -> None:
         super().__init__(network, number, (), **changes)
@@ -58,7 +58,7 @@ class Machine(Daemon):
         return self.backend.invitations
 
     async def ask(self, start: Callable[..., None], *arguments: Any) -> Any:
-        """The result of a command, or its error."""
+        """Run a command, and return its result or its error."""
         results: list[Any] = []
         start(*arguments, lambda result, error: results.append(error or result))
         with trio.fail_after(60):
@@ -96,7 +96,7 @@ async def machines() -> AsyncIterator[Start]:
 
 @asynccontextmanager
 async def started(count: int) -> AsyncIterator[list[Machine]]:
-    """So many machines, a second after their start."""
+    """Start this many machines, and yield them one second later."""
     async with machines() as start:
         made = [start(number) for number in range(1, count + 1)]
         await trio.sleep(1)
@@ -135,7 +135,7 @@ async def test_two_pasted_lines_make_three_machines_an_encrypted_cluster():
 
 
 @in_virtual_time
-async def test_three_machines_at_once_and_one_use():
+async def test_only_one_of_several_concurrent_machines_gets_a_single_use_invitation():
     async with machines() as start:
         one, others = start(1), [start(number) for number in (2, 3, 4)]
         await trio.sleep(1)
@@ -173,7 +173,7 @@ async def test_three_machines_at_once_and_one_use():
     ],
 )
 @in_virtual_time
-async def test_a_line_that_leads_nowhere_says_what_is_wrong(line, error):
+async def test_an_unusable_invitation_is_reported_with_the_reason(line, error):
     async with machines() as start:
         machine = start(2)
         await trio.sleep(1)
@@ -181,7 +181,7 @@ async def test_a_line_that_leads_nowhere_says_what_is_wrong(line, error):
 
 
 @in_virtual_time
-async def test_a_host_that_cannot_be_reached_or_does_not_answer():
+async def test_an_unreachable_or_silent_inviter_is_reported():
     async with machines() as start:
         machine = start(2)
         await trio.sleep(1)
@@ -201,8 +201,8 @@ async def test_a_host_that_cannot_be_reached_or_does_not_answer():
 
 
 @in_virtual_time
-async def test_who_does_not_know_the_line():
-    """A daemon that was restarted, one without any key, and a peer that sends without end."""
+async def test_a_peer_that_does_not_know_the_invitation_is_reported():
+    """The peers are a restarted daemon, a daemon without a key, and a peer that sends data without end."""
     async with machines() as start:
         plain, encrypted, machine = start(1), start(2, keys=(OLD,)), start(3)
         await trio.sleep(1)
@@ -246,8 +246,8 @@ async def test_a_member_of_another_cluster_stays_there():
 
 
 @in_virtual_time
-async def test_a_line_typed_where_it_was_made():
-    """Alone, and with other members."""
+async def test_an_invitation_is_refused_on_the_machine_that_created_it():
+    """The machine is tested both alone and with other members."""
     async with started(2) as (one, two):
         made = await one.invite()
         made_here = "127.0.0.1:7946 refused: this line was made here: type it on the new machine"
@@ -258,7 +258,7 @@ async def test_a_line_typed_where_it_was_made():
 
 @pytest.mark.parametrize("same", [False, True])
 @in_virtual_time
-async def test_a_node_whose_cluster_is_gone_is_repaired_and_forgets_it_unless_it_is_the_same(same):
+async def test_a_node_that_lost_its_cluster_can_accept_and_forgets_old_members_unless_the_cluster_is_the_same(same):
     async with machines() as start:
         lost, gone, one = start(2, keys=(OLD,)), start(3, keys=(OLD,)), start(1, keys=(OLD if same else NEW,))
         await trio.sleep(1)
@@ -295,7 +295,7 @@ async def test_a_lost_response_costs_one_use_and_the_second_attempt_succeeds():
 
 
 @in_virtual_time
-async def test_a_keyring_that_cannot_be_written_stops_it_and_the_same_line_works_afterwards():
+async def test_an_unwritable_keyring_fails_the_accept_and_the_same_invitation_works_afterwards():
     async with machines() as start:
         one, two = start(1), start(2)
         await trio.sleep(1)
@@ -320,7 +320,7 @@ async def test_a_keyring_that_cannot_be_written_stops_it_and_the_same_line_works
 
 
 @in_virtual_time
-async def test_a_join_that_fails_is_tried_again():
+async def test_a_failed_join_is_retried():
     async with started(2) as (one, two):
         line = (await one.invite())["Line"]
         run_command = two.engine.run_command
@@ -356,7 +356,7 @@ async def test_a_closed_udp_port_is_noticed_within_two_seconds():
 
 
 @in_virtual_time
-async def test_any_other_address_of_the_inviter_works_as_well_also_again():
+async def test_another_address_of_the_inviter_works_and_accepting_twice_is_harmless():
     async with started(2) as (one, two):
         one.network.ports["203.0.113.5", 7946] = one.port
         line = (await one.invite(address="203.0.113.5"))["Line"]
@@ -373,7 +373,7 @@ async def test_any_other_address_of_the_inviter_works_as_well_also_again():
 
 @in_virtual_time
 async def test_the_cluster_name_comes_with_the_invitation(caplog):
-    """So a cluster that admits only nodes with its name takes a machine without settings."""
+    """A cluster that admits only nodes with its name can therefore invite a machine without settings."""
     caplog.set_level("INFO", "gossipd")
     async with machines() as start:
         one, two = start(1, cluster="shop", admit_unnamed=False), start(2)
@@ -395,7 +395,7 @@ async def test_the_cluster_name_comes_with_the_invitation(caplog):
 
 
 @in_virtual_time
-async def test_only_the_first_machine_of_a_cluster_makes_a_key():
+async def test_only_the_first_machine_of_a_cluster_generates_a_key():
     async with machines() as start:
         one, two, seeded, forgetful = start(1), start(2), start(3), start(4)
         await trio.sleep(1)
@@ -416,8 +416,8 @@ async def test_only_the_first_machine_of_a_cluster_makes_a_key():
 
 
 @in_virtual_time
-async def test_seeds_may_lead_to_a_cluster_before_anything_is_known_about_them():
-    """A script for `members` that runs at the start would write a file without members."""
+async def test_a_node_may_have_a_cluster_until_its_seeds_have_been_tried():
+    """Otherwise a `members` handler that runs at start-up would write a file without members."""
     async with machines() as start:
         seeded = start(1)
         await trio.sleep(0.01)
@@ -429,7 +429,7 @@ async def test_seeds_may_lead_to_a_cluster_before_anything_is_known_about_them()
 
 
 @in_virtual_time
-async def test_a_key_in_the_settings_that_the_cluster_does_not_use_is_named():
+async def test_a_configured_key_that_the_cluster_does_not_use_is_reported():
     async with machines() as start:
         settings = Config(encryption=EncryptionSection(key=OLD))
         one, two = start(1, keys=(NEW,)), start(2, settings, keys=(OLD,))
@@ -452,7 +452,7 @@ async def test_a_key_in_the_settings_that_the_cluster_does_not_use_is_named():
     ],
 )
 @in_virtual_time
-async def test_the_address_in_the_line(address, where):
+async def test_the_invitation_contains_the_right_address(address, where):
     async with started(1) as [one]:
         made = await one.invite(address=address)
         assert made["Line"].startswith(where) and made["Loopback"] == (address == "")
@@ -489,7 +489,7 @@ async def test_open_invitations_are_listed_and_revoked():
 
 
 @in_virtual_time
-async def test_keys_that_are_being_changed_reach_a_machine_that_is_accepted_meanwhile():
+async def test_a_key_rotation_in_progress_reaches_a_machine_that_is_accepted_meanwhile():
     async with machines() as start:
         one, two = start(1, keys=(OLD, NEW)), start(2)  # a rotation has installed the new key
         await trio.sleep(1)
@@ -498,18 +498,18 @@ async def test_keys_that_are_being_changed_reach_a_machine_that_is_accepted_mean
 
         def then_use(*arguments: Any) -> bytes:
             response = answer(*arguments)
-            ring.replace([NEW, OLD])  # its next step comes before the join
+            ring.replace([NEW, OLD])  # the rotation's next step comes before the join
             return response
 
         invitations.answer = then_use  # type: ignore[method-assign]
         assert (await two.accept(line))["Members"] == 2
-        ring.replace([NEW])  # its last step
+        ring.replace([NEW])  # the rotation's last step
         await trio.sleep(300)
         assert one.sees() == two.sees() == alive(1, 2) and two.keys[0] == NEW
 
 
 @in_virtual_time
-async def test_a_member_that_missed_a_change_of_keys_is_let_in_again_though_it_still_lists_the_others():
+async def test_a_member_that_missed_a_key_change_is_readmitted_although_it_still_lists_the_others():
     async with machines() as start:
         one, *_, last = others = [start(number) for number in range(1, 9)]
         await trio.sleep(1)
@@ -528,7 +528,7 @@ async def test_a_member_that_missed_a_change_of_keys_is_let_in_again_though_it_s
 
 
 @in_virtual_time
-async def test_a_line_that_was_made_before_its_machine_moved_lets_nobody_into_the_new_cluster():
+async def test_an_invitation_is_invalid_after_its_machine_moved_to_another_cluster():
     async with machines() as start:
         shop, two, stranger = start(1, keys=(NEW,)), start(2, keys=(OLD,)), start(3)
         await trio.sleep(1)
@@ -541,8 +541,8 @@ async def test_a_line_that_was_made_before_its_machine_moved_lets_nobody_into_th
 
 
 @in_virtual_time
-async def test_a_cluster_that_the_settings_exclude_changes_nothing():
-    """Also if they say that there is no name."""
+async def test_accepting_into_a_cluster_that_the_settings_exclude_changes_nothing():
+    """This also applies if the settings give an empty cluster name."""
     async with machines() as start:
         one, two = start(1), start(2, cluster="lab", admit_unnamed=False)
         shop = start(3, cluster="shop", admit_unnamed=False)
@@ -556,7 +556,7 @@ async def test_a_cluster_that_the_settings_exclude_changes_nothing():
 
 
 @in_virtual_time
-async def test_machines_that_accept_each_other_at_once_say_so_and_can_repeat_it():
+async def test_machines_that_accept_each_other_concurrently_report_it_and_can_retry():
     async with started(2) as (one, two):
         lines = [(await machine.invite())["Line"] for machine in (one, two)]
         answers: list[Any] = []
@@ -590,13 +590,13 @@ async def test_a_host_name_may_have_several_addresses(monkeypatch):
 @pytest.mark.parametrize(
     "address", ["10.0.0.5/24", "0.0.0.0", "::", "10.0.0.5:0", "10.0.0.5,", "my host", "x;id", "$(id)", "x\x1b[2J", ""]
 )
-def test_only_an_address_can_be_in_a_line_that_is_pasted_into_a_shell(address):
+def test_the_invitations_address_cannot_contain_shell_syntax(address):
     with pytest.raises(CommandError):
         parse_inviter_address(address, 7946)
 
 
 @in_virtual_time
-async def test_who_leaves_first_is_told_of_seeds_that_would_bring_it_back():
+async def test_the_advice_to_leave_first_names_the_seeds_that_would_rejoin_the_old_cluster():
     async with machines() as start:
         one, old = start(1), start(2)
         settings = Config(given={("join", "seeds"): Given(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml"))})
@@ -634,7 +634,7 @@ async def test_a_healthy_member_does_not_follow_one_that_lost_its_state():
 
 
 @in_virtual_time
-async def test_a_machine_waits_with_its_own_move_until_its_newcomer_has_joined():
+async def test_an_inviter_does_not_move_to_another_cluster_until_its_invitee_has_joined():
     async with started(2) as (one, two):
         line = (await two.invite())["Line"]
         request = Invitee(read_secret(line.rpartition("/")[2]), "n3", "", bytes).request

@@ -48,7 +48,7 @@ def wait_for(path: str, process: subprocess.Popen[str]) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_end_by_a_signal_is_a_success(gossipd, tmp_path, number):
+def test_stopping_by_a_signal_exits_with_0(gossipd, tmp_path, number):
     with subprocess.Popen(gossipd, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
         wait_for(str(tmp_path / "rpc.sock"), process)
         process.send_signal(number)
@@ -57,7 +57,7 @@ def test_an_end_by_a_signal_is_a_success(gossipd, tmp_path, number):
     assert "node ann at 127.0.0.1:" in log and "stopped exit_code=0" in log
 
 
-def test_a_daemon_without_standard_files_runs(gossipd, tmp_path):
+def test_a_daemon_runs_with_closed_standard_streams(gossipd, tmp_path):
     close = 'exec "$@" <&- >&- 2>&-'
     with subprocess.Popen(["/bin/sh", "-c", close, "sh", *gossipd], cwd=ROOT) as process:
         wait_for(str(tmp_path / "rpc.sock"), process)
@@ -79,7 +79,7 @@ sys.exit(__main__.main())
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGINT, -signal.SIGINT), (signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, 0)]
 )
-def test_a_signal_while_the_program_loads_ends_it_without_a_traceback_but_a_request_to_reload_does_not(number, code):
+def test_a_signal_during_start_up_ends_the_program_without_a_traceback_except_for_sighup(number, code):
     program = KILLED_WHILE_LOADING.format(number=int(number))
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, timeout=20)
     assert (done.returncode, done.stderr) == (code, b"")
@@ -101,7 +101,7 @@ def test_a_bind_error_is_one_clear_line(gossipd):
         ("[encryption]\nkeyring_file = '/nonexistent/keyring'\n", "/nonexistent/keyring"),
     ],
 )
-def test_checking_goes_beyond_the_shape_of_the_file(tmp_path, capsys, text, message):
+def test_check_finds_errors_beyond_syntax_and_types(tmp_path, capsys, text, message):
     path = tmp_path / "gossipd.toml"
     path.write_text(text)
     assert main(["--check", "--config", str(path)]) == EXIT_CONFIG
@@ -201,7 +201,7 @@ SEEDS = '[join]\nseeds = ["{}:{}"]\n'
         ("\xff\xfea\0", [": is UTF-16 text: save it as UTF-8"]),
     ],
 )
-def test_a_file_of_seeds_is_checked_and_what_is_wrong_named_with_its_line(tmp_path, capsys, content, output):
+def test_errors_in_a_seed_file_are_reported_with_their_line_numbers(tmp_path, capsys, content, output):
     seeds = tmp_path / "seeds"
     if content is not None:
         seeds.write_bytes(content.encode("latin-1"))
@@ -217,13 +217,13 @@ def test_a_command_for_seeds_that_cannot_run_is_a_warning(tmp_path, capsys):
 
 
 def test_an_unknown_user_in_the_permissions_is_an_error(tmp_path, capsys):
-    """The daemon would not start."""
+    """The daemon would refuse to start with this setting."""
     (tmp_path / "x.toml").write_text("[rpc]\nread = ['nobody-like-that']\n")
     assert main(["--check", "--config", str(tmp_path)]) == EXIT_CONFIG
     assert capsys.readouterr().err == f"gossipd: {tmp_path}/x.toml:2: rpc.read: there is no user nobody-like-that\n"
 
 
-def test_root_checks_as_the_services_user_and_finds_what_that_one_cannot_read(tmp_path, capfd, monkeypatch):
+def test_root_checks_as_the_service_user_and_finds_files_that_this_user_cannot_read(tmp_path, capfd, monkeypatch):
     need_root("checks as another user")
     for directory in (tmp_path, *tmp_path.parents):
         directory.chmod(directory.stat().st_mode | 0o111)
@@ -232,7 +232,7 @@ def test_root_checks_as_the_services_user_and_finds_what_that_one_cannot_read(tm
     keys.chmod(0o600)
     (tmp_path / "x.toml").write_text(f"[encryption]\nkeyring_file = '{keys}'\n")
     command = ["--check", "--config", str(tmp_path / "x.toml")]
-    assert main(command) == 0  # there is no such user; and now everything is imported
+    assert main(command) == 0  # the user does not exist; this run imports all modules
     capfd.readouterr()
     monkeypatch.setattr(checks, "SERVICE_USER", "nobody")
     output = "checking as the service's user, nobody, which must be able to read the files\n"
@@ -309,11 +309,11 @@ def test_enough_file_descriptors_are_allowed_for_every_limit_at_once(gossipd, tm
     assert soft >= STREAMS_MAX + CLIENTS_MAX + SYNCS_MAX + TCP_PINGS_MAX + JOINS_MAX + 50
 
 
-# what a path may lead to
+# paths that are not regular files
 
 
 @pytest.mark.parametrize("setting", ["", "encryption.keyring_file", "node.tags_file"])
-def test_a_pipe_for_a_file_is_one_line_with_its_name_and_the_exit_code_of_bad_settings(tmp_path, setting):
+def test_a_pipe_in_place_of_a_file_is_reported_in_one_line_as_a_settings_error(tmp_path, setting):
     pipe, settings = tmp_path / "pipe", tmp_path / "settings.toml"
     os.mkfifo(pipe)
     settings.write_text(f"{setting} = '{pipe}'\n" if setting else "")

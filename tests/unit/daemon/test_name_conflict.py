@@ -1,4 +1,4 @@
-"""What the daemon does when it has lost its name."""
+"""The daemon's reaction to losing a name conflict."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def loses_its_name(engine: Any) -> None:
     engine.receive(b"x", BEA)
 
 
-def test_it_says_why_and_ends_at_once_with_a_code_of_its_own(caplog):
+def test_the_daemon_logs_why_and_exits_at_once_with_a_dedicated_status(caplog):
     engine = an_engine()
     loses_its_name(engine)
     assert engine.life.may_stop.is_set() and engine.life.exit_code == EXIT_NAME_LOST
@@ -33,7 +33,7 @@ def test_it_says_why_and_ends_at_once_with_a_code_of_its_own(caplog):
     assert record.getMessage().startswith(f"name conflict: {WHY}: stopping. To rename this machine, run: ")
 
 
-def test_told_to_stay_it_stays_and_shows_it(caplog):
+def test_a_daemon_configured_to_stay_keeps_running_and_reports_the_conflict(caplog):
     engine = an_engine()
     engine.stays_without_name = True
     loses_its_name(engine)
@@ -45,7 +45,7 @@ def test_told_to_stay_it_stays_and_shows_it(caplog):
 
 
 @pytest.mark.parametrize("leave_is_over", [True, False])
-def test_who_is_leaving_anyway_need_not_mind(leave_is_over):
+def test_a_daemon_that_is_already_leaving_keeps_its_normal_exit_status(leave_is_over):
     life = Lifecycle()
     life.end_requested.set()
     if leave_is_over:

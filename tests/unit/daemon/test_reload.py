@@ -1,4 +1,4 @@
-"""Settings that change while the whole daemon runs in this process, on loopback: each is shown by what it does."""
+"""Reloads of a complete daemon that runs in this process on loopback. Each test checks the effect of a setting."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
 
 class Daemon(Frontend):
-    """Reads one file."""
+    """A daemon that reads its settings from one file."""
 
     def __init__(self, directory: Path, name: str = "ann") -> None:
         self.file, self.socket = directory / f"{name}.toml", directory / f"{name}.sock"
@@ -76,7 +76,7 @@ async def running(directory: Path, text: str = "", name: str = "ann") -> AsyncIt
 
 
 def changed(limit: int) -> dict[str, str]:
-    """Settings with values that are valid and not the default."""
+    """Return settings with valid values that differ from the defaults."""
     found = {}
     for section in ("swim", "serf", "snapshot", "leave"):
         for key, about in SETTINGS[section].items():
@@ -91,7 +91,7 @@ def changed(limit: int) -> dict[str, str]:
 
 
 @in_real_time
-async def test_one_mistake_among_40_changes_is_named_and_nothing_changes(tmp_path):
+async def test_one_error_among_40_changes_is_reported_and_nothing_changes(tmp_path):
     lines = [f"{name} = {value}" for name, value in changed(38).items()]
     lines += ['node.tags = { role = "web" }', 'handler = [{ run = "true" }]']
     async with running(tmp_path) as daemon, daemon.client() as client:
@@ -111,7 +111,7 @@ async def test_one_mistake_among_40_changes_is_named_and_nothing_changes(tmp_pat
 
 
 @in_real_time
-async def test_what_needs_a_restart_is_listed_until_the_file_is_as_it_was(tmp_path):
+async def test_settings_that_need_a_restart_are_listed_until_they_are_reverted(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
         found = await daemon.reload('network.cluster = "shop"\nlog.level = "debug"\nrpc.auth_key = "deep"\n')
         assert (found.applied, found.needs_restart) == (["log.level"], ["network.cluster", "rpc.auth_key"])
@@ -126,7 +126,7 @@ async def test_what_needs_a_restart_is_listed_until_the_file_is_as_it_was(tmp_pa
 
 
 @in_real_time
-async def test_the_name_that_an_invitation_gave_to_the_cluster_stays(tmp_path):
+async def test_a_cluster_name_from_an_invitation_survives_a_reload(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
         daemon.running.engine.node.config.swim.cluster = "shop"
         assert (await daemon.reload('swim.probe_interval = "2s"')).applied == ["swim.probe_interval"]
@@ -160,7 +160,7 @@ async def test_seeds_are_joined_as_soon_as_they_are_in_the_settings(tmp_path):
 
 
 @in_real_time
-async def test_discovery_begins_and_ends_with_its_setting(tmp_path):
+async def test_discovery_starts_and_stops_with_its_setting(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
         for cluster in ("one", "two", ""):
             await daemon.reload(f'discovery.cluster = "{cluster}"')
@@ -169,7 +169,7 @@ async def test_discovery_begins_and_ends_with_its_setting(tmp_path):
 
 
 @in_real_time
-async def test_a_limit_counts_from_the_next_request_on(tmp_path):
+async def test_a_new_limit_applies_to_the_next_request(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
         with pytest.raises(ClientError, match="exceeds"):
             await client.send_event("x", bytes(600))
@@ -178,7 +178,7 @@ async def test_a_limit_counts_from_the_next_request_on(tmp_path):
 
 
 @in_real_time
-async def test_signals_do_what_the_settings_say_now_and_hup_reloads(tmp_path, caplog):
+async def test_signals_follow_the_reloaded_settings_and_sighup_reloads(tmp_path, caplog):
     with caplog.at_level(logging.INFO, "gossipd"):
         async with running(tmp_path) as daemon:
             daemon.write("leave.on_terminate = true\nlog.format = 'json'")
@@ -195,7 +195,7 @@ async def test_signals_do_what_the_settings_say_now_and_hup_reloads(tmp_path, ca
 
 
 @in_real_time
-async def test_a_lost_name_ends_the_daemon_or_not_as_the_settings_say_now(tmp_path):
+async def test_a_lost_name_conflict_follows_the_reloaded_settings(tmp_path):
     async with running(tmp_path, 'node.on_name_conflict = "stay"') as daemon:
         for setting, ends in (("stay", False), ("exit", True)):
             await daemon.reload(f'node.on_name_conflict = "{setting}"')
@@ -226,7 +226,7 @@ async def test_users_who_lose_a_right_are_disconnected_and_others_stay(tmp_path,
 
 
 @in_real_time
-async def test_tags_and_keys_change_with_the_settings_and_what_clients_changed_stays(tmp_path, monkeypatch):
+async def test_tags_and_keys_follow_the_settings_and_changes_by_clients_are_kept(tmp_path, monkeypatch):
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
     old, new = KEY, "EBESExQVFhcYGRobHB0eHw=="
     async with running(tmp_path, 'node.tags = { a = "1", b = "1", c = "1" }') as daemon, daemon.client() as client:
@@ -251,7 +251,7 @@ async def test_tags_and_keys_change_with_the_settings_and_what_clients_changed_s
 
 
 @in_real_time
-async def test_what_cannot_be_written_is_no_change_and_is_tried_again(tmp_path, monkeypatch):
+async def test_settings_that_cannot_be_stored_are_not_applied_until_the_next_reload(tmp_path, monkeypatch):
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
     text = f'encryption.key = "{KEY}"\nnode.tags = {{ a = "1" }}\nserf.user_event_size_limit = 700'
     async with running(tmp_path) as daemon, daemon.client() as client:
@@ -271,7 +271,7 @@ def no_space(path: str, data: bytes, mode: int, keep_mode: bool = True) -> None:
 
 
 @in_real_time
-async def test_tags_from_a_file_wait_for_a_restart_with_its_name(tmp_path):
+async def test_removing_the_tags_file_setting_needs_a_restart_and_keeps_the_tags(tmp_path):
     (tmp_path / "tags.json").write_text('{"role": "db"}')
     async with running(tmp_path, f'node.tags_file = "{tmp_path}/tags.json"') as daemon, daemon.client() as client:
         found = await daemon.reload("")
@@ -280,10 +280,12 @@ async def test_tags_from_a_file_wait_for_a_restart_with_its_name(tmp_path):
 
 
 @in_real_time
-async def test_who_loses_rights_by_his_own_reload_is_told_before_he_is_disconnected(tmp_path, monkeypatch):
+async def test_a_client_that_loses_rights_by_its_own_reload_gets_the_reply_before_it_is_disconnected(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(server, "peer_credentials", lambda sock: PeerCredentials(1, ANN, frozenset()))
     async with running(tmp_path, f'rpc.admin = ["{ANN}"]') as daemon, daemon.client() as client:
-        daemon.socket.unlink()  # nobody else can connect any more, but rights are changed all the same
+        daemon.socket.unlink()  # new clients cannot connect, but the rights still change
         daemon.write(f'rpc.read = ["{ANN}"]')
         assert (await client.reload()).applied == ["rpc.read", "rpc.admin"]
         with pytest.raises(ConnectionLost):
@@ -313,5 +315,5 @@ async def reload_often(daemon: Daemon, times: int) -> None:
         assert {"rpc.read", "join.seeds", "handler", "node.tags"} <= {*found.applied} and not found.needs_restart
 
 
-def test_the_table_names_only_settings_that_there_are():
+def test_needs_restart_lists_only_existing_settings():
     assert {(section, key) for section, settings in SETTINGS.items() for key in settings} > NEEDS_RESTART

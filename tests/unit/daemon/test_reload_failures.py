@@ -1,4 +1,4 @@
-"""Reloads one after the other, and files that do not respond."""
+"""Concurrent reloads, and reloads whose file access hangs or fails."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def tagged():
 
 
 class Files:
-    """Settings that are read when `there` is set."""
+    """Settings files whose reading blocks until `there` is set."""
 
     def __init__(self, tasks=None) -> None:
         self.there, self.reads = threading.Event(), 0
@@ -116,7 +116,7 @@ async def test_while_files_hang_no_second_thread_waits_for_them():
 
 
 @in_real_time
-async def test_reloads_follow_each_other_and_only_so_many_wait():
+async def test_reloads_run_one_at_a_time_and_their_queue_is_limited():
     errors = []
     async with open_tasks(Guard()) as tasks:
         files = Files(tasks)
@@ -138,7 +138,7 @@ async def test_a_bug_while_reading_ends_only_that_reload():
     assert errors == ["internal error"] and engine.counters == {"internal error": 1}
 
 
-def test_settings_are_compared_by_what_counts(tmp_path):
+def test_settings_are_compared_by_their_effective_values(tmp_path):
     def config(text: str) -> Config:
         (tmp_path / "x.toml").write_text(text)
         return load([str(tmp_path / "x.toml")])
@@ -151,7 +151,7 @@ def test_settings_are_compared_by_what_counts(tmp_path):
 
 
 @in_virtual_time
-async def test_a_reload_tells_warnings_and_tags_that_a_client_has_changed(tmp_path, monkeypatch):
+async def test_a_reload_reports_warnings_and_tags_that_a_client_has_changed(tmp_path, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
     path = tmp_path / "x.toml"
     path.write_text('node.tags = {role = "web", dc = "eu"}\n[[handler]]\non = ["user:x"]\nrun = "/nowhere/x.sh"\n')

@@ -1,3 +1,5 @@
+"""How signals make the daemon leave, stop or reload."""
+
 from __future__ import annotations
 
 import os
@@ -61,7 +63,7 @@ def test_any_second_signal_stops_at_once(second):
     assert send(an_engine(), INT, second) == STOPS
 
 
-def test_a_leave_that_is_completed_stops():
+def test_a_completed_leave_stops_the_daemon():
     engine = an_engine()
     send(engine, INT)
     engine.node.on_datagram = lambda data: [Reply(1)]
@@ -70,14 +72,14 @@ def test_a_leave_that_is_completed_stops():
 
 
 @pytest.mark.parametrize("returns", [True, False], ids=["gossipd", "serf agent"])
-def test_a_signal_is_no_leave_for_good_but_for_serfs_agent(returns):
+def test_a_leave_by_signal_is_permanent_only_for_serf_agent(returns):
     engine, commands = an_engine(), []
     engine.node.on_command = lambda command, id: commands.append(command) or []
     on_signal(engine, INT, LeaveSection(), returns=returns)
     assert commands == [Leave(returns)]
 
 
-def test_a_leave_that_the_core_refuses_stops():
+def test_a_leave_that_the_core_refuses_stops_the_daemon():
     engine = an_engine()
     engine.node.on_command = refusing("already left")
     assert send(engine, INT) == STOPS
@@ -94,7 +96,7 @@ async def test_real_signals_arrive():
     reloads = []
     engine = an_engine()
     with trio.open_signal_receiver(*SIGNALS) as signals:
-        os.kill(os.getpid(), HUP)  # before anybody listens: they wait
+        os.kill(os.getpid(), HUP)  # sent before the listener starts, so it is queued
         os.kill(os.getpid(), TERM)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(

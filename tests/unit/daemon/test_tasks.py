@@ -1,4 +1,4 @@
-"""Tasks of the daemon: an exception in one is reported, and ends nothing else."""
+"""An exception in one of the daemon's tasks is reported, and does not end the other tasks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ async def test_an_exception_ends_only_its_own_task():
 
 
 @in_virtual_time
-async def test_a_loop_is_started_again_after_a_pause_until_it_returns():
+async def test_a_failing_loop_is_restarted_after_a_pause_until_it_returns():
     reported, starts = [], []
 
     async def loop():
@@ -37,7 +37,7 @@ async def test_a_loop_is_started_again_after_a_pause_until_it_returns():
 
 
 @in_virtual_time
-async def test_an_exception_that_comes_with_a_cancellation_is_reported_and_the_cancellation_passes():
+async def test_an_exception_raised_during_cancellation_is_reported_and_the_cancellation_propagates():
     reported, error = [], OSError()
 
     async def cleans_up_badly():

@@ -1,3 +1,5 @@
+"""Limits on the number and the memory of incoming streams, and which stream is evicted when a limit is reached."""
+
 from __future__ import annotations
 
 import pytest
@@ -5,11 +7,11 @@ import pytest
 from gossipd.daemon.gossip import admission as guests_module
 from gossipd.daemon.gossip.admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX, IncomingStream, IncomingStreams
 
-MEMBER, OTHER_MEMBER, STRANGER = "10.9.9.1", "10.9.9.2", "10.9.9.9"
+MEMBER, OTHER_MEMBER, NON_MEMBER = "10.9.9.1", "10.9.9.2", "10.9.9.9"
 
 
-class House:
-    """IncomingStreams, and who was sent away in which order."""
+class StreamPool:
+    """Wraps IncomingStreams, and records the order in which streams are dismissed."""
 
     def __init__(self) -> None:
         self.streams = IncomingStreams(lambda: {MEMBER, OTHER_MEMBER})
@@ -28,48 +30,48 @@ class House:
         return [incoming for incoming in arrived if incoming]
 
 
-def test_one_host_has_only_its_share():
-    house = House()
-    first, *_ = house.fill(hosts=1, each=STREAMS_PER_SOURCE_MAX)
-    assert house.arrive("10.0.0.0") is not None
-    assert house.dismissed == [first] and len(house.streams) == STREAMS_PER_SOURCE_MAX
+def test_one_host_is_limited_to_its_share_of_the_streams():
+    pool = StreamPool()
+    first, *_ = pool.fill(hosts=1, each=STREAMS_PER_SOURCE_MAX)
+    assert pool.arrive("10.0.0.0") is not None
+    assert pool.dismissed == [first] and len(pool.streams) == STREAMS_PER_SOURCE_MAX
 
 
-def test_the_stream_with_least_progress_for_its_age_makes_room():
-    house = House()
-    quick, slow, *_ = house.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=100)
-    house.streams.progress(quick, 5000, 0)
-    house.now += 1
-    assert house.arrive(STRANGER) is not None
-    assert house.dismissed == [slow] and len(house.streams) == STREAMS_MAX
+def test_the_stream_with_the_least_progress_for_its_age_is_evicted():
+    pool = StreamPool()
+    quick, slow, *_ = pool.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=100)
+    pool.streams.progress(quick, 5000, 0)
+    pool.now += 1
+    assert pool.arrive(NON_MEMBER) is not None
+    assert pool.dismissed == [slow] and len(pool.streams) == STREAMS_MAX
 
 
-def test_streams_that_send_a_byte_and_stall_keep_no_stranger_out():
-    house = House()
-    house.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=1)
+def test_streams_that_send_a_byte_and_stall_do_not_keep_a_non_member_out():
+    pool = StreamPool()
+    pool.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=1)
     for _ in range(3 * STREAMS_MAX):
-        house.now += 0.01
-        incoming = house.arrive(STRANGER, moved=300)
-        assert incoming is not None and incoming not in house.dismissed
-        house.arrive("10.0.0.0", moved=1)
-        assert incoming in house.streams
-        house.streams.remove(incoming)
+        pool.now += 0.01
+        incoming = pool.arrive(NON_MEMBER, moved=300)
+        assert incoming is not None and incoming not in pool.dismissed
+        pool.arrive("10.0.0.0", moved=1)
+        assert incoming in pool.streams
+        pool.streams.remove(incoming)
 
 
-def test_a_member_finds_a_place_among_busy_strangers_and_keeps_it():
-    house = House()
-    house.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=10_000)
-    member = house.arrive(MEMBER)
-    house.now += 5
-    house.fill(hosts=200, each=2, moved=10_000)
-    assert member is not None and member in house.streams and len(house.streams) == STREAMS_MAX
+def test_a_member_is_admitted_among_busy_non_members_and_is_not_evicted():
+    pool = StreamPool()
+    pool.fill(hosts=2, each=STREAMS_PER_SOURCE_MAX, moved=10_000)
+    member = pool.arrive(MEMBER)
+    pool.now += 5
+    pool.fill(hosts=200, each=2, moved=10_000)
+    assert member is not None and member in pool.streams and len(pool.streams) == STREAMS_MAX
 
 
-def test_members_make_room_for_members_only():
-    house = House()
-    first, *_ = [house.arrive(host) for host in (MEMBER, OTHER_MEMBER) for _ in range(STREAMS_PER_SOURCE_MAX)]
-    assert house.arrive(STRANGER) is None and house.dismissed == []
-    assert house.arrive(MEMBER) is not None and house.dismissed == [first]
+def test_a_members_stream_is_evicted_only_for_another_member():
+    pool = StreamPool()
+    first, *_ = [pool.arrive(host) for host in (MEMBER, OTHER_MEMBER) for _ in range(STREAMS_PER_SOURCE_MAX)]
+    assert pool.arrive(NON_MEMBER) is None and pool.dismissed == []
+    assert pool.arrive(MEMBER) is not None and pool.dismissed == [first]
 
 
 @pytest.fixture
@@ -78,43 +80,43 @@ def _a_thousand_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_a_thousand_bytes")
-def test_the_largest_goes_when_all_take_too_much_memory():
-    house = House()
-    small, large = house.fill(hosts=1, each=2)
-    house.streams.progress(large, 10, 700)
-    house.streams.progress(small, 290, 300)
-    assert house.dismissed == []
-    house.streams.progress(small, 1, 301)
-    assert house.dismissed == [large] and large not in house.streams
-    house.streams.progress(small, 600, 1000)
-    assert house.dismissed == [large]
+def test_the_largest_stream_is_evicted_at_the_memory_limit():
+    pool = StreamPool()
+    small, large = pool.fill(hosts=1, each=2)
+    pool.streams.progress(large, 10, 700)
+    pool.streams.progress(small, 290, 300)
+    assert pool.dismissed == []
+    pool.streams.progress(small, 1, 301)
+    assert pool.dismissed == [large] and large not in pool.streams
+    pool.streams.progress(small, 600, 1000)
+    assert pool.dismissed == [large]
 
 
 @pytest.mark.usefixtures("_a_thousand_bytes")
-def test_strangers_free_their_memory_before_members_do():
-    house = House()
-    member, stranger = house.arrive(MEMBER, moved=800), house.arrive(STRANGER, moved=100)
-    house.streams.progress(stranger, 150, 250)
-    assert house.dismissed == [stranger] and member in house.streams
-    house.streams.progress(member, 300, 1100)
-    assert house.dismissed == [stranger, member]
+def test_non_members_are_evicted_before_members_at_the_memory_limit():
+    pool = StreamPool()
+    member, stranger = pool.arrive(MEMBER, moved=800), pool.arrive(NON_MEMBER, moved=100)
+    pool.streams.progress(stranger, 150, 250)
+    assert pool.dismissed == [stranger] and member in pool.streams
+    pool.streams.progress(member, 300, 1100)
+    assert pool.dismissed == [stranger, member]
 
 
 @pytest.mark.usefixtures("_a_thousand_bytes")
-def test_memory_of_streams_that_are_over_no_longer_counts():
-    house = House()
+def test_the_memory_of_finished_streams_no_longer_counts():
+    pool = StreamPool()
     for _ in range(10):
-        incoming = house.arrive(STRANGER, moved=900)
-        house.streams.remove(incoming)
-    assert house.dismissed == [] and len(house.streams) == 0
+        incoming = pool.arrive(NON_MEMBER, moved=900)
+        pool.streams.remove(incoming)
+    assert pool.dismissed == [] and len(pool.streams) == 0
 
 
 @pytest.mark.usefixtures("_a_thousand_bytes")
-def test_what_a_dismissed_stream_had_sent_already_is_not_counted():
-    house = House()
-    big, small = house.arrive(STRANGER, moved=1000), house.arrive(STRANGER)
-    house.streams.progress(small, 1, 1)
-    assert house.dismissed == [big]
-    house.streams.progress(big, 1000, 2000)  # read in the same turn
-    house.streams.progress(small, 999, 1000)
-    assert house.dismissed == [big]
+def test_data_read_from_a_dismissed_stream_is_not_counted():
+    pool = StreamPool()
+    big, small = pool.arrive(NON_MEMBER, moved=1000), pool.arrive(NON_MEMBER)
+    pool.streams.progress(small, 1, 1)
+    assert pool.dismissed == [big]
+    pool.streams.progress(big, 1000, 2000)  # read before the stream's task is cancelled
+    pool.streams.progress(small, 999, 1000)
+    assert pool.dismissed == [big]

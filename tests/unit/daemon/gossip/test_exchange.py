@@ -1,3 +1,5 @@
+"""Outgoing stream exchanges: their replies, their failures and their limits."""
+
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
@@ -38,7 +40,7 @@ class Caller:
         return self.dialer.dial(OpenExchange(id, to, b"hello", trio.current_time() + wait_s, "ping"))
 
     async def answer(self, reply: bytes) -> bytes:
-        """Take the next connection, read its request, answer, close."""
+        """Accept the next connection, read its request, reply, and close it."""
         stream, _ = await self.bea.accept()
         request = bytes(await stream.receive_some(100))
         await stream.send_all(reply)
@@ -55,7 +57,7 @@ async def a_caller() -> AsyncIterator[Caller]:
 
 
 @in_virtual_time
-async def test_an_exchange_writes_its_request_and_reports_the_answer():
+async def test_an_exchange_writes_its_request_and_reports_the_reply():
     async with a_caller() as caller:
         assert caller.dial(7)
         assert await caller.answer(encode(Ack(5))) == b"hello"
@@ -63,7 +65,7 @@ async def test_an_exchange_writes_its_request_and_reports_the_answer():
 
 
 @in_virtual_time
-async def test_a_refused_connection_is_called_refused():
+async def test_a_refused_connection_is_reported_as_refused():
     async with a_caller() as caller:
         caller.network.crash(BEA)
         caller.dial()
@@ -72,7 +74,7 @@ async def test_a_refused_connection_is_called_refused():
 
 
 @in_virtual_time
-async def test_a_peer_that_accepts_and_is_silent_does_not_respond():
+async def test_a_peer_that_accepts_and_stays_silent_is_reported_as_not_responding():
     async with a_caller() as caller:
         start = trio.current_time()
         caller.dial(wait_s=2.0)
@@ -83,7 +85,7 @@ async def test_a_peer_that_accepts_and_is_silent_does_not_respond():
 
 
 @in_virtual_time
-async def test_a_peer_that_closes_without_an_answer_is_called_closed():
+async def test_a_peer_that_closes_without_a_reply_is_reported_as_closed():
     async with a_caller() as caller:
         caller.dial()
         await caller.answer(b"")
@@ -91,7 +93,7 @@ async def test_a_peer_that_closes_without_an_answer_is_called_closed():
 
 
 @in_virtual_time
-async def test_an_unusable_answer_is_reported_in_words():
+async def test_an_invalid_reply_is_reported_with_a_description():
     async with a_caller() as caller:
         caller.dial()
         await caller.answer(b"\x63nonsense")
@@ -100,7 +102,7 @@ async def test_an_unusable_answer_is_reported_in_words():
 
 
 @in_virtual_time
-async def test_an_answer_for_which_there_is_no_memory_is_reported_in_words(monkeypatch):
+async def test_running_out_of_memory_for_a_reply_is_reported_with_a_description(monkeypatch):
     def too_much(*arguments: object) -> None:
         raise MemoryError
 
@@ -112,7 +114,7 @@ async def test_an_answer_for_which_there_is_no_memory_is_reported_in_words(monke
 
 
 @in_virtual_time
-async def test_other_errors_of_the_network_are_reported_in_words():
+async def test_other_network_errors_are_reported_with_a_description():
     async with a_caller() as caller:
 
         async def unreachable(to: Address) -> trio.abc.Stream:
@@ -125,7 +127,7 @@ async def test_other_errors_of_the_network_are_reported_in_words():
 
 
 @in_virtual_time
-async def test_exchanges_at_once_are_limited_and_the_limit_frees_up():
+async def test_concurrent_exchanges_are_limited_and_finished_ones_free_their_slots():
     async with a_caller() as caller:
         assert [caller.dial(id, wait_s=1.0) for id in range(LIMIT + 1)] == [True] * LIMIT + [False]
         await trio.sleep(1.5)

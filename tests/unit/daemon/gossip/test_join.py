@@ -1,3 +1,5 @@
+"""Joins: name resolution, error reporting and limits."""
+
 from __future__ import annotations
 
 import socket
@@ -29,7 +31,7 @@ PORT = 7950
 
 
 class Names(trio.abc.HostnameResolver):
-    """A name service of our own: trio asks it instead of the system's."""
+    """A fake resolver, which trio uses in place of the system's."""
 
     def __init__(self, **names: list[str]) -> None:
         self.names = {name.replace("_", "-"): hosts for name, hosts in names.items()}
@@ -57,7 +59,7 @@ def _entry(host: str, port: int) -> Any:
 
 
 class Joins:
-    """A Joiner over a fake node, which remembers the joins."""
+    """A Joiner with a fake node that records the join commands."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.node = FakeNode()
@@ -90,8 +92,8 @@ async def a_joiner(**names: list[str]) -> AsyncIterator[Joins]:
 
 
 @in_virtual_time
-async def test_addresses_and_all_those_of_names_are_joined_in_the_order_given():
-    """Serf has a form with a node's name in front."""
+async def test_addresses_and_resolved_names_are_joined_in_the_given_order():
+    """Serf also accepts an address with a node's name in front of it."""
     async with a_joiner(seeds=["192.0.2.1", "2001:db8::1", "192.0.2.1"], other=["192.0.2.9"]) as joins:
         joins.join(
             "192.0.2.2:8000", "seeds", "[2001:db8::2]:9", "2001:db8::3", "bea/192.0.2.4:8000", "other", replay=True
@@ -132,7 +134,7 @@ async def test_a_join_by_gossipctl_must_reach_another_node(texts, responding, co
 
 @pytest.mark.parametrize("as_serf_agent", [False, True])
 @in_virtual_time
-async def test_a_node_joins_itself_for_serfs_clients_or_as_serf_agent(as_serf_agent):
+async def test_a_node_may_join_itself_for_serf_clients_or_when_run_as_serf_agent(as_serf_agent):
     async with a_joiner() as joins:
         joins.joiner._accepts_own_address = as_serf_agent
         joins.join("127.0.0.1", own_client=as_serf_agent)
@@ -140,7 +142,7 @@ async def test_a_node_joins_itself_for_serfs_clients_or_as_serf_agent(as_serf_ag
 
 
 @in_virtual_time
-async def test_names_that_do_not_exist_do_not_hinder_the_others_and_are_one_line_in_the_log(caplog):
+async def test_unknown_names_do_not_block_the_others_and_are_logged_in_one_line(caplog):
     async with a_joiner(bea=["192.0.2.1"]) as joins:
         joins.join("nosuch", "bea", "no\nsuch")
     assert joins.commands[0].addresses == [("192.0.2.1", PORT)] and joins.outcomes == [(1, "")]
@@ -175,7 +177,7 @@ async def test_a_join_of_unknown_names_only_fails_with_a_line_for_each():
 
 
 @in_virtual_time
-async def test_a_join_that_nobody_answers_also_tells_the_unknown_names_each_in_its_place():
+async def test_a_failed_join_reports_unknown_names_in_their_original_positions():
     async with a_joiner(two=["192.0.2.2", "192.0.2.3"], bea=["192.0.2.1"]) as joins:
         joins.contacted = 0
         joins.failures = [JoinFailure(("h", PORT), ExchangeFailure.other(text)) for text in ("1st", "2nd", "3rd")]
@@ -194,7 +196,7 @@ async def test_a_join_that_nobody_answers_also_tells_the_unknown_names_each_in_i
 
 
 @in_virtual_time
-async def test_a_slow_name_service_delays_for_a_limited_time():
+async def test_a_slow_resolver_delays_a_join_for_a_limited_time():
     async with a_joiner(bea=["192.0.2.1"]) as joins:
         start = trio.current_time()
         joins.join("slow", "bea")
@@ -206,14 +208,14 @@ async def test_a_slow_name_service_delays_for_a_limited_time():
 
 
 @in_virtual_time
-async def test_a_name_stands_for_a_limited_number_of_addresses():
+async def test_a_name_resolves_to_a_limited_number_of_addresses():
     async with a_joiner(many=[f"192.0.2.{i}" for i in range(200)]) as joins:
         joins.join("many")
     assert len(joins.commands[0].addresses) == ADDRESSES_OF_NAME_MAX
 
 
 @in_virtual_time
-async def test_joins_at_once_are_limited():
+async def test_concurrent_joins_are_limited():
     async with a_joiner() as joins:
         for _ in range(JOINS_MAX):
             joins.join("slow")
@@ -224,7 +226,7 @@ async def test_joins_at_once_are_limited():
 
 
 @in_virtual_time
-async def test_a_join_that_the_core_refuses_is_answered_with_its_words():
+async def test_a_join_that_the_core_refuses_returns_the_cores_error():
     async with a_joiner() as joins:
         joins.node.on_command = refusing("cannot join while leaving")
         joins.join("192.0.2.1")

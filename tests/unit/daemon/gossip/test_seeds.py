@@ -1,4 +1,4 @@
-"""Configured seeds: daemons in virtual time, then where addresses come from."""
+"""Joining the configured seeds, with daemons in virtual time, and the sources of seed addresses."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.unit.daemon.test_cluster import Daemon, seconds_until
 async def daemons(
     count: int, *texts: str, network: MemoryNetwork | None = None, **changes: Any
 ) -> AsyncIterator[list[Daemon]]:
-    """They start at once, all with the same seeds: by default the addresses of all."""
+    """Start `count` daemons at once with the same seeds, which default to the addresses of all the daemons."""
     network = network or MemoryNetwork()
     chosen = texts or tuple(f"127.0.0.{number}" for number in range(1, 1 + count))
     made = [Daemon(network, number, chosen, **changes) for number in range(1, 1 + count)]
@@ -59,7 +59,7 @@ def causes(daemon: Daemon) -> list[str]:
 
 
 @in_virtual_time
-async def test_a_seed_that_stops_and_returns_without_memory_is_joined_again():
+async def test_a_seed_that_restarts_without_its_state_is_joined_again():
     async with daemons(2, "127.0.0.2") as made:
         await seconds_until(lambda: whole(made))
         await trio.sleep(60.0)
@@ -91,7 +91,7 @@ async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(co
 
 
 @in_virtual_time
-async def test_a_trouble_without_a_known_beginning_dates_from_when_it_was_first_seen():
+async def test_a_trouble_without_a_known_start_dates_from_when_it_was_first_seen():
     async with daemons(1, "127.0.0.9") as (first,):
         await trio.sleep(15.0)
         backend, seen = first.backend, []
@@ -106,7 +106,7 @@ async def test_a_trouble_without_a_known_beginning_dates_from_when_it_was_first_
 
 @pytest.mark.parametrize("keys", [(bytes(range(16)),), ()], ids=["another key", "no key"])
 @in_virtual_time
-async def test_a_node_whose_key_keeps_it_from_its_seed_blames_only_the_key(keys):
+async def test_a_key_mismatch_with_a_seed_is_reported_only_as_a_key_trouble(keys):
     async with daemons(1, keys=(bytes(16),)) as (seed,), trio.open_nursery() as nursery:
         late = Daemon(seed.network, 2, ("127.0.0.1",), keys=keys)
         nursery.start_soon(late.run)
@@ -117,7 +117,7 @@ async def test_a_node_whose_key_keeps_it_from_its_seed_blames_only_the_key(keys)
 
 
 @in_virtual_time
-async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_its_seeds_too():
+async def test_a_node_without_an_address_or_without_live_members_reports_no_seed_trouble():
     async with daemons(2, "127.0.0.2", serf=SerfConfig(reconnect_timeout_s=30.0)) as made:
         await seconds_until(lambda: whole(made))
         made[1].kill()
@@ -130,7 +130,7 @@ async def test_a_node_that_lacks_an_address_or_all_its_members_does_not_blame_it
 
 
 @in_virtual_time
-async def test_halves_that_have_forgotten_each_other_find_together_by_their_seeds(monkeypatch):
+async def test_halves_that_have_forgotten_each_other_merge_again_through_their_seeds(monkeypatch):
     monkeypatch.setattr("gossipd.core.serf.rejoin.REAPED_MAX", 0)  # they would find each other without seeds
     serf = SerfConfig(reconnect_timeout_s=20.0, reap_interval_s=5.0)
     async with daemons(4, "127.0.0.1", "127.0.0.4", serf=serf) as made:
@@ -158,7 +158,7 @@ async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
 async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_reached():
     network = MemoryNetwork()
     async with daemons(1, "127.0.0.50", network=network) as (one,):
-        network.ports["127.0.0.50", 7946] = one.port  # as a router translates it
+        network.ports["127.0.0.50", 7946] = one.port  # simulates a router's address translation
         await trio.sleep(20.0)
         assert one.backend.seeds.report()["127.0.0.50"].startswith("the address leads back to this node, next attempt ")
         two = Daemon(network, 2, ())
@@ -177,7 +177,7 @@ async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_r
 
 
 @in_virtual_time
-async def test_seeds_that_fail_alike_are_one_warning_within_seconds_also_in_a_cluster(caplog):
+async def test_seeds_with_the_same_error_cause_one_prompt_warning_even_in_a_cluster(caplog):
     async with daemons(2, "127.0.0.2", *(f"127.0.0.{number}" for number in range(50, 60))) as made:
         await trio.sleep(10.0)
         assert whole(made)
@@ -191,7 +191,7 @@ async def test_seeds_that_fail_alike_are_one_warning_within_seconds_also_in_a_cl
     ids=["unreachable", "this node", "another node"],
 )
 @in_virtual_time
-async def test_a_node_gives_up_only_if_told_to_and_if_no_seed_was_ever_reached(seed, stops, monkeypatch):
+async def test_a_node_gives_up_only_if_configured_to_and_if_no_seed_was_ever_reached(seed, stops, monkeypatch):
     monkeypatch.setattr("tests.unit.daemon.test_cluster.JoinSection", lambda seeds: JoinSection(seeds, retry_max=3))
     async with daemons(2, seed) as (one, two):
         await trio.sleep(89.0)
@@ -289,7 +289,7 @@ async def test_a_command_writes_one_address_a_line(tmp_path, monkeypatch, capfd)
 
 @pytest.fixture
 def name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Knows two service records, and a service that is not there (RFC 2782). Names are looked up in `lan.`, too."""
+    """Run a name server with two SRV records and one unavailable service (RFC 2782). `lan.` is a search domain."""
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind(("127.0.0.1", 0))
 
@@ -333,6 +333,6 @@ async def test_service_records_name_hosts_and_ports(name_server):
 
 
 @in_real_time
-async def test_service_records_are_found_in_search_domains_and_may_deny_the_service(name_server):
+async def test_service_records_use_search_domains_and_may_mark_the_service_unavailable(name_server):
     assert await expand_seed("srv:_gossip._tcp") == ["c.lan:7946"]
     assert await failure("srv:_gone._tcp") == "the name service says that there is no such service"

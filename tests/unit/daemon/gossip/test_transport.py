@@ -1,3 +1,5 @@
+"""The transport passes incoming datagrams and streams to the core, within its limits on time and memory."""
+
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
@@ -34,7 +36,7 @@ PING = encode(Ping(1, "ann"))
 
 
 class Host:
-    """A transport that runs, and how to reach it."""
+    """A running transport, and the means to connect to it."""
 
     def __init__(self) -> None:
         self.network = MemoryNetwork()
@@ -47,16 +49,16 @@ class Host:
         return await self.network.connect(ANN)
 
     async def ask(self, *chunks: bytes) -> bytes:
-        """What comes back for these bytes until the other side closes."""
+        """Send these bytes, and return read_to_end that arrives until the transport closes the stream."""
         stream = await self.dial()
         for chunk in chunks:
             await stream.send_all(chunk)
             await trio.testing.wait_all_tasks_blocked()
-        return await everything(stream)
+        return await read_to_end(stream)
 
 
 class Listener:
-    """Fails a few times, then accepts."""
+    """A listener whose first calls to `accept` fail."""
 
     def __init__(self, port: MemoryPort, errors: list[int]) -> None:
         self.tries: list[float] = []
@@ -70,7 +72,7 @@ class Listener:
         return await self._port.accept()
 
 
-async def everything(stream: trio.abc.Stream) -> bytes:
+async def read_to_end(stream: trio.abc.Stream) -> bytes:
     answer = b""
     while data := await stream.receive_some(1000):
         answer += bytes(data)
@@ -79,7 +81,7 @@ async def everything(stream: trio.abc.Stream) -> bytes:
 
 @asynccontextmanager
 async def a_host(*errors: int) -> AsyncIterator[Host]:
-    """`errors` are what the first attempts to accept end with."""
+    """Run a transport whose first calls to `accept` raise `errors`."""
     host = Host()
     listener = Listener(host.port, list(errors))
     host.tries = listener.tries
@@ -90,7 +92,7 @@ async def a_host(*errors: int) -> AsyncIterator[Host]:
 
 
 @in_virtual_time
-async def test_datagrams_reach_the_core_once_waiting_clients_had_their_turn():
+async def test_datagrams_reach_the_core_after_a_short_delay_for_waiting_clients():
     async with a_host() as host:
         seen: list[bytes] = []
         host.node.on_datagram = lambda data: seen.append(data) or []
@@ -113,7 +115,7 @@ async def test_a_request_by_stream_is_answered_and_the_stream_closed():
 
 
 @in_virtual_time
-async def test_streams_that_are_over_make_room():
+async def test_finished_streams_free_their_slots():
     async with a_host() as host:
         host.node.stream_reply = b"pong"
         for _ in range(2 * STREAMS_MAX):
@@ -138,7 +140,7 @@ async def test_a_silent_stream_is_closed_after_the_timeout_and_counted():
 
 
 @in_virtual_time
-async def test_a_trickle_of_bytes_does_not_extend_the_time():
+async def test_a_trickle_of_bytes_does_not_extend_the_timeout():
     async with a_host() as host:
         stream = await host.dial()
         before = trio.current_time()
@@ -152,7 +154,7 @@ async def test_a_trickle_of_bytes_does_not_extend_the_time():
 
 
 @in_virtual_time
-async def test_a_stream_that_ends_before_its_first_byte_is_no_offence():
+async def test_a_stream_that_ends_before_its_first_byte_is_not_an_error():
     async with a_host() as host:
         stream = await host.dial()
         await stream.aclose()
@@ -161,14 +163,14 @@ async def test_a_stream_that_ends_before_its_first_byte_is_no_offence():
 
 
 @in_virtual_time
-async def test_what_cannot_be_unwrapped_gets_an_err_reply():
+async def test_a_stream_that_cannot_be_unwrapped_gets_an_error_reply():
     async with a_host() as host:
         assert await host.ask(b"\x0a\x00\x00\x00\x40") == b"err"  # encrypted, and we have no key
         assert [failure.reason for failure in host.node.failures] == ["no key"]
 
 
 @in_virtual_time
-async def test_what_is_wrong_inside_just_ends_the_stream():
+async def test_an_invalid_message_ends_the_stream_without_a_reply():
     async with a_host() as host:
         assert await host.ask(b"\x03garbage") == b""
         assert len(host.node.failures) == 1
@@ -185,7 +187,7 @@ async def test_a_stream_cut_off_in_the_middle_is_counted_by_the_core():
 
 
 @in_virtual_time
-async def test_a_stream_for_which_there_is_no_memory_ends_and_the_others_go_on():
+async def test_running_out_of_memory_ends_only_the_affected_stream():
     async with a_host() as host:
         refuse = host.node.receive_stream
 
@@ -249,7 +251,7 @@ async def test_accepting_pauses_when_file_descriptors_run_out():
 
 
 @in_virtual_time
-async def test_a_connection_that_broke_before_it_was_taken_costs_no_pause():
+async def test_a_connection_that_broke_before_it_was_accepted_causes_no_pause():
     async with a_host(ECONNABORTED) as host:
         host.node.stream_reply = b"pong"
         assert await host.ask(PING) == b"pong"
