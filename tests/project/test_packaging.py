@@ -1,4 +1,4 @@
-"""What is shipped beside the code: the Python package, the systemd unit, its user."""
+"""Tests of the packaging: versions, the Python package, `make install`, the systemd units and the service's user."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ UNIT = ROOT / "systemd/gossipd.service"
 HANDLERS = ROOT / "systemd/gossipd-handlers.service"
 HANDLERS_SOCKET = ROOT / "systemd/gossipd-handlers.socket"
 SOURCES = re.findall(r"[\w./]+", re.findall(r"^SOURCES := ((?:.*\\\n)*.*)", (ROOT / "Makefile").read_text(), re.M)[0])
-EXPOSURE_MAX = 1.5  # systemd-analyze security: 0 is shut, 10 is open
+EXPOSURE_MAX = 1.5  # systemd-analyze security: 0 is fully sandboxed, 10 is unrestricted
 
 BUILD = "import sys; from setuptools import build_meta; print(getattr(build_meta, 'build_' + sys.argv[1])('dist'))"
 COMMITTED = "2030-01-02T03:04:05Z"
@@ -37,7 +37,7 @@ BUILT_VERSION = "0.1.20300102030405"
 
 LAUNCHERS = {"bin/gossipd": "-I", "bin/gossipctl": "-IS", "bin/serf": "-IS", "libexec/gossipd-handlers": "-I"}
 SYSTEM_PYTHON = "/usr/bin/python3"
-# without what a make that runs these tests passes on
+# The environment without the variables that an enclosing `make test` would pass to a nested make.
 PLAIN = {
     name: value
     for name, value in os.environ.items()
@@ -47,7 +47,7 @@ PLAIN = {
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sources here, committed at a known time."""
+    """Return a new git repository with a copy of the sources, committed at a known time."""
     need_program("git", "the version of packages")
     directory = tmp_path_factory.mktemp("build") / "gossipd"
     shutil.copytree(ROOT, directory, ignore=shutil.ignore_patterns("__pycache__", ".git", ".venv", "build", "dist"))
@@ -67,7 +67,7 @@ def commit(directory: Path, time: str) -> None:
 
 
 def build(directory: Path, kind: str) -> Path:
-    """A wheel or sdist."""
+    """Build the sources in `directory`, and return the path of the result. `kind` is "wheel" or "sdist"."""
     need(find_spec("setuptools") and find_spec("wheel"), "building the package: no setuptools or no wheel")
     done = subprocess.run([sys.executable, "-c", BUILD, kind], cwd=directory, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
@@ -85,7 +85,7 @@ def wheel(clone: Path) -> zipfile.ZipFile:
 
 @pytest.fixture(scope="module")
 def sdist(clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Unpacked."""
+    """Return the directory of an unpacked source distribution."""
     directory = tmp_path_factory.mktemp("sdist")
     subprocess.run(["tar", "-xzf", build(clone, "sdist"), "-C", directory], check=True)
     return directory / f"gossipd-{BUILT_VERSION}"
@@ -118,10 +118,10 @@ def test_the_version_is_written_wherever_a_package_has_it(clone, tmp_path):
         assert Path(copy).read_text() == (ROOT / name).read_text().replace(gossipd.__version__, BUILT_VERSION)
 
 
-def test_the_setuptools_here_builds_the_package_with_its_version(wheel):
+def test_the_installed_setuptools_builds_the_package_with_its_version(wheel):
     (metadata,) = [name for name in wheel.namelist() if name.endswith("/METADATA")]
     assert f"\nVersion: {BUILT_VERSION}\n" in wheel.read(metadata).decode()
-    for program in ("gossipd.__main__", "gossipd.ctl.main"):  # Python imports from archives, too
+    for program in ("gossipd.__main__", "gossipd.ctl.main"):  # Python can import directly from the wheel.
         done = subprocess.run(
             [sys.executable, "-c", f"from {program} import main; main()", "--version"],
             text=True,
@@ -162,16 +162,18 @@ def make(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
 
 
 def make_venv(directory: Path) -> Path:
-    """Its Python, which has no packages."""
+    """Create a virtual environment without any packages, and return the path of its interpreter."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], check=True)
     return directory / "bin/python"
 
 
 def first_lines(prefix: Path) -> dict[str, str]:
+    """Return the #! line of each launcher that is installed under `prefix`."""
     return {name: (prefix / name).read_text().partition("\n")[0] for name in LAUNCHERS}
 
 
 def lines_for(python: object) -> dict[str, str]:
+    """Return the #! line that each launcher should have when it is installed for `python`."""
     return {name: f"#!{python} {flags}" for name, flags in LAUNCHERS.items()}
 
 
@@ -184,10 +186,11 @@ def need_system_python() -> None:
 
 
 def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path):
-    python, prefix = make_venv(tmp_path / "a&b|'c'"), tmp_path / "usr"
+    python = make_venv(tmp_path / "a&b|'c'")
+    prefix = tmp_path / "usr"
     (packages,) = python.parent.parent.glob("lib/python*/site-packages")
     (packages / "ours.pth").write_text("".join(f"{path}\n" for path in sys.path if path.endswith("-packages")))
-    # each directory is named: without DESTDIR, a defect must not install into this machine
+    # There is no DESTDIR, so set every directory explicitly: a bug must not install files on this machine.
     done = make(
         "install",
         "install-serf",
@@ -233,7 +236,7 @@ def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path
         (["PYTHON=shim"], {}),
     ],
 )
-def test_however_the_python_is_named_its_absolute_path_is_written(tmp_path, words, environment):
+def test_launchers_get_the_absolute_path_of_the_chosen_python(tmp_path, words, environment):
     python = make_venv(tmp_path / "venv")
     (tmp_path / "shim").write_text(f'#!/bin/sh\nexec {python} "$@"\n')
     (tmp_path / "shim").chmod(0o755)
@@ -255,10 +258,10 @@ def test_however_the_python_is_named_its_absolute_path_is_written(tmp_path, word
     ("kind", "reason"),
     [
         ("old", "needs Python 3.11 or newer, and {python} is 3.10"),
-        ("with blank", "has a blank"),
+        ("with space", "contains a space"),
         ("long" * 60, "too long"),
-        ("missing", "nothing is installed"),
-        ("true", "nothing is installed"),
+        ("missing", "nothing was installed"),
+        ("true", "nothing was installed"),
         ("nowhere", "PYTHONDIR must be an absolute path"),
     ],
     ids=lambda value: value[:10],
@@ -268,9 +271,8 @@ def test_nothing_is_installed_for_a_python_that_cannot_run_the_programs(tmp_path
     if kind == "old":
         (packages,) = tmp_path.glob("old/lib/python*/site-packages")
         (packages / "old.pth").write_text("import sys; sys.version_info = (3, 10, 12, 'final', 0)\n")
-    done = make(
-        "-j2", "-k", target, f"PYTHON={python}", f"DESTDIR={tmp_path}/root", *["PYTHONDIR="] * (kind == "nowhere")
-    )
+    extra = ["PYTHONDIR="] if kind == "nowhere" else []
+    done = make("-j2", "-k", target, f"PYTHON={python}", f"DESTDIR={tmp_path}/root", *extra)
     assert done.returncode != 0 and reason.format(python=python) in done.stderr, done.stderr
     assert not (tmp_path / "root").exists()
 
@@ -293,8 +295,9 @@ def test_make_install_fails_if_a_module_cannot_be_installed(tmp_path):
 def test_packages_and_a_plain_make_install_use_the_systems_python_whichever_is_first_on_the_path(tmp_path, recipe):
     need_system_python()
     python = make_venv(tmp_path / "venv")
-    words, environment = [], {"PATH": f"{python.parent}:{PLAIN['PATH']}"}
-    if recipe:  # as under `make deb PYTHON=...`
+    words = []
+    environment = {"PATH": f"{python.parent}:{PLAIN['PATH']}"}
+    if recipe:  # Imitate a package build that was started with `make deb PYTHON=...`.
         words = re.findall(r"\b\w*PYTHON=\S+", (ROOT / recipe).read_text())
         environment |= {"MAKEFLAGS": f"-- PYTHON={python} DEBIAN_PYTHON={python}", "PYTHON": str(python)}
     done = make("install", "install-serf", f"DESTDIR={tmp_path}", "PREFIX=/usr", *words, **environment)
@@ -308,8 +311,9 @@ def test_make_install_and_the_install_page_know_the_oldest_versions():
     assert project["requires-python"] == ">=%d.%d" % launcher["OLDEST"]
     assert len(launcher["NEEDED"]) == len(project["dependencies"])
     page = " ".join((ROOT / "docs/install.md").read_text().lower().split())
-    oldest = [one.replace(">=", " ") for one in ("python" + project["requires-python"], *dependencies())]
-    assert [one for one in oldest if one not in page] == []
+    requirements = ["python" + project["requires-python"], *dependencies()]
+    oldest = [requirement.replace(">=", " ") for requirement in requirements]
+    assert [version for version in oldest if version not in page] == []
 
 
 def test_the_install_page_creates_the_directory_of_the_key_before_it_names_the_key():
@@ -326,7 +330,7 @@ def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel
     assert {name for name in wheel.namelist() if ".dist-info/" not in name} == files
 
 
-def test_the_two_commands_lead_to_functions(wheel):
+def test_the_entry_points_name_existing_functions(wheel):
     (points,) = [name for name in wheel.namelist() if name.endswith("/entry_points.txt")]
     targets = re.findall(r"^(\w+) = ([\w.]+):(\w+)$", wheel.read(points).decode(), re.MULTILINE)
     assert [name for name, _, _ in sorted(targets)] == ["gossipctl", "gossipd"]
@@ -335,7 +339,7 @@ def test_the_two_commands_lead_to_functions(wheel):
 
 
 def dependencies() -> list[str]:
-    """Those that packages require, and those that they recommend."""
+    """Return the requirements that the packages depend on or recommend, sorted."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     return sorted([*project["dependencies"], *project["optional-dependencies"]["render"]])
 
@@ -355,22 +359,23 @@ def test_the_rpm_has_the_same_version_and_dependencies():
 
 
 def unit_values(key: str, unit: Path = UNIT) -> list[str]:
+    """Return the value of each line in the systemd unit that sets `key`."""
     return re.findall(rf"^{key}=(.*)$", unit.read_text(), re.MULTILINE)
 
 
-def test_the_units_command_line_is_one_that_gossipd_takes():
+def test_gossipd_accepts_the_units_command_line():
     (command,) = unit_values("ExecStart")
     program, *argv = shlex.split(command)
     assert program == "/usr/bin/gossipd" and parse(argv).paths == ["/etc/gossipd"]
 
 
-def test_the_units_user_and_the_operators_group_are_made():
+def test_sysusers_creates_the_units_user_and_the_admin_group():
     made = re.findall(r"^([ug])\s+(\S+)", (ROOT / "systemd/gossipd.sysusers").read_text(), re.MULTILINE)
     assert [("u", *unit_values("User")), ("g", RpcSection().admin[0].removeprefix("@"))] == sorted(made, reverse=True)
 
 
 def test_the_daemon_has_its_users_own_group():
-    """Files that are 0640 root:_gossipd are for it, and users without the group gossipctl may reach the socket."""
+    """The daemon can read files that are 0640 root:_gossipd, and users outside the group gossipctl reach its socket."""
     assert unit_values("Group") == [] and unit_values("RuntimeDirectoryMode") == ["0755"]
 
 
@@ -398,7 +403,7 @@ def test_systemd_finds_nothing_wrong_with_the_units(tmp_path):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_no_number_of_failures_ends_the_service_for_good():
+def test_repeated_failures_never_stop_the_service_permanently():
     assert unit_values("StartLimitIntervalSec") == ["0"] and unit_values("Restart") == ["on-failure"]
     assert str(EXIT_NAME_LOST) not in unit_values("RestartPreventExitStatus")[0].split()
 
@@ -411,7 +416,7 @@ def test_the_sandbox_is_as_tight_as_promised():
     assert float(re.findall(r"exposure level.*: ([\d.]+)", done.stdout)[0]) <= EXPOSURE_MAX
 
 
-def test_systemd_can_make_the_user():
+def test_systemd_can_create_the_user():
     sysusers = need_program("systemd-sysusers", "the unit's user")
     done = subprocess.run(
         [sysusers, "--dry-run", str(ROOT / "systemd/gossipd.sysusers")], capture_output=True, text=True
