@@ -1,6 +1,6 @@
-"""Access rights: what the settings give to local users.
+"""Decides what a local user may do on the RPC socket, from the [rpc] settings and the kernel's credentials.
 
-Every client that connects by TCP may do anything, once it has presented the auth key if there is one.
+These permissions do not apply to TCP. A TCP client may do everything once it has presented the auth key, if one is set.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
+from grp import getgrnam
+from pwd import getpwnam
 
 from gossipd.errors import GossipdError
 
 
 class Permission(IntEnum):
-    """Each includes those before it."""
+    """A level of access to RPC commands. Each level includes the lower ones."""
 
     NONE = 0
     READ = 1
@@ -25,22 +27,35 @@ class Permission(IntEnum):
     ADMIN = 3
 
     @property
-    def word(self) -> str:
-        """Its name in settings and error messages."""
+    def setting(self) -> str:
+        """The key under [rpc] that grants this permission, such as "read"."""
         return self.name.lower()
 
 
-_PEER = struct.Struct("iII")  # struct ucred: pid, uid, gid
-_SO_PEERGROUPS = 59  # asm-generic/socket.h, Linux 4.13; Python has no name for it
-_GROUPS_BYTES = 1024  # 256 groups; the most that Python asks the kernel for
-ROOT = 0
-NUMBER = re.compile(r"[0-9]{1,10}")
-MAY_BE_MISSING = "@gossipctl"  # the default: packages make this group, a checkout does not need it
+_UCRED = struct.Struct("iII")  # struct ucred: pid, uid, gid
+_SO_PEERGROUPS = 59  # from asm-generic/socket.h, since Linux 4.13. Python has no constant for it.
+_GROUPS_BYTES = 1024  # The largest buffer that Python's getsockopt allows. It holds 256 groups.
+_NUMERIC_ID = re.compile(r"[0-9]{1,10}")
+ROOT_UID = 0
+DEFAULT_ADMIN_GROUP = "@gossipctl"  # It need not exist: the packages create it, but a source checkout does not.
+
+
+class UnknownAccountError(GossipdError):
+    """A list under [rpc] names a user or group that does not exist.
+
+    `key` is the name of that list, such as "read". `problem` is the message without the name of the setting.
+    """
+
+    def __init__(self, key: str, account: str) -> None:
+        kind = "group" if account.startswith("@") else "user"
+        self.key = key
+        self.problem = f"there is no {kind} {account.removeprefix('@')}"
+        super().__init__(f"rpc.{key}: {self.problem}")
 
 
 @dataclass(frozen=True, slots=True)
 class PeerCredentials:
-    """A process, as it was when it connected."""
+    """The process, user and groups of a local client at the time when it connected."""
 
     pid: int
     uid: int
@@ -48,71 +63,77 @@ class PeerCredentials:
 
 
 def peer_credentials(sock: socket.socket) -> PeerCredentials:
-    """The process at the other end of a unix socket. Raises OSError.
+    """Return the credentials of the process at the other end of a unix socket. Raises OSError.
 
-    The kernel keeps its further groups too: in /proc the process might be gone. If it has more than 256, only the first
-    one counts.
+    The supplementary groups come from the socket too, because the process may already be gone from /proc. If it has
+    more than 256 of them, only its primary group counts.
     """
-    pid, uid, gid = _PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
+    pid, uid, gid = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
     try:
         raw = sock.getsockopt(socket.SOL_SOCKET, _SO_PEERGROUPS, _GROUPS_BYTES)
     except OSError as error:
         if error.errno not in (errno.ERANGE, errno.ENOPROTOOPT):
             raise
         raw = b""
-    return PeerCredentials(pid, uid, frozenset((gid, *struct.unpack(f"{len(raw) // 4}I", raw))))
+    supplementary_gids = struct.unpack(f"{len(raw) // 4}I", raw)
+    return PeerCredentials(pid, uid, frozenset((gid, *supplementary_gids)))
 
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """Rights by user and by group number. Root and the daemon's own user may do anything in any case."""
+    """The permissions of users and groups, by numeric ID. Root and the daemon's own user always have ADMIN."""
 
     own_uid: int
     users: Mapping[int, Permission] = field(default_factory=dict)
     groups: Mapping[int, Permission] = field(default_factory=dict)
-    group_names: Mapping[Permission, str] = field(default_factory=dict, compare=False)  # one for each right
+    # The first group that is listed for each permission. Error messages suggest joining it.
+    group_names: Mapping[Permission, str] = field(default_factory=dict, compare=False)
 
-    def of(self, peer: PeerCredentials) -> Permission:
-        if peer.uid in (ROOT, self.own_uid):
+    def granted_to(self, peer: PeerCredentials) -> Permission:
+        """Return the highest permission that `peer` has through its user or any of its groups."""
+        if peer.uid in (ROOT_UID, self.own_uid):
             return Permission.ADMIN
-        granted = [right for gid, right in self.groups.items() if gid in peer.gids]
+        granted = [permission for gid, permission in self.groups.items() if gid in peer.gids]
         return max(self.users.get(peer.uid, Permission.NONE), *granted, Permission.NONE)
 
     def group_with(self, needed: Permission) -> str:
-        """The name of a group with this right and no higher one, "" if there is none."""
+        """Return the name of a group that is listed for exactly the permission `needed`, or "" if there is none."""
         return self.group_names.get(needed, "")
 
     @property
-    def others(self) -> bool:
-        """True if anybody but root and the daemon's own user has a right."""
+    def admits_other_users(self) -> bool:
+        """True if the settings grant a permission to any user or group, in addition to root and the daemon's user."""
         return bool(self.users or self.groups)
 
 
 def read_permissions(own_uid: int, read: Sequence[str], event: Sequence[str], admin: Sequence[str]) -> Permissions:
-    """From the lists of users and @groups in the settings. Raises GossipdError for an unknown name."""
+    """Resolve the `read`, `event` and `admin` lists of the [rpc] settings, which hold users and @groups.
+
+    Raises UnknownAccountError if a name does not exist, except for the default group.
+    """
     users: dict[int, Permission] = {}
     groups: dict[int, Permission] = {}
     group_names: dict[Permission, str] = {}
-    for right, names in ((Permission.READ, read), (Permission.EVENT, event), (Permission.ADMIN, admin)):
+    # The order is ascending, so an account that is listed twice ends up with the higher permission.
+    for permission, names in ((Permission.READ, read), (Permission.EVENT, event), (Permission.ADMIN, admin)):
         for name in names:
-            number = number_of(name)
-            if number is not None:
-                (groups if name.startswith("@") else users)[number] = right  # the highest comes last
-                if name.startswith("@"):
-                    group_names.setdefault(right, name[1:])
-            elif name != MAY_BE_MISSING:
-                kind = "group" if name.startswith("@") else "user"
-                raise GossipdError(f"rpc.{right.word}: there is no {kind} {name.removeprefix('@')}")
+            number = resolve_account(name)
+            if number is None:
+                if name != DEFAULT_ADMIN_GROUP:
+                    raise UnknownAccountError(permission.setting, name)
+            elif name.startswith("@"):
+                groups[number] = permission
+                group_names.setdefault(permission, name.removeprefix("@"))
+            else:
+                users[number] = permission
     return Permissions(own_uid, users, groups, group_names)
 
 
-def number_of(name: str) -> int | None:
-    """Of a user or @group; None if there is none."""
-    from grp import getgrnam
-    from pwd import getpwnam
-
-    is_group, name = name.startswith("@"), name.removeprefix("@")
-    if NUMBER.fullmatch(name):
+def resolve_account(name: str) -> int | None:
+    """Return the numeric ID of a user or @group, or None if the name does not exist. A number stands for itself."""
+    is_group = name.startswith("@")
+    name = name.removeprefix("@")
+    if _NUMERIC_ID.fullmatch(name):
         return int(name)
     try:
         return getgrnam(name).gr_gid if is_group else getpwnam(name).pw_uid

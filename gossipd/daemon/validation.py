@@ -1,4 +1,4 @@
-"""Checks of the settings that the schema cannot make: the encoded size of the tags, the keyring, users and groups."""
+"""Checks what the settings' schema cannot check: the encoded size of the tags, the keyring, and users and groups."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import os
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import encode_tags
-from gossipd.daemon.access import Permissions, read_permissions
-from gossipd.errors import CommandError, ConfigError, GossipdError
+from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
+from gossipd.errors import CommandError, ConfigError
 
 
 def validate(config: Config) -> None:
@@ -26,7 +26,5 @@ def permissions_in(config: Config) -> Permissions:
     """Resolve the users and groups in the [rpc] section. Raises ConfigError if one of them does not exist."""
     try:
         return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
-    except GossipdError as error:
-        name, _, why = str(error).partition(": ")
-        section, _, key = name.partition(".")
-        raise ConfigError(f"{config.where(section, key)}: {why}") from None
+    except UnknownAccountError as error:
+        raise ConfigError(f"{config.where('rpc', error.key)}: {error.problem}") from None

@@ -1,4 +1,6 @@
-"""RPC to an agent of either kind as it is on the wire: msgpack decodes everything, and nothing is interpreted."""
+"""A raw RPC client for gossipd or Serf's agent. It returns the decoded MessagePack objects without interpreting
+them.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,14 @@ READ_BYTES = 1 << 18
 
 
 def ask(command: str, body: object = None, seq: int = 5) -> list[object]:
-    """One request; a command that has no body has None."""
+    """Return the objects of one request: the header, and `body` unless it is None."""
     header = {"Command": command, "Seq": seq}
     return [header] if body is None else [header, body]
 
 
 class Connection:
+    """A blocking TCP connection to `agent`. It performs the handshake unless `greet` is False."""
+
     timeout_s = 20.0
 
     def __init__(self, agent: Agent, greet: bool = True) -> None:
@@ -37,12 +41,13 @@ class Connection:
         self._socket.close()
 
     def send(self, messages: list[object]) -> None:
+        """Encode `messages` and send them in one write."""
         self._socket.sendall(
-            b"".join(packb(one, use_bin_type=True, unicode_errors="surrogateescape") for one in messages)
+            b"".join(packb(message, use_bin_type=True, unicode_errors="surrogateescape") for message in messages)
         )
 
     def read(self) -> Any:
-        """The next object; None at the end. Raises TimeoutError."""
+        """Return the next object, or None if the agent has closed the connection. Raises TimeoutError."""
         while True:
             for value in self._unpacker:
                 return value

@@ -1,4 +1,9 @@
-"""Limits how much of the event loop's time the RPC requests of one user take, on all connections together."""
+"""Limits the share of the event loop's time that one user's RPC requests take, over all of that user's connections.
+
+Two limits apply. Work is cut into short time slices, between which all other tasks run, so that a stream of requests
+cannot delay probes. Expensive requests also draw on a token bucket, which limits them to half of the time in the long
+run. Cheap requests do not draw on the bucket.
+"""
 
 from __future__ import annotations
 
@@ -6,74 +11,86 @@ from collections.abc import Callable
 
 import trio
 
-TURN_S = 0.01
-"""After this much work for one user, or one expensive request, other tasks get a turn."""
+SLICE_S = 0.01
+"""The length of a time slice: after this much work for one user, other tasks run."""
 EXPENSIVE_S = 0.002
-"""A request that takes longer is expensive."""
+"""A request that takes longer than this is expensive. It ends the time slice and draws on the token bucket."""
 BURST_S = 1.0
-"""Expensive work that a user gets at once. After it he gets half of the time; cheap requests are not limited."""
+"""The capacity of the token bucket: the expensive work that a user can have done without being slowed down."""
 USERS_KEPT = 64
-"""With more budgets than these, full ones are forgotten."""
+"""When there are this many budgets, the full ones are dropped, as a new budget would be the same."""
 
 
 class Budget:
-    """A token bucket of work in seconds, which fills while other tasks run.
+    """One user's time slice and token bucket, both in seconds of work. They recover while other tasks run.
 
-    Requests are charged when they are done, as their cost is not known before.
+    A request is charged after it has been handled, because its cost is not known in advance.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._turn_s = 0.0  # work since other tasks had a turn
-        self._left_s = BURST_S  # expensive work that may be done at once
-        self._at = clock()  # when both were updated
-        self._queue = trio.Lock()  # connections that wait, in order
+        self._slice_used_s = 0.0
+        self._tokens_s = BURST_S  # negative after a request that cost more than was left
+        self._updated_at = clock()
+        self._waiters = trio.Lock()  # Trio's locks are fair, so connections continue in order of arrival.
 
     @property
     def has_room(self) -> bool:
-        """True if the next request may be handled now; else its connection waits for `turn`."""
-        return self._turn_s < TURN_S and self._left_s > 0
+        """True if the next request may be handled now. Otherwise its connection must call `wait_for_room`."""
+        return self._slice_used_s < SLICE_S and self._tokens_s > 0
 
-    async def turn(self) -> None:
-        """Wait until there is room: one connection after the other, with a turn for all other tasks in between."""
-        async with self._queue:
-            await trio.sleep(max(0.0, TURN_S - self._left_s))
+    async def wait_for_room(self) -> None:
+        """Wait until the bucket holds enough for a time slice, and start a new slice.
+
+        Waiting connections continue one at a time, and all other tasks can run between two of them.
+        """
+        async with self._waiters:
+            await trio.sleep(max(0.0, SLICE_S - self._tokens_s))
             self.refill()
-            self._turn_s = 0.0
+            self._slice_used_s = 0.0
 
     def refill(self) -> None:
-        """Add the time since the last `refill` or `charge`, in which other tasks ran."""
-        now = self._clock()
-        passed_s, self._at = now - self._at, now
-        self._turn_s = max(0.0, self._turn_s - passed_s)
-        self._left_s = min(BURST_S, self._left_s + passed_s)
+        """Credit the time since the last `refill` or `charge`. Call this before handling requests."""
+        elapsed_s = self._take_elapsed_s()
+        self._slice_used_s = max(0.0, self._slice_used_s - elapsed_s)
+        self._tokens_s = min(BURST_S, self._tokens_s + elapsed_s)
 
     def charge(self) -> None:
-        """Subtract the time since the last `refill` or `charge`, in which a request was handled."""
-        now = self._clock()
-        took_s, self._at = now - self._at, now
-        self._turn_s += took_s
-        if took_s > EXPENSIVE_S:
-            self._turn_s = TURN_S
-            self._left_s -= took_s
+        """Charge the time since the last `refill` or `charge`. Call this after handling each request."""
+        cost_s = self._take_elapsed_s()
+        self._slice_used_s += cost_s
+        if cost_s > EXPENSIVE_S:
+            self._slice_used_s = SLICE_S
+            self._tokens_s -= cost_s
 
     @property
     def is_full(self) -> bool:
+        """True if the bucket is full after a refill and no connection is waiting."""
         self.refill()
-        return self._left_s == BURST_S and not self._queue.locked()
+        return self._tokens_s == BURST_S and not self._waiters.locked()
+
+    def _take_elapsed_s(self) -> float:
+        """Return the seconds since the previous call, and restart the measurement."""
+        now = self._clock()
+        elapsed_s = now - self._updated_at
+        self._updated_at = now
+        return elapsed_s
 
 
 class Budgets:
-    """Of all users: local ones by number, others by host."""
+    """The budgets of all users. A local user is identified by the user ID, and a TCP client by its host."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._by_user: dict[str, Budget] = {}
 
-    def of(self, user: str) -> Budget:
-        """One for all connections of a user. It outlives them, so that a new connection brings no new budget."""
+    def for_user(self, user: str) -> Budget:
+        """Return the budget that all connections of `user` share, creating it if necessary.
+
+        A budget outlives the connections, so that reconnecting does not refill it.
+        """
         if user not in self._by_user:
             if len(self._by_user) >= USERS_KEPT:
-                self._by_user = {known: budget for known, budget in self._by_user.items() if not budget.is_full}
+                self._by_user = {other: budget for other, budget in self._by_user.items() if not budget.is_full}
             self._by_user[user] = Budget(self._clock)
         return self._by_user[user]

@@ -1,12 +1,12 @@
-"""The values of Serf's RPC protocol: checks those of requests, encodes replies.
+"""Validates the values in RPC requests and encodes replies, following Serf's RPC protocol.
 
-A request is a header object, for most commands followed by a body object; nothing frames them but msgpack itself.
-Text and byte strings arrive alike as bytes (old clients send either for either) and text need not be UTF-8.
+A request is a header object, which for most commands is followed by a body object. There is no framing besides
+MessagePack itself. Strings and binary values both arrive as bytes, because old clients use either for both purposes.
+Text need not be valid UTF-8.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -17,16 +17,11 @@ from msgpack import Packer
 from gossipd.msgpack_reader import Malformed
 from gossipd.text import to_text
 
-_COMMAND, _SEQ = rb"\xa7Command\xa7members", rb"\xa3Seq(?:([\0-\x7f])|\xcc(.)|\xcd(..)|\xce(.{4}))"
-MEMBERS_REQUEST = re.compile(rb"\x82(?:%b%b|%b%b)" % (_COMMAND, _SEQ, _SEQ, _COMMAND), re.S)
-"""`members`, with its fields in either order. The one group that matches has the bytes of its number."""
-
-
-# --- values: nil and a missing field give the zero value; each function raises Malformed for other types -------------
+# --- Field converters. As in Go, nil or a missing field gives the zero value. A wrong type raises Malformed. ---
 
 
 def text(value: object) -> str:
-    """Any bytes; those that are no UTF-8 survive as surrogates."""
+    """Convert a field to a string. Bytes that are not valid UTF-8 are preserved as surrogates."""
     if isinstance(value, bytes):
         return to_text(value)
     if value is None:
@@ -35,7 +30,10 @@ def text(value: object) -> str:
 
 
 def payload(value: object) -> bytes | None:
-    """str, bin, or an array of numbers 0-255. Nil stays None: no payload is not an empty one."""
+    """Convert a string, a binary value or an array of integers from 0 to 255 to bytes.
+
+    Nil becomes None, because Serf distinguishes a missing payload from an empty one.
+    """
     if value is None or isinstance(value, bytes):
         return value
     with suppress(TypeError, ValueError):
@@ -45,6 +43,7 @@ def payload(value: object) -> bytes | None:
 
 
 def _integer(value: object, lowest: int, highest: int) -> int:
+    """Convert a field to an integer from `lowest` to `highest` inclusive. Booleans are rejected."""
     if value is None:
         return 0
     if type(value) is not int or not lowest <= value <= highest:
@@ -59,81 +58,102 @@ int64 = partial(_integer, lowest=-1 << 63, highest=(1 << 63) - 1)
 
 
 def boolean(value: object) -> bool:
-    if value is None or value is False or value is True or (type(value) is int and value in (0, 1)):
+    """Convert a field to a boolean. The integers 0 and 1 are accepted too."""
+    if value is None or (isinstance(value, int) and value in (0, 1)):
         return bool(value)
     raise Malformed("expected a boolean")
 
 
-def texts(value: object) -> list[str]:
-    """An array; a map becomes key, value, key, value (Serf's decoder does that, and serfio's DeleteTags is a map)."""
+def text_list(value: object) -> list[str]:
+    """Convert an array to a list of strings.
+
+    A map is flattened to key, value, key, value. Serf's decoder does that, and the serfio client relies on it when it
+    sends DeleteTags as a map.
+    """
     if value is None:
         return []
     if isinstance(value, dict):
-        return [text(part) for item in value.items() for part in item]
+        return [text(item) for pair in value.items() for item in pair]
     if isinstance(value, list):
-        return [text(part) for part in value]
+        return [text(item) for item in value]
     raise Malformed("expected a list of text")
 
 
 def text_map(value: object) -> dict[str, str]:
+    """Convert a map to a dictionary whose keys and values are strings."""
     if value is None:
         return {}
     if isinstance(value, dict):
-        return {text(key): text(part) for key, part in value.items()}
+        return {text(key): text(item) for key, item in value.items()}
     raise Malformed("expected a map of text")
 
 
-# --- structs ---------------------------------------------------------------------------------------------------------
+# --- Headers and bodies ---
 
 Schema = tuple[tuple[bytes, Callable[[object], Any]], ...]
-"""A body's fields in Serf's declared order, which is what a body sent as an array goes by."""
+"""The name and converter of each field of a body. The order is Serf's, because a body may be sent as an array."""
 
 
-def fields(value: object, schema: Schema) -> list[Any]:
-    """The values of a body in the schema's order. Unknown fields are skipped. Raises Malformed."""
-    if isinstance(value, dict):
-        for key in value:
-            if not isinstance(key, bytes):
-                raise Malformed("expected text as the key of a field")
-        return [take(value.get(name)) for name, take in schema]
-    given = [] if value is None else value
-    if not isinstance(given, list):
+def body_fields(body: object, schema: Schema) -> list[Any]:
+    """Return the converted fields of a request body, in the order of `schema`.
+
+    The body may be a map, an array or nil. Unknown fields are ignored. Raises Malformed.
+    """
+    if isinstance(body, dict):
+        _check_keys(body)
+        return [convert(body.get(name)) for name, convert in schema]
+    items = [] if body is None else body
+    if not isinstance(items, list):
         raise Malformed("expected a map or an array")
-    return [take(given[i] if i < len(given) else None) for i, (_, take) in enumerate(schema)]
+    return [convert(items[index] if index < len(items) else None) for index, (_, convert) in enumerate(schema)]
 
 
-def header_fields(value: object, command: str, seq: int) -> tuple[str, int]:
-    """Command and Seq of a request header. A field that is missing keeps the value of the last header."""
-    if isinstance(value, dict):
-        if b"Command" in value:
-            command = text(value[b"Command"])
-        if b"Seq" in value:
-            seq = uint64(value[b"Seq"])
-        for key in value:
-            if not isinstance(key, bytes):
-                raise Malformed("expected text as the key of a field")
+def header_fields(header: object, command: str, seq: int) -> tuple[str, int]:
+    """Return the Command and Seq fields of a request header. Raises Malformed.
+
+    `command` and `seq` are the values from the previous header, which a missing field keeps. A nil header resets both.
+    """
+    if isinstance(header, dict):
+        if b"Command" in header:
+            command = text(header[b"Command"])
+        if b"Seq" in header:
+            seq = uint64(header[b"Seq"])
+        _check_keys(header)
         return command, seq
-    if isinstance(value, list):
-        return text(value[0]) if value else command, uint64(value[1]) if len(value) > 1 else seq
-    if value is None:
+    if isinstance(header, list):
+        if header:
+            command = text(header[0])
+        if len(header) > 1:
+            seq = uint64(header[1])
+        return command, seq
+    if header is None:
         return "", 0
     raise Malformed("expected a map or an array")
 
 
-# --- output ----------------------------------------------------------------------------------------------------------
+def _check_keys(fields: dict[object, object]) -> None:
+    """Raise Malformed unless all keys of a header or body are strings."""
+    for key in fields:
+        if not isinstance(key, bytes):
+            raise Malformed("expected text as the key of a field")
+
+
+# --- Replies ---
 
 _PACKER = Packer(use_bin_type=True, unicode_errors="surrogateescape")
-_NO_ERROR = b"\x82\xa5Error\xa0\xa3Seq"
+_SUCCESS_HEADER_START = b"\x82\xa5Error\xa0\xa3Seq"  # {"Error": "", "Seq": ...}, up to the sequence number
+_FIXINT_LIMIT = 128  # MessagePack encodes smaller non-negative integers as a single byte.
 
 
 def encode(value: object) -> bytes:
-    """The bytes Serf sends for `value`: text as str, bytes as bin, keys in the order given."""
+    """Encode `value` as Serf would: strings as str, bytes as bin, and the keys of a map in their given order."""
     packed: bytes = _PACKER.pack(value)
     return packed
 
 
-def response(seq: int, error: str = "", body: bytes = b"") -> bytes:
-    """Header and encoded body, to be written at once."""
+def encode_reply(seq: int, error: str = "", body: bytes = b"") -> bytes:
+    """Return the reply header for request `seq`, followed by `body`, which is already encoded."""
     if error:
         return encode({"Error": error, "Seq": seq}) + body
-    return _NO_ERROR + (bytes((seq,)) if seq < 128 else encode(seq)) + body
+    encoded_seq = bytes((seq,)) if seq < _FIXINT_LIMIT else encode(seq)
+    return _SUCCESS_HEADER_START + encoded_seq + body

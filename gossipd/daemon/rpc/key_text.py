@@ -1,4 +1,4 @@
-"""Encryption keys as clients send them: base64, perhaps with line breaks."""
+"""Decodes and checks the encryption keys in RPC requests."""
 
 from __future__ import annotations
 
@@ -9,18 +9,21 @@ from gossipd.core.wire.secure import KEY_SIZES
 from gossipd.errors import CommandError
 
 
-def key_bytes(text: str) -> bytes:
-    """Raises CommandError in Serf's words, with the place of the first character that cannot be right."""
+def decode_key(text: str) -> bytes:
+    """Decode a key from base64, ignoring line breaks.
+
+    Raises CommandError with Serf's text, which gives the offset of the first invalid character.
+    """
     try:
         return a2b_base64(text.replace("\r", "").replace("\n", ""), strict_mode=True)
     except ValueError:
-        at = len(text) - len(text.lstrip(ascii_letters + digits + "+/\r\n"))
-        if at == len(text):
-            at -= at % 4  # cut off: where the last group begins
-        raise CommandError(f"illegal base64 data at input byte {at}") from None
+        offset = len(text) - len(text.lstrip(ascii_letters + digits + "+/\r\n"))
+        if offset == len(text):
+            offset -= offset % 4  # The text is truncated, so report the start of its last group.
+        raise CommandError(f"illegal base64 data at input byte {offset}") from None
 
 
-def check_size(key: bytes) -> None:
-    """Raises CommandError for a key that every node would reject."""
+def check_key_size(key: bytes) -> None:
+    """Raise CommandError if `key` has a length that every node would reject."""
     if len(key) not in KEY_SIZES:
         raise CommandError("key size must be 16, 24 or 32 bytes", f"{len(key)} bytes")

@@ -1,4 +1,4 @@
-"""The members that a client asks for: filters by status, name and tags."""
+"""Filters the member list by status, name and tags, for the `members-filtered` command."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from gossipd.re2.machine import Regex, Work
 from gossipd.re2.parser import RegexError
 
 TAGS_MAX = 16
-"""Expressions on tags in one request."""
+"""The limit on tag expressions in one request."""
 PATTERN_CHARS_MAX = 4096
-"""Of all expressions of one request together: about 30 ms to parse."""
+"""The limit on the total length of one request's expressions. Parsing this much takes about 30 ms."""
 WORK_MAX = 100_000
-"""Of all expressions of one request together: about 25 ms to compile and match (see `gossipd.re2.machine`)."""
+"""The limit on the work to compile and match one request's expressions: about 25 ms. See `gossipd.re2.machine`."""
 
 
 def select_members(
@@ -22,25 +22,29 @@ def select_members(
     name: str,
     own_view: bool,
 ) -> list[Member]:
-    """The members that match every expression E, searched for as `^E$`. Raises RegexError.
+    """Return the members that match all of the given regular expressions.
 
-    In gossipd's own view the status of a suspect is both "alive" and "suspect".
+    As in Serf, an expression E is searched for as `^E$`, and a missing tag counts as empty. An empty `status` or `name`
+    matches every member. In gossipd's own view, a suspect member matches both the status "alive" and "suspect".
+
+    Raises RegexError if an expression is invalid, or if the expressions exceed this module's limits.
     """
     if len(tags) > TAGS_MAX:
         raise RegexError(f"more than {TAGS_MAX} tags")
     if len(status) + len(name) + sum(map(len, tags.values())) > PATTERN_CHARS_MAX:
         raise RegexError(f"expressions longer than {PATTERN_CHARS_MAX} characters together")
     work = Work(WORK_MAX)
-    by_tag = [(tag, Regex(f"^{expression}$", work)) for tag, expression in tags.items()]
-    by_status = Regex(f"^{status}$", work) if status else None
-    by_name = Regex(f"^{name}$", work) if name else None
+    tag_regexes = [(tag, Regex(f"^{expression}$", work)) for tag, expression in tags.items()]
+    status_regex = Regex(f"^{status}$", work) if status else None
+    name_regex = Regex(f"^{name}$", work) if name else None
 
-    def selected(member: Member) -> bool:
-        if by_name is not None and not by_name.search(member.name):
+    def matches(member: Member) -> bool:
+        if name_regex is not None and not name_regex.search(member.name):
             return False
-        if by_status is not None and not by_status.search(member.status):
-            if not (own_view and member.state == SUSPECT and member.status == "alive" and by_status.search("suspect")):
+        if status_regex is not None and not status_regex.search(member.status):
+            shown_as_suspect = own_view and member.state == SUSPECT and member.status == "alive"
+            if not (shown_as_suspect and status_regex.search("suspect")):
                 return False
-        return all(expression.search(decode_tags(member.meta).get(tag, "")) for tag, expression in by_tag)
+        return all(expression.search(decode_tags(member.meta).get(tag, "")) for tag, expression in tag_regexes)
 
-    return [member for member in members if selected(member)]
+    return [member for member in members if matches(member)]

@@ -1,58 +1,87 @@
-"""Log lines for the queries of gossipctl: after a lost terminal, they show where a deploy stopped."""
+"""Logs the queries that gossipctl sends, so that the log shows where a deployment stopped if its terminal is lost."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection
+from enum import Enum
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 
-NAMES_MAX = 50  # of each list in a line
-LABEL_MAX = 200  # characters
+NAMES_MAX = 50  # Each list of members in a log line is cut off after this many names.
+LABEL_MAX = 200  # The client's label is cut off after this many characters.
 
 log = logging.getLogger("gossipd.query")
 
 
+class _MemberResult(Enum):
+    """What a query has achieved on one member. The values are the keys in the log line, in this order."""
+
+    FAILED = "failed"  # A script has failed or timed out.
+    NO_RESULT = "no_result"  # A script has started, but its result has not arrived.
+    NO_ACK = "no_ack"  # The member has sent nothing.
+    NO_HANDLER = "no_handler"  # The member has no handler for the query.
+    UNKNOWN = "unknown"  # The member has only acknowledged the query.
+    SUCCEEDED = "succeeded"
+
+
+# Any of these results makes the final log line a warning.
+_PROBLEMS = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK)
+
+
 class QueryLog:
-    """One line when a query is sent and one when it has ended, whether its client is still there or not. Neither has
-    the payload or the responses, which may be secret."""
+    """Writes one log line when a query is sent, and one when it ends, even if its client has disconnected.
+
+    Neither line contains the payload or the responses, which may be secret.
+    """
 
     def __init__(self, query: StartQuery, peer: str, label: str) -> None:
-        """`peer` is the client as the kernel names it, `label` what the client says about itself."""
+        """`peer` identifies the client as the kernel reports it. `label` is the client's own description of itself."""
         self._query = query
-        self._about = f"name={query.name!r} client={peer!r} label={label[:LABEL_MAX]!r}"
-        self._results: dict[str, str] = {}  # by member
+        self._common_fields = f"name={query.name!r} client={peer!r} label={label[:LABEL_MAX]!r}"
+        self._results: dict[str, _MemberResult] = {}  # by member name
 
-    def sent(self) -> None:
+    def log_start(self) -> None:
+        """Log that the query has been sent or resumed, and which members it addresses."""
         query = self._query
-        targets = [f"nodes={_names(query.nodes)}"] if query.nodes else []
-        targets += [f"tags={query.tags!r}"] if query.tags else []
-        log.info("%s %s %s", "resumed" if query.resumes else "sent", self._about, " ".join(targets) or "nodes=all")
+        targets = []
+        if query.nodes:
+            targets.append(f"nodes={_format_names(query.nodes)}")
+        if query.tags:
+            targets.append(f"tags={query.tags!r}")
+        verb = "resumed" if query.resumes else "sent"
+        log.info("%s %s %s", verb, self._common_fields, " ".join(targets) or "nodes=all")
 
-    def take(self, answer: QueryAnswer) -> None:
-        results, name = self._results, answer.source
-        if answer.result is not None:
-            results[name] = "failed" if answer.result.status or answer.result.timed_out else "succeeded"
-        elif answer.running:
-            results[name] = "no_result"
-        elif answer.ack:
-            results.setdefault(name, "no_handler" if answer.declined else "unknown")
-        elif results.get(name, "unknown") == "unknown":
-            results[name] = "succeeded"
+    def note_response(self, response: QueryAnswer) -> None:
+        """Update a member's result from its acknowledgement, progress report, script result or plain response."""
+        name = response.source
+        if response.result is not None:
+            failed = response.result.status or response.result.timed_out
+            self._results[name] = _MemberResult.FAILED if failed else _MemberResult.SUCCEEDED
+        elif response.running:
+            self._results[name] = _MemberResult.NO_RESULT
+        elif response.ack:
+            self._results.setdefault(name, _MemberResult.NO_HANDLER if response.declined else _MemberResult.UNKNOWN)
+        elif self._results.get(name, _MemberResult.UNKNOWN) is _MemberResult.UNKNOWN:
+            self._results[name] = _MemberResult.SUCCEEDED
 
-    def ended(self, outcome: QueryOutcome) -> None:
-        rows: dict[str, list[str]] = {
-            row: [] for row in ("failed", "no_result", "no_ack", "no_handler", "unknown", "succeeded")
-        }
-        for name, row in self._results.items():
-            rows[row].append(name)
-        named = () if self._query.tags else self._query.nodes
-        rows["no_ack"] = [name for name in {*(outcome.silent or ()), *named} if name not in self._results]
-        level = logging.WARNING if rows["failed"] or rows["no_result"] or rows["no_ack"] else logging.INFO
-        text = " ".join(f"{row}={_names(names)}" for row, names in rows.items() if names)
-        log.log(level, "ended %s %s", self._about, text or "without any response")
+    def log_end(self, outcome: QueryOutcome) -> None:
+        """Log the members grouped by result, as a warning if any has failed, has not finished or has sent nothing."""
+        groups: dict[_MemberResult, list[str]] = {result: [] for result in _MemberResult}
+        for name, result in self._results.items():
+            groups[result].append(name)
+        expected = set(outcome.silent or ())
+        if not self._query.tags:  # With a tag filter, a named member is silent by design if its tags do not match.
+            expected.update(self._query.nodes)
+        groups[_MemberResult.NO_ACK] = [name for name in expected if name not in self._results]
+        level = logging.WARNING if any(groups[result] for result in _PROBLEMS) else logging.INFO
+        summary = " ".join(f"{result.value}={_format_names(names)}" for result, names in groups.items() if names)
+        log.log(level, "ended %s %s", self._common_fields, summary or "without any response")
 
 
-def _names(names: Collection[str]) -> str:
-    more = len(names) - NAMES_MAX
-    return repr(",".join(sorted(names)[:NAMES_MAX]) + (f" and {more} more" if more > 0 else ""))
+def _format_names(names: Collection[str]) -> str:
+    """Return the sorted names as one quoted, comma-separated string, shortened to NAMES_MAX names and a count."""
+    text = ",".join(sorted(names)[:NAMES_MAX])
+    if len(names) > NAMES_MAX:
+        text += f" and {len(names) - NAMES_MAX} more"
+    return repr(text)

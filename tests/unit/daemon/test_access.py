@@ -1,9 +1,11 @@
-"""The kernel's word for who connects, and what the settings make of it."""
+"""The credentials of local clients, and the permissions that the settings give them."""
 
 from __future__ import annotations
 
+import math
 import os
 import socket
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -12,7 +14,8 @@ from gossipd.client.blocking import Client, ClientError
 from gossipd.config.schema import Config
 from gossipd.core.effects import Reply
 from gossipd.daemon.access import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
-from gossipd.errors import GossipdError
+from gossipd.daemon.rpc import denials
+from gossipd.errors import GossipdError, how_to_get_access
 from tests.support.require import need_root
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.rpc.test_server import a_daemon
@@ -26,24 +29,26 @@ def a_peer(uid: int, *gids: int) -> PeerCredentials:
 
 def test_root_and_the_daemons_own_user_may_do_anything_and_others_nothing():
     permissions = Permissions(OWN)
-    assert permissions.of(a_peer(0, 0)) is permissions.of(a_peer(OWN, 5)) is Permission.ADMIN
-    assert permissions.of(a_peer(ANN, 0, OWN)) is Permission.NONE
-    assert not permissions.others
+    assert permissions.granted_to(a_peer(0, 0)) is permissions.granted_to(a_peer(OWN, 5)) is Permission.ADMIN
+    assert permissions.granted_to(a_peer(ANN, 0, OWN)) is Permission.NONE
+    assert not permissions.admits_other_users
 
 
-def test_users_and_groups_get_the_highest_right_that_is_given_to_them():
+def test_users_and_groups_get_the_highest_permission_that_is_granted_to_them():
     permissions = read_permissions(OWN, ["1001", "@50"], ["1001", "1002"], ["@60"])
-    assert permissions.others
-    assert permissions.of(a_peer(ANN, ANN)) is Permission.EVENT
-    assert permissions.of(a_peer(1003, 1003, STAFF)) is Permission.READ
-    assert permissions.of(a_peer(BEA, BEA, STAFF)) is Permission.EVENT
-    assert permissions.of(a_peer(ANN, ANN, OPS, STAFF)) is Permission.ADMIN
-    assert permissions.of(a_peer(STAFF, ANN)) is Permission.NONE, "a user is no group"
+    assert permissions.admits_other_users
+    assert permissions.granted_to(a_peer(ANN, ANN)) is Permission.EVENT
+    assert permissions.granted_to(a_peer(1003, 1003, STAFF)) is Permission.READ
+    assert permissions.granted_to(a_peer(BEA, BEA, STAFF)) is Permission.EVENT
+    assert permissions.granted_to(a_peer(ANN, ANN, OPS, STAFF)) is Permission.ADMIN
+    assert permissions.granted_to(a_peer(STAFF, ANN)) is Permission.NONE, "a user is no group"
 
 
-def test_a_group_to_join_has_the_right_that_is_missing_and_no_higher_one():
+def test_the_suggested_group_has_the_missing_permission_and_no_higher_one():
     permissions = read_permissions(OWN, ["1001", "@daemon"], ["1002"], ["@50", "@root"])
-    assert [permissions.group_with(right) for right in (Permission.READ, Permission.EVENT, Permission.ADMIN)] == [
+    assert [
+        permissions.group_with(permission) for permission in (Permission.READ, Permission.EVENT, Permission.ADMIN)
+    ] == [
         "daemon",
         "",
         "50",
@@ -65,7 +70,7 @@ def test_names_are_looked_up():
         ("@no-such-group", "rpc.event: there is no group no-such-group"),
     ],
 )
-def test_a_name_that_nobody_has_is_refused(name, message):
+def test_an_unknown_name_is_rejected(name, message):
     with pytest.raises(GossipdError, match=message):
         read_permissions(OWN, [], [name], [])
 
@@ -73,10 +78,10 @@ def test_a_name_that_nobody_has_is_refused(name, message):
 def test_without_settings_a_group_of_gossipctl_may_do_anything_if_there_is_one(monkeypatch):
     defaults = Config().rpc
     assert (defaults.read, defaults.event, defaults.admin) == ((), (), ("@gossipctl",))
-    monkeypatch.setattr("gossipd.daemon.access.number_of", {"@gossipctl": 77}.get)
+    monkeypatch.setattr("gossipd.daemon.access.resolve_account", {"@gossipctl": 77}.get)
     assert read_permissions(OWN, *lists(defaults)) == Permissions(OWN, {}, {77: Permission.ADMIN})
-    monkeypatch.setattr("gossipd.daemon.access.number_of", {}.get)
-    assert not read_permissions(OWN, *lists(defaults)).others
+    monkeypatch.setattr("gossipd.daemon.access.resolve_account", {}.get)
+    assert not read_permissions(OWN, *lists(defaults)).admits_other_users
 
 
 def lists(section):  # type: ignore[no-untyped-def]
@@ -92,7 +97,7 @@ def test_the_kernel_knows_process_user_and_groups():
 
 
 def as_user(uid: int, groups: list[int], path: str) -> str:
-    """What another user hears who asks for the members and sends an event: names, errors."""
+    """Run `_try_commands` in a child process with this user and these groups, and return its result."""
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
@@ -100,54 +105,53 @@ def as_user(uid: int, groups: list[int], path: str) -> str:
             os.setgroups(groups)
             os.setgid(uid)
             os.setuid(uid)
-            os.write(writing, _tell(path).encode())
+            os.write(writing, _try_commands(path).encode())
         finally:
             os._exit(0)
     os.close(writing)
     with open(reading, "rb") as pipe:
-        said = pipe.read().decode()
+        results = pipe.read().decode()
     os.waitpid(child, 0)
-    return said
+    return results
 
 
-def _tell(path: str) -> str:
-    said = []
+def _try_commands(path: str) -> str:
+    """List the members, send an event and force a member to leave. Return "ok" or the error for each."""
+    results = []
     try:
         with Client(path) as client:
             for call in (client.members, lambda: client.send_event("deploy"), lambda: client.force_leave("x")):
                 try:
                     call()
-                    said.append("ok")
+                    results.append("ok")
                 except ClientError as error:
-                    said.append(str(error))
+                    results.append(str(error))
     except ClientError as error:
-        said.append(str(error))
-    return "; ".join(said)
+        results.append(str(error))
+    return "; ".join(results)
 
 
 @in_real_time
-async def test_other_users_may_do_what_the_settings_say_and_hear_which_right_they_lack(tmp_path):
-    need_root("rights of other users on the unix socket")
+async def test_other_users_may_do_what_the_settings_allow_and_are_told_how_to_get_more(tmp_path, monkeypatch):
+    need_root("permissions of other users on the unix socket")
+    accounts = {ANN: SimpleNamespace(pw_name="ann")}  # BEA has no name.
+    monkeypatch.setattr(denials, "getpwuid", accounts.__getitem__)
+    monkeypatch.setattr(denials, "LOOKUP_WAIT_S", math.inf)
     for directory in (tmp_path, *tmp_path.parents):
         directory.chmod(directory.stat().st_mode | 0o111)
     permissions = Permissions(0, {ANN: Permission.READ}, {OPS: Permission.EVENT}, {Permission.EVENT: "ops"})
     async with a_daemon(tmp_path, permissions=permissions) as daemon:
         daemon.node.on_command = lambda command, id: [Reply(id)]
 
-        async def hears(uid: int, *groups: int) -> str:
+        async def results_for(uid: int, *groups: int) -> str:
             return await trio.to_thread.run_sync(as_user, uid, list(groups), daemon.path)
 
-        def to_get(right: str) -> str:
-            return (
-                f'run it as root, or let root put {right} = ["USER"] below [rpc] in a file in /etc/gossipd, then '
-                "type: gossipctl reload"
-            )
-
-        join = "run it as root, or add the user to the group ops (usermod -aG ops USER), then log in again"
-        lacks_admin = f"Permission denied: force-leave is not allowed without the right admin: {to_get('admin')}"
-        lacks_event = f"Permission denied: event is not allowed without the right event: {join}"
-        assert await hears(ANN) == f"ok; {lacks_event}; {lacks_admin}"
-        assert await hears(BEA, STAFF, OPS) == f"ok; ok; {lacks_admin}"
-        lacks_read = f"Permission denied: members-filtered is not allowed without the right read: {to_get('read')}"
-        assert await hears(BEA, STAFF) == f"{lacks_read}; {lacks_event}; {lacks_admin}"
-        assert await hears(0) == "ok; ok; ok"
+        ann = "Permission denied: user ann may not"
+        bea = f"Permission denied: uid {BEA} may not"
+        read = f"list members: {how_to_get_access('read', '')}"
+        event = f"send events: {how_to_get_access('event', 'ops')}"
+        admin = f"force members to leave: {how_to_get_access('admin', '')}"
+        assert await results_for(ANN) == f"ok; {ann} {event}; {ann} {admin}"
+        assert await results_for(BEA, STAFF, OPS) == f"ok; ok; {bea} {admin}"
+        assert await results_for(BEA, STAFF) == f"{bea} {read}; {bea} {event}; {bea} {admin}"
+        assert await results_for(0) == "ok; ok; ok"

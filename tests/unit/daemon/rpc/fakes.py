@@ -1,4 +1,4 @@
-"""A cluster as a session sees it: three members, commands that answer when the test says so or at once."""
+"""Fakes for testing RPC sessions without sockets: a backend with three members, and an in-memory client."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ VERSIONS = bytes((1, 5, 2, 2, 5, 5))
 
 
 def a_member(name: str, host: int, status: str = "alive", **more: Any) -> Member:
+    """Return a member with the address 192.0.2.`host`."""
     return build_member(name, bytes((192, 0, 2, host)), status=status, versions=VERSIONS, **more)
 
 
@@ -32,7 +33,7 @@ def three_members() -> list[Member]:
 
 
 class FakeInvitations:
-    """One that was used once, and a cluster that takes this machine."""
+    """Invitation commands with one open invitation that has been used once. `accept` succeeds unless `error` is set."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[object, ...]] = []
@@ -74,32 +75,36 @@ class FakeInvitations:
         return {"Invitations": self.open}
 
     def revoke(self, id: int) -> dict[str, Any]:
-        found = [one for one in self.open if id in (0, one["Id"])]
-        return {"Revoked": len(found)}
+        matching = [invitation for invitation in self.open if id in (0, invitation["Id"])]
+        return {"Revoked": len(matching)}
 
 
 class NoLog:
-    """A log without lines, for sessions."""
+    """A log that never has any lines."""
 
     def recent(self, level: int) -> list[str]:
         return []
 
-    def listen(self, hear: Callable[[int, str], None], level: int) -> None:
+    def listen(self, listener: Callable[[int, str], None], level: int) -> None:
         pass
 
-    def mute(self, hear: Callable[[int, str], None]) -> None:
+    def mute(self, listener: Callable[[int, str], None]) -> None:
         pass
 
 
 class FakeBackend:
-    """Engine and node, too. Commands are recorded; they succeed at once, or with `slow` when `finish` is called."""
+    """A backend that also serves as its own engine and node.
+
+    It records commands. They finish at once, or, if `slow` is True, when the test calls `finish`.
+    """
 
     def __init__(self, members: list[Member] | None = None, name: str = "alpha", slow: bool = False) -> None:
         self.engine = self.node = self
-        self.name, self.slow = name, slow
+        self.name = name
+        self.slow = slow
         self.members_version = 1
         self.member_list = three_members() if members is None else members
-        self.not_found: list[Member] = []  # as `unlisted` tells them
+        self.not_found: list[Member] = []  # returned by `unlisted`
         self.commands: list[Command] = []
         self.joins: list[tuple[list[str], bool]] = []
         self.waiting: list[Done] = []
@@ -107,17 +112,17 @@ class FakeBackend:
         self.refuse_detail = ""
         self.join_outcome: tuple[int, str] = (1, "")
         self.members_asked = 0
-        self.tags: dict[str, str] = {}  # as stats tells them
-        self.numbers: dict[str, str] = {}  # of the section gossipd
+        self.tags: dict[str, str] = {}  # the `tags` section of `stats`
+        self.numbers: dict[str, str] = {}  # the `gossipd` section of `stats`
         self.results: dict[type, tuple[object, str]] = {StartQuery: (QueryOutcome([], [], []), "")}
-        self.parts: list[object] = []  # told before the next command is done
-        self.hearing: list[OnPartialResult] = []  # of commands that run
+        self.parts: list[object] = []  # partial results, delivered before a command finishes
+        self.hearing: list[OnPartialResult] = []  # the callbacks for partial results, one for each query
         self.coordinates: dict[str, Coordinate] = {}
         self.invitations = FakeInvitations()
         self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
         self.reload_outcome: tuple[object, str] = (Changes([], []), "")
-        self.set: list[dict[str, Any]] = []  # as `settings` tells it
-        self.troubles: list[dict[str, Any]] = []  # as `health` tells them
+        self.set: list[dict[str, Any]] = []  # returned by `settings`
+        self.troubles: list[dict[str, Any]] = []  # returned by `health`
 
     def members(self) -> list[Member]:
         self.members_asked += 1
@@ -178,6 +183,7 @@ class FakeBackend:
         }
 
     def finish(self, result: object = None, error: str = "") -> None:
+        """Finish the oldest command that is still running."""
         self.waiting.pop(0)(result, error)
 
     def _end(self, done: Done, result: object, error: str) -> None:
@@ -188,7 +194,7 @@ class FakeBackend:
 
 
 class Client:
-    """The other end of a session: sends Python values, reads them back."""
+    """The client's end of a session. It sends and receives Python values. `options` are passed to `Session`."""
 
     def __init__(
         self,
@@ -204,7 +210,7 @@ class Client:
             self.backend,
             "test",
             wake=self._wake,  # type: ignore[arg-type]
-            notice=lambda level, line: self.notices.append(line),
+            notice=lambda level, notice: self.notices.append(str(notice)),
             **{"log": NoLog()} | options,
         )
         if handshake:
@@ -215,6 +221,7 @@ class Client:
         self.woken += 1
 
     def ask(self, *values: object) -> list[Any]:
+        """Send `values`, and return all objects that the session has queued."""
         self.send(*values)
         return self.read()
 
@@ -225,10 +232,11 @@ class Client:
         self.session.receive(data, now=1.0)
 
     def writes(self) -> list[bytes]:
-        found = []
+        """Take all queued output, as the separate writes that the server would make."""
+        chunks = []
         while data := self.session.take_output():
-            found.append(data)
-        return found
+            chunks.append(data)
+        return chunks
 
     def read(self) -> list[Any]:
         return unpack(b"".join(self.writes()))

@@ -1,11 +1,11 @@
-"""The time that RPC requests of one user may take. Work takes as long as a test says."""
+"""The limit on the time that one user's RPC requests take. The tests simulate the duration of each request."""
 
 from __future__ import annotations
 
 import pytest
 import trio
 
-from gossipd.daemon.rpc.budget import BURST_S, TURN_S, USERS_KEPT, Budgets
+from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, USERS_KEPT, Budgets
 from tests.support.virtual import in_virtual_time
 
 STEP_S = 0.01  # an expensive request
@@ -13,7 +13,7 @@ LONG_S = 100.0
 
 
 class Bench:
-    """Connections that always have a next request, and a clock that goes on while one is handled."""
+    """Simulates connections with a backlog of requests, and a clock that advances while a request is handled."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
@@ -31,8 +31,8 @@ class Bench:
         self.done.append(f"{name} {self.turns}")
 
     def ask(self, user: str, name: str, requests: int) -> None:
-        """Handle as many as may be; those that have to wait come later."""
-        budget = self.budgets.of(user)
+        """Handle as many requests as the budget allows, and start a task that waits to handle the rest."""
+        budget = self.budgets.for_user(user)
         budget.refill()
         while requests and budget.has_room:
             self.work(name)
@@ -42,11 +42,11 @@ class Bench:
             self._nursery.start_soon(self.wait, user, name, requests)
 
     async def wait(self, user: str, name: str, requests: int) -> None:
-        await self.budgets.of(user).turn()
+        await self.budgets.for_user(user).wait_for_room()
         self.ask(user, name, requests)
 
     async def count_turns(self) -> None:
-        """Some other task, which wants to run whenever it may."""
+        """Count the scheduler's passes, standing in for another task that is always ready to run."""
         while self.turns < 100:
             self.turns += 1
             await trio.lowlevel.checkpoint()
@@ -79,30 +79,30 @@ async def test_in_the_long_run_all_connections_of_a_user_together_get_half_of_th
 
 
 @in_virtual_time
-async def test_who_connects_anew_has_no_new_budget_and_full_ones_are_forgotten():
+async def test_reconnecting_gives_no_new_budget_and_full_budgets_are_forgotten():
     async with trio.open_nursery() as nursery:
         bench = Bench(nursery)
         budgets = bench.budgets
-        spent = budgets.of("ann")
+        spent = budgets.for_user("ann")
         bench.ask("ann", "a", 1)
-        others = [budgets.of(f"10.0.0.{host}") for host in range(USERS_KEPT)]
-        assert budgets.of("ann") is spent
-        assert budgets.of("10.0.0.0") is not others[0]
+        others = [budgets.for_user(f"10.0.0.{host}") for host in range(USERS_KEPT)]
+        assert budgets.for_user("ann") is spent
+        assert budgets.for_user("10.0.0.0") is not others[0]
         await trio.sleep(BURST_S)
         for host in range(USERS_KEPT):
-            budgets.of(f"10.0.1.{host}")
-        assert budgets.of("ann") is not spent
+            budgets.for_user(f"10.0.1.{host}")
+        assert budgets.for_user("ann") is not spent
 
 
 @in_virtual_time
 async def test_many_small_requests_are_done_together():
     async with trio.open_nursery() as nursery:
         bench = Bench(nursery)
-        budget = bench.budgets.of("ann")
+        budget = bench.budgets.for_user("ann")
         count = 0
         budget.refill()
         while budget.has_room:
-            bench.worked_s += TURN_S / 100
+            bench.worked_s += SLICE_S / 100
             budget.charge()
             count += 1
         assert count in (100, 101)

@@ -1,3 +1,5 @@
+"""The conversion of request fields and the encoding of replies."""
+
 from __future__ import annotations
 
 import pytest
@@ -6,19 +8,19 @@ from hypothesis import strategies as st
 from msgpack import packb
 
 from gossipd.daemon.rpc import codec
-from gossipd.daemon.rpc.codec import Malformed, encode, fields, header_fields, response, text, uint64
+from gossipd.daemon.rpc.codec import Malformed, body_fields, encode, encode_reply, header_fields, text, uint64
 
 SCHEMA = ((b"Node", codec.text), (b"Prune", codec.boolean))
 
 
 def test_a_body_may_be_a_map_an_array_or_nil():
-    assert fields({b"Node": b"a", b"Prune": True, b"Other": [1]}, SCHEMA) == ["a", True]
-    assert fields([b"a"], SCHEMA) == ["a", False]
-    assert fields([b"a", 1, 2], SCHEMA) == ["a", True]
-    assert fields(None, SCHEMA) == ["", False]
+    assert body_fields({b"Node": b"a", b"Prune": True, b"Other": [1]}, SCHEMA) == ["a", True]
+    assert body_fields([b"a"], SCHEMA) == ["a", False]
+    assert body_fields([b"a", 1, 2], SCHEMA) == ["a", True]
+    assert body_fields(None, SCHEMA) == ["", False]
     for wrong in (b"a", 5, 1.0, True, {1: b"a"}):
         with pytest.raises(Malformed):
-            fields(wrong, SCHEMA)
+            body_fields(wrong, SCHEMA)
 
 
 def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
@@ -30,7 +32,7 @@ def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
 
 
 @pytest.mark.parametrize(
-    ("take", "good", "bad"),
+    ("convert", "good", "bad"),
     [
         (codec.text, [(b"x", "x"), (None, ""), (b"\xff", "\udcff")], [1, 1.0, [b"x"], {}, True]),
         (
@@ -43,15 +45,15 @@ def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
         (codec.int32, [(-1, -1), (None, 0)], [1 << 31, 1.0, b"1"]),
         (codec.int64, [(-1 << 63, -1 << 63)], [1 << 63, 0.5]),
         (codec.boolean, [(True, True), (None, False), (1, True), (0, False)], [2, b"t", 1.0]),
-        (codec.texts, [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j"}, ["k", "j"])], [b"a", [1], 5]),
+        (codec.text_list, [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j"}, ["k", "j"])], [b"a", [1], 5]),
         (codec.text_map, [({b"a": b"b"}, {"a": "b"}), (None, {})], [[b"a"], {b"a": 1}, {1: b"a"}]),
     ],
 )
-def test_declared_types_accept_what_serf_accepts_and_refuse_the_rest(take, good, bad):
-    assert [take(value) for value, _ in good] == [expected for _, expected in good]
+def test_declared_types_accept_what_serf_accepts_and_refuse_the_rest(convert, good, bad):
+    assert [convert(value) for value, _ in good] == [expected for _, expected in good]
     for value in bad:
         with pytest.raises(Malformed):
-            take(value)
+            convert(value)
 
 
 @given(st.binary(max_size=40))
@@ -62,6 +64,6 @@ def test_text_goes_out_with_the_bytes_it_came_in_with(data):
 
 @given(st.integers(0, (1 << 64) - 1))
 def test_a_response_header_is_a_map_with_sorted_keys(seq):
-    assert response(seq) == packb({"Error": "", "Seq": seq})
-    assert response(seq, "no", b"\x80") == packb({"Error": "no", "Seq": seq}) + b"\x80"
+    assert encode_reply(seq) == packb({"Error": "", "Seq": seq})
+    assert encode_reply(seq, "no", b"\x80") == packb({"Error": "no", "Seq": seq}) + b"\x80"
     assert uint64(seq) == seq

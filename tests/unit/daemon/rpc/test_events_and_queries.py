@@ -1,4 +1,4 @@
-"""Events, queries, keys, coordinates and the log, as one client of the daemon meets them."""
+"""The RPC commands for events, queries, keys, discovery and the log."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutc
 from gossipd.core.effects import DEBUG, ERROR, INFO, WARNING
 from gossipd.core.events import QueryEvent
 from gossipd.daemon.rpc.connection import RECORDS_MAX
-from gossipd.daemon.rpc.session import QUERIES_MAX, UNANSWERED_MAX
+from gossipd.daemon.rpc.session import PENDING_QUERIES_MAX, QUERIES_MAX
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 ASK = {"Command": "query", "Seq": 7}
@@ -67,7 +67,7 @@ def test_answers_are_written_as_they_come_while_other_requests_are_served():
     assert client.read() == [ok(7), record("done")]
 
 
-def test_serfs_clients_get_done_at_the_deadline_and_gossipds_as_soon_as_all_is_said():
+def test_only_the_queries_of_gossipds_clients_end_early():
     body = {
         "Name": "load",
         "Payload": b"x",
@@ -91,7 +91,7 @@ def test_a_negative_timeout_is_none():
     assert client.backend.commands[0].timeout_s == 0.0
 
 
-def test_an_answer_without_a_name_is_not_told():
+def test_a_response_without_a_name_is_not_forwarded():
     """Serf's command would take it for the end."""
     client = Client()
     client.backend.parts = [QueryAnswer("", ack=True), QueryAnswer("", b"x")]
@@ -114,7 +114,7 @@ def test_queries_of_one_connection_are_bounded_and_end():
     assert client.ask(ASK, {}) == [ok(7)]
 
 
-def test_answers_for_a_client_that_is_gone_are_heard_by_nobody():
+def test_responses_are_dropped_if_the_client_is_gone():
     client = Client(FakeBackend(slow=True))
     client.ask(ASK, {})
     client.session.close()
@@ -126,14 +126,14 @@ def test_answers_for_a_client_that_is_gone_are_heard_by_nobody():
 # --- answering ---
 
 
-def following(kinds="query", **options):
+def subscribed_client(kinds="query", **options):
     client = Client(**options)
     client.ask({"Command": "stream", "Seq": 1}, {"Type": kinds})
     return client
 
 
 def test_a_query_is_answered_by_its_number_on_the_connection_until_its_deadline():
-    client = following()
+    client = subscribed_client()
     client.session.on_event(LOAD, now=2.0)
     client.read()
     assert client.ask({"Command": "respond", "Seq": 2}, {"ID": 1, "Payload": b"0.5"}) == [ok(2)]
@@ -145,7 +145,7 @@ def test_a_query_is_answered_by_its_number_on_the_connection_until_its_deadline(
 
 
 def test_an_unknown_or_expired_number_is_refused_in_serfs_words():
-    client = following()
+    client = subscribed_client()
     client.session.on_event(QueryEvent(900, "load", None, 3, "beta", 0.5), now=0.1)  # requests come at 1.0
     client.read()
     for number in (1, 2, 0):
@@ -156,7 +156,7 @@ def test_an_unknown_or_expired_number_is_refused_in_serfs_words():
 
 
 def test_the_daemons_own_number_is_good_on_every_connection():
-    client = following(view="gossipd")
+    client = subscribed_client(view="gossipd")
     client.session.on_event(LOAD, now=2.0)
     assert client.read()[1] == {
         "Event": "query",
@@ -175,13 +175,13 @@ def test_the_daemons_own_number_is_good_on_every_connection():
 
 
 def test_queries_that_nobody_answers_are_forgotten():
-    client = following()
-    for id in range(UNANSWERED_MAX + 100):
+    client = subscribed_client()
+    for id in range(PENDING_QUERIES_MAX + 100):
         client.session.on_event(QueryEvent(id, "load", None, 3, "beta", 9.0), now=2.0)
         client.writes()
-    assert len(client.session._unanswered) == UNANSWERED_MAX
+    assert len(client.session._pending_queries) == PENDING_QUERIES_MAX
     client.session.on_event(QueryEvent(5, "load", None, 3, "beta", 19.0), now=10.0)
-    assert len(client.session._unanswered) == 1
+    assert len(client.session._pending_queries) == 1
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_queries_that_nobody_answers_are_forgotten():
         ("query", True, False),
     ],
 )
-def test_who_may_answer_a_query_is_who_follows_it_and_does_not_merely_watch(kinds, watch, expected):
+def test_a_client_may_respond_if_its_stream_matches_and_is_not_watch_only(kinds, watch, expected):
     client = Client()
     assert not client.session.may_respond(LOAD)
     client.ask({"Command": "stream", "Seq": 1}, {"Type": kinds, "Watch": watch})
@@ -207,13 +207,13 @@ def test_who_may_answer_a_query_is_who_follows_it_and_does_not_merely_watch(kind
 
 
 def test_serfs_monitor_follows_everything_and_answers_nothing():
-    client = following("*")
+    client = subscribed_client("*")
     client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "INFO"})
     assert not client.session.may_respond(LOAD)
 
 
-def test_who_follows_queries_may_answer_them_though_it_follows_the_log_too():
-    client = following("query")
+def test_a_query_stream_may_respond_even_beside_a_monitor():
+    client = subscribed_client("query")
     client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "INFO"})
     assert client.session.may_respond(LOAD)
 
@@ -243,7 +243,7 @@ def test_a_key_command_has_a_body_whether_it_failed_or_not(command):
 
 
 @pytest.mark.parametrize("command", KEY_COMMANDS)
-def test_a_key_of_no_size_is_asked_of_all_for_serfs_clients_and_refused_at_once_for_our_own(command):
+def test_a_key_of_invalid_size_is_sent_for_serfs_clients_and_rejected_for_our_own(command):
     theirs, ours = Client(), Client(view="gossipd")
     request = {"Command": command, "Seq": 1}, {"Key": "YWJj"}
     theirs.ask(*request)
@@ -274,7 +274,7 @@ def test_serfs_clients_get_serfs_words_alone_and_our_own_the_detail_too(request_
 
 def test_the_detail_of_a_refused_answer_follows_serfs_words_too():
     for view, error in (("", "too long"), ("gossipd", "too long: 9 bytes")):
-        client = following(view=view)
+        client = subscribed_client(view=view)
         client.session.on_event(LOAD, now=2.0)
         client.read()
         client.backend.refuse, client.backend.refuse_detail = "too long", "9 bytes"
@@ -287,7 +287,7 @@ def test_the_detail_of_a_refused_answer_follows_serfs_words_too():
 
 
 @pytest.mark.parametrize("ask", [True, False])
-def test_what_was_discovered_is_told_and_asked_for_again_on_request(ask):
+def test_discovered_nodes_are_listed_and_a_new_mdns_query_is_optional(ask):
     client = Client()
     client.backend.sightings = {"Cluster": "app", "Links": [], "Seen": [{"Name": "b", "Heard": 1.5}]}
     assert client.ask({"Command": "discovered", "Seq": 5}, {"Ask": ask}) == [ok(5), client.backend.sightings]
@@ -300,21 +300,21 @@ def test_what_was_discovered_is_told_and_asked_for_again_on_request(ask):
 class FakeLog:
     def __init__(self, *lines):
         self.lines = list(lines)
-        self.hearers = {}
+        self.listeners = {}
 
     def recent(self, level):
         return [line for number, line in self.lines if number >= level]
 
-    def listen(self, hear, level):
-        self.hearers[hear] = level
+    def listen(self, listener, level):
+        self.listeners[listener] = level
 
-    def mute(self, hear):
-        self.hearers.pop(hear, None)
+    def mute(self, listener):
+        self.listeners.pop(listener, None)
 
-    def say(self, level, line):
-        for hear, least in tuple(self.hearers.items()):
-            if level >= least:
-                hear(level, line)
+    def emit(self, level, line):
+        for listener, min_level in tuple(self.listeners.items()):
+            if level >= min_level:
+                listener(level, line)
 
 
 def log_client(**options):
@@ -331,7 +331,7 @@ def test_a_monitor_shows_the_last_lines_and_then_each_new_one(level, lines):
         ok(1),
         *[value for line in lines for value in (ok(1), {"Log": line})],
     ]
-    log.say(ERROR, "new")
+    log.emit(ERROR, "new")
     assert client.woken and client.read() == [ok(1), {"Log": "new"}]
 
 
@@ -351,19 +351,19 @@ def test_one_monitor_at_a_time_and_only_known_levels():
         {"Error": "Monitor already exists", "Seq": 2}
     ]
     client.ask({"Command": "stop", "Seq": 3}, {"Stop": 1})
-    assert log.hearers == {}
+    assert log.listeners == {}
     assert client.ask({"Command": "monitor", "Seq": 4}, {"LogLevel": "ERR"})[0] == ok(4)
     client.session.close()
-    assert log.hearers == {}
+    assert log.listeners == {}
 
 
-def test_a_monitor_that_nobody_reads_drops_the_newest_and_says_so_once_though_that_is_a_line_too():
+def test_a_full_monitor_drops_new_lines_and_warns_only_once():
     client, log = log_client()
-    client.session._notice = lambda level, line: (client.notices.append(line), log.say(level, line))
+    client.session._notice = lambda level, notice: (client.notices.append(str(notice)), log.emit(level, str(notice)))
     client.ask({"Command": "monitor", "Seq": 1}, {"LogLevel": "DEBUG"})
     for number in range(RECORDS_MAX + 50):
-        log.say(INFO, str(number))
+        log.emit(INFO, str(number))
     assert client.notices == ["Dropping log lines of a slow client: test"]
     assert [value["Log"] for value in client.read()[1::2]] == [str(number) for number in range(RECORDS_MAX)]
-    log.say(INFO, "again")
+    log.emit(INFO, "again")
     assert client.read() == [ok(1), {"Log": "again"}]

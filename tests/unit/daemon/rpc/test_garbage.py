@@ -1,4 +1,4 @@
-"""Whatever bytes come at whatever point of a conversation: no exception, no lost neighbour, bounded memory."""
+"""Arbitrary input at any point of a session raises no exception, affects no other client, and uses bounded memory."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ STEPS = st.lists(
 EVENTS = {"event": UserEvent("deploy", b"x", 1, False), "query": QueryEvent(1, "load", None, 1, "beta", 9.0)}
 
 
-def go(client: Client, step: bytes | str) -> None:
+def run_step(client: Client, step: bytes | str) -> None:
     if step == "read":
         client.writes()
     elif step == "finish":
         while client.backend.waiting:
-            client.backend.finish(QueryOutcome([], [], []))  # what others are not interested in
+            client.backend.finish(QueryOutcome([], [], []))  # Commands other than queries accept this result too.
     elif isinstance(step, str):
         client.session.on_event(EVENTS[step], 1.0)
     else:
@@ -54,12 +54,12 @@ def go(client: Client, step: bytes | str) -> None:
 
 @settings(max_examples=300)
 @given(STEPS, st.booleans(), st.booleans(), st.sampled_from(Permission), st.sampled_from(["", "key"]))
-def test_no_client_can_make_a_session_raise(steps, greeted, slow, right, auth_key):
-    client = Client(FakeBackend(slow=slow), handshake=greeted, right=right, auth_key=auth_key)
+def test_no_client_can_make_a_session_raise(steps, greeted, slow, permission, auth_key):
+    client = Client(FakeBackend(slow=slow), handshake=greeted, permission=permission, auth_key=auth_key)
     for step in steps:
-        go(client, step)
+        run_step(client, step)
     client.session.close()
-    go(client, "finish")
+    run_step(client, "finish")
 
 
 @settings(max_examples=200)
@@ -87,9 +87,9 @@ def test_half_a_request_waits_and_takes_no_more_than_it_may():
 
 
 def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monkeypatch):
-    monkeypatch.setattr(connection, "HELD_BYTES_MAX", 1 << 20)
-    held = BufferedBytes()
-    clients = [Client(held=held) for _ in range(20)]
+    monkeypatch.setattr(connection, "BUFFERED_BYTES_MAX", 1 << 20)
+    buffered = BufferedBytes()
+    clients = [Client(buffered=buffered) for _ in range(20)]
     for client in clients:
         client.send({"Command": "stream", "Seq": 1}, {"Type": "*"})
         client.writes()
@@ -98,9 +98,9 @@ def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monke
             client.session.on_event(UserEvent("deploy", b"x" * 9000, number, False), 1.0)
         for reader in clients[:3]:
             assert reader.writes() and not reader.session.closed
-        assert held.total <= 1 << 20
+        assert buffered.total <= 1 << 20
     assert sum(client.session.closed for client in clients) >= 10
-    endless = Client(held=held)
+    endless = Client(buffered=buffered)
     endless.send({"Command": "event", "Seq": 1})
     endless.send_bytes(b"\x83\xa4Name\xdb\x00\x0f\x00\x00")
     while not endless.session.closed:
@@ -108,7 +108,7 @@ def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monke
     for client in [*clients, endless]:
         client.writes()
         client.session.close()
-    assert held.total == 0
+    assert buffered.total == 0
 
 
 def test_what_a_closed_client_had_sent_is_freed_at_once_and_not_by_the_collector():

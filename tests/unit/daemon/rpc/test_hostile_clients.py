@@ -1,4 +1,4 @@
-"""Clients that want too much, say nothing, or say nonsense; real sockets, the node is a fake."""
+"""The RPC server with clients that are numerous, greedy, slow or silent. The node is a fake."""
 
 from __future__ import annotations
 
@@ -12,25 +12,26 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.daemon.rpc import budget
-from gossipd.daemon.rpc import server as rpc_module
-from gossipd.daemon.rpc.connection import GUEST_BYTES_MAX
+from gossipd.daemon.access import PeerCredentials, Permissions
+from gossipd.daemon.rpc import server as server_module
+from gossipd.daemon.rpc.connection import UNAUTHENTICATED_BYTES_MAX
 from gossipd.daemon.rpc.listeners import bind_rpc_tcp
 from tests.support.virtual import in_real_time, until
-from tests.unit.daemon.rpc.test_server import Caller, a_daemon
+from tests.unit.daemon.rpc.test_server import Caller, a_daemon, advance, with_unix_sockets
 
 STREAMS = 500
+OWN_UID = 990
 
 
-def descriptors(wanted: int) -> None:
+def raise_descriptor_limit(wanted: int) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(wanted, hard), hard))
 
 
-@in_real_time
+@with_unix_sockets
 async def test_500_streams_all_get_everything_in_order(tmp_path):
-    descriptors(3 * STREAMS)
+    raise_descriptor_limit(3 * STREAMS)
     async with a_daemon(tmp_path) as daemon:
         callers = [await daemon.caller() for _ in range(STREAMS)]
         for caller in callers:
@@ -38,23 +39,21 @@ async def test_500_streams_all_get_everything_in_order(tmp_path):
         for members in (1, 2, 3):
             daemon.happen(members)
         for caller in callers:
-            heard = []
+            received = []
             for _ in range(3):
                 await caller.read()
-                heard.append(len((await caller.read())["Members"]))
-            assert heard == [1, 2, 3]
+                received.append(len((await caller.read())["Members"]))
+            assert received == [1, 2, 3]
 
 
-@in_real_time
-async def test_a_client_that_takes_no_reply_any_more_is_forgotten(tmp_path):
+@with_unix_sockets
+async def test_a_client_that_has_shut_down_its_receiving_side_is_removed(tmp_path):
     async with a_daemon(tmp_path) as daemon:
         caller = await daemon.caller()
         caller.stream.socket.shutdown(socket.SHUT_RD)
-        with trio.move_on_after(0.3), suppress(trio.BrokenResourceError):
-            while True:
-                await caller.send("members")
-        await caller.stream.aclose()
+        await caller.send("members")
         await until(lambda: not daemon.server.clients)
+        await caller.stream.aclose()
 
 
 async def drain(caller: Any) -> None:
@@ -65,7 +64,7 @@ async def drain(caller: Any) -> None:
         pass
 
 
-@in_real_time
+@with_unix_sockets
 async def test_a_client_that_half_closes_gets_all_of_a_long_answer(tmp_path):
     async with a_daemon(tmp_path) as daemon:
         (member,) = daemon.node.members()
@@ -73,38 +72,33 @@ async def test_a_client_that_half_closes_gets_all_of_a_long_answer(tmp_path):
         caller = await daemon.caller()
         await caller.send("members")
         await caller.stream.send_eof()
-        await trio.testing.wait_all_tasks_blocked(0.01)
+        await trio.testing.wait_all_tasks_blocked()
         assert (await caller.read())["Error"] == ""
         assert len((await caller.read())["Members"]) == 30_000
         assert await caller.read() is None
 
 
-def test_idle_clients_stay_and_silent_ones_too_while_there_is_room(tmp_path):
-    clock = trio.testing.MockClock()  # stands still unless told to jump, so real sockets are safe
-
-    async def run() -> None:
-        async with a_daemon(tmp_path) as daemon:
-            idle, silent = await daemon.caller(), await daemon.connect()
-            clock.jump(86400.0)
-            await trio.testing.wait_all_tasks_blocked(0.01)
-            assert (await idle.ask("members"))["Error"] == ""
-            assert (await silent.hello()) is silent
-
-    trio.run(run, clock=clock, strict_exception_groups=True)
+@with_unix_sockets
+async def test_idle_clients_stay_and_silent_ones_too_while_there_is_room(tmp_path):
+    async with a_daemon(tmp_path) as daemon:
+        idle, silent = await daemon.caller(), await daemon.connect()
+        await advance(86400.0)
+        assert (await idle.ask("members"))["Error"] == ""
+        assert (await silent.hello()) is silent
 
 
-@in_real_time
+@with_unix_sockets
 async def test_a_client_for_which_there_is_no_memory_is_closed_and_the_others_go_on(tmp_path, monkeypatch):
     async with a_daemon(tmp_path) as daemon:
         good, greedy = await daemon.caller(), await daemon.caller()
-        take = rpc_module.Session.receive
+        real_receive = server_module.Session.receive
 
         def too_much(session: Any, data: bytes, now: float) -> None:
             if b"greedy" in data:
                 raise MemoryError
-            take(session, data, now)
+            real_receive(session, data, now)
 
-        monkeypatch.setattr(rpc_module.Session, "receive", too_much)
+        monkeypatch.setattr(server_module.Session, "receive", too_much)
         await greedy.stream.send_all(b"greedy")
         with trio.fail_after(5.0):
             assert await greedy.stream.receive_some(100) == b""
@@ -113,7 +107,7 @@ async def test_a_client_for_which_there_is_no_memory_is_closed_and_the_others_go
 
 @in_real_time
 async def test_clients_whose_machine_is_gone_are_noticed(tmp_path):
-    """By keep-alive packets of TCP, every 15 s as Serf's agent sends them; there is no other limit on idle clients."""
+    """Like Serf's agent, the daemon sends TCP keep-alive probes every 15 s. Idle clients have no other timeout."""
 
     listener = bind_rpc_tcp("127.0.0.1:0", "")
     async with a_daemon(tmp_path, listener) as daemon:
@@ -134,13 +128,13 @@ async def test_clients_whose_machine_is_gone_are_noticed(tmp_path):
 
 
 @pytest.mark.parametrize("room", [5])
-@in_real_time
-async def test_clients_that_never_say_who_they_are_cannot_keep_others_out(tmp_path, monkeypatch, room):
-    monkeypatch.setattr(rpc_module, "CLIENTS_MAX", room)
-    monkeypatch.setattr(rpc_module, "ADMINS_MORE", 0)
+@with_unix_sockets
+async def test_clients_without_a_handshake_cannot_keep_others_out(tmp_path, monkeypatch, room):
+    monkeypatch.setattr(server_module, "CLIENTS_MAX", room)
+    monkeypatch.setattr(server_module, "EXTRA_ADMIN_CLIENTS", 0)
     async with a_daemon(tmp_path) as daemon:
         silent = [await daemon.connect() for _ in range(30)]
-        await trio.testing.wait_all_tasks_blocked(0.01)
+        await trio.testing.wait_all_tasks_blocked()
         assert len(daemon.server.clients) <= room
         good = [await daemon.caller() for _ in range(room)]
         for caller in good:
@@ -156,58 +150,52 @@ def pipelined(command: str, count: int, body: Any = None) -> bytes:
     return (msgpack.packb({"Command": command, "Seq": 7}) + (b"" if body is None else msgpack.packb(body))) * count
 
 
-def test_expensive_requests_of_one_user_do_not_hold_up_others(tmp_path):
-    """The clock stands still but while members are asked for."""
-    clock = trio.testing.MockClock()
+@with_unix_sockets
+async def test_expensive_requests_of_one_user_do_not_hold_up_others(tmp_path, monkeypatch):
+    """The clock advances only while the daemon lists its members."""
+    clock = trio.lowlevel.current_clock()
+    uids = iter([OWN_UID])  # The first client is the daemon's own user, and all later ones are root.
+    monkeypatch.setattr(server_module, "peer_credentials", lambda sock: PeerCredentials(1, next(uids, 0), frozenset()))
     connections, requests = 8, 20
+    async with a_daemon(tmp_path, permissions=Permissions(OWN_UID)) as daemon:
+        other = await daemon.caller()
+        greedy = [await daemon.caller() for _ in range(connections)]
+        members, asked = daemon.node.members, []
 
-    async def run() -> None:
-        listener = bind_rpc_tcp("127.0.0.1:0", "")
-        async with a_daemon(tmp_path, listener) as daemon:
-            other = await Caller(await trio.open_tcp_stream(*listener.sock.getsockname())).hello()
-            greedy = [await daemon.caller() for _ in range(connections)]
-            members, asked = daemon.node.members, []
+        def expensive() -> Any:
+            clock.jump(EXPENSIVE_S)
+            asked.append(1)
+            return members()
 
-            def expensive() -> Any:
-                clock.jump(EXPENSIVE_S)
-                asked.append(1)
-                return members()
-
-            daemon.node.members = expensive
-            for caller in greedy:
-                await caller.stream.send_all(pipelined("members-filtered", requests, {"Name": "ann"}))
-            assert (await other.ask("stop", {"Stop": 1}))["Error"] == ""
-            assert len(asked) < connections * requests / 3
-            for caller in greedy:
-                for _ in range(requests):
-                    assert await caller.read() == {"Error": "", "Seq": 7}
-                    assert len((await caller.read())["Members"]) == 1
-            assert len(asked) == connections * requests
-        listener.close()
-
-    trio.run(run, clock=clock, strict_exception_groups=True)
-
-
-def test_who_asks_for_much_and_half_closes_gets_all_answers(tmp_path):
-    clock = trio.testing.MockClock()
-
-    async def run() -> None:
-        async with a_daemon(tmp_path) as daemon:
-            caller = await daemon.caller()
-            members = daemon.node.members
-            daemon.node.members = lambda: clock.jump(EXPENSIVE_S) or members()
-            await caller.stream.send_all(pipelined("members-filtered", 20, {"Name": "ann"}))
-            await caller.stream.send_eof()
-            for _ in range(20):
+        daemon.node.members = expensive
+        for caller in greedy:
+            await caller.stream.send_all(pipelined("members-filtered", requests, {"Name": "ann"}))
+        assert (await other.ask("stop", {"Stop": 1}))["Error"] == ""
+        assert len(asked) < connections * requests / 3
+        for caller in greedy:
+            for _ in range(requests):
                 assert await caller.read() == {"Error": "", "Seq": 7}
-                await caller.read()
-            assert await caller.read() is None
-
-    trio.run(run, clock=clock, strict_exception_groups=True)
+                assert len((await caller.read())["Members"]) == 1
+        assert len(asked) == connections * requests
 
 
-class Reader:
-    """A socket whose other end takes everything at once."""
+@with_unix_sockets
+async def test_a_client_that_half_closes_after_expensive_requests_gets_all_replies(tmp_path):
+    clock = trio.lowlevel.current_clock()
+    async with a_daemon(tmp_path) as daemon:
+        caller = await daemon.caller()
+        members = daemon.node.members
+        daemon.node.members = lambda: clock.jump(EXPENSIVE_S) or members()
+        await caller.stream.send_all(pipelined("members-filtered", 20, {"Name": "ann"}))
+        await caller.stream.send_eof()
+        for _ in range(20):
+            assert await caller.read() == {"Error": "", "Seq": 7}
+            await caller.read()
+        assert await caller.read() is None
+
+
+class CountingSocket:
+    """Wraps a socket and counts its writes."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._sock = sock
@@ -221,47 +209,43 @@ class Reader:
         return getattr(self._sock, name)
 
 
-@in_real_time
-async def test_however_quickly_a_client_reads_others_get_a_turn(tmp_path, monkeypatch):
-    monkeypatch.setattr(rpc_module, "WRITES_A_TURN", 5)
-    monkeypatch.setattr(budget, "EXPENSIVE_S", 60.0)  # on a busy machine any request may take long
-    monkeypatch.setattr(budget, "TURN_S", 60.0)
+@with_unix_sockets
+async def test_the_writes_to_a_fast_reader_are_limited_per_time_slice(tmp_path, monkeypatch):
+    monkeypatch.setattr(server_module, "WRITES_PER_SLICE", 5)
     async with a_daemon(tmp_path) as daemon:
         caller = await daemon.caller()
         (client,) = daemon.server.clients
-        client._sock = reader = Reader(client._sock)
+        client._sock = reader = CountingSocket(client._sock)
         client.session.receive(
             b"".join(  # each reply is written alone
                 msgpack.packb({"Command": "stream", "Seq": seq}) + msgpack.packb({"Type": "user"}) for seq in range(12)
             ),
             0.0,
         )
-        client.attend()
+        client.flush()
         assert reader.writes == 5
         for seq in range(12):
             assert await caller.read() == {"Error": "", "Seq": seq}
 
 
-@in_real_time
+@with_unix_sockets
 async def test_a_client_that_sends_much_before_it_shows_the_key_is_closed(tmp_path):
-    listener = bind_rpc_tcp("127.0.0.1:0", "secret")
-    async with a_daemon(tmp_path, listener):
-        caller = await Caller(await trio.open_tcp_stream(*listener.sock.getsockname())).hello()
+    async with a_daemon(tmp_path, auth_key="secret") as daemon:
+        caller = await daemon.caller()
         with suppress(trio.BrokenResourceError):
-            await caller.stream.send_all(pipelined("stats", GUEST_BYTES_MAX // 10))
+            await caller.stream.send_all(pipelined("stats", UNAUTHENTICATED_BYTES_MAX // 10))
         with trio.fail_after(5.0):
             await drain(caller)
-        caller = await Caller(await trio.open_tcp_stream(*listener.sock.getsockname())).hello()
+        caller = await daemon.caller()
         assert (await caller.ask("auth", {"AuthKey": "secret"}))["Error"] == ""
-        await caller.stream.send_all(pipelined("stop", GUEST_BYTES_MAX // 10, {"Stop": 1}))
-        for _ in range(GUEST_BYTES_MAX // 10):
+        await caller.stream.send_all(pipelined("stop", UNAUTHENTICATED_BYTES_MAX // 10, {"Stop": 1}))
+        for _ in range(UNAUTHENTICATED_BYTES_MAX // 10):
             assert await caller.read() == {"Error": "", "Seq": 7}
-    listener.close()
 
 
-@in_real_time
+@with_unix_sockets
 async def test_a_client_that_does_not_read_and_one_that_is_gone_keep_no_event_from_the_others(tmp_path):
-    events = 80  # of one member, of two, ...: together more than a socket holds
+    events = 80  # Event N has N members. Together they exceed a socket's buffer.
     async with a_daemon(tmp_path) as daemon:
         callers = [await daemon.caller() for _ in range(64)]
         for caller in callers:
@@ -277,3 +261,4 @@ async def test_a_client_that_does_not_read_and_one_that_is_gone_keep_no_event_fr
         for members in range(1, events):
             await slow.read()
             assert len((await slow.read())["Members"]) == members
+        assert trio.current_time() == 0.0

@@ -1,4 +1,4 @@
-"""Keys in base64, and what clients get for others."""
+"""Decoding base64 keys, and the errors for invalid ones."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.daemon.rpc.key_text import check_size, key_bytes
+from gossipd.daemon.rpc.key_text import check_key_size, decode_key
 from gossipd.errors import CommandError
 
 
 @given(st.binary(max_size=80))
 def test_every_key_comes_back(key):
-    assert key_bytes(b64encode(key).decode()) == key
+    assert decode_key(b64encode(key).decode()) == key
 
 
 @pytest.mark.parametrize(
@@ -35,18 +35,18 @@ def test_every_key_comes_back(key):
         ("é", 0),
     ],
 )
-def test_a_wrong_one_is_refused_with_the_place(text, at):
+def test_invalid_base64_is_rejected_with_its_offset(text, at):
     with pytest.raises(CommandError, match=rf"^illegal base64 data at input byte {at}$"):
-        key_bytes(text)
+        decode_key(text)
 
 
 @pytest.mark.parametrize("text", ["YWJj\n", "\r\nYW\nJj", "YW\nI=\n", "YQ=\n=", "YQ\n=\r=\n", "\n"])
 def test_line_breaks_are_skipped(text):
-    assert b64encode(key_bytes(text)).decode() == text.replace("\n", "").replace("\r", "")
+    assert b64encode(decode_key(text)).decode() == text.replace("\n", "").replace("\r", "")
 
 
 @pytest.mark.parametrize(("size", "good"), [(16, True), (24, True), (32, True), (0, False), (15, False), (33, False)])
 def test_a_key_has_one_of_three_sizes(size, good):
     with nullcontext() if good else pytest.raises(CommandError, match="^key size must be 16, 24 or 32 bytes$") as error:
-        check_size(bytes(size))
+        check_key_size(bytes(size))
     assert good or error.value.detail == f"{size} bytes"

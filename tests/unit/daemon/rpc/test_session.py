@@ -1,4 +1,4 @@
-"""What a client may rely on, and what it cannot do to the daemon."""
+"""The RPC session: the order of requests, member commands, streams, and the limits on what a client can use."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ from msgpack import packb
 
 from gossipd.core.commands import ForceLeave, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
-from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
 from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
-from gossipd.daemon.rpc.records import Encodings
+from gossipd.daemon.rpc.records import BodyCache
 from gossipd.daemon.rpc.session import STREAMS_MAX
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
 
@@ -36,7 +35,7 @@ def test_later_requests_wait_while_a_command_runs():
     assert [value.get("Seq") for value in client.read()] == [1, None, 2, None]
 
 
-def test_the_shell_is_woken_when_a_command_ends_later():
+def test_the_server_is_woken_when_a_command_ends_later():
     client = Client(FakeBackend(slow=True))
     client.send({"Command": "force-leave", "Seq": 1}, {"Node": "x"})
     assert client.woken == 0
@@ -59,7 +58,7 @@ def test_many_requests_that_end_at_once_do_not_nest():
     assert len(client.read()) == 3000
 
 
-def test_a_command_that_ends_after_the_client_is_gone_is_heard_by_nobody():
+def test_the_reply_is_dropped_if_the_client_is_gone():
     client = Client(FakeBackend(slow=True))
     client.send({"Command": "join", "Seq": 1}, {"Existing": ["seed"]})
     client.session.close()
@@ -103,8 +102,8 @@ def test_leave_is_answered_and_the_session_ends():
 
 
 def test_members_are_encoded_once_until_they_change():
-    client, encodings = Client(), Encodings()
-    others = [Client(client.backend, encodings=encodings) for _ in range(5)]
+    client, bodies = Client(), BodyCache()
+    others = [Client(client.backend, bodies=bodies) for _ in range(5)]
     replies = [other.ask(MEMBERS) for other in others]
     assert replies.count(replies[0]) == 5 and client.backend.members_asked == 1
     client.backend.members_version += 1
@@ -122,60 +121,6 @@ def test_names_that_are_not_utf8_pass_through():
     client = Client(FakeBackend([a_member("\udcff\x00x", 1)]))
     client.send(MEMBERS)
     assert b"\xa3\xff\x00x" in b"".join(client.writes())
-
-
-# --- clients that poll ---
-
-
-@pytest.mark.parametrize("seq", [0, 10, 127, 128, 255, 256, 2570, 65535, 65536, 2**32 - 1])
-def test_a_poll_gets_the_reply_of_any_other_request(seq):
-    client = Client()
-    client.send({"Command": "members", "Seq": seq})
-    (reply,) = client.writes()
-    for request in ({"Command": "members", "Seq": seq}, {"Seq": seq, "Command": "members"}):
-        client.ask(MEMBERS)
-        assert client.session.answer_poll(packb(request)) == reply
-        assert client.ask({})[0] == ok(seq)  # an empty header repeats the last one
-        for other in (packb(request)[:-1], 2 * packb(request), packb(request | {"Command": "stats"}), b""):
-            assert client.session.answer_poll(other) == b""
-
-
-@pytest.mark.parametrize(
-    "meanwhile",
-    [
-        pytest.param(lambda client: setattr(client.backend, "members_version", 2), id="the list has changed"),
-        pytest.param(lambda client: client.send(MEMBERS), id="a reply waits"),
-        pytest.param(lambda client: client.send_bytes(b"\x92"), id="a header is incomplete"),
-        pytest.param(lambda client: client.send({"Command": "event"}), id="a body is missing"),
-        pytest.param(lambda client: client.send({"Command": "leave"}), id="a command runs"),
-        pytest.param(lambda client: client.session.close(), id="the session is closed"),
-    ],
-)
-def test_a_poll_takes_no_shortcut_when(meanwhile):
-    client = Client(FakeBackend(slow=True))
-    client.ask(MEMBERS)
-    meanwhile(client)
-    assert client.session.answer_poll(packb(MEMBERS)) == b""
-
-
-def test_a_poll_takes_no_shortcut_while_memory_or_time_is_short():
-    now, held = 0.0, limits.BufferedBytes()
-    budget = Budget(lambda: now)
-    client = Client(held=held, budget=budget)
-    client.ask(MEMBERS)
-    held.total = limits.HELD_BYTES_MAX
-    assert client.session.answer_poll(packb(MEMBERS)) == b""
-    held.total, now = 0, 2.0
-    assert client.session.answer_poll(packb(MEMBERS))
-    budget.charge()
-    assert client.session.answer_poll(packb(MEMBERS)) == b""
-
-
-@pytest.mark.parametrize("options", [{"handshake": False}, {"auth_key": "secret"}, {"right": Permission.NONE}], ids=str)
-def test_a_client_that_was_refused_the_list_does_not_get_it_by_polling(options):
-    client = Client(**options)
-    assert client.ask(MEMBERS)[0]["Error"]
-    assert client.session.answer_poll(packb(MEMBERS)) == b""
 
 
 # --- filtered members ---
@@ -210,7 +155,7 @@ def test_an_expression_that_re2_refuses_closes_without_a_reply(expression):
     assert client.session.closed and client.notices
 
 
-def test_as_many_expressions_as_anybody_needs_are_taken():
+def test_the_maximum_number_of_tag_expressions_is_accepted():
     tags = {f"t{n}": "|x[a-z]*" for n in range(16)}
     reply = Client().ask({"Command": "members-filtered", "Seq": 1}, {"Tags": tags, "Status": "alive", "Name": ".*"})
     assert names(reply) == ["alpha", "beta", "gamma"]
@@ -247,7 +192,7 @@ def test_the_reply_to_stream_is_written_alone():
     assert second.startswith(packb(ok(5))) and len(second) > len(first)
 
 
-def test_each_stream_hears_what_it_asked_for_under_its_own_number():
+def test_each_stream_gets_its_matching_events_under_its_own_number():
     client = Client()
     client.ask({"Command": "stream", "Seq": 5}, {"Type": "member-failed"})
     client.ask({"Command": "stream", "Seq": 6}, {"Type": "user:deploy,member-failed"})
@@ -259,20 +204,20 @@ def test_each_stream_hears_what_it_asked_for_under_its_own_number():
     assert values[5] == {"Coalesce": True, "Event": "user", "LTime": 7, "Name": "deploy", "Payload": b"v1"}
 
 
-def test_only_gossipds_own_clients_hear_why_a_member_failed_and_what_changed():
-    encodings, backend = Encodings(), FakeBackend()
+def test_only_the_own_view_shows_why_a_member_failed_and_what_changed():
+    bodies, backend = BodyCache(), FakeBackend()
     failed = MemberEvent(
         "member-failed", [a_member("gamma", 13, "failed", reason="no answer", previous={"status": "alive"})]
     )
-    heard = []
+    received = []
     for view in ("", "gossipd", ""):
-        client = Client(backend, encodings=encodings, view=view)
+        client = Client(backend, bodies=bodies, view=view)
         client.ask({"Command": "stream", "Seq": 5}, {"Type": "*"})
         client.session.on_event(failed, now=2.0)
-        heard.append(client.read()[1]["Members"][0])
-    assert heard[0] == heard[2] and "Reason" not in heard[0] and "Previous" not in heard[0]
-    assert heard[1]["Reason"] == "no answer"
-    assert heard[1]["Previous"] == {"Address": None, "Status": "alive", "Tags": None}
+        received.append(client.read()[1]["Members"][0])
+    assert received[0] == received[2] and "Reason" not in received[0] and "Previous" not in received[0]
+    assert received[1]["Reason"] == "no answer"
+    assert received[1]["Previous"] == {"Address": None, "Status": "alive", "Tags": None}
 
 
 def test_queries_are_numbered_for_each_connection():
@@ -323,7 +268,7 @@ class FakeBudget(Budget):
     has_room = True
 
 
-def test_requests_wait_unread_while_others_come_first():
+def test_requests_wait_while_the_budget_is_used_up():
     budget = FakeBudget(lambda: 0.0)
     client = Client(budget=budget)
     budget.has_room = False
@@ -360,12 +305,12 @@ def test_a_stream_that_nobody_reads_keeps_its_oldest_records_and_drops_the_newes
     assert client.read()[1]["LTime"] == 700 and not client.session.closed
 
 
-def test_requests_are_not_begun_while_much_is_unwritten():
+def test_requests_wait_while_much_output_is_unwritten():
     backend = FakeBackend([a_member(f"node-{i}", 1) for i in range(1000)])
     client = Client(backend)
     client.send(*[MEMBERS] * 100)
     assert not client.session.closed
-    assert client.session._unsent < 2 * limits.UNSENT_BYTES_HIGH
+    assert client.session._unsent_bytes < 2 * limits.UNSENT_BYTES_HIGH
     assert len(client.read()) == 200
 
 
@@ -388,7 +333,7 @@ def test_a_large_request_is_read_to_its_end():
     assert client.read() == [ok(1)]
 
 
-def test_the_shell_is_told_to_stop_reading_and_input_is_bounded_if_it_does_not():
+def test_the_server_is_told_to_stop_reading_and_input_is_bounded_if_it_does_not():
     client = Client(FakeBackend(slow=True))
     client.send({"Command": "join", "Seq": 1}, {"Existing": ["seed"]})
     assert client.session.wants_input

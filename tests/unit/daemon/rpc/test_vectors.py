@@ -1,6 +1,6 @@
-"""Exchanges recorded between clients and Serf's agent, replayed against a session.
+"""Replays recorded exchanges between clients and Serf's agent against a session.
 
-The fake cluster is made of what the recording shows: its members, the outcomes of its commands, its events.
+The fake cluster is built from the recording: its members, the outcomes of its commands, and its events.
 """
 
 from __future__ import annotations
@@ -97,24 +97,24 @@ def replay(exchange: list[dict[str, Any]], auth_key: str) -> None:
             continue
         want = unpack(data)
         for value in want:
-            happen(value, client, log, entry["t"])
-        assert comparable(client.read()) == comparable(once(want))
+            trigger(value, client, log, entry["t"])
+        assert comparable(client.read()) == comparable(without_repeated_rejections(want))
         if entry.get("eof") and not hung_up:
             assert client.session.closed
 
 
-def happen(value: dict[str, Any], client: Client, log: RecordedLog, now: float) -> None:
-    """What made the recording's agent send this."""
+def trigger(value: dict[str, Any], client: Client, log: RecordedLog, now: float) -> None:
+    """Trigger the event, log line or query response that made the recorded agent send `value`."""
     if "Event" in value:
         client.session.on_event(event(value), now)
     elif "Log" in value:
-        log.hear(40, value["Log"])
+        log.listener(40, value["Log"])
     elif "Type" in value:
-        client.backend.tell(value)
+        client.backend.deliver(value)
 
 
 class RecordedBackend(FakeBackend):
-    """Answers with what the recording's agent answered."""
+    """A backend that gives the results that the recorded agent gave."""
 
     def __init__(self, exchange: list[dict[str, Any]]) -> None:
         sent = [
@@ -170,8 +170,8 @@ class RecordedBackend(FakeBackend):
         else:
             done(None, "")
 
-    def tell(self, record: dict[str, Any]) -> None:
-        """A query that runs gives this."""
+    def deliver(self, record: dict[str, Any]) -> None:
+        """Deliver `record` to the running query that expects it next."""
         waiting, part, done = next(entry for entry in self.running if entry[0] and entry[0][0] == record)
         waiting.pop(0)
         if record["Type"] == "done":
@@ -181,10 +181,10 @@ class RecordedBackend(FakeBackend):
 
 
 class RecordedLog(NoLog):
-    """Says what the recording's agent logged, when the test tells it to."""
+    """A log through which the test emits the recorded agent's lines."""
 
-    def listen(self, hear: Any, level: int) -> None:
-        self.hear = hear
+    def listen(self, listener: Any, level: int) -> None:
+        self.listener = listener
 
 
 def known_members(sent: list[Any]) -> dict[str, dict[str, Any]]:
@@ -199,7 +199,7 @@ def outcome(sent: list[Any], seq: int) -> tuple[str, Any]:
 
 
 def records_of(sent: list[Any], seq: int) -> list[Any]:
-    """Of a query."""
+    """Return the records that the agent sent for the query with number `seq`."""
     return [body for header, body in pairwise(sent) if header.get("Seq") == seq and "Type" in body]
 
 
@@ -219,8 +219,8 @@ def event(value: dict[str, Any]) -> Event:
     return MemberEvent(kind, [member(record) for record in value["Members"]])
 
 
-def once(values: list[Any]) -> list[Any]:
-    """Serf takes a refused request's body for another header and refuses twice; we answer once."""
+def without_repeated_rejections(values: list[Any]) -> list[Any]:
+    """Remove repeated authentication errors. Serf takes a rejected body for a header and replies twice."""
     return [
         value
         for i, value in enumerate(values)
@@ -228,14 +228,14 @@ def once(values: list[Any]) -> list[Any]:
     ]
 
 
-def comparable(value: Any, free: bool = False) -> Any:
-    """Order kept where Serf's is fixed (keys of structs), sorted where it is random."""
+def comparable(value: Any, any_order: bool = False) -> Any:
+    """Normalize `value` by sorting whatever Serf sends in random order. The keys of structs keep their order."""
     if isinstance(value, dict):
-        free = free or "serf" in value  # stats
-        pairs = [(key, comparable(part, free or key == "Tags")) for key, part in value.items()]
-        return ("map", sorted(pairs) if free else pairs)
+        any_order = any_order or "serf" in value  # stats
+        pairs = [(key, comparable(part, any_order or key == "Tags")) for key, part in value.items()]
+        return ("map", sorted(pairs) if any_order else pairs)
     if isinstance(value, list):
-        items = [comparable(part, free) for part in value]
+        items = [comparable(part, any_order) for part in value]
         return sorted(items, key=repr) if value and isinstance(value[0], dict) and "Name" in value[0] else items
     return value
 

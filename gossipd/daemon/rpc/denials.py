@@ -1,0 +1,108 @@
+"""Builds the error for a request that a local user may not make, and looks up that user's name for it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pwd import getpwuid
+
+import trio
+
+from gossipd.daemon.access import Permission
+from gossipd.daemon.system.threads import in_thread
+from gossipd.daemon.tasks import Tasks
+from gossipd.errors import how_to_get_access
+
+ACTIONS = {
+    "event": "send events",
+    "force-leave": "force members to leave",
+    "join": "join this node to a cluster",
+    "members": "list members",
+    "members-filtered": "list members",
+    "tags": "change tags",
+    "stream": "follow events",
+    "monitor": "read the log",
+    "stop": "stop streams",
+    "leave": "make this node leave the cluster",
+    "query": "send queries",
+    "respond": "respond to queries",
+    "install-key": "install encryption keys",
+    "use-key": "change the primary encryption key",
+    "remove-key": "remove encryption keys",
+    "list-keys": "list encryption keys",
+    "stats": "read statistics",
+    "get-coordinate": "read network coordinates",
+    "discovered": "list discovered nodes",
+    "health": "read the cluster's status",
+    "forget": "forget members",
+    "invite": "create invitations",
+    "invitations": "list invitations",
+    "revoke": "revoke invitations",
+    "accept": "accept invitations",
+    "reload": "reload the settings",
+    "settings": "read the settings",
+}
+"""For each RPC command that needs a permission, the phrase that completes "user deploy may not ..."."""
+
+LOOKUP_WAIT_S = 1.0
+"""How long clients wait for a lookup, counted from its start. A directory service such as LDAP may never reply."""
+LOOKUP_KEPT_S = 60.0
+"""How long the result of a lookup is reused. Users may be renamed, and their IDs may be given to new users."""
+LOOKUPS_MAX = 64
+"""The limit on running and remembered lookups together. It also bounds the threads that can hang in a lookup."""
+
+
+def permission_denied(command: str, needed: Permission, user: str = "this user", group: str = "") -> str:
+    """Return the error text for a client that has sent `command` without the permission `needed`.
+
+    `user` is a phrase such as "user deploy". `group` names a Unix group that grants the permission, if there is one.
+    """
+    # The prefix is protocol: it tells gossipd.client that the reply has no body.
+    return f"Permission denied: {user} may not {ACTIONS[command]}: {how_to_get_access(needed.setting, group)}"
+
+
+@dataclass(slots=True)
+class _Lookup:
+    """The lookup of one user's name. `label` shows the numeric ID unless the lookup has found a name."""
+
+    label: str
+    started_at: float
+    finished: trio.Event = field(default_factory=trio.Event)
+
+
+class UserNames:
+    """Looks up the names of local users in threads, because the system's user database (NSS) may block."""
+
+    def __init__(self, tasks: Tasks) -> None:
+        self._tasks = tasks
+        self._lookups: dict[int, _Lookup] = {}  # by user ID
+
+    async def label_for(self, uid: int) -> str:
+        """Return a phrase such as "user deploy", or "uid 1001" if no name is found within LOOKUP_WAIT_S."""
+        self._forget_expired()
+        lookup = self._lookups.get(uid)
+        if lookup is None:
+            lookup = _Lookup(f"uid {uid}", trio.current_time())
+            if len(self._lookups) >= LOOKUPS_MAX:
+                return lookup.label
+            self._lookups[uid] = lookup
+            self._tasks.start(self._look_up, uid, lookup)
+        with trio.move_on_at(lookup.started_at + LOOKUP_WAIT_S):
+            await lookup.finished.wait()
+        return lookup.label
+
+    async def _look_up(self, uid: int, lookup: _Lookup) -> None:
+        """Fetch the user's name in a thread, store it in `lookup`, and wake the clients that wait for it."""
+        try:
+            with suppress(KeyError, OSError):  # The ID has no name, or no thread can be started.
+                entry = await in_thread(getpwuid, uid)
+                lookup.label = f"user {entry.pw_name}"
+        finally:
+            lookup.finished.set()
+
+    def _forget_expired(self) -> None:
+        """Drop old results. A lookup that still runs is kept, so that it is not started a second time."""
+        cutoff = trio.current_time() - LOOKUP_KEPT_S
+        for uid, lookup in tuple(self._lookups.items()):
+            if lookup.finished.is_set() and lookup.started_at <= cutoff:
+                del self._lookups[uid]

@@ -1,0 +1,157 @@
+"""Binding the RPC sockets: socket files and their directories, and TCP addresses."""
+
+from __future__ import annotations
+
+import os
+import socket
+import stat
+
+import pytest
+import trio
+
+from gossipd.core.effects import DEBUG
+from gossipd.daemon.rpc import listeners
+from gossipd.daemon.rpc.listeners import bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
+from gossipd.errors import GossipdError
+from tests.support.require import need
+from tests.support.virtual import in_real_time
+from tests.unit.daemon.net.test_sockets import has_ipv6
+from tests.unit.daemon.rpc.test_server import Caller, a_daemon
+
+
+def test_the_socket_is_private_and_is_removed_on_close(tmp_path):
+    path = tmp_path / "run" / "rpc.sock"
+    listener = bind_rpc_unix(str(path))
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    listener.close()
+    assert not path.exists() and path.parent.exists()
+
+
+def test_a_socket_file_that_a_dead_daemon_left_is_replaced(tmp_path):
+    path = str(tmp_path / "rpc.sock")
+    dead = socket.socket(socket.AF_UNIX)
+    dead.bind(path)
+    dead.close()
+    bind_rpc_unix(path).close()
+
+
+def test_the_socket_of_a_living_daemon_is_not_touched(tmp_path):
+    path = str(tmp_path / "rpc.sock")
+    alive = bind_rpc_unix(path)
+    with pytest.raises(GossipdError, match="another daemon is listening on it"):
+        bind_rpc_unix(path)
+    assert os.path.exists(path)
+    alive.close()
+
+
+def test_a_daemon_whose_backlog_is_full_is_alive_too(tmp_path):
+    path = str(tmp_path / "rpc.sock")
+    busy = bind_rpc_unix(path)
+    busy.sock.listen(0)
+    waiting = socket.socket(socket.AF_UNIX)
+    waiting.connect(path)
+    with pytest.raises(GossipdError, match="another daemon is listening on it"):
+        bind_rpc_unix(path)
+    waiting.close()
+    busy.close()
+
+
+def test_a_file_that_is_no_socket_is_not_removed(tmp_path):
+    path = tmp_path / "rpc.sock"
+    path.write_text("precious")
+    with pytest.raises(GossipdError, match="a file that is not a socket"):
+        bind_rpc_unix(str(path))
+    assert path.read_text() == "precious"
+
+
+def test_a_daemon_does_not_remove_the_socket_of_its_successor(tmp_path):
+    path = str(tmp_path / "rpc.sock")
+    old = bind_rpc_unix(path)
+    os.unlink(path)
+    new = bind_rpc_unix(path)
+    old.close()
+    assert os.path.exists(path)
+    new.close()
+
+
+def test_a_path_that_is_too_long_is_refused_in_one_line(tmp_path):
+    with pytest.raises(GossipdError, match="cannot bind the RPC socket .*AF_UNIX path too long"):
+        bind_rpc_unix(str(tmp_path / ("x" * 200)))
+
+
+def test_a_directory_that_cannot_be_made_is_refused_in_one_line(tmp_path):
+    (tmp_path / "file").write_text("")
+    with pytest.raises(GossipdError, match="cannot create the directory"):
+        bind_rpc_unix(str(tmp_path / "file" / "rpc.sock"))
+
+
+def test_the_users_runtime_directory_is_created_private(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    bind_rpc_unix(listeners.user_socket()).close()
+    assert stat.S_IMODE((tmp_path / "gossipd").stat().st_mode) == 0o700
+
+
+def test_a_users_own_directory_that_others_can_write_to_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    (tmp_path / "gossipd").mkdir()
+    (tmp_path / "gossipd").chmod(0o777)
+    with pytest.raises(GossipdError, match="must belong to this user alone"):
+        bind_rpc_unix(listeners.user_socket())
+
+
+def test_the_configured_path_wins_over_the_usual_ones(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setattr(listeners, "SYSTEM_SOCKET", str(tmp_path / "system" / "rpc.sock"))
+    assert rpc_socket_path("/a/b") == "/a/b"
+    assert rpc_socket_path("") == str(tmp_path / "gossipd" / "rpc.sock")
+    (tmp_path / "system").mkdir()
+    assert rpc_socket_path("") == str(tmp_path / "system" / "rpc.sock")
+
+
+@pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0"])
+def test_a_wildcard_address_needs_a_key(address):
+    with pytest.raises(GossipdError, match="set rpc.auth_key, or use a loopback address"):
+        bind_rpc_tcp(address, "")
+
+
+def test_a_wildcard_address_with_a_key_is_bound():
+    bind_rpc_tcp("0.0.0.0:0", "secret").close()
+
+
+@in_real_time
+async def test_the_ipv6_wildcard_accepts_clients_of_both_families(tmp_path, caplog):
+    need(has_ipv6(), "IPv6 sockets: no IPv6 here")
+    listener = bind_rpc_tcp("[::]:0", "secret")
+    with caplog.at_level(DEBUG, "gossipd.rpc"):
+        async with a_daemon(tmp_path, listener):
+            port = listener.sock.getsockname()[1]
+            for host in ("127.0.0.1", "::1"):
+                caller = await Caller(await trio.open_tcp_stream(host, port)).hello()
+                assert (await caller.ask("members"))["Error"] == "Authentication required"
+    listener.close()
+    assert caplog.messages[0].startswith("client connected peer=127.0.0.1:")
+
+
+@pytest.mark.parametrize("code", listeners.NO_IPV6)
+def test_without_ipv6_the_wildcard_falls_back_to_ipv4(monkeypatch, code):
+    real_socket = socket.socket
+
+    def without_ipv6(family: int, kind: int) -> socket.socket:
+        if family == socket.AF_INET6:
+            raise OSError(code, os.strerror(code))
+        return real_socket(family, kind)
+
+    monkeypatch.setattr(listeners.socket, "socket", without_ipv6)
+    listener = bind_rpc_tcp("[::]:0", "secret")
+    assert listener.sock.getsockname()[0] == "0.0.0.0"
+    listener.close()
+    with pytest.raises(GossipdError, match="cannot bind"):
+        bind_rpc_tcp("[::1]:0", "secret")
+
+
+def test_a_taken_tcp_port_is_refused_in_one_line():
+    first = bind_rpc_tcp("127.0.0.1:0", "")
+    port = first.sock.getsockname()[1]
+    with pytest.raises(GossipdError, match=f"cannot bind the RPC address 127.0.0.1:{port}: Address already in use"):
+        bind_rpc_tcp(f"127.0.0.1:{port}", "")
+    first.close()

@@ -1,0 +1,37 @@
+"""The keys under which result objects are sent to RPC clients. Keys and their order are part of the protocol."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+
+import pytest
+
+from gossipd.core.commands import ForgetOutcome, QueryOutcome
+from gossipd.core.serf.coordinates import Coordinate
+from gossipd.core.troubles import Trouble
+from gossipd.daemon.reload import Changes
+from gossipd.daemon.rpc.records import struct
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (Changes(["a"], ["b"], ["c"]), {"Applied": ["a"], "NeedsRestart": ["b"], "Warnings": ["c"]}),
+        (Coordinate((1.0,), 2.0, 3.0, 4.0), {"Adjustment": 3.0, "Error": 2.0, "Height": 4.0, "Vec": (1.0,)}),
+        (ForgetOutcome(["a"], ["b"], ["c"]), {"Confirmed": ["a"], "Silent": ["c"], "Unconfirmed": ["b"]}),
+        (QueryOutcome(["a"], ["b"], None), {"Acked": ["a"], "Answered": ["b"], "Silent": None}),
+        (
+            Trouble("unknown", ("a",), 1.0, "reason", "advice"),
+            {"Advice": "advice", "Cause": "unknown", "Members": ("a",), "Reason": "reason", "Since": 1.0},
+        ),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
+    assert list(struct(value).items()) == list(expected.items())
+    assert len(fields(value)) == len(expected)
+
+
+def test_an_object_without_a_table_of_keys_is_a_bug():
+    with pytest.raises(TypeError, match="no RPC keys are defined for object"):
+        struct(object())
