@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 import trio
+import trio.testing
 
-from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, USERS_KEPT, Budgets
+from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, USERS_KEPT, Budget, Budgets
 from tests.support.virtual import in_virtual_time
 
 STEP_S = 0.01  # an expensive request
@@ -106,3 +107,30 @@ async def test_many_small_requests_are_done_together():
             budget.charge()
             count += 1
         assert count in (100, 101)
+
+
+def test_an_empty_bucket_has_no_room_even_when_the_time_slice_has_recovered():
+    now = 0.0
+    budget = Budget(lambda: now)
+    now += 3 * BURST_S
+    budget.charge()
+    now += BURST_S
+    budget.refill()
+    assert not budget.has_room
+    now += BURST_S + SLICE_S
+    budget.refill()
+    assert budget.has_room
+
+
+@in_virtual_time
+async def test_a_budget_is_not_full_while_a_connection_waits_for_it():
+    now = 0.0
+    budget = Budget(lambda: now)
+    now += 2 * BURST_S
+    budget.charge()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(budget.wait_for_room)
+        await trio.testing.wait_all_tasks_blocked()
+        now += LONG_S
+        assert not budget.is_full
+    assert budget.is_full

@@ -67,3 +67,8 @@ def test_a_response_header_is_a_map_with_sorted_keys(seq):
     assert encode_reply(seq) == packb({"Error": "", "Seq": seq})
     assert encode_reply(seq, "no", b"\x80") == packb({"Error": "no", "Seq": seq}) + b"\x80"
     assert uint64(seq) == seq
+
+
+def test_a_header_with_a_key_that_is_not_text_is_malformed():
+    with pytest.raises(Malformed):
+        header_fields({b"Command": b"stats", 1: 2}, "", 0)

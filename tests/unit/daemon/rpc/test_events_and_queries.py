@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, Respond, SendEvent, StartQuery
+from gossipd.core.commands import (
+    ChangeKeys,
+    KeyOutcome,
+    QueryAnswer,
+    QueryOutcome,
+    Respond,
+    ScriptResult,
+    SendEvent,
+    StartQuery,
+)
 from gossipd.core.effects import DEBUG, ERROR, INFO, WARNING
 from gossipd.core.events import QueryEvent
 from gossipd.daemon.rpc.connection import RECORDS_MAX
@@ -153,6 +162,13 @@ def test_an_unknown_or_expired_number_is_refused_in_serfs_words():
             {"Error": "No pending queries matching ID", "Seq": 2}
         ]
     assert client.backend.commands == []
+
+
+def test_a_response_exactly_at_the_deadline_is_too_late():
+    client = subscribed_client()
+    client.session.on_event(QueryEvent(900, "load", None, 3, "beta", 1.0), now=0.1)  # Requests arrive at 1.0.
+    client.read()
+    assert client.ask({"Command": "respond", "Seq": 2}, {"ID": 1})[0]["Error"] == "No pending queries matching ID"
 
 
 def test_the_daemons_own_number_is_good_on_every_connection():
@@ -367,3 +383,54 @@ def test_a_full_monitor_drops_new_lines_and_warns_only_once():
     assert [value["Log"] for value in client.read()[1::2]] == [str(number) for number in range(RECORDS_MAX)]
     log.emit(INFO, "again")
     assert client.read() == [ok(1), {"Log": "again"}]
+
+
+def test_stopping_an_event_stream_leaves_the_monitor_running():
+    client, log = log_client()
+    client.ask({"Command": "monitor", "Seq": 1}, {"LogLevel": "ERR"})
+    client.ask({"Command": "stream", "Seq": 2}, {"Type": "*"})
+    client.ask({"Command": "stop", "Seq": 3}, {"Stop": 2})
+    log.emit(ERROR, "new")
+    assert client.read() == [ok(1), {"Log": "new"}]
+
+
+# --- script results and the query log ---
+
+
+@pytest.mark.parametrize(("view", "expected"), [("gossipd", True), ("", False)])
+def test_only_gossipds_clients_can_ask_for_script_results(view, expected):
+    client = Client(view=view)
+    client.ask(ASK, {"Name": "load", "Results": True})
+    assert client.backend.commands[0].results is expected
+
+
+def test_a_query_is_resumed_by_its_lamport_time_and_id():
+    client = Client(view="gossipd")
+    client.ask(ASK, {"Results": True, "LTime": 3, "ID": 900})
+    assert client.backend.commands[0].resumes == (3, 900)
+
+
+@pytest.mark.parametrize(
+    ("responses", "summary", "level"),
+    [
+        ([{"ack": True}, {"result": ScriptResult(0, 1.0)}], "succeeded", INFO),
+        ([{"ack": True}, {"payload": b"x"}], "succeeded", INFO),
+        ([{"result": ScriptResult(1, 1.0)}, {"ack": True}], "failed", WARNING),
+        ([{"result": ScriptResult(1, 1.0)}, {"payload": b"x"}], "failed", WARNING),
+        ([{"result": ScriptResult(0, 1.0, timed_out=True)}], "failed", WARNING),
+        ([{"running": True}], "no_result", WARNING),
+        ([{"ack": True, "declined": True}], "no_handler", INFO),
+        ([{"ack": True}], "unknown", INFO),
+        ([], "no_ack", WARNING),
+    ],
+)
+def test_the_log_has_each_members_result(caplog, responses, summary, level):
+    client = Client(FakeBackend(slow=True), view="gossipd")
+    client.backend.parts = [QueryAnswer("beta", **fields) for fields in responses]
+    with caplog.at_level(INFO, "gossipd.query"):
+        client.ask(ASK, {"Name": "load", "FilterNodes": ["beta"], "Results": True, "Label": "v2"})
+        client.backend.finish(QueryOutcome([], [], []))
+    assert caplog.record_tuples == [
+        ("gossipd.query", INFO, "sent name='load' client='test' label='v2' nodes='beta'"),
+        ("gossipd.query", level, f"ended name='load' client='test' label='v2' {summary}='beta'"),
+    ]

@@ -123,3 +123,13 @@ def test_what_a_closed_client_had_sent_is_freed_at_once_and_not_by_the_collector
         assert tracemalloc.get_traced_memory()[0] < 100_000
     finally:
         tracemalloc.stop()
+
+
+def test_a_client_whose_buffer_shrinks_stays_although_the_total_is_too_large():
+    buffered = BufferedBytes()
+    client = Client(buffered=buffered)
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    for number in range(100):
+        client.session.on_event(UserEvent("deploy", b"x" * 9000, number, False), 1.0)
+    buffered.total += connection.BUFFERED_BYTES_MAX  # other clients' buffers
+    assert len(client.read()) == 200 and not client.session.closed

@@ -12,18 +12,21 @@ from select import select
 from typing import Any
 
 import msgpack
+import pytest
 import trio
 import trio.testing
 
-from gossipd.core.effects import Emit, Reply
+from gossipd.core.effects import WARNING, Emit, Reply
 from gossipd.core.events import MEMBER_JOIN, MemberEvent
-from gossipd.daemon.access import Permissions
+from gossipd.daemon.access import PeerCredentials, Permission, Permissions
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.rpc import connection
 from gossipd.daemon.rpc import server as server_module
 from gossipd.daemon.rpc.connection import RECORDS_MAX as STREAM_RECORDS_MAX
+from gossipd.daemon.rpc.denials import UserNames
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix
+from gossipd.daemon.rpc.notices import Notice, Problem
 from gossipd.daemon.rpc.server import (
     LAST_REPLIES_S,
     WRITE_STALL_S,
@@ -39,6 +42,7 @@ from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
 
 BEA = ("127.0.0.2", 7946)
+ANN = 1001
 HANG_S = 1e6  # virtual seconds, longer than any test waits on purpose
 
 
@@ -84,10 +88,11 @@ class Caller:
 class Daemon:
     """A running RPC server, with shortcuts for connecting to it."""
 
-    def __init__(self, engine: Engine, server: RpcServer, path: str) -> None:
+    def __init__(self, engine: Engine, server: RpcServer, listener: RpcListener) -> None:
         self.engine = engine
         self.server = server
-        self.path = path
+        self.listener = listener
+        self.path = listener.path
         self.node: Any = engine.node
 
     async def connect(self) -> Caller:
@@ -139,7 +144,7 @@ async def a_daemon(
     engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
         server = await nursery.start(run_rpc, a_backend(engine), [listener, *more], NoLog())
-        yield Daemon(engine, server, path)
+        yield Daemon(engine, server, listener)
         nursery.cancel_scope.cancel()
     listener.close()
 
@@ -393,3 +398,52 @@ async def test_a_client_with_a_wrong_key_waits_and_is_counted(tmp_path):
         await advance(WRONG_KEY_S)
         assert select([caller.stream.socket.fileno()], [], [], 0)[0], "also behind a slow command"
         assert (await caller.read())["Error"] == "Invalid authentication token"
+
+
+def connect_as_reader(monkeypatch) -> Permissions:
+    """Make all clients appear as one user, and return permissions that let that user only read."""
+
+    async def label_for(self: UserNames, uid: int) -> str:
+        return "user ann"
+
+    monkeypatch.setattr(UserNames, "label_for", label_for)
+    monkeypatch.setattr(server_module, "peer_credentials", lambda sock: PeerCredentials(1, ANN, frozenset()))
+    return Permissions(own_uid=0, users={ANN: Permission.READ})
+
+
+@with_unix_sockets
+async def test_the_room_beyond_the_limit_is_only_for_admins(tmp_path, monkeypatch):
+    monkeypatch.setattr(server_module, "CLIENTS_MAX", 1)
+    async with a_daemon(tmp_path, permissions=connect_as_reader(monkeypatch)) as daemon:
+        first = await daemon.caller()
+        assert await (await daemon.connect()).read() is None
+        assert (await first.ask("members"))["Error"] == ""
+
+
+@pytest.mark.parametrize(
+    ("granted", "stays"), [(Permission.ADMIN, True), (Permission.READ, True), (Permission.NONE, False)]
+)
+@with_unix_sockets
+async def test_a_client_is_disconnected_only_if_its_permission_is_lowered(tmp_path, monkeypatch, granted, stays):
+    async with a_daemon(tmp_path, permissions=connect_as_reader(monkeypatch)) as daemon:
+        caller = await daemon.caller()
+        daemon.listener.change_permissions(Permissions(own_uid=0, users={ANN: granted}))
+        daemon.server.close_unentitled()
+        await trio.testing.wait_all_tasks_blocked()
+        assert bool(daemon.server.clients) is stays
+        await caller.stream.aclose()
+
+
+@with_unix_sockets
+async def test_each_kind_of_problem_is_logged_once_a_second_whatever_its_detail(tmp_path, caplog):
+    async with a_daemon(tmp_path) as daemon:
+        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "a"))
+        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "b"))
+        daemon.server.log_notice(WARNING, Notice(Problem.EVENTS_DROPPED, "a"))
+        await trio.sleep(1.0)
+        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "c"))
+    assert caplog.messages == [
+        "Closing client that does not read: a",
+        "Dropping events of a slow client: a",
+        "Closing client that does not read: c more=1",
+    ]

@@ -362,3 +362,33 @@ def test_a_wrong_key_does_not_revoke_access():
         reply = client.ask({"Command": "auth", "Seq": 2}, {"AuthKey": wrong})
         assert reply == [{"Error": "Invalid authentication token", "Seq": 2}]
     assert client.ask(MEMBERS)[0] == ok(1)
+
+
+def test_handshake_and_key_do_not_wait_for_the_budget():
+    budget = FakeBudget(lambda: 0.0)
+    budget.has_room = False
+    client = Client(auth_key="s3cret", budget=budget)
+    assert client.ask({"Command": "auth", "Seq": 2}, {"AuthKey": "s3cret"}) == [ok(2)]
+    assert client.ask(MEMBERS) == [] and client.session.paused
+
+
+# --- gossipd's own view ---
+
+
+@pytest.mark.parametrize(
+    ("view", "unlisted", "expected"),
+    [("gossipd", True, ["alpha", "omega"]), ("gossipd", False, ["alpha"]), ("", True, ["alpha"])],
+)
+def test_unlisted_members_are_added_only_on_request_and_in_the_own_view(view, unlisted, expected):
+    client = Client(FakeBackend([a_member("alpha", 11)]), view=view)
+    client.backend.not_found = [a_member("omega", 12)]
+    assert (
+        names(client.ask({"Command": "members-filtered", "Seq": 1}, {"Name": ".*", "Unlisted": unlisted})) == expected
+    )
+
+
+@pytest.mark.parametrize(("since", "changed"), [(20.0, 10.0), (10.0, 20.0)])
+def test_since_is_the_time_of_the_latest_change(since, changed):
+    client = Client(FakeBackend([a_member("alpha", 11, since=since, changed=changed)]), view="gossipd")
+    _, body = client.ask({"Command": "members-filtered", "Seq": 1}, {})
+    assert body["Members"][0]["Since"] == client.backend.wall(20.0)
