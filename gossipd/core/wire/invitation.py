@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from hashlib import sha256
 
 from gossipd.core.wire.codec import CLUSTER_MAX, NAME_MAX, pack, take_bytes, take_list, take_str, unpack_map
 from gossipd.core.wire.messages import ENCRYPT
@@ -172,8 +173,6 @@ class Inviter:
 
 def _sha256(data: bytes) -> bytes:
     """Return the SHA-256 hash of `data`."""
-    from hashlib import sha256  # imported late because it loads OpenSSL
-
     return sha256(data).digest()
 
 

@@ -1,155 +1,149 @@
-"""Interfaces that can multicast, with our addresses there, and their mDNS sockets on port 5353."""
+"""Finds the links on which mDNS discovery can run, and opens their sockets.
+
+A link is one address family on one interface. It has two sockets: the group socket on port 5353, which receives
+multicast packets and sends responses, and the query socket on a private port, which sends this node's queries.
+"""
 
 from __future__ import annotations
 
-import fcntl
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv6Interface
 
 from gossipd.core.mdns.links import MDNS_PORT, Link
-from gossipd.daemon.net.interfaces import ipv4_addresses, ipv6_table
+from gossipd.daemon.net.interfaces import (
+    IFF_LOOPBACK,
+    IFF_MULTICAST,
+    IFF_RUNNING,
+    IFF_UP,
+    interface_flags,
+    ipv4_addresses_with_networks,
+    ipv6_addresses_with_networks,
+)
 
-GROUP_V4, GROUP_V6 = "224.0.0.251", "ff02::fb"
-LINKS_MAX = 32  # each takes two sockets
-HOPS = 255  # RFC 6762 §11
+# These are the multicast groups of mDNS.
+GROUP_V4 = "224.0.0.251"
+GROUP_V6 = "ff02::fb"
+LINKS_MAX = 32  # This bounds the number of open files, since each link needs two sockets.
+HOP_LIMIT = 255  # RFC 6762 §11 asks for this TTL.
 
-_SIOCGIFFLAGS, _SIOCGIFNETMASK = 0x8913, 0x891B  # netdevice(7)
-_IFF_UP, _IFF_LOOPBACK, _IFF_RUNNING, _IFF_MULTICAST = 1, 8, 0x40, 0x1000
-_UNUSABLE = 0x48  # linux/if_addr.h: tentative, duplicate
-_IP_MULTICAST_ALL = 49  # linux/in.h
+_IP_MULTICAST_ALL = 49  # This is the value from linux/in.h. Python has no name for it.
 
 
 @dataclass(frozen=True, slots=True)
 class BoundLink:
-    """A link as the system knows it. `host` is our address there; in IPv6 the link-local one, if there is one."""
+    """A link, together with the details that are needed to open sockets on it."""
 
     link: Link
-    index: int
-    host: str
+    index: int  # This is the kernel's index of the interface.
+    host: str  # This is our address on the link. For IPv6 it is the link-local address, if there is one.
 
 
 def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list[BoundLink]:
-    """Those of `names`, or all that can multicast; loopback interfaces only by name or if `loopback` wants only them.
+    """Return the usable links of the enabled families (`v4`, `v6`), at most LINKS_MAX and IPv4 first.
 
-    Where there are too many, those with IPv4 addresses come first.
+    If `names` is not empty, it selects the interfaces. Otherwise they are the loopback interfaces if `loopback` is
+    True, and all other interfaces that support multicast if it is False.
     """
-    addresses = [*(_ipv4_addresses() if v4 else ()), *(_ipv6_addresses() if v6 else ())]
-    by_link: dict[tuple[str, bool], list[IPv4Interface | IPv6Interface]] = {}
+    addresses: list[tuple[str, IPv4Interface | IPv6Interface]] = []
+    if v4:
+        addresses += ipv4_addresses_with_networks()
+    if v6:
+        addresses += ipv6_addresses_with_networks()
+    addresses_by_link: dict[tuple[str, bool], list[IPv4Interface | IPv6Interface]] = {}
     for interface, address in addresses:
-        by_link.setdefault((interface, address.version == 6), []).append(address)
-    places = []
-    for (interface, is_v6), own in by_link.items():
-        if not _is_wanted(interface, names, loopback):
+        addresses_by_link.setdefault((interface, address.version == 6), []).append(address)
+
+    bound_links = []
+    for (interface, is_v6), own_addresses in addresses_by_link.items():
+        if not _is_selected(interface, names, loopback):
             continue
         try:
             index = socket.if_nametoindex(interface)
         except OSError:
-            continue  # gone meanwhile
-        chosen = next((one for one in own if is_v6 and one.is_link_local), own[0])
-        places.append(BoundLink(Link(interface, is_v6, tuple(one.network for one in own)), index, str(chosen.ip)))
-    return places[:LINKS_MAX]
+            continue  # The interface has just been removed.
+        source = next((address for address in own_addresses if is_v6 and address.is_link_local), own_addresses[0])
+        link = Link(interface, is_v6, tuple(address.network for address in own_addresses))
+        bound_links.append(BoundLink(link, index, str(source.ip)))
+    return bound_links[:LINKS_MAX]
 
 
-def _is_wanted(interface: str, names: Sequence[str], loopback: bool) -> bool:
-    flags = _flags(interface)
-    if not flags & _IFF_UP or not flags & _IFF_RUNNING or (names and interface not in names):
+def _is_selected(interface: str, names: Sequence[str], loopback: bool) -> bool:
+    """Return True if `interface` is running, can carry mDNS, and is selected by `find_links`'s arguments."""
+    flags = interface_flags(interface)
+    if not flags & IFF_UP or not flags & IFF_RUNNING:
         return False
-    if flags & _IFF_LOOPBACK:
-        return loopback or bool(names)
-    return bool(flags & _IFF_MULTICAST) and (not loopback or bool(names))
+    is_loopback = bool(flags & IFF_LOOPBACK)
+    if not is_loopback and not flags & IFF_MULTICAST:
+        return False
+    if names:
+        return interface in names
+    return is_loopback == loopback
 
 
-def _flags(interface: str) -> int:
-    """0 if it is gone."""
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, struct.pack("16s24x", interface.encode()))
-    except OSError:
-        return 0
-    return int(struct.unpack_from("16xH", answer)[0])
+def open_group(bound: BoundLink) -> socket.socket:
+    """Open the socket that receives the link's multicast mDNS packets and sends from port 5353. Raises OSError.
 
-
-def _ipv4_addresses() -> Iterator[tuple[str, IPv4Interface]]:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        for label, host in ipv4_addresses():
-            request = struct.pack("16sH2x4s16x", label.encode(), socket.AF_INET, socket.inet_aton(host))
-            try:
-                mask = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFNETMASK, request)[20:24])
-            except OSError:
-                continue  # gone meanwhile
-            yield label.partition(":")[0], IPv4Interface(f"{host}/{mask}")
-
-
-def _ipv6_addresses() -> list[tuple[str, IPv6Interface]]:
-    return [
-        (interface, IPv6Interface(f"{host}/{prefix}"))
-        for interface, host, prefix, flags in ipv6_table()
-        if not flags & _UNUSABLE
-    ]
-
-
-def open_group(place: BoundLink) -> socket.socket:
-    """A socket that receives what is sent to the group on this link, and sends from port 5353. Raises OSError.
-
-    It is bound to the group's address, not to any: so packets for this host's port 5353 stay with the programs that
-    wait for them (avahi, systemd-resolved). SO_REUSEADDR is all that it takes to share the port. With SO_REUSEPORT,
-    Linux since 6.6 gives a packet for the group to any one of the sockets, of whatever link.
+    It is bound to the group's address instead of the wildcard, so that unicast packets for this host's port 5353 still
+    reach avahi or systemd-resolved. SO_REUSEADDR is enough to share the port. With SO_REUSEPORT, Linux 6.6 and later
+    would deliver a multicast packet to an arbitrary one of the sockets, regardless of its link.
     """
-    sock = socket.socket(_family(place), socket.SOCK_DGRAM)
+    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
     try:
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        _send_on(sock, place)
-        if place.link.v6:
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, HOPS)
-            sock.bind((GROUP_V6, MDNS_PORT, 0, place.index))
-            group = socket.inet_pton(socket.AF_INET6, GROUP_V6) + struct.pack("@I", place.index)
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, group)
+        _set_multicast_interface(sock, bound)
+        if bound.link.v6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, HOP_LIMIT)
+            sock.bind((GROUP_V6, MDNS_PORT, 0, bound.index))
+            ipv6_mreq = socket.inet_pton(socket.AF_INET6, GROUP_V6) + struct.pack("@I", bound.index)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, ipv6_mreq)
         else:
-            sock.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, HOPS)
-            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)  # only of the interface joined below
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, HOP_LIMIT)
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)  # Receive only on the interface joined below.
             sock.bind((GROUP_V4, MDNS_PORT))
-            sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, _mreqn(GROUP_V4, place))
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, _pack_ip_mreqn(GROUP_V4, bound))
     except BaseException:
         sock.close()
         raise
     return sock
 
 
-def open_asker(place: BoundLink) -> socket.socket:
-    """A socket that sends queries to the group on this link and receives unicast responses. Raises OSError."""
-    sock = socket.socket(_family(place), socket.SOCK_DGRAM)
+def open_asker(bound: BoundLink) -> socket.socket:
+    """Open the socket that multicasts queries on the link and receives the unicast responses. Raises OSError."""
+    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
     try:
         sock.setblocking(False)
-        _send_on(sock, place)
-        sock.bind((place.host, 0, 0, place.index) if place.link.v6 else (place.host, 0))
+        _set_multicast_interface(sock, bound)
+        sock.bind((bound.host, 0, 0, bound.index) if bound.link.v6 else (bound.host, 0))
     except BaseException:
         sock.close()
         raise
     return sock
 
 
-def group_of(place: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:
-    """The address of the mDNS group, for sockets of this link."""
-    return (GROUP_V6, MDNS_PORT, 0, place.index) if place.link.v6 else (GROUP_V4, MDNS_PORT)
+def group_of(bound: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:
+    """Return the address of the mDNS multicast group on this link, in the form that `sendto` expects."""
+    return (GROUP_V6, MDNS_PORT, 0, bound.index) if bound.link.v6 else (GROUP_V4, MDNS_PORT)
 
 
-def _family(place: BoundLink) -> int:
-    return socket.AF_INET6 if place.link.v6 else socket.AF_INET
+def _socket_family(bound: BoundLink) -> int:
+    """Return AF_INET6 for an IPv6 link, and AF_INET for an IPv4 link."""
+    return socket.AF_INET6 if bound.link.v6 else socket.AF_INET
 
 
-def _send_on(sock: socket.socket, place: BoundLink) -> None:
-    if place.link.v6:
-        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, place.index)
-        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
+def _set_multicast_interface(sock: socket.socket, bound: BoundLink) -> None:
+    """Make `sock` send its multicast packets on this link, with the hop limit of mDNS."""
+    if bound.link.v6:
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, bound.index)
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOP_LIMIT)
     else:
-        sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, _mreqn("0.0.0.0", place))
-        sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, HOPS)
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, _pack_ip_mreqn("0.0.0.0", bound))
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, HOP_LIMIT)
 
 
-def _mreqn(group: str, place: BoundLink) -> bytes:
-    """struct ip_mreqn, ip(7)."""
-    return socket.inet_aton(group) + socket.inet_aton(place.host) + struct.pack("@i", place.index)
+def _pack_ip_mreqn(group: str, bound: BoundLink) -> bytes:
+    """Return the struct ip_mreqn (see ip(7)) that names an IPv4 multicast `group` on this link."""
+    return socket.inet_aton(group) + socket.inet_aton(bound.host) + struct.pack("@i", bound.index)

@@ -19,7 +19,7 @@ from gossipd.core.wire.reasons import (
     RESET,
     WRONG_LABEL,
 )
-from gossipd.daemon.log.member_events import fields
+from gossipd.daemon.log.member_events import journal_fields
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
 HINT_INTERVAL_S = 60.0  # A peer whose settings differ from ours is logged once in this time.
@@ -136,7 +136,7 @@ class NodeLog:
         suppressed = self._notices.admit(notice.kind or notice.text, now) if notice.level > DEBUG else 0
         if suppressed is not None:
             members = [notice.member] if notice.member else []
-            log.log(notice.level, "%s%s", notice.text, suppressed_suffix(suppressed), extra=fields(members))
+            log.log(notice.level, "%s%s", notice.text, suppressed_suffix(suppressed), extra=journal_fields(members))
 
     def internal_error(self, error: Exception, now: float) -> None:
         """Log an unexpected exception with its traceback, at most once a minute for each place in the code."""

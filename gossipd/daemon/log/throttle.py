@@ -1,42 +1,49 @@
-"""A limit for log lines that peers or clients can cause."""
+"""Rate-limits the log lines that peers or clients can cause, so that they cannot flood the log."""
 
 from __future__ import annotations
 
-INTERVAL_S = 1.0  # at most one line of each kind in this time
-KINDS_MAX = 64  # further kinds share one limit; there are about two dozen
-OTHER = "other"
+from math import inf
+
+INTERVAL_S = 1.0  # By default, at most one line of each kind is logged in this time.
+KINDS_MAX = 64  # This bounds the memory of a throttle. The daemon has about two dozen kinds of line.
+OVERFLOW_KIND = "other"  # Kinds beyond KINDS_MAX share the limit of this one.
 
 
 class Throttle:
-    """Admits one line of each kind per interval and counts the others."""
+    """Admits one log line of each kind per interval, and counts the lines that it suppresses."""
 
     def __init__(self, interval_s: float = INTERVAL_S) -> None:
         self._interval_s = interval_s
-        self._last: dict[str, float] = {}
-        self._held: dict[str, int] = {}
+        self._admitted_at: dict[str, float] = {}
+        self._suppressed: dict[str, int] = {}
 
     def admit(self, kind: str, now: float) -> int | None:
-        """None: do not log this line. Else how many were held back since the last one."""
-        if kind not in self._last and len(self._last) >= KINDS_MAX:
-            self._forget(now)
-            if len(self._last) >= KINDS_MAX:
-                kind = OTHER
+        """Decide whether a line of this `kind` may be logged at `now`, which is in monotonic seconds.
+
+        Returns None if the line must be suppressed. Otherwise, returns the number of lines that were suppressed since
+        the last one was admitted.
+        """
+        if kind not in self._admitted_at and len(self._admitted_at) >= KINDS_MAX:
+            self._drop_expired_kinds(now)
+            if len(self._admitted_at) >= KINDS_MAX:
+                kind = OVERFLOW_KIND
         if not self.is_due(kind, now):
-            self._held[kind] = self._held.get(kind, 0) + 1
+            self._suppressed[kind] = self._suppressed.get(kind, 0) + 1
             return None
-        self._last[kind] = now
-        return self._held.pop(kind, 0)
+        self._admitted_at[kind] = now
+        return self._suppressed.pop(kind, 0)
 
     def is_due(self, kind: str, now: float) -> bool:
-        return now >= self._last.get(kind, float("-inf")) + self._interval_s
+        """Return True if no line of this `kind` was admitted during the last interval. This records nothing."""
+        return now >= self._admitted_at.get(kind, -inf) + self._interval_s
 
-    def _forget(self, now: float) -> None:
-        """Make room: drop the kinds whose next line would be admitted anyway."""
-        for kind in [kind for kind, last in self._last.items() if now >= last + self._interval_s]:
-            del self._last[kind]
-            self._held.pop(kind, None)
+    def _drop_expired_kinds(self, now: float) -> None:
+        """Forget the kinds whose next line would be admitted anyway, along with their counts of suppressed lines."""
+        for kind in [kind for kind in self._admitted_at if self.is_due(kind, now)]:
+            del self._admitted_at[kind]
+            self._suppressed.pop(kind, None)
 
 
-def suppressed_suffix(held: int) -> str:
-    """The end of a log line that also stands for `held` others."""
-    return f" more={held}" if held else ""
+def suppressed_suffix(count: int) -> str:
+    """Return " more=N" for the end of a log line that follows `count` suppressed ones, or "" if `count` is 0."""
+    return f" more={count}" if count else ""

@@ -1,11 +1,11 @@
-"""Name of this node, the address it binds and the one it advertises."""
+"""Chooses this node's name, the address that it binds, and the address that it advertises to other members."""
 
 from __future__ import annotations
 
 import logging
-import re
 import socket
 from dataclasses import dataclass, replace
+from ipaddress import ip_address, ip_network
 
 from gossipd.config.schema import Config
 from gossipd.core.addresses import (
@@ -19,105 +19,158 @@ from gossipd.core.addresses import (
     parse_address,
 )
 from gossipd.core.swim.config import DEFAULT_PORT
-from gossipd.daemon.net.interfaces import LOCAL, has_ipv6, interface_addresses, on_interface
+from gossipd.daemon.net.interfaces import address_on_interface, has_ipv6, interface_addresses, is_loopback_or_link_local
 from gossipd.daemon.net.sockets import plain_source
 from gossipd.errors import ConfigError, GossipdError
 
 LOOPBACK = "127.0.0.1"
-PRIVATE = re.compile(r"10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.|f[cd]\w\w:")
-"""RFC 1918, 6598 and 4193, as systems write addresses. Importing `ipaddress` takes 3 ms."""
+PRIVATE_NETWORKS = (
+    ip_network("10.0.0.0/8"),  # RFC 1918
+    ip_network("172.16.0.0/12"),  # RFC 1918
+    ip_network("192.168.0.0/16"),  # RFC 1918
+    ip_network("100.64.0.0/10"),  # RFC 6598
+    ip_network("fc00::/7"),  # RFC 4193
+)
+"""The networks whose addresses are preferred for advertising. The `is_private` of `ipaddress` would not do: it omits
+RFC 6598, and includes the ranges that are reserved for documentation."""
+_IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 log = logging.getLogger("gossipd.address")
 
 
 @dataclass(frozen=True, slots=True)
 class Advertised:
+    """The address that this node advertises, and where it came from."""
+
     address: Address
-    why: str  # for the log
+    why: str  # This is a phrase for the log, such as "private address of eth0".
 
 
 def node_name(config: Config) -> str:
+    """Return the configured name of this node, or else the host name."""
     return config.node.name or socket.gethostname()
 
 
 def without_own_name(config: Config) -> Config:
-    """Without a `network.advertise` that leads other machines to themselves: Debian's /etc/hosts has 127.0.1.1 for the
-    machine's own name. Its address is found instead. Raises GossipdError."""
-    bind, text = parse_address(config.network.bind, DEFAULT_PORT), config.network.advertise
-    if is_loopback(bind[0]):
+    """Return `config` without `network.advertise` if that is a host name that resolves to a loopback address.
+
+    Debian's /etc/hosts maps the machine's own name to 127.0.1.1, and advertising that would make other members contact
+    themselves. Without the setting, the address is detected instead. This function also warns about such a name in
+    `network.bind`. It accepts an explicit loopback address in either setting.
+
+    Raises GossipdError if a name cannot be resolved, or if dropping the setting would lose a different port.
+    """
+    bind_host, bind_port = parse_address(config.network.bind, DEFAULT_PORT)
+    if is_loopback(bind_host):
         return config
-    if bind[0] not in WILDCARDS and is_loopback(found := resolve(config.network.bind, DEFAULT_PORT)[0]):
-        log.warning("network.bind: %s is %s here: other machines cannot reach this node", bind[0], found)
-    if not text or is_loopback(parse_address(text, 0)[0]) or not is_loopback(found := resolve(text, DEFAULT_PORT)[0]):
+    if bind_host not in WILDCARDS:
+        bind_ip = resolve(config.network.bind, DEFAULT_PORT)[0]
+        if is_loopback(bind_ip):
+            log.warning("network.bind: %s resolves to %s, so other machines cannot reach this node", bind_host, bind_ip)
+
+    advertise = config.network.advertise
+    if not advertise:
         return config
-    if parse_address(text, bind[1])[1] != bind[1]:
-        raise GossipdError(
-            f"network.advertise: {text} is {found} here, where other machines do not reach this node: "
-            "set its address instead of the name"
-        )
-    log.warning(
-        "network.advertise: %s is %s here, where other machines do not reach this node: using its own address",
-        text,
-        found,
-    )
+    advertise_host, advertise_port = parse_address(advertise, bind_port)
+    if is_loopback(advertise_host):
+        return config
+    advertise_ip = resolve(advertise, DEFAULT_PORT)[0]
+    if not is_loopback(advertise_ip):
+        return config
+    problem = f"network.advertise: {advertise} resolves to {advertise_ip}, which other machines cannot reach"
+    if advertise_port != bind_port:
+        raise GossipdError(f"{problem}: use this machine's IP address instead of its name")
+    log.warning("%s: ignoring this setting", problem)
     return replace(config, network=replace(config.network, advertise=""))
 
 
 def bind_address(config: Config) -> Address:
-    """Numeric. The loopback address while the configured interface has none. Raises GossipdError."""
-    found = resolve(config.network.bind, DEFAULT_PORT)
+    """Return the numeric address for the gossip sockets. Raises GossipdError.
+
+    While the configured interface has no address, the result is the loopback address. On a machine without IPv6, the
+    IPv4 wildcard replaces the IPv6 one.
+    """
+    address = resolve(config.network.bind, DEFAULT_PORT)
+    host, port = address
     if config.network.interface:
-        return on_interface(config.network.interface, found) or (LOOPBACK, found[1])
-    return (ANY_IP4, found[1]) if found[0] == ANY_IP6 and not has_ipv6() else found
+        return address_on_interface(config.network.interface, address) or (LOOPBACK, port)
+    if host == ANY_IP6 and not has_ipv6():
+        return ANY_IP4, port
+    return address
 
 
 def is_autodetected(config: Config) -> bool:
-    """Whether the advertised address is not configured, but found among those of this machine."""
+    """Return True if the settings name no address to advertise, so that the daemon picks one of the machine's."""
     return not config.network.advertise and parse_address(config.network.bind, 0)[0] in WILDCARDS
 
 
 def advertised_address(config: Config, bound: Address) -> Advertised | None:
-    """The address for other members. `bound` with its real port.
+    """Return the address at which other members should contact this node, or None if the machine has none yet.
 
-    For a wildcard it is a private address of this machine or, without one, a public address, IPv4 first; None while
-    there is neither. Loopback and link-local addresses are never chosen automatically. Raises GossipdError.
+    `bound` is the actual address of the gossip sockets. The first of these applies: the setting `network.advertise`,
+    the address of the configured interface, the bound address unless it is a wildcard, and the machine's best address.
+    Raises GossipdError.
     """
-    interface, (host, port) = config.network.interface, bound
+    host, port = bound
+    interface = config.network.interface
     if config.network.advertise:
-        chosen = resolve(config.network.advertise, port)
-        if chosen[0] in WILDCARDS:
-            raise ConfigError(f"network.advertise: {format_address(chosen)} is a wildcard address")
-        return Advertised(chosen, "configured")
+        configured = resolve(config.network.advertise, port)
+        if configured[0] in WILDCARDS:
+            raise ConfigError(f"network.advertise: {format_address(configured)} is a wildcard address")
+        return Advertised(configured, "configured")
     if interface and is_autodetected(config):
-        at = on_interface(interface, (ANY_IP6, port))
-        return Advertised(at, f"address of {interface}") if at else None
+        address = address_on_interface(interface, (ANY_IP6, port))
+        return Advertised(address, f"address of {interface}") if address else None
     if host not in WILDCARDS:
         return Advertised(bound, "the bind address")
-    usable = [
-        (not PRIVATE.match(one), ":" in one, name, one)
-        for name, one in interface_addresses()
-        if not one.startswith(LOCAL) and not (host == ANY_IP4 and ":" in one)
+    return _best_machine_address(port, ipv4_only=host == ANY_IP4)
+
+
+def _best_machine_address(port: int, ipv4_only: bool) -> Advertised | None:
+    """Pick an address of this machine, preferring private to public and then IPv4 to IPv6.
+
+    Loopback and link-local addresses are never picked. Returns None if there are no others.
+    """
+    candidates = [
+        (interface, host)
+        for interface, host in interface_addresses()
+        if not is_loopback_or_link_local(host) and not (ipv4_only and ":" in host)
     ]
-    if not usable:
+    if not candidates:
         return None
-    is_public, _, name, best = min(usable, key=lambda one: one[:2])
-    return Advertised((best, port), f"{'public' if is_public else 'private'} address of {name}")
+    interface, host = min(candidates, key=lambda candidate: (not is_private(candidate[1]), ":" in candidate[1]))
+    kind = "private" if is_private(host) else "public"
+    return Advertised((host, port), f"{kind} address of {interface}")
 
 
-def advertised_bytes(address: Address, found: bool) -> bytes:
-    """The address in alive messages. An IPv4 address that was `found` for a wildcard is sent in IPv6 form, as Serf
-    does: else a node that takes over a Serf agent's name would seem to have a new address."""
-    raw = pack_ip(address[0])
-    return bytes(10) + b"\xff\xff" + raw if found and len(raw) == 4 else raw
+def is_private(host: str) -> bool:
+    """Return True if the numeric address `host` is in one of the PRIVATE_NETWORKS."""
+    address = ip_address(host)
+    return any(address in network for network in PRIVATE_NETWORKS)
+
+
+def advertised_bytes(address: Address, is_detected: bool) -> bytes:
+    """Return the IP address as it is sent in alive messages.
+
+    An IPv4 address that was detected for a wildcard is sent in its 16-byte IPv4-mapped form, as Serf does. Otherwise a
+    node that takes over from a Serf agent of the same name would appear to have a new address.
+    """
+    packed = pack_ip(address[0])
+    return _IPV4_MAPPED_PREFIX + packed if is_detected and len(packed) == 4 else packed
 
 
 def resolve(text: str, default_port: int) -> Address:
-    """The first address of `text`, one for other machines before loopback, IPv4 before IPv6. Raises GossipdError."""
+    """Resolve HOST[:PORT] to one numeric address, preferring non-loopback addresses and then IPv4.
+
+    This blocks while a name is looked up. Raises GossipdError.
+    """
     try:
         host, port = parse_address(text, default_port)
-        answers = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError as error:
         raise GossipdError(f"address {text!r}: {error.strerror}") from None
     except (ValueError, UnicodeError) as error:
         raise GossipdError(f"address {text!r}: {error}") from None
-    return plain_source(min(answers, key=lambda one: (is_loopback(str(one[4][0])), one[0] != socket.AF_INET))[4])
+    candidates = [(family, sockaddr) for family, _, _, _, sockaddr in results]
+    _, best = min(candidates, key=lambda candidate: (is_loopback(str(candidate[1][0])), candidate[0] != socket.AF_INET))
+    return plain_source(best)

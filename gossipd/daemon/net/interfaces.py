@@ -1,4 +1,7 @@
-"""IP addresses of this machine's network interfaces."""
+"""Asks the kernel for this machine's network interfaces and their IP addresses.
+
+IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses from /proc.
+"""
 
 from __future__ import annotations
 
@@ -8,54 +11,94 @@ import socket
 import struct
 import sys
 from array import array
+from collections.abc import Iterator
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_network
+from typing import NamedTuple
 
 from gossipd.core.addresses import WILDCARDS, Address
 from gossipd.errors import GossipdError
 
-LINK_LOCAL = ("169.254.", "fe8", "fe9", "fea", "feb")
-LOCAL = ("127.", "::1", *LINK_LOCAL)
-"""Loopback and link-local addresses begin like this."""
-INTERFACES_MAX = 1024  # IPv4 addresses that are looked at
+LINK_LOCAL_PREFIXES = ("169.254.", "fe8", "fe9", "fea", "feb")
+"""A link-local address, as the kernel formats it, starts with one of these."""
+_LOOPBACK_PREFIXES = ("127.", "::1")
+IPV4_ADDRESSES_MAX = 1024
+"""The number of entries in the buffer that the kernel fills. Any further addresses are ignored."""
 
-_SIOCGIFCONF, _SIOCGIFFLAGS = 0x8912, 0x8913  # netdevice(7)
-_IFF_UP = 1
+# These are the interface flags and the ioctl requests from netdevice(7).
+IFF_UP = 0x1
+IFF_LOOPBACK = 0x8
+IFF_RUNNING = 0x40
+IFF_MULTICAST = 0x1000
+_SIOCGIFCONF = 0x8912
+_SIOCGIFFLAGS = 0x8913
+_SIOCGIFNETMASK = 0x891B
+
+# A struct ifreq holds the interface's name, followed by a union of the flags, a struct sockaddr_in and other values.
 _IFREQ_BYTES = 40 if sys.maxsize > 1 << 32 else 32
-_PROC_IF_INET6 = "/proc/self/net/if_inet6"  # the service has no /proc/net (ProcSubset=pid)
-_BRIDGE = "/sys/class/net/{}/bridge"
-_TEMPORARY, _DUPLICATE, _DEPRECATED, _TENTATIVE = 0x01, 0x08, 0x20, 0x40  # linux/if_addr.h
+_IFREQ_NAME = slice(0, 16)
+_IFREQ_IPV4_ADDRESS = slice(20, 24)
+
+# These are the flags of IPv6 addresses from linux/if_addr.h.
+_IFA_F_TEMPORARY = 0x01
+_IFA_F_DADFAILED = 0x08
+_IFA_F_DEPRECATED = 0x20
+_IFA_F_TENTATIVE = 0x40
+
+_PROC_IF_INET6 = "/proc/self/net/if_inet6"  # The service has no /proc/net, because its unit sets ProcSubset=pid.
+_BRIDGE_PATH = "/sys/class/net/{}/bridge"  # This exists if the interface is a bridge.
+# These addresses are reserved for documentation, so normally only a default route matches them.
 _ROUTE_PROBES = {socket.AF_INET: ("192.0.2.1", 9), socket.AF_INET6: ("2001:db8::1", 9)}
 
-
 InterfaceAddress = tuple[str, str]
-"""Interface, numeric host."""
+"""The name of an interface, and one of its addresses in numeric form."""
+
+
+class _Ipv6Entry(NamedTuple):
+    """One IPv6 address in the kernel's table."""
+
+    interface: str
+    host: str
+    prefix_length: int
+    flags: int
 
 
 def interface_addresses() -> list[InterfaceAddress]:
-    """The source addresses of the default routes first, then the others in the kernel's order, IPv4 before IPv6.
+    """Return the addresses that this node could advertise, starting with the source addresses of the default routes.
 
-    Without those of bridges that no default route uses: they lead to containers on this machine. Deprecated ones are
-    there only if other machines can use no other.
+    The others follow in the kernel's order, IPv4 before IPv6. Addresses of bridges are omitted unless a default route
+    uses them, because they lead to containers on this machine. Deprecated addresses are included only if all others are
+    loopback or link-local.
     """
     routed = routed_hosts()
-    found = [
-        (name, host)
-        for name, host in (*ipv4_addresses(), *ipv6_addresses())
-        if host in routed or not os.path.exists(_BRIDGE.format(name))
+    addresses = [
+        (interface, host)
+        for interface, host in _all_addresses()
+        if host in routed or not os.path.exists(_BRIDGE_PATH.format(interface))
     ]
-    deprecated = [host for _, host, _, flags in ipv6_table() if flags & _DEPRECATED]
-    lasting = [one for one in found if one[1] not in deprecated]
-    if any(not host.startswith(LOCAL) for _, host in lasting):
-        found = lasting
-    return sorted(found, key=lambda one: one[1] not in routed)
+    deprecated = [entry.host for entry in _read_ipv6_table() if entry.flags & _IFA_F_DEPRECATED]
+    preferred = [(interface, host) for interface, host in addresses if host not in deprecated]
+    if any(not is_loopback_or_link_local(host) for _, host in preferred):
+        addresses = preferred
+    return sorted(addresses, key=lambda address: address[1] not in routed)
+
+
+def _all_addresses() -> list[InterfaceAddress]:
+    """Return this machine's usable addresses, IPv4 before IPv6."""
+    return [*ipv4_addresses(), *ipv6_addresses()]
+
+
+def is_loopback_or_link_local(host: str) -> bool:
+    """Return True if the numeric address `host` is valid only on this machine or on one link."""
+    return host.startswith(_LOOPBACK_PREFIXES + LINK_LOCAL_PREFIXES)
 
 
 def is_local_ip(host: str) -> bool:
-    """Whether this machine has the address `host`, and other machines could use it."""
-    return not host.startswith(LOCAL) and any(host == one for _, one in (*ipv4_addresses(), *ipv6_addresses()))
+    """Return True if this machine currently has the address `host`, and it is neither loopback nor link-local."""
+    return not is_loopback_or_link_local(host) and any(host == own_host for _, own_host in _all_addresses())
 
 
 def has_ipv6() -> bool:
-    """Whether the kernel, and the sandbox of this process, allow IPv6 sockets."""
+    """Return True if both the kernel and this process's sandbox allow IPv6 sockets."""
     try:
         socket.socket(socket.AF_INET6, socket.SOCK_DGRAM).close()
     except OSError:
@@ -63,78 +106,130 @@ def has_ipv6() -> bool:
     return True
 
 
-def on_interface(interface: str, bind: Address) -> Address | None:
-    """`bind`, if it is an address of the interface; `interface` may be a network such as 10.0.0.0/8, too. For a
-    wildcard the first address that is not link-local, in the kernel's order, IPv4 first; None if there is none at the
-    moment. Raises GossipdError, in Serf's words."""
-    found = [*ipv4_addresses(), *ipv6_addresses()]
-    if "/" in interface:
-        from ipaddress import ip_address, ip_network
+def address_on_interface(interface: str, bind: Address) -> Address | None:
+    """Return the address to bind on `interface`, which is either a name or a network such as 10.0.0.0/8.
 
-        network = ip_network(interface, strict=False)
-        own = [host for _, host in found if ip_address(host) in network]
-    else:
-        try:
-            socket.if_nametoindex(interface)
-        except (OSError, ValueError):
-            raise GossipdError(f"Invalid network interface '{interface}': no such network interface") from None
-        own = [host for name, host in found if name.partition(":")[0] == interface]
+    If `bind` is a wildcard, the result is the interface's first address that is not link-local, IPv4 before IPv6, or
+    None if it has none at the moment. Any other `bind` is returned unchanged. Raises GossipdError with Serf's error
+    text if the interface does not exist or does not have that address.
+    """
+    own_hosts = _hosts_of(interface)
     host, port = bind
     if host in WILDCARDS:
-        return next(((one, port) for one in own if not one.startswith(LINK_LOCAL)), None)
-    if host.partition("%")[0] not in own:
+        return next(((own, port) for own in own_hosts if not own.startswith(LINK_LOCAL_PREFIXES)), None)
+    if host.partition("%")[0] not in own_hosts:
         raise GossipdError(f"Interface '{interface}' has no '{host}' address")
     return bind
 
 
+def _hosts_of(interface: str) -> list[str]:
+    """Return this machine's addresses on a named interface or in a network. Raises GossipdError for an unknown name."""
+    addresses = _all_addresses()
+    if "/" in interface:
+        network = ip_network(interface, strict=False)
+        return [host for _, host in addresses if ip_address(host) in network]
+    try:
+        socket.if_nametoindex(interface)
+    except (OSError, ValueError):
+        raise GossipdError(f"Invalid network interface '{interface}': no such network interface") from None
+    return [host for label, host in addresses if _strip_alias(label) == interface]
+
+
+def _strip_alias(label: str) -> str:
+    """Return the interface name in the label of an IPv4 address: "eth0" for both "eth0" and "eth0:1"."""
+    return label.partition(":")[0]
+
+
+def interface_flags(interface: str) -> int:
+    """Return the IFF_* flags of the named interface, or 0 if they cannot be read, as when it has been removed."""
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            return _read_flags(sock, struct.pack("16s24x", interface.encode()))
+    except OSError:
+        return 0
+
+
+def _read_flags(sock: socket.socket, ifreq: bytes) -> int:
+    """Return the IFF_* flags of the interface that `ifreq` names, or 0 if it has been removed."""
+    try:
+        result = fcntl.ioctl(sock, _SIOCGIFFLAGS, ifreq)
+    except OSError:
+        return 0
+    return int(struct.unpack_from("16xH", result)[0])
+
+
 def ipv4_addresses() -> list[InterfaceAddress]:
-    """Of interfaces that are up, in the kernel's order."""
-    table = array("B", bytes(INTERFACES_MAX * _IFREQ_BYTES))
-    address, size = table.buffer_info()
-    found = []
+    """Return the IPv4 addresses of the interfaces that are up, in the kernel's order. A name may be like "eth0:1"."""
+    table = array("B", bytes(IPV4_ADDRESSES_MAX * _IFREQ_BYTES))
+    pointer, size = table.buffer_info()
+    addresses = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        answer = fcntl.ioctl(sock, _SIOCGIFCONF, struct.pack("iP", size, address))
-        used = struct.unpack("iP", answer)[0]
-        for at in range(0, used, _IFREQ_BYTES):
-            request = table[at : at + _IFREQ_BYTES].tobytes()
+        ifconf = fcntl.ioctl(sock, _SIOCGIFCONF, struct.pack("iP", size, pointer))
+        used_bytes = struct.unpack("iP", ifconf)[0]
+        for offset in range(0, used_bytes, _IFREQ_BYTES):
+            ifreq = table[offset : offset + _IFREQ_BYTES].tobytes()
+            if _read_flags(sock, ifreq) & IFF_UP:
+                label = ifreq[_IFREQ_NAME].partition(b"\0")[0].decode(errors="replace")
+                addresses.append((label, socket.inet_ntoa(ifreq[_IFREQ_IPV4_ADDRESS])))
+    return addresses
+
+
+def ipv4_addresses_with_networks() -> Iterator[tuple[str, IPv4Interface]]:
+    """Yield the interface name, and the address with its netmask, for each IPv4 address of an interface that is up."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        for label, host in ipv4_addresses():
+            ifreq = struct.pack("16sH2x4s16x", label.encode(), socket.AF_INET, socket.inet_aton(host))
             try:
-                flags = struct.unpack_from("16xH", fcntl.ioctl(sock, _SIOCGIFFLAGS, request))[0]
+                netmask = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFNETMASK, ifreq)[_IFREQ_IPV4_ADDRESS])
             except OSError:
-                continue  # the interface is gone again
-            if flags & _IFF_UP:
-                name = request[:16].partition(b"\0")[0].decode(errors="replace")
-                found.append((name, socket.inet_ntoa(request[20:24])))
-    return found
+                continue  # The address has just been removed.
+            yield _strip_alias(label), IPv4Interface(f"{host}/{netmask}")
 
 
 def ipv6_addresses() -> list[InterfaceAddress]:
-    """Without those that change every day, and those that are not usable yet. Deprecated ones, which the network is
-    about to withdraw, are the last."""
-    usable = [row for row in ipv6_table() if not row[3] & (_TEMPORARY | _DUPLICATE | _TENTATIVE)]
-    return [(interface, host) for interface, host, _, _ in sorted(usable, key=lambda row: row[3] & _DEPRECATED)]
+    """Return the stable, usable IPv6 addresses. Deprecated ones, which the network is about to withdraw, come last.
+
+    This omits temporary addresses, which change daily, and those that have not passed duplicate address detection.
+    """
+    excluded = _IFA_F_TEMPORARY | _IFA_F_DADFAILED | _IFA_F_TENTATIVE
+    usable = [entry for entry in _read_ipv6_table() if not entry.flags & excluded]
+    usable.sort(key=lambda entry: entry.flags & _IFA_F_DEPRECATED)
+    return [(entry.interface, entry.host) for entry in usable]
 
 
-def ipv6_table() -> list[tuple[str, str, int, int]]:
-    """(interface, host, prefix length, flags) of each IPv6 address."""
+def ipv6_addresses_with_networks() -> list[tuple[str, IPv6Interface]]:
+    """Return the interface name, and the address with its prefix length, for each usable IPv6 address.
+
+    Unlike `ipv6_addresses`, this includes temporary addresses and keeps the kernel's order.
+    """
+    return [
+        (entry.interface, IPv6Interface(f"{entry.host}/{entry.prefix_length}"))
+        for entry in _read_ipv6_table()
+        if not entry.flags & (_IFA_F_DADFAILED | _IFA_F_TENTATIVE)
+    ]
+
+
+def _read_ipv6_table() -> list[_Ipv6Entry]:
+    """Return all IPv6 addresses that the kernel lists, or an empty list on a machine without IPv6."""
     try:
         with open(_PROC_IF_INET6) as lines:
             rows = [line.split() for line in lines]
     except OSError:
-        return []  # no IPv6 here
+        return []
     return [
-        (interface, socket.inet_ntop(socket.AF_INET6, bytes.fromhex(raw)), int(prefix, 16), int(flags, 16))
-        for raw, _, prefix, _, flags, interface in rows
+        _Ipv6Entry(interface, socket.inet_ntop(socket.AF_INET6, bytes.fromhex(digits)), int(prefix, 16), int(flags, 16))
+        for digits, _index, prefix, _scope, flags, interface in rows
     ]
 
 
 def routed_hosts() -> list[str]:
-    """Source addresses of the default routes, IPv4 and IPv6. Nothing is sent."""
+    """Return the source addresses of the IPv4 and IPv6 default routes, as far as these exist."""
     hosts = []
     for family, target in _ROUTE_PROBES.items():
         try:
             with socket.socket(family, socket.SOCK_DGRAM) as sock:
-                sock.connect(target)
+                sock.connect(target)  # Connecting a UDP socket selects a route, but sends nothing.
                 hosts.append(str(sock.getsockname()[0]))
         except OSError:
-            pass  # no route, or no such family
+            pass  # There is no default route, or the family is not supported.
     return hosts

@@ -1,4 +1,7 @@
-"""Gossip sockets: UDP without blocking, TCP streams. Tests replace `UdpPort`, `TcpListener` and `Connect`."""
+"""The gossip sockets: a non-blocking UDP socket, a TCP listener on the same port, and outgoing TCP connections.
+
+Tests substitute in-memory versions of `UdpPort`, `TcpListener` and `Connect`.
+"""
 
 from __future__ import annotations
 
@@ -15,27 +18,35 @@ from typing import Any
 import trio
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.daemon.net.interfaces import LINK_LOCAL
+from gossipd.daemon.net.interfaces import LINK_LOCAL_PREFIXES
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
 
-DATAGRAM_BYTES_MAX = 65536  # what memberlist reads
-BATCH_MAX = 64  # datagrams taken before other tasks get a turn
-REFUSALS_MAX = 64  # entries of the error queue taken at a time
-RECEIVE_BUFFER_BYTES = 4 << 20  # asked for; the kernel gives at most net.core.rmem_max
-BACKLOG = 1024  # connections that may wait for accept
+DATAGRAM_BYTES_MAX = 65536  # This is the size of memberlist's receive buffer.
+BATCH_MAX = 64  # After this many datagrams, other tasks get to run.
+REFUSALS_MAX = 64  # At most this many entries of the error queue are read in one call.
+RECEIVE_BUFFER_BYTES = 4 << 20  # We request this size, and the kernel caps it at net.core.rmem_max.
+BACKLOG = 1024  # This many connections may wait to be accepted.
 SEGMENT_BYTES = 1220
-"""Of gossip streams, in both directions. With its headers it fits into 1280 bytes, which every IPv6 link carries: where
-a path silently drops longer packets, a stream would stand still."""
-PORT_TRIES_MAX = 20  # when any port will do
+"""The maximum TCP segment size of gossip streams, in both directions. With its headers, a segment fits into the 1280
+bytes that every IPv6 link carries. Larger segments would stall a stream on a path that silently drops them."""
+PORT_TRIES_MAX = 20  # For port 0, this limits the attempts to find a port that is free for both UDP and TCP.
 
-# linux/in.h, linux/in6.h, linux/errqueue.h: Python has no names for them.
-_IP_RECVERR, _IPV6_RECVERR = 11, 25
-_SOCK_EXTENDED_ERR = struct.Struct("=IBBBBII")  # errno, origin, type, code, pad, info, data
-_ORIGIN_ICMP, _ORIGIN_ICMP6 = 2, 3
-_MAPPED = "::ffff:"
+# These values come from linux/in.h, linux/in6.h and linux/errqueue.h. Python has no names for them.
+_IP_RECVERR = 11
+_IPV6_RECVERR = 25
+_ORIGIN_ICMP = 2
+_ORIGIN_ICMP6 = 3
+_SOCK_EXTENDED_ERR = struct.Struct("=IBBBBII")  # The fields are errno, origin, type, code, pad, info and data.
 
-_SOFT = frozenset(
+# These are the origin, type and code of "port unreachable" in ICMP and in ICMPv6.
+_PORT_UNREACHABLE = ((_ORIGIN_ICMP, 3, 3), (_ORIGIN_ICMP6, 1, 4))
+# These are the level and type of the ancillary data that holds a struct sock_extended_err.
+_ERROR_MESSAGE_TYPES = ((socket.IPPROTO_IP, _IP_RECVERR), (socket.IPPROTO_IPV6, _IPV6_RECVERR))
+_ANCILLARY_BYTES_MAX = 512
+_IPV4_MAPPED_PREFIX = "::ffff:"
+
+_PER_DATAGRAM_ERRNOS = frozenset(
     {
         errno.ECONNREFUSED,
         errno.EHOSTUNREACH,
@@ -57,152 +68,175 @@ _SOFT = frozenset(
         errno.EINVAL,
     }
 )
-"""Errors that concern one datagram only. Any other error means that the socket itself is broken."""
+"""The errors that concern only one datagram. Any other error means that the socket itself is broken."""
 
 
 Connect = Callable[[Address], Awaitable[trio.abc.Stream]]
-"""Dial by TCP. Raises OSError."""
+"""A function that opens a TCP connection to an address. It raises OSError if that fails."""
 
 
 class UdpPort:
-    """A bound UDP socket.
+    """The bound UDP socket for gossip. It also reports the ICMP errors that its datagrams cause.
 
-    Plain non-blocking calls after one `wait_readable` cost 10 µs a datagram where an await for each costs 35.
+    Only `wait` is asynchronous. Plain non-blocking calls after one wait cost 10 µs per datagram, whereas awaiting each
+    datagram costs 35 µs.
     """
 
     def __init__(self, sock: socket.socket) -> None:
         self.counters: Counter[str] = Counter()
-        self._use(sock)
+        self._adopt(sock)
 
-    def _use(self, sock: socket.socket) -> None:
+    def _adopt(self, sock: socket.socket) -> None:
+        """Configure `sock` with a large receive buffer and an error queue, and make it the current socket."""
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         self._v6 = sock.family == socket.AF_INET6
         sock.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         if self._v6:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
-        self._sock, self._recvfrom, self._sendto = sock, sock.recvfrom, sock.sendto
+        self._sock = sock
+        # Caching the bound methods saves a lookup for each packet.
+        self._recvfrom = sock.recvfrom
+        self._sendto = sock.sendto
         self.address: Address = plain_source(sock.getsockname())
-        self.has_errors = False  # the error queue is worth reading
+        self.has_errors = False  # This is True if the error queue may have entries for `refusals` to read.
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
-        """Use another socket from now on. Raises GossipdError."""
-        before, sock = self._sock, _bound(socket.SOCK_DGRAM, address, store)
-        self._use(sock)
-        trio.lowlevel.notify_closing(before)
-        before.close()
+        """Replace the socket with one that is bound to `address`. Raises GossipdError, and then keeps the old one."""
+        old_socket = self._sock
+        self._adopt(_get_bound_socket(socket.SOCK_DGRAM, address, store))
+        trio.lowlevel.notify_closing(old_socket)
+        old_socket.close()
 
     async def wait(self) -> None:
-        """Until `drain` or `refusals` has something."""
-        with suppress(trio.ClosedResourceError):  # it has moved
+        """Wait until a datagram or an error is queued, or until `move` replaces the socket."""
+        with suppress(trio.ClosedResourceError):
             await trio.lowlevel.wait_readable(self._sock)
 
     def drain(self, receive: Callable[[bytes, Address], None]) -> int:
-        """Pass waiting datagrams to `receive`, at most BATCH_MAX. Returns how many."""
-        recvfrom, v6 = self._recvfrom, self._v6
+        """Call `receive(data, source)` for each waiting datagram, up to BATCH_MAX. Return the number of reads made."""
+        recvfrom = self._recvfrom
+        v6 = self._v6
         for count in range(BATCH_MAX):
             try:
                 data, source = recvfrom(DATAGRAM_BYTES_MAX)
             except BlockingIOError:
                 if count == 0:
-                    self.has_errors = True  # readable without a datagram: an error is queued
+                    self.has_errors = True  # The socket was readable without a datagram, so an error is queued.
                 return count
             except OSError as error:
-                self._pending(error)
+                self._note_error(error)
                 continue
             receive(data, plain_source(source) if v6 else source)
         return BATCH_MAX
 
     def send(self, data: bytes, to: Address) -> str:
-        """Send without waiting. Returns why the datagram could not be sent, or ""; failures are counted."""
+        """Send a datagram without blocking. Return "" on success. Otherwise count the failure and return its name.
+
+        Raises OSError only if the socket itself is broken.
+        """
         if self._v6 and ":" not in to[0]:
-            to = (_MAPPED + to[0], to[1])
+            to = (_IPV4_MAPPED_PREFIX + to[0], to[1])
         try:
             self._sendto(data, to)
         except BlockingIOError:
             self.counters["send buffer full"] += 1
             return "send buffer full"
         except OSError as error:
-            self._pending(error)
+            self._note_error(error)
             return self._send_again(data, to)
         return ""
 
     def _send_again(self, data: bytes, to: Address) -> str:
-        """The first error may have been an older datagram's, reported late (ip(7), IP_RECVERR)."""
+        """Retry a failed send once, and return the result as `send` does.
+
+        The first error may have belonged to an earlier datagram, because IP_RECVERR reports errors late (see ip(7)).
+        """
         try:
             self._sendto(data, to)
         except OSError as error:
-            if error.errno not in _SOFT and not isinstance(error, (BlockingIOError, socket.gaierror)):
+            if error.errno not in _PER_DATAGRAM_ERRNOS and not isinstance(error, (BlockingIOError, socket.gaierror)):
                 raise
             name = errno.errorcode.get(error.errno or 0, "address family")
             self.counters["send " + name] += 1
             return name
         return ""
 
-    def _pending(self, error: OSError) -> None:
-        if error.errno not in _SOFT and not isinstance(error, socket.gaierror):
+    def _note_error(self, error: OSError) -> None:
+        """Note that the error queue needs reading. Re-raise `error` if it means that the socket itself is broken."""
+        if error.errno not in _PER_DATAGRAM_ERRNOS and not isinstance(error, socket.gaierror):
             raise error
         self.has_errors = True
 
     def refusals(self) -> list[Address]:
-        """Addresses that answered one of our datagrams with "port unreachable"."""
-        self.has_errors = False
-        return list(self._read_errors())
+        """Read the error queue, and return the addresses that responded to a datagram with ICMP "port unreachable".
 
-    def _read_errors(self) -> Iterator[Address]:
+        If entries may remain after REFUSALS_MAX of them, `has_errors` stays True.
+        """
+        self.has_errors = False
+        return list(self._read_error_queue())
+
+    def _read_error_queue(self) -> Iterator[Address]:
+        """Read up to REFUSALS_MAX entries of the error queue, and yield the destination of each refused datagram."""
         for _ in range(REFUSALS_MAX):
             try:
-                _, ancillary, _, to = self._sock.recvmsg(0, 512, socket.MSG_ERRQUEUE)
+                _, ancillary, _, destination = self._sock.recvmsg(0, _ANCILLARY_BYTES_MAX, socket.MSG_ERRQUEUE)
             except OSError:
                 return
             for level, kind, data in ancillary:
-                if (level, kind) in ((socket.IPPROTO_IP, _IP_RECVERR), (socket.IPPROTO_IPV6, _IPV6_RECVERR)):
-                    if to and port_unreachable(data, to[0]):
-                        yield plain_source(to)
+                if (level, kind) in _ERROR_MESSAGE_TYPES and destination and is_port_unreachable(data, destination[0]):
+                    yield plain_source(destination)
         self.has_errors = True
 
     def close(self) -> None:
         self._sock.close()
 
 
-def port_unreachable(data: bytes, to: str) -> bool:
-    """Does this sock_extended_err say "port unreachable", and does the host `to` say so itself?
+def is_port_unreachable(extended_error: bytes, destination: str) -> bool:
+    """Return True if a struct sock_extended_err reports "port unreachable" from the host `destination` itself.
 
-    A firewall between us that rejects on behalf of a host names itself as the offender: no evidence of anything.
+    The structure is followed by the address of the ICMP message's sender. A firewall that rejects a packet on behalf of
+    a host gives its own address there, and that is no evidence about the host.
     """
-    if len(data) < _SOCK_EXTENDED_ERR.size + 8:
+    offender = extended_error[_SOCK_EXTENDED_ERR.size :]
+    if len(offender) < 8:  # This is too short for the family, port and address of a struct sockaddr_in.
         return False
-    number, origin, kind, code, *_ = _SOCK_EXTENDED_ERR.unpack_from(data)
-    if number != errno.ECONNREFUSED or (origin, kind, code) not in ((_ORIGIN_ICMP, 3, 3), (_ORIGIN_ICMP6, 1, 4)):
+    error_number, origin, icmp_type, icmp_code, *_ = _SOCK_EXTENDED_ERR.unpack_from(extended_error)
+    if error_number != errno.ECONNREFUSED or (origin, icmp_type, icmp_code) not in _PORT_UNREACHABLE:
         return False
-    offender = data[_SOCK_EXTENDED_ERR.size :]
     family = int.from_bytes(offender[:2], sys.byteorder)
-    raw = offender[4:8] if family == socket.AF_INET else offender[8:24]
-    return raw == _pack(to)
+    offender_ip = offender[4:8] if family == socket.AF_INET else offender[8:24]
+    return offender_ip == _pack_host(destination)
 
 
-def plain_source(name: Any) -> Address:
-    """Our form of a socket name: IPv4-mapped as IPv4, the scope of a link-local address as `%N` behind the host."""
-    if len(name) == 2:
-        return name[0], name[1]
-    host, port, _, scope = name
-    if host.startswith(_MAPPED) and "." in host:
-        return host[len(_MAPPED) :], port
-    return (f"{host}%{scope}" if scope and "%" not in host else host), port
+def plain_source(sockaddr: Any) -> Address:
+    """Convert an address tuple of the socket module to (host, port).
+
+    An IPv4-mapped address becomes plain IPv4, and the scope ID of a link-local address is appended to the host as `%N`.
+    """
+    if len(sockaddr) == 2:
+        return sockaddr[0], sockaddr[1]
+    host, port, _, scope = sockaddr
+    if host.startswith(_IPV4_MAPPED_PREFIX) and "." in host:
+        return host[len(_IPV4_MAPPED_PREFIX) :], port
+    if scope and "%" not in host:
+        return f"{host}%{scope}", port
+    return host, port
 
 
-def with_scope(address: Address) -> tuple[Any, ...]:
-    """The socket name for `address`: Python ignores a scope behind the host."""
+def _to_sockaddr(address: Address) -> tuple[Any, ...]:
+    """Convert `address` to a tuple for `bind`. A scope `%N` moves to its own field, since Python ignores the suffix."""
     host, _, scope = address[0].partition("%")
     return (host, address[1], 0, int(scope)) if scope.isdecimal() else address
 
 
-def _pack(host: str) -> bytes:
+def _pack_host(host: str) -> bytes:
+    """Return the 4 or 16 bytes of a numeric address, ignoring its scope."""
     return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
 
 
 class TcpListener:
-    """A listening socket."""
+    """A listening TCP socket that can move to another address while a task waits in `accept`."""
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
@@ -211,27 +245,30 @@ class TcpListener:
         self._sock = trio.socket.from_stdlib_socket(sock)
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
-        """As `UdpPort.move`."""
-        before, after = self._sock, bind_tcp(address, store)
-        self._sock, self.address = after._sock, after.address
-        before.close()
+        """Replace the socket with one that listens on `address`. Raises GossipdError, and then keeps the old one."""
+        old_socket = self._sock
+        replacement = bind_tcp(address, store)
+        self._sock = replacement._sock
+        self.address = replacement.address
+        old_socket.close()
 
     async def accept(self) -> tuple[trio.abc.Stream, Address]:
-        """The next connection. Raises OSError, EMFILE for one."""
+        """Wait for the next connection, and return it with the peer's address. Raises OSError, such as EMFILE."""
         listening = self._sock
         try:
-            sock, name = await listening.accept()
+            sock, peer = await listening.accept()
         except trio.ClosedResourceError:
             if listening is self._sock:
                 raise
-            return await self.accept()  # it has moved
-        return trio.SocketStream(sock), plain_source(name)
+            return await self.accept()  # `move` has replaced the socket.
+        return trio.SocketStream(sock), plain_source(peer)
 
     def close(self) -> None:
         self._sock.close()
 
 
 async def connect_tcp(to: Address) -> trio.abc.Stream:
+    """Open a TCP connection to a numeric address, with segments of at most SEGMENT_BYTES. Raises OSError."""
     family = socket.AF_INET6 if ":" in to[0] else socket.AF_INET
     sock = trio.socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -244,26 +281,35 @@ async def connect_tcp(to: Address) -> trio.abc.Stream:
 
 
 def connector(bound: Address) -> Connect:
-    """`connect_tcp` for a node that is bound there. At a link-local address, it reaches others on the same link: the
-    protocol has no scopes. For UDP the kernel knows that by itself."""
+    """Return the function that opens TCP connections for a node whose sockets are bound to `bound`.
+
+    The protocol carries addresses without scopes. So a node at a link-local IPv6 address assumes that link-local peers
+    are on its own link, and adds its scope to their addresses. For UDP, the kernel does this itself.
+    """
     scope = bound[0].partition("%")[2]
 
-    async def connect(to: Address) -> trio.abc.Stream:
-        near = to[0].startswith(LINK_LOCAL) and ":" in to[0] and "%" not in to[0]
-        return await connect_tcp((f"{to[0]}%{scope}", to[1]) if near else to)
+    async def connect_on_own_link(to: Address) -> trio.abc.Stream:
+        """Connect to `to`, adding this node's scope if it is a link-local IPv6 address without one."""
+        host, port = to
+        needs_scope = host.startswith(LINK_LOCAL_PREFIXES) and ":" in host and "%" not in host
+        return await connect_tcp((f"{host}%{scope}", port) if needs_scope else to)
 
-    return connect if scope else connect_tcp
+    return connect_on_own_link if scope else connect_tcp
 
 
 def bind_tcp(address: Address, store: SocketStore | None = None) -> TcpListener:
-    """Raises GossipdError with a sentence."""
-    return TcpListener(_bound(socket.SOCK_STREAM, address, store))
+    """Return a TCP listener on `address`, reusing a matching socket from `store`. Raises GossipdError."""
+    return TcpListener(_get_bound_socket(socket.SOCK_STREAM, address, store))
 
 
 def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[UdpPort, TcpListener]:
-    """One port number for datagrams and streams. Port 0 takes any that is free for both. Raises GossipdError."""
-    for _ in range(1 if address[1] else PORT_TRIES_MAX):
-        udp = _bound(socket.SOCK_DGRAM, address, store)
+    """Bind the UDP and TCP gossip sockets to the same port, reusing matching sockets from `store`.
+
+    Port 0 selects any port that is free for both. Raises GossipdError.
+    """
+    attempts = 1 if address[1] else PORT_TRIES_MAX
+    for _ in range(attempts):
+        udp = _get_bound_socket(socket.SOCK_DGRAM, address, store)
         try:
             listener = bind_tcp((address[0], udp.getsockname()[1]), store)
         except GossipdError:
@@ -276,17 +322,20 @@ def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[Udp
 
 
 def is_bound(sock: socket.socket, address: Address) -> bool:
-    """Port 0 is any port."""
+    """Return True if `sock` is bound to `address`. Port 0 matches any port."""
     host, port = plain_source(sock.getsockname())
     return host == address[0] and address[1] in (0, port)
 
 
-def _bound(kind: int, address: Address, store: SocketStore | None) -> socket.socket:
-    """Raises GossipdError."""
+def _get_bound_socket(kind: int, address: Address, store: SocketStore | None) -> socket.socket:
+    """Return a socket of the type `kind` that is bound to `address`: the one in `store` if it matches, or a new one.
+
+    Raises GossipdError.
+    """
     transport = "TCP" if kind == socket.SOCK_STREAM else "UDP"
     try:
         return (store or SocketStore()).get(
-            transport.lower(), partial(is_bound, address=address), partial(_bind, kind, address)
+            transport.lower(), partial(is_bound, address=address), partial(_create_and_bind, kind, address)
         )
     except OSError as error:
         reason = error.strerror or str(error)
@@ -295,7 +344,8 @@ def _bound(kind: int, address: Address, store: SocketStore | None) -> socket.soc
         raise GossipdError(f"cannot bind {format_address(address)} ({transport}): {reason}") from None
 
 
-def _bind(kind: int, address: Address) -> socket.socket:
+def _create_and_bind(kind: int, address: Address) -> socket.socket:
+    """Create a socket of the type `kind` and bind it. The IPv6 wildcard also accepts IPv4. Raises OSError."""
     v6 = ":" in address[0]
     sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, kind)
     try:
@@ -303,7 +353,7 @@ def _bind(kind: int, address: Address) -> socket.socket:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if v6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, address[0] != "::")
-        sock.bind(with_scope(address))
+        sock.bind(_to_sockaddr(address))
     except BaseException:
         sock.close()
         raise

@@ -1,4 +1,12 @@
-"""Keys and tags across restarts: what clients changed stays until the settings change, too."""
+"""Keeps encryption keys and tags across restarts.
+
+Both can be changed in two ways: by a client at run time, and by editing the settings. The later change wins. To tell
+which one that is, the store records what the settings said when they were last applied (`AppliedSettings`). If a
+setting still has that value, the stored key or tag is newer and stays. If it has another value, the setting is newer.
+
+This applies only to the files in the state directory. A keyring file or tags file that the settings name is used as
+it is. If the record is missing, the settings count as unchanged, so the stored keys and tags win.
+"""
 
 from __future__ import annotations
 
@@ -29,234 +37,278 @@ from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError, ConfigError
 
-KEYRING, TAGS, APPLIED = "keyring", "tags", "settings"
-"""Files in the state directory."""
+# These are the names of the files in the state directory.
+KEYRING_FILE = "keyring"
+TAGS_FILE = "tags"
+APPLIED_FILE = "settings"
 
-EARLIER_KEYS_MAX = 64
-RETRY_S = 30.0
-MODE = 0o600
+EARLIER_KEYS_MAX = 64  # The record keeps the fingerprints of this many formerly configured keys.
+RETRY_S = 30.0  # This is the interval between attempts to write the record after a failure, as on a full disk.
+FILE_MODE = 0o600
 T = TypeVar("T", bound=Sized)
 
 log = logging.getLogger("gossipd.state")
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
-    """What the settings said about the key and the tags when they were last applied."""
+class AppliedSettings:
+    """The key and the tags that the settings contained when they were last applied."""
 
-    key: str = ""  # its fingerprint
-    earlier: tuple[str, ...] = ()  # of keys that they had before, newest last
+    key_fingerprint: str = ""  # This is "" if the settings had no key.
+    earlier_fingerprints: tuple[str, ...] = ()  # These identify the keys that the settings had before, newest last.
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
-def applied_by(config: Config, before: Applied) -> Applied:
-    key = fingerprint(config.encryption.key) if config.encryption.key else ""
-    earlier = [one for one in (*before.earlier, before.key) if one not in ("", key)]
-    return Applied(key, tuple(dict.fromkeys(earlier))[-EARLIER_KEYS_MAX:], config.serf_config().tags)
+def applied_settings(config: Config, previous: AppliedSettings) -> AppliedSettings:
+    """Return the record that follows `previous` once `config` is applied. A replaced key joins the earlier ones."""
+    current = fingerprint(config.encryption.key) if config.encryption.key else ""
+    history = (*previous.earlier_fingerprints, previous.key_fingerprint)
+    earlier = tuple(dict.fromkeys(entry for entry in history if entry not in ("", current)))
+    return AppliedSettings(current, earlier[-EARLIER_KEYS_MAX:], config.serf_config().tags)
 
 
 def tag_changes(before: Mapping[str, str], after: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
-    """Tags that were set or changed, and tags that were deleted."""
-    return {key: value for key, value in after.items() if before.get(key) != value}, [
-        key for key in before if key not in after
-    ]
+    """Compare two sets of tags. Return the tags that were added or changed, and the names of the deleted ones."""
+    changed = {name: value for name, value in after.items() if before.get(name) != value}
+    deleted = [name for name in before if name not in after]
+    return changed, deleted
 
 
-class SavedFile(Generic[T]):
-    """A file that is written before a change takes effect: a new key that is lost in a crash would cut this node off.
-    Only the change itself waits for the disk.
+class ChangeWriter(Generic[T]):
+    """Writes a change of the keys or tags to its file before the change takes effect.
 
-    `name` and `things` are for the log: the file and its content. `failure(reason)` is the error of the change.
+    The order matters because a new key that is lost in a crash would cut this node off. The write runs in a thread, so
+    only the change itself waits for the disk.
     """
 
     def __init__(
         self,
         path: str,
+        *,
         name: str,
-        things: str,
-        text: Callable[[T], str],
-        failure: Callable[[str], str],
+        items_name: str,
+        serialize: Callable[[T], str],
+        describe_failure: Callable[[str], str],
         keep_mode: bool,
     ) -> None:
-        self._path, self._name, self._things = path, name, things
-        self._text, self._failure, self._keep_mode = text, failure, keep_mode
+        """`name` and `items_name` are the log's words for the file and its content, such as "keyring" and "keys".
+
+        `describe_failure` turns the reason for a failed write into the error that the client receives. If `keep_mode`
+        is False, an existing file gets FILE_MODE too.
+        """
+        self._path = path
+        self._name = name
+        self._items_name = items_name
+        self._serialize = serialize
+        self._describe_failure = describe_failure
+        self._keep_mode = keep_mode
         self._log = logging.getLogger(f"gossipd.{name}")
-        # the core waits for the end of one before it begins the next
+        # One slot is enough, because the core waits for each write to finish before it requests the next.
         self._send, self._receive = trio.open_memory_channel[tuple[T, OnSaved]](1)
 
-    def save(self, content: T, kept: OnSaved, now: float, out: list[Effect]) -> None:
-        """For the core, which leaves `content` as it is: `kept` is called when `run` has written it."""
-        self._send.send_nowait((content, kept))
+    def save(self, content: T, on_saved: OnSaved, now: float, out: list[Effect]) -> None:
+        """Queue `content` for `run`, which writes it and then calls `on_saved`. The core must not modify `content`."""
+        self._send.send_nowait((content, on_saved))
 
     async def run(self, engine: Engine) -> None:
-        """Write until cancelled. A write that is interrupted leaves the old file."""
-        async for content, kept in self._receive:
-            failure = self._failure("internal error")
+        """Write each queued change and report the result to the core, until cancelled."""
+        async for content, on_saved in self._receive:
+            failure = self._describe_failure("internal error")  # This remains if the guard catches an exception.
             with engine.guard:
                 failure = await self._try_to_write(content)
-            engine.resume(partial(kept, failure))
+            engine.resume(partial(on_saved, failure))
 
     async def _try_to_write(self, content: T) -> str:
-        """Returns why it failed, "" if it did not."""
+        """Replace the file atomically and log the result. Return the error for the client, or "" on success."""
         try:
-            text = self._text(content).encode()
-            await in_thread(partial(replace_file, self._path, text, MODE, keep_mode=self._keep_mode))
+            data = self._serialize(content).encode()
+            await in_thread(partial(replace_file, self._path, data, FILE_MODE, keep_mode=self._keep_mode))
         except OSError as error:
             reason = error.strerror or str(error)
-            self._log.error("%s not changed: cannot write %s: %s", self._things, self._path, reason)
-            return self._failure(reason)
-        self._log.info("%s file written path=%s %s=%d", self._name, self._path, self._things, len(content))
+            self._log.error("%s not changed: cannot write %s: %s", self._items_name, self._path, reason)
+            return self._describe_failure(reason)
+        self._log.info("%s file written path=%s %s=%d", self._name, self._path, self._items_name, len(content))
         return ""
 
 
-def keyring_file(path: str) -> SavedFile[Sequence[bytes]]:
-    """Only its owner may read it, whatever its mode was before."""
-    return SavedFile(path, "keyring", "keys", keyring_text, lambda why: f"cannot write {path}: {why}", keep_mode=False)
-
-
-def tags_file(path: str) -> SavedFile[Mapping[str, str]]:
-    return SavedFile(
+def keyring_writer(path: str) -> ChangeWriter[Sequence[bytes]]:
+    """Return a writer for a keyring file. Each write makes the file readable only by its owner."""
+    return ChangeWriter(
         path,
-        "tags",
-        "tags",
-        tags_text,
-        lambda why: f"Failed to write tags file: open {path}: {why.lower()}",
+        name="keyring",
+        items_name="keys",
+        serialize=keyring_text,
+        describe_failure=lambda reason: f"cannot write {path}: {reason}",
+        keep_mode=False,
+    )
+
+
+def tags_writer(path: str) -> ChangeWriter[Mapping[str, str]]:
+    """Return a writer for a tags file. It keeps the file's mode, and reports failures with Serf's error text."""
+    return ChangeWriter(
+        path,
+        name="tags",
+        items_name="tags",
+        serialize=tags_text,
+        describe_failure=lambda reason: f"Failed to write tags file: open {path}: {reason.lower()}",
         keep_mode=True,
     )
 
 
 class StateStore:
-    """The files with keys and tags: those that the settings name, else files in the state directory.
+    """Restores and saves the keys and tags, in the files that the settings name or else in the state directory.
 
-    Only for the latter, `APPLIED` is kept: whoever changed a key or a tag last, a client or the settings, wins. Without
-    it, keys and tags in the state directory win.
-    `remembers`: use the state directory, if there is one.
+    `save_keys` and `save_tags` are the callbacks for the `Node`. Without a file, changes are kept only in memory.
     """
 
-    def __init__(self, config: Config, remembers: bool) -> None:
+    def __init__(self, config: Config, use_state_directory: bool) -> None:
         self._config = config
-        self._keyring, self._tags, self._applied = (
-            state_file(name) if remembers else "" for name in (KEYRING, TAGS, APPLIED)
-        )
-        keyring, tags = config.encryption.keyring_file or self._keyring, config.node.tags_file or self._tags
-        self._writers = keyring_file(keyring), tags_file(tags)
-        self.save_keys: SaveKeys = self._writers[0].save if keyring else stays_in_memory
-        self.save_tags: SaveTags = self._writers[1].save if tags else stays_in_memory
-        self._written = self._read_applied()
-        self._before = self._written or applied_by(config, Applied())
+        # These paths are "" if the state directory is not used or does not exist.
+        self._keyring_path = state_file(KEYRING_FILE) if use_state_directory else ""
+        self._tags_path = state_file(TAGS_FILE) if use_state_directory else ""
+        self._applied_path = state_file(APPLIED_FILE) if use_state_directory else ""
+
+        keyring_path = config.encryption.keyring_file or self._keyring_path
+        tags_path = config.node.tags_file or self._tags_path
+        self._keyring_writer = keyring_writer(keyring_path)
+        self._tags_writer = tags_writer(tags_path)
+        self.save_keys: SaveKeys = self._keyring_writer.save if keyring_path else stays_in_memory
+        self.save_tags: SaveTags = self._tags_writer.save if tags_path else stays_in_memory
+
+        self._applied_on_disk = self._read_applied()
+        self._applied = self._applied_on_disk or applied_settings(config, AppliedSettings())
 
     def start(self, tasks: Tasks, engine: Engine) -> None:
-        """Write what clients change, and what the settings say, if the disk was full before."""
-        if self._applied and self._before != self._written:
-            tasks.start_loop(self._write_later)
-        for writer in self._writers:
-            tasks.start_loop(writer.run, engine)
+        """Start the tasks that write changed keys and tags, and one that retries if `restore` failed to write."""
+        if self._applied_path and self._applied != self._applied_on_disk:
+            tasks.start_loop(self._retry_writing_applied)
+        tasks.start_loop(self._keyring_writer.run, engine)
+        tasks.start_loop(self._tags_writer.run, engine)
 
-    # at the start of the daemon
+    # --- restoring keys and tags ---
 
     def restore(self) -> tuple[tuple[bytes, ...], Mapping[str, str]]:
-        """Keys, primary first, and tags to start with. Raises ConfigError if the keyring cannot be read: without its
-        key this node would be cut off."""
-        keys, tags = self._keys(), self._merged_tags()
+        """Return the keys (primary first) and the tags to start with, and record the settings as applied.
+
+        Raises ConfigError if the keyring cannot be read, because this node would be cut off without its key.
+        """
+        keys = self._restore_keys()
+        tags = self._restore_tags()
         self.remember(self._config)
         return keys, tags
 
-    def _keys(self) -> tuple[bytes, ...]:
-        key, path = self._config.encryption.key, self._config.encryption.keyring_file
-        if path:
-            return read_keyring(path)
+    def _restore_keys(self) -> tuple[bytes, ...]:
+        """Return the stored keys, primary first. A newly configured key becomes primary and is stored with them."""
+        encryption = self._config.encryption
+        if encryption.keyring_file:
+            return read_keyring(encryption.keyring_file)
         try:
-            saved = read_keyring(self._keyring) if self._keyring else None
+            stored = read_keyring(self._keyring_path) if self._keyring_path else None
         except MissingFile:
-            saved = None
-        new = key if saved is None else self.new_key(self._config, saved)
-        if not new:
-            return saved or ()
-        keys = (new, *(other for other in saved or () if other != new))
-        if self._keyring and keys != saved:
-            _write(self._keyring, keyring_text(keys))
+            stored = None
+        primary = encryption.key if stored is None else self.new_key(self._config, stored)
+        if not primary:
+            return stored or ()
+        keys = (primary, *(key for key in stored or () if key != primary))
+        if self._keyring_path and keys != stored:
+            _write_or_log(self._keyring_path, keyring_text(keys))
         return keys
 
     def new_key(self, config: Config, keyring: Collection[bytes]) -> bytes:
-        """The key in the settings if it is to be used from now on, else b"". Warns of one that was replaced."""
-        key, before = config.encryption.key, self._before
-        known = fingerprint(key) if key else ""
-        if not key or (known == before.key and key in keyring):
+        """Return the key in `config` if it should now become the primary key of `keyring`, and b"" otherwise.
+
+        That requires that the setting has changed since it was last applied. A key that was removed from the keyring
+        is not brought back, and causes a warning. The exception is an earlier key that re-enables encryption.
+        """
+        key = config.encryption.key
+        if not key:
             return b""
-        if known == before.key or (known in before.earlier and keyring and key not in keyring):
+        key_fingerprint = fingerprint(key)
+        is_unchanged = key_fingerprint == self._applied.key_fingerprint
+        if is_unchanged and key in keyring:
+            return b""
+        is_retired = key_fingerprint in self._applied.earlier_fingerprints and bool(keyring) and key not in keyring
+        if is_unchanged or is_retired:
             log.warning(
-                "%s is not used any more: the keys changed since; take it out", config.where("encryption", "key")
+                "%s is not used any more, because the cluster's keys have changed: remove it from the settings",
+                config.where("encryption", "key"),
             )
             return b""
         return key
 
-    def _merged_tags(self) -> Mapping[str, str]:
-        configured = self._config.serf_config().tags
-        saved = self._read_tags() if self._tags and not self._config.node.tags_file else None
-        if saved is None:
-            return configured
-        changed, deleted = tag_changes(self._before.tags, configured)
-        tags = {key: value for key, value in saved.items() if key not in deleted} | changed
+    def _restore_tags(self) -> Mapping[str, str]:
+        """Return the stored tags, updated with the changes to the settings since they were last applied.
+
+        If no tags are stored, or the result exceeds the size limit, return the configured tags instead.
+        """
+        serf_config = self._config.serf_config()
+        stored = self._read_tags() if self._tags_path and not self._config.node.tags_file else None
+        if stored is None:
+            return serf_config.tags
+        changed, deleted = tag_changes(self._applied.tags, serf_config.tags)
+        tags = {name: value for name, value in stored.items() if name not in deleted} | changed
         try:
-            encode_tags(tags, self._config.serf_config().protocol)
+            encode_tags(tags, serf_config.protocol)
         except CommandError:
-            log.warning("tags set by clients are dropped: too long together with those of the settings")
-            tags = dict(configured)
-        if tags != saved:
-            _write(self._tags, tags_text(tags))
+            log.warning("dropped the tags set by clients: together with the configured tags they exceed the size limit")
+            tags = dict(serf_config.tags)
+        if tags != stored:
+            _write_or_log(self._tags_path, tags_text(tags))
         return tags
 
     def _read_tags(self) -> dict[str, str] | None:
+        """Return the tags in the state directory, or None if their file is missing or damaged. Damage is logged."""
         try:
-            return read_tags(self._tags)
+            return read_tags(self._tags_path)
         except ConfigError as error:
             log.warning("%s: tags set by clients are lost", error)
             return None
 
-    # what the settings said
+    # --- the record of the applied settings ---
 
-    def _read_applied(self) -> Applied | None:
-        """None if there is no such file."""
-        if not self._applied:
+    def _read_applied(self) -> AppliedSettings | None:
+        """Return the stored record of the applied settings, or None if it is missing or damaged. Damage is logged."""
+        if not self._applied_path:
             return None
         try:
-            found = read_json(self._applied)
-            return Applied(str(found["key"]), tuple(map(str, found["earlier_keys"])), dict(found["tags"]))
+            record = read_json(self._applied_path)
+            return AppliedSettings(str(record["key"]), tuple(map(str, record["earlier_keys"])), dict(record["tags"]))
         except MissingFile:
             pass
         except (ConfigError, LookupError, TypeError, ValueError) as error:
-            log.warning("%s: ignored: %s", self._applied, error)
+            log.warning("%s: ignored: %s", self._applied_path, error)
         return None
 
     def remember(self, config: Config) -> None:
-        """The settings were applied."""
-        self._before = applied_by(config, self._before)
+        """Record that the key and tags in `config` have been applied. This blocks while it writes the record."""
+        self._applied = applied_settings(config, self._applied)
         self._write_applied()
 
     def _write_applied(self) -> None:
-        """If the file says something else."""
-        applied = self._before
-        if (
-            self._applied
-            and applied != self._written
-            and _write(
-                self._applied,
-                json.dumps({"key": applied.key, "earlier_keys": applied.earlier, "tags": dict(applied.tags)}, indent=2),
-            )
-        ):
-            self._written = applied
+        """Write the record of the applied settings, unless the file is up to date. A failure is only logged."""
+        applied = self._applied
+        if not self._applied_path or applied == self._applied_on_disk:
+            return
+        record = {
+            "key": applied.key_fingerprint,
+            "earlier_keys": applied.earlier_fingerprints,
+            "tags": dict(applied.tags),
+        }
+        if _write_or_log(self._applied_path, json.dumps(record, indent=2)):
+            self._applied_on_disk = applied
 
-    async def _write_later(self) -> None:
-        while self._before != self._written:
+    async def _retry_writing_applied(self) -> None:
+        """Try every RETRY_S to write the record of the applied settings, until that succeeds."""
+        while self._applied != self._applied_on_disk:
             await trio.sleep(RETRY_S)
-            with suppress(OSError):  # no thread can be started
+            with suppress(OSError):  # No thread could be started.
                 await in_thread(self._write_applied)
 
 
-def _write(path: str, text: str) -> bool:
-    """Whether it was written. The daemon also starts without: the disk may be full."""
+def _write_or_log(path: str, text: str) -> bool:
+    """Replace a file and return True, or log the error and return False. A full disk must not prevent the start."""
     try:
-        replace_file(path, text.encode(), MODE)
+        replace_file(path, text.encode(), FILE_MODE)
     except OSError as error:
         log.error("cannot write %s: %s", path, os.strerror(error.errno or 0))
         return False

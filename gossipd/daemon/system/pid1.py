@@ -1,4 +1,8 @@
-"""Process 1 of a container: what scripts leave in the background becomes its child, and has to be reaped at its end."""
+"""A minimal init process, for a daemon that runs as PID 1 in a container.
+
+Background processes that handlers leave behind become children of PID 1, which must reap them when they exit. This is
+hand-written so that a container image needs no separate init program.
+"""
 
 from __future__ import annotations
 
@@ -6,36 +10,41 @@ import os
 import signal
 from contextlib import suppress
 
-PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
 
 def fork_if_pid1() -> None:
-    """If this is process 1, return in a child of it. The parent passes signals on, reaps, and ends with its status.
+    """Fork if this process is PID 1, and return only in the child. Do nothing in any other process.
 
-    Before threads are started. The daemon could not reap by itself: it would take the ends of its scripts from those
-    who wait for them.
+    The parent forwards signals to the child, reaps orphans, and exits with the child's status. The daemon cannot reap
+    orphans itself, because waiting for any child would also consume the exit statuses of its handlers. Call this before
+    any thread is started.
     """
     if os.getpid() != 1:
         return
-    awaited = {signal.SIGCHLD, *PASSED_ON}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
-    child = os.fork()
-    if not child:
-        os.setpgid(0, 0)  # else Ctrl-C would reach it twice, and the second one ends it without leaving
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    awaited = {signal.SIGCHLD, *FORWARDED_SIGNALS}
+    original_mask = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
+    daemon_pid = os.fork()
+    if daemon_pid == 0:
+        # In the parent's process group, the daemon would receive Ctrl-C twice, and a second one aborts the leave.
+        os.setpgid(0, 0)
+        signal.pthread_sigmask(signal.SIG_SETMASK, original_mask)
         return
     while True:
-        number = signal.sigwait(awaited)
-        if number == signal.SIGCHLD:
-            _reap(child)
+        signal_number = signal.sigwait(awaited)
+        if signal_number == signal.SIGCHLD:
+            _reap_children(daemon_pid)
         else:
-            os.kill(child, number)  # not reaped yet
+            os.kill(daemon_pid, signal_number)  # The PID is still valid, because the daemon has not been reaped.
 
 
-def _reap(child: int) -> None:
-    """All that have ended. With `child`, this process ends."""
+def _reap_children(daemon_pid: int) -> None:
+    """Reap all children that have exited. If the daemon is among them, exit this process with its status."""
     with suppress(ChildProcessError):
-        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            if ended[0] == child:
-                status = os.waitstatus_to_exitcode(ended[1])
-                os._exit(status if status >= 0 else 128 - status)  # as shells have it
+        while True:
+            pid, wait_status = os.waitpid(-1, os.WNOHANG)
+            if pid == 0:
+                return
+            if pid == daemon_pid:
+                exit_code = os.waitstatus_to_exitcode(wait_status)
+                os._exit(exit_code if exit_code >= 0 else 128 - exit_code)  # Like a shell, report signal N as 128 + N.

@@ -1,4 +1,9 @@
-"""The service manager: notifications, the watchdog, and the store that keeps our sockets over a restart."""
+"""Talks to systemd: readiness and status notifications, the watchdog, and the store that keeps sockets over a restart.
+
+The messages are those of sd_notify(3). They are hand-written because the sdnotify package cannot pass file descriptors,
+so it is used only to open the socket. The python3-systemd bindings could, but installing them with pip requires a
+compiler.
+"""
 
 from __future__ import annotations
 
@@ -8,144 +13,170 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import trio
 
-from gossipd.daemon.log.output import one_line
+from gossipd.daemon.log.output import escape_unprintable
 
-STATUS_INTERVAL_S = 1.0
-STOP_MORE_S = 10.0  # for handlers, clients and files, after the time limit for leaving
-TIMER_LATE_MAX_S = 5.0  # a timer of the protocol that is later than this hangs
-SIGNS_OF_LIFE = 4  # in the time after which the watchdog ends the daemon
-FIRST_DESCRIPTOR = 3  # of those that the manager passes: sd_listen_fds(3)
-SEND_MAX_S = 5.0  # for what must not be lost, while the manager is busy: its queue has room for ten messages
-RELEASE_S, RELEASE_POLL_S = 1.0, 0.005  # until the manager has closed a socket that it should forget
+STATUS_INTERVAL_S = 1.0  # The status line is checked for changes this often.
+STOP_EXTRA_S = 10.0  # After the leave timeout, the daemon has this long to finish handlers, clients and files.
+TIMER_LATE_MAX_S = 5.0  # If a protocol timer is overdue by more than this, the daemon counts as hung.
+KEEPALIVES_PER_TIMEOUT = 4  # The watchdog is notified this many times within its timeout.
+FIRST_DESCRIPTOR = 3  # The descriptors that systemd passes start at this number (see sd_listen_fds(3)).
+SEND_TIMEOUT_S = 5.0  # An essential message waits this long for room in systemd's queue, which holds ten messages.
+RELEASE_TIMEOUT_S = 1.0  # This is the longest wait for systemd to close its copy of a socket that we have removed.
+RELEASE_POLL_S = 0.005  # During that wait, binding is retried at this interval.
 
 log = logging.getLogger("gossipd.systemd")
 
 
 class Notifier:
-    """For services with `Type=notify`. Does nothing without $NOTIFY_SOCKET."""
+    """Sends notifications to systemd, for a service with `Type=notify`. Without $NOTIFY_SOCKET it does nothing."""
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
-        self._unsent = ""  # what the manager still waits for
+        self._is_ready_pending = False  # This is True if READY=1 could not be sent and must be repeated.
         if os.environ.get("NOTIFY_SOCKET"):
-            from sdnotify import SystemdNotifier
+            from sdnotify import SystemdNotifier  # Only a service needs this, and only at its start.
 
-            self._socket = SystemdNotifier().socket  # None if nobody listens at this path
+            self._socket = SystemdNotifier().socket  # This is None if no process listens at that path.
 
     @property
     def has_manager(self) -> bool:
+        """True if this process is connected to a service manager."""
         return self._socket is not None
 
     def ready(self, status: str) -> None:
-        """The sockets are bound. A join may still be under way: the first node of a cluster has none."""
-        if not self._notify(f"READY=1\nSTATUS={one_line(status)}", SEND_MAX_S):
-            self._unsent = "READY=1\n"  # the manager would end this process
+        """Report that the daemon has started, with `status` as its first status line.
+
+        The sockets are bound at this point. Readiness does not wait for a join, because the first node of a cluster has
+        no member to join. If the message cannot be sent, `run` repeats it, since systemd would otherwise kill us.
+        """
+        if not self._notify(f"READY=1\nSTATUS={escape_unprintable(status)}", timeout_s=SEND_TIMEOUT_S):
+            self._is_ready_pending = True
 
     async def run(self, status: Callable[[], str], end: trio.Event) -> None:
-        """Send `status()` when it has changed, until `end`. Members choose their names, and each further line would be
-        a command to the manager."""
-        shown = ""
+        """Poll `status()` and send the line for `systemctl status` whenever it changes, until `end` is set."""
+        last_sent = ""
         while self.has_manager and not end.is_set():
             text = status()
-            if text != shown and self._notify(f"{self._unsent}STATUS={one_line(text)}"):
-                shown, self._unsent = text, ""
+            if text != last_sent:
+                # The text may contain member names, and systemd would take anything after a newline as a command.
+                message = f"STATUS={escape_unprintable(text)}"
+                if self._is_ready_pending:
+                    message = f"READY=1\n{message}"
+                if self._notify(message):
+                    last_sent = text
+                    self._is_ready_pending = False
             await trio.sleep(STATUS_INTERVAL_S)
 
     async def feed_watchdog(self, late_s: Callable[[], float]) -> None:
-        """Send signs of life while no timer is later than TIMER_LATE_MAX_S; `late_s()` is the latest one's delay.
+        """Notify systemd's watchdog periodically while the protocol's timers run on time. Return if it is disabled.
 
-        Without them the manager aborts this process, and the log shows where it hangs.
+        `late_s()` returns how long the most overdue timer is overdue. Beyond TIMER_LATE_MAX_S the notifications stop.
+        systemd then aborts this process, and faulthandler writes a traceback that shows where it was stuck.
         """
-        patience_s = _watchdog_s() if self.has_manager else 0.0
-        if not patience_s:
+        timeout_s = _watchdog_timeout_s() if self.has_manager else 0.0
+        if not timeout_s:
             return
         faulthandler.enable()
         while True:
-            late = late_s()
-            if late <= TIMER_LATE_MAX_S:
+            overdue_s = late_s()
+            if overdue_s <= TIMER_LATE_MAX_S:
                 self._notify("WATCHDOG=1")
             else:
-                log.error("a timer hangs: no sign of life for the watchdog late_s=%.1f", late)
-            await trio.sleep(patience_s / SIGNS_OF_LIFE)
+                log.error("protocol timer overdue: not notifying the watchdog late_s=%.1f", overdue_s)
+            await trio.sleep(timeout_s / KEEPALIVES_PER_TIMEOUT)
 
     def stopping(self, status: str, leave_s: float = 0.0) -> None:
-        """The daemon ends, after leaving the cluster for at most `leave_s`: the manager must not kill it earlier."""
-        self._notify(
-            f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={int((leave_s + STOP_MORE_S) * 1e6)}", SEND_MAX_S
-        )
+        """Report that the daemon is stopping, and extend systemd's stop timeout to cover a leave of `leave_s`."""
+        extension_us = int((leave_s + STOP_EXTRA_S) * 1e6)
+        self._notify(f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={extension_us}", timeout_s=SEND_TIMEOUT_S)
 
     def hand_over(self, pid: int) -> None:
-        """Make this other process the main one of the service."""
-        self._notify(f"MAINPID={pid}", SEND_MAX_S)
+        """Tell systemd that the process `pid` is now the main process of the service."""
+        self._notify(f"MAINPID={pid}", timeout_s=SEND_TIMEOUT_S)
 
-    def store(self, name: str, sock: socket.socket) -> None:
-        """Let the manager keep a copy of `sock`, also if it polls as broken: a UDP socket does after each error."""
-        self._notify(f"FDSTORE=1\nFDPOLL=0\nFDNAME={name}", SEND_MAX_S, sock.fileno())
+    def store_socket(self, name: str, sock: socket.socket) -> None:
+        """Ask systemd to keep a copy of `sock` under `name`, and to pass it to the service's next process."""
+        # Without FDPOLL=0, systemd closes a socket that polls as broken, as a UDP socket does after each ICMP error.
+        self._notify(f"FDSTORE=1\nFDPOLL=0\nFDNAME={name}", timeout_s=SEND_TIMEOUT_S, descriptors=[sock.fileno()])
 
-    def forget(self, name: str) -> None:
-        """Let the manager close its copy of the socket `name`."""
-        self._notify(f"FDSTOREREMOVE=1\nFDNAME={name}", SEND_MAX_S)
+    def remove_socket(self, name: str) -> None:
+        """Ask systemd to close its copy of the socket `name`."""
+        self._notify(f"FDSTOREREMOVE=1\nFDNAME={name}", timeout_s=SEND_TIMEOUT_S)
 
-    def _notify(self, text: str, wait_s: float = 0.0, *descriptors: int) -> bool:
-        """Send `text`, waiting at most `wait_s` for room in the manager's queue. Returns whether it was sent."""
+    def _notify(self, text: str, *, timeout_s: float = 0.0, descriptors: Sequence[int] = ()) -> bool:
+        """Send a message to systemd, blocking up to `timeout_s` if its queue is full. Return True if it was sent.
+
+        A failure is logged only if there is a timeout, because the messages without one are repeated anyway.
+        """
         if self._socket is None:
             return False
-        self._socket.settimeout(wait_s)
+        self._socket.settimeout(timeout_s)
         try:
             socket.send_fds(self._socket, [text.encode("utf-8", "replace")], descriptors)
         except OSError as error:
-            if wait_s:
+            if timeout_s:
                 log.warning("the service manager was not notified of %s: %s", text.partition("\n")[0], error)
             return False
         return True
 
 
 class SocketStore:
-    """Listening sockets, of which the service manager keeps copies: while no daemon runs, packets and clients wait in
-    them for the next one. Without a manager, all sockets are new."""
+    """Keeps the listening sockets open across a restart, by leaving copies of them with systemd.
+
+    While no daemon is running, packets and clients queue up in these sockets for the next one. Without a service
+    manager, every socket is newly bound.
+    """
 
     def __init__(self, notifier: Notifier | None = None) -> None:
-        """Without `notifier`, nothing is kept."""
+        """Take over the sockets that systemd passed to this process. Without `notifier`, none are taken or stored."""
         self._notifier = notifier
-        self._inherited = _inherited_sockets() if notifier else {}
+        self._inherited = _take_inherited_sockets() if notifier else {}
 
     @property
     def keeps(self) -> bool:
+        """True if the sockets will outlive this process, because a service manager holds copies."""
         return self._notifier is not None and self._notifier.has_manager
 
-    def get(self, name: str, fits: Callable[[socket.socket], bool], bind: Callable[[], socket.socket]) -> socket.socket:
-        """The socket `name` of the last process if it `fits` the settings, else a new one from `bind`, which the
-        manager keeps instead. Raises what `bind` raises."""
+    def get(
+        self, name: str, is_suitable: Callable[[socket.socket], bool], bind: Callable[[], socket.socket]
+    ) -> socket.socket:
+        """Return the inherited socket `name` if `is_suitable` accepts it, or else a new socket from `bind`.
+
+        A new socket replaces the old one in systemd's store. Exceptions from `bind` propagate.
+        """
         inherited = self._inherited.pop(name, None)
-        if inherited is not None and fits(inherited):
+        if inherited is not None and is_suitable(inherited):
             return inherited
         if self._notifier is None:
             return bind()
-        self._notifier.forget(name)
+        self._notifier.remove_socket(name)
         if inherited is None:
             sock = bind()
         else:
             inherited.close()
             sock = _bind_when_released(bind)
-        self._notifier.store(name, sock)
+        self._notifier.store_socket(name, sock)
         return sock
 
     def close_others(self) -> None:
-        """Close the sockets of the last process that nobody wanted."""
+        """Close the inherited sockets that `get` was not asked for, and remove them from systemd's store."""
         while self._inherited and self._notifier:
             name, sock = self._inherited.popitem()
             sock.close()
-            self._notifier.forget(name)
+            self._notifier.remove_socket(name)
 
 
 def _bind_when_released(bind: Callable[[], socket.socket]) -> socket.socket:
-    """The manager still has a copy of the old socket, perhaps bound to the same port."""
-    deadline = time.monotonic() + RELEASE_S
+    """Call `bind`, and retry for up to RELEASE_TIMEOUT_S while the address is in use. This blocks.
+
+    systemd may not yet have closed its copy of the old socket, which can be bound to the same port.
+    """
+    deadline = time.monotonic() + RELEASE_TIMEOUT_S
     while True:
         try:
             return bind()
@@ -155,14 +186,18 @@ def _bind_when_released(bind: Callable[[], socket.socket]) -> socket.socket:
         time.sleep(RELEASE_POLL_S)
 
 
-def _inherited_sockets() -> dict[str, socket.socket]:
-    """What the manager passed to this process, by name. The variables are removed, as child processes inherit them."""
-    process, count = os.environ.get("LISTEN_PID"), os.environ.get("LISTEN_FDS", "")
+def _take_inherited_sockets() -> dict[str, socket.socket]:
+    """Return the sockets that systemd passed to this process, by name, and close any other files that it passed.
+
+    This also removes the LISTEN_* variables, so that child processes do not inherit them.
+    """
+    intended_pid = os.environ.get("LISTEN_PID")
+    count = os.environ.get("LISTEN_FDS", "")
     names = os.environ.get("LISTEN_FDNAMES", "").split(":")
     for variable in [variable for variable in os.environ if variable.startswith("LISTEN_")]:
         del os.environ[variable]
     sockets: dict[str, socket.socket] = {}
-    if process != str(os.getpid()) or not count.isdecimal():
+    if intended_pid != str(os.getpid()) or not count.isdecimal():
         return sockets
     for position in range(int(count)):
         descriptor = FIRST_DESCRIPTOR + position
@@ -170,14 +205,18 @@ def _inherited_sockets() -> dict[str, socket.socket]:
             sock = socket.socket(fileno=descriptor)
         except OSError:
             with suppress(OSError):
-                os.close(descriptor)  # another kind of file
+                os.close(descriptor)  # It is not a socket.
             continue
         sock.set_inheritable(False)
-        sockets[names[position] if position < len(names) else ""] = sock
+        name = names[position] if position < len(names) else ""
+        sockets[name] = sock
     return sockets
 
 
-def _watchdog_s() -> float:
-    """After how long without a sign of life the manager ends this process; 0 for never."""
-    process, patience = os.environ.get("WATCHDOG_PID"), os.environ.get("WATCHDOG_USEC", "")
-    return int(patience) / 1e6 if process in (None, str(os.getpid())) and patience.isdecimal() else 0.0
+def _watchdog_timeout_s() -> float:
+    """Return the time without a notification after which systemd aborts this process, or 0 if it is not watched."""
+    watched_pid = os.environ.get("WATCHDOG_PID")
+    timeout_us = os.environ.get("WATCHDOG_USEC", "")
+    if watched_pid not in (None, str(os.getpid())) or not timeout_us.isdecimal():
+        return 0.0
+    return int(timeout_us) / 1e6
