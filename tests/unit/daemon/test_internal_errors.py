@@ -1,4 +1,4 @@
-"""Exceptions that nobody expected, at every entrance of input and in every timer: the daemon and its cluster go on."""
+"""The daemon and its cluster survive an unexpected exception in the handling of any input or timer."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ from tests.unit.daemon.rpc.test_server import a_daemon
 from tests.unit.daemon.test_cluster import Daemon, a_cluster, seconds_until
 from tests.unit.daemon.test_engine import BEA, an_engine
 
-BROKEN_S = 55.0  # every periodic timer runs out once
-HEALED_S = 180.0  # a member that was declared dead meanwhile is found again by push/pull or a reconnect
+BROKEN_S = 55.0  # Every periodic timer expires at least once in this time.
+HEALED_S = 180.0  # A push/pull or a reconnect recovers a wrongly failed member within this time.
 
-ENTRANCES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
+FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "packet": (lambda daemon: daemon.engine.node, "_envelope"),
     "alive": (lambda daemon: daemon.engine.node._swim, "on_alive"),
     "suspect": (lambda daemon: daemon.engine.node._swim, "on_suspect"),
@@ -71,8 +71,8 @@ class Unexpected(Exception):
     pass
 
 
-class Certain(Random):
-    """A node with it tries to reach a failed member each time that it may."""
+class AlwaysZero(Random):
+    """Always draws 0, so that a node tries to reconnect to a failed member at every opportunity."""
 
     def random(self) -> float:
         return 0.0
@@ -82,8 +82,8 @@ def broken(*arguments: Any, **more: Any) -> Any:
     raise Unexpected
 
 
-def is_idle(node: Any) -> list[bool]:
-    """Of each periodic timer of a node that knows a failed member: is it not set any more?"""
+def unset_timers(node: Any) -> list[bool]:
+    """Return, for each periodic timer of a node that knows a failed member, whether the timer is no longer set."""
     return [
         timers.deadline(key) == inf
         for timers, key in (
@@ -95,15 +95,15 @@ def is_idle(node: Any) -> list[bool]:
     ]
 
 
-def hear_events(daemon: Daemon) -> list[str]:
-    heard: list[str] = []
-    daemon.engine.add_listener(lambda event: heard.append(event.name) if isinstance(event, UserEvent) else None)
-    return heard
+def record_user_events(daemon: Daemon) -> list[str]:
+    received: list[str] = []
+    daemon.engine.add_listener(lambda event: received.append(event.name) if isinstance(event, UserEvent) else None)
+    return received
 
 
 async def acks_of(daemon: Daemon) -> list[str]:
-    """Who acks a query of this one."""
-    acked, over = [], trio.Event()
+    """Send a query from `daemon`, and return the sorted names of the members that acknowledge it."""
+    acked, finished = [], trio.Event()
 
     def part(answer: object) -> None:
         assert isinstance(answer, QueryAnswer)
@@ -111,21 +111,21 @@ async def acks_of(daemon: Daemon) -> list[str]:
 
     def done(outcome: object, error: str) -> None:
         assert isinstance(outcome, QueryOutcome)
-        over.set()
+        finished.set()
 
     daemon.engine.submit(StartQuery("anybody", ack=True), done, part)
-    await over.wait()
+    await finished.wait()
     return sorted(acked)
 
 
-@pytest.mark.parametrize("entrance", ENTRANCES)
+@pytest.mark.parametrize("site", FAULT_SITES)
 @in_virtual_time
-async def test_whatever_raises_in_one_daemon_its_cluster_works_afterwards(entrance):
-    find, name = ENTRANCES[entrance]
-    async with a_cluster(4, refuses=entrance == "refused port") as daemons:
-        one, *others, gone = daemons
-        one.engine.node.serf.roster._rng = Certain()
-        machine = find(one)
+async def test_the_cluster_recovers_from_an_exception_anywhere_in_one_daemon(site):
+    find, name = FAULT_SITES[site]
+    async with a_cluster(4, refuses=site == "refused port") as daemons:
+        faulty, *others, gone = daemons
+        faulty.engine.node.serf.roster._rng = AlwaysZero()
+        machine = find(faulty)
         before = machine.__dict__.get(name)
         setattr(machine, name, broken)
         others[0].engine.submit(SendEvent("lost, perhaps", b""), lambda result, error: None)
@@ -136,22 +136,22 @@ async def test_whatever_raises_in_one_daemon_its_cluster_works_afterwards(entran
             delattr(machine, name)
         else:
             setattr(machine, name, before)
-        errors = one.engine.counters["internal error"]
+        errors = faulty.engine.counters["internal error"]
         assert 0 < errors < 100 * BROKEN_S  # it does not spin
-        assert one.backend.stats()["gossipd"]["internal error"] == str(errors)
+        assert faulty.backend.stats()["gossipd"]["internal error"] == str(errors)
 
         alive = {"n1": "alive", "n2": "alive", "n3": "alive", "n4": "failed"}
-        await seconds_until(lambda: all(daemon.sees() == alive for daemon in (one, *others)), HEALED_S)
-        assert not any(is_idle(one.engine.node))
-        heard = [hear_events(daemon) for daemon in (one, *others)]
-        one.engine.submit(SendEvent("deploy", b""), lambda result, error: None)
+        await seconds_until(lambda: all(daemon.sees() == alive for daemon in (faulty, *others)), HEALED_S)
+        assert not any(unset_timers(faulty.engine.node))
+        received = [record_user_events(daemon) for daemon in (faulty, *others)]
+        faulty.engine.submit(SendEvent("deploy", b""), lambda result, error: None)
         await trio.sleep(5)
-        assert [names.count("deploy") for names in heard] == [1, 1, 1]
+        assert [names.count("deploy") for names in received] == [1, 1, 1]
         assert await acks_of(others[0]) == ["n1", "n2", "n3"]
 
 
 @in_virtual_time
-async def test_a_join_whose_answer_cannot_be_merged_is_told_once(monkeypatch):
+async def test_a_join_whose_reply_cannot_be_merged_reports_one_failure(monkeypatch):
     async with a_cluster(2) as daemons:
         outcomes: list[tuple[object, str]] = []
         with monkeypatch.context() as patch:
@@ -164,17 +164,17 @@ async def test_a_join_whose_answer_cannot_be_merged_is_told_once(monkeypatch):
         assert outcomes[1:] == [(1, "")]
 
 
-# --- the shells, around a node that is a fake ------------------------------------------------------------------------
+# --- the daemon's subsystems ---
 
 
-def test_an_effect_that_cannot_be_carried_out_keeps_nothing_from_the_others(caplog):
-    engine, heard = an_engine(), []
+def test_an_effect_that_raises_does_not_prevent_the_others(caplog):
+    engine, received = an_engine(), []
     engine.add_listener(broken)
-    engine.add_listener(heard.append)
+    engine.add_listener(received.append)
     event = MemberEvent(MEMBER_JOIN)
     engine.node.on_datagram = lambda data: [Emit(event), SendDatagram(b"1", BEA)]
     engine.receive(b"x", BEA)
-    assert heard == [event] and engine.port.sent == [(b"1", BEA)]
+    assert received == [event] and engine.port.sent == [(b"1", BEA)]
     assert engine.counters == {"internal error": 1}
 
 
@@ -187,7 +187,9 @@ def test_a_place_that_raises_is_logged_once_a_minute_with_its_traceback(caplog):
     with engine.guard:
         {}["another place"]
     assert [line.split(" ", 6)[-1] for line in caplog.messages] == ["error=Unexpected", "error=KeyError"]
-    assert all("Traceback" in text_of(record) and "test_defects.py" in text_of(record) for record in caplog.records)
+    assert all(
+        "Traceback" in text_of(record) and "test_internal_errors.py" in text_of(record) for record in caplog.records
+    )
     now += INTERNAL_ERROR_INTERVAL_S
     with engine.guard:
         broken()
@@ -195,7 +197,7 @@ def test_a_place_that_raises_is_logged_once_a_minute_with_its_traceback(caplog):
 
 
 @in_virtual_time
-async def test_cancellation_passes():
+async def test_the_guard_lets_cancellation_through():
     engine = an_engine()
     with trio.move_on_after(1) as scope:
         with engine.guard:
@@ -213,16 +215,16 @@ def test_a_command_that_raises_is_refused_and_not_answered_a_second_time():
     assert engine.counters == {"internal error": 1}
 
 
-@pytest.mark.parametrize("place", ["_members", "_send_event"])
+@pytest.mark.parametrize("method_name", ["_members", "_send_event"])
 @in_real_time
-async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_path, monkeypatch, place):
+async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_path, monkeypatch, method_name):
     async with a_daemon(tmp_path) as daemon:
         victim, other = await daemon.caller(), await daemon.caller()
         await victim.ask("stream", {"Type": "*"})
         with monkeypatch.context() as patch:
             patch.setitem(COMMANDS, "members", (Permission.READ, None, broken))
             patch.setattr(Session, "_send_event", broken)
-            if place == "_members":
+            if method_name == "_members":
                 await victim.send("members")
             else:
                 daemon.happen()
@@ -242,7 +244,7 @@ async def test_a_handler_whose_result_raises_goes_on_with_the_next_event(tmp_pat
 
 
 @in_virtual_time
-async def test_a_name_whose_look_up_raises_is_one_that_was_not_found(monkeypatch):
+async def test_a_lookup_that_raises_counts_as_a_failed_lookup(monkeypatch):
     monkeypatch.setattr("gossipd.daemon.net.resolver.parse_address", broken)
     engine, outcomes = an_engine(), []
     async with trio.open_nursery() as nursery:
@@ -256,7 +258,7 @@ async def test_a_name_whose_look_up_raises_is_one_that_was_not_found(monkeypatch
 
 @in_real_time
 async def test_discovery_goes_on_after_a_packet_and_a_timer_that_raise(tmp_path, monkeypatch):
-    failures = {"receive": 3, "_query": 1, "_announce": 1}
+    failures = {"receive": 3, "_periodic_query": 1, "_announce": 1}
 
     def fail_at_first(name):
         method = getattr(Discovery, name)
@@ -281,4 +283,4 @@ async def test_discovery_goes_on_after_a_packet_and_a_timer_that_raise(tmp_path,
             await discovered(ann, ask=True)
             await trio.sleep(0.02)
         stats = [await call(config, Client.stats) for config in (ann, bea)]
-        assert sum(int(one["gossipd"].get("internal error", 0)) for one in stats) == 5
+        assert sum(int(entry["gossipd"].get("internal error", 0)) for entry in stats) == 5

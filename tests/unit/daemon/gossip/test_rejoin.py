@@ -1,4 +1,4 @@
-"""However a node knows of the others, it finds them soon after its network works. Daemons in virtual time."""
+"""Nodes find each other soon after their network recovers, whatever the source of their addresses. In virtual time."""
 
 from __future__ import annotations
 
@@ -21,37 +21,39 @@ from tests.unit.daemon.test_cluster import Daemon, seconds_until
 
 NODES = 8
 ADDRESSES = [f"127.0.0.{number}" for number in range(1, 1 + NODES)]
-CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}  # everybody from everybody
+CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}  # Each host is in a partition of its own.
 LINK = Link("eth0", False, (ip_network("127.0.0.0/8"),))
 
 
 class Lan:
-    """The mDNS sockets of all daemons. Packets reach those that the network connects."""
+    """Stands in for the mDNS sockets of all daemons. A packet reaches the daemons that `network` connects to its
+    sender.
+    """
 
     def __init__(self, network: MemoryNetwork) -> None:
         self.network = network
-        self.shells: dict[Address, MdnsDriver] = {}
+        self.drivers: dict[Address, MdnsDriver] = {}
 
     async def run(self, daemon: Daemon) -> None:
         async with trio.open_nursery() as nursery:
             settings: Any = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
-            self.shells[daemon.address] = shell = MdnsDriver(daemon.engine, settings, nursery)
+            self.drivers[daemon.address] = driver = MdnsDriver(daemon.engine, settings, nursery)
             sockets: Any = SimpleNamespace(
-                ask=lambda data: self.send(daemon.address, 40000, data, None),
-                tell=lambda data, to: self.send(daemon.address, 5353, data, to),
+                send_query=lambda data: self.send(daemon.address, 40000, data, None),
+                send_response=lambda data, to: self.send(daemon.address, 5353, data, to),
             )
-            shell._open[LINK] = sockets, trio.CancelScope()
-            shell.machine.set_links([LINK], trio.current_time())
-            await shell.run_timers()
+            driver._open_links[LINK] = sockets, trio.CancelScope()
+            driver.machine.set_links([LINK], trio.current_time())
+            await driver.run_timers()
 
     def send(self, source: Address, port: int, data: bytes, to: Address | None) -> None:
-        for address, shell in tuple(self.shells.items()):
+        for address, driver in tuple(self.drivers.items()):
             if self.network.reaches(source, address) and (to is None or to[0] == address[0]):
-                shell._receive_packet(data, (source[0], port), LINK, to is None)
+                driver._receive_packet(data, (source[0], port), LINK, to is None)
 
 
 async def keep_joining(daemon: Daemon) -> None:
-    """Somebody types it again until it succeeds."""
+    """Repeat a join command every second until it succeeds, as an administrator would."""
     while not (await daemon.joiner.join_once(ADDRESSES[:1], False))[0]:
         await trio.sleep(1.0)
 
@@ -90,8 +92,8 @@ async def test_all_find_each_other_soon_after_their_network_works(origin, limit_
 
 
 @in_virtual_time
-async def test_whoever_is_discovered_the_members_are_not_gone_through(monkeypatch):
-    """With 5000 of them that takes 13 ms, and anybody on the link can send 100 packets a second."""
+async def test_a_discovered_address_does_not_cause_a_scan_of_all_members(monkeypatch):
+    """With 5000 members that takes 13 ms, and any host on the link can send 100 packets a second."""
     daemon = Daemon(MemoryNetwork(), 1, ())
     lan = Lan(daemon.network)
     async with trio.open_nursery() as nursery:
@@ -100,7 +102,7 @@ async def test_whoever_is_discovered_the_members_are_not_gone_through(monkeypatc
         nursery.start_soon(lan.run, daemon)
         await trio.sleep(1.0)
         monkeypatch.setattr("gossipd.core.node.Node.live_addresses", broken)
-        shell = lan.shells[daemon.address]
-        shell.join([("127.0.0.9", 7946)])
-        assert [*shell._found.addresses] == [("127.0.0.9", 7946)]
+        driver = lan.drivers[daemon.address]
+        driver.offer_addresses([("127.0.0.9", 7946)])
+        assert [*driver._discovered.addresses] == [("127.0.0.9", 7946)]
         nursery.cancel_scope.cancel()

@@ -1,10 +1,21 @@
+"""The log lines for member events and troubles."""
+
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.swim.table import Member
-from gossipd.daemon.log.member_events import FAILURES_MAX, FIELDS_MAX, LINES_MAX, NAMES_MAX, log_member_event
+from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.daemon.log.member_events import (
+    FAILURE_LINES_MAX,
+    OTHER_LINES_MAX,
+    SUMMARY_FIELDS_MAX,
+    SUMMARY_NAMES_MAX,
+    log_member_event,
+    log_troubles,
+)
 from tests.support.members import build_member
 
 
@@ -27,8 +38,8 @@ def test_a_failure_is_a_warning_that_says_why(caplog):
 
 
 def test_isolation_is_a_warning_and_its_end_is_not(caplog):
-    isolated, over = (MemberEvent(kind, [a_member("me", "no response")]) for kind in ("isolated", "reconnected"))
-    assert lines(caplog, isolated, over) == [
+    isolated, reconnected = (MemberEvent(kind, [a_member("me", "no response")]) for kind in ("isolated", "reconnected"))
+    assert lines(caplog, isolated, reconnected) == [
         ("WARNING", "isolated name=me address=192.0.2.1:7946 why='no response'"),
         ("INFO", "reconnected name=me address=192.0.2.1:7946 why='no response'"),
     ]
@@ -41,11 +52,11 @@ def test_everything_else_about_members_is_information(caplog):
     ]
 
 
-def test_a_great_event_is_summed_up(caplog):
-    for kind, level, shown in ((MEMBER_JOIN, "INFO", LINES_MAX), (MEMBER_FAILED, "WARNING", FAILURES_MAX)):
+def test_an_event_with_many_members_is_summarized(caplog):
+    for kind, level, shown in ((MEMBER_JOIN, "INFO", OTHER_LINES_MAX), (MEMBER_FAILED, "WARNING", FAILURE_LINES_MAX)):
         caplog.clear()
         logged = lines(caplog, MemberEvent(kind, [a_member(f"n{i}") for i in range(1000)]))
-        names = ",".join(f"n{i}" for i in range(shown, shown + NAMES_MAX))
+        names = ",".join(f"n{i}" for i in range(shown, shown + SUMMARY_NAMES_MAX))
         assert len(logged) == shown + 1 and logged[-1] == (level, f"{kind} of {1000 - shown} more names={names}")
 
 
@@ -54,10 +65,31 @@ def test_the_journal_finds_each_line_by_its_event_and_every_name_that_fits(caplo
     event = ("GOSSIPD_EVENT", "member-failed")
     assert caplog.records[0].fields == [("GOSSIPD_MEMBER", "n0"), event]
     assert caplog.records[-1].fields == [
-        *(("GOSSIPD_MEMBER", f"n{i}") for i in range(FAILURES_MAX, FAILURES_MAX + FIELDS_MAX)),
+        *(("GOSSIPD_MEMBER", f"n{i}") for i in range(FAILURE_LINES_MAX, FAILURE_LINES_MAX + SUMMARY_FIELDS_MAX)),
         event,
     ]
 
 
 def test_user_events_are_not_about_members(caplog):
     assert lines(caplog, UserEvent("deploy", None, 1, False)) == []
+
+
+def test_the_reason_is_a_journal_field_and_only_some_events_show_it(caplog):
+    member = a_member("bea", "no response")
+    logged = lines(caplog, MemberEvent(MEMBER_FAILED, [member]), MemberEvent(MEMBER_JOIN, [member]))
+    failed, joined = caplog.records
+    assert dict(failed.fields)["GOSSIPD_REASON"] == "no response"
+    assert "GOSSIPD_REASON" not in dict(joined.fields) and "why=" not in logged[1][1]
+
+
+def test_a_trouble_is_logged_when_it_begins_and_ends_but_not_when_its_text_changes(caplog):
+    disk = Trouble(TroubleCause.DISK, (), 1.0, "full", "free space")
+    key = Trouble(TroubleCause.KEY, ("bea", "cal"), 1.0, "wrong key", "invite them")
+    other_key = replace(key, members=("dan",))
+    with caplog.at_level(logging.INFO, "gossipd"):
+        log_troubles([disk, other_key], [key, replace(other_key, reason="reworded")])
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
+        ("WARNING", "trouble name=bea,cal why='wrong key' advice='invite them'"),
+        ("INFO", "trouble-over name=- why='full' advice='free space'"),
+    ]
+    assert dict(caplog.records[1].fields)["GOSSIPD_MEMBER"] == "this machine"

@@ -1,3 +1,5 @@
+"""Log formats, and the handlers for stderr, the journal and RPC clients."""
+
 from __future__ import annotations
 
 import json
@@ -6,15 +8,15 @@ import os
 import re
 import socket
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.daemon.log import output as logs
-from gossipd.daemon.log.member_events import FIELDS_MAX, fields
+from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX, journal_fields
 from gossipd.daemon.log.output import (
     LINE_BYTES_MAX,
     MESSAGE_BYTES_MAX,
@@ -89,13 +91,13 @@ def a_traceback() -> logging.LogRecord:
     return record
 
 
-@pytest.mark.parametrize(("written", "start"), [(text_line, ""), (journal_lines, "<3>"), (serf_line, "")])
-def test_nothing_that_others_send_begins_a_line_of_the_log(written, start):
-    assert "\n" not in written(a_record(logging.INFO, "name=%s", FORGED))
-    first, *more = written(a_traceback()).splitlines()
+@pytest.mark.parametrize(("format_record", "start"), [(text_line, ""), (journal_lines, "<3>"), (serf_line, "")])
+def test_text_from_peers_cannot_forge_a_log_line(format_record, start):
+    assert "\n" not in format_record(a_record(logging.INFO, "name=%s", FORGED))
+    first, *rest = format_record(a_traceback()).splitlines()
     assert r"x\n2026-12-17T08:00:00.000 error   cluster: forged\r\x1b[2K\x85\u2028" in first
-    assert any("forged" in line for line in more)
-    assert all(line.startswith(start + "    ") and line.isprintable() for line in more)
+    assert any("forged" in line for line in rest)
+    assert all(line.startswith(start + "    ") and line.isprintable() for line in rest)
 
 
 def test_json_lines_are_objects():
@@ -111,7 +113,7 @@ def test_json_lines_are_objects():
 
 
 def test_a_reader_that_does_not_read_costs_lines_but_never_stops_the_daemon(pipe, monkeypatch):
-    monkeypatch.setattr(logs, "STALL_MS", 1)
+    monkeypatch.setattr(logs, "WRITE_TIMEOUT_MS", 1)
     handler = handler_on(pipe)
     for _ in range(1000):
         handler.emit(a_record(logging.INFO, "x" * 1000))
@@ -136,7 +138,7 @@ def test_a_line_is_never_longer_than_a_pipe_takes_at_once(pipe):
     assert len(line) == LINE_BYTES_MAX and line.endswith(" ...\n")
 
 
-def test_text_that_is_no_unicode_is_written_escaped(pipe):
+def test_invalid_unicode_is_written_escaped(pipe):
     handler_on(pipe).emit(a_record(logging.INFO, "name=%s", b"\xff".decode("utf-8", "surrogateescape")))
     assert pipe.read() == "<6>gossiper: name=\\udcff\n"
 
@@ -176,7 +178,7 @@ def test_level_and_format_are_as_configured(style, start, monkeypatch, tmp_path)
 
 
 class Journald:
-    """Its socket, and what it makes of the datagrams there."""
+    """Plays the part of journald: binds its socket and decodes the datagrams that arrive."""
 
     def __init__(self, path: Path) -> None:
         self.path = str(path)
@@ -192,11 +194,11 @@ class Journald:
         os.unlink(self.path)
 
     def entries(self) -> list[list[tuple[str, str]]]:
-        found = []
+        entries = []
         with suppress(BlockingIOError):
             while True:
-                found.append(list(self._fields(self._socket.recv(1 << 20))))
-        return found
+                entries.append(list(self._fields(self._socket.recv(1 << 20))))
+        return entries
 
     def _fields(self, data: bytes) -> Iterator[tuple[str, str]]:
         while data:
@@ -216,15 +218,15 @@ def journald(tmp_path: Path) -> Iterator[Journald]:
     made.close()
 
 
-def of_members(kind: str, *names: str) -> logging.LogRecord:
+def record_about(kind: str, *names: str) -> logging.LogRecord:
     record = a_record(logging.WARNING)
-    record.__dict__.update(fields(names, kind))
+    record.__dict__.update(journal_fields(names, kind))
     return record
 
 
 def test_the_journal_gets_members_and_events_as_fields(journald):
     handler = JournalHandler(journald.path, "gossipd")
-    handler.emit(of_members("member-failed", "bea", "cal"))
+    handler.emit(record_about("member-failed", "bea", "cal"))
     handler.emit(a_record())
     common = [("MESSAGE", "gossiper: member failed name=bea"), ("PRIORITY", "4"), ("SYSLOG_IDENTIFIER", "gossipd")]
     members = [("GOSSIPD_MEMBER", "bea"), ("GOSSIPD_MEMBER", "cal"), ("GOSSIPD_EVENT", "member-failed")]
@@ -233,7 +235,7 @@ def test_the_journal_gets_members_and_events_as_fields(journald):
 
 def test_a_name_cannot_forge_a_field(journald):
     name = "x\nPRIORITY=0\nMESSAGE=forged\udcff"
-    JournalHandler(journald.path, "gossipd").emit(of_members("member-join", name))
+    JournalHandler(journald.path, "gossipd").emit(record_about("member-join", name))
     [entry] = journald.entries()
     assert entry[3:] == [("GOSSIPD_MEMBER", name.replace("\udcff", "?")), ("GOSSIPD_EVENT", "member-join")]
 
@@ -241,24 +243,33 @@ def test_a_name_cannot_forge_a_field(journald):
 def test_a_traceback_is_one_entry_of_the_journal(journald):
     JournalHandler(journald.path, "gossipd").emit(a_traceback())
     [[(_, message), *_]] = journald.entries()
-    first, *more = message.split("\n")
-    assert first.startswith("gossiper: name=x\\n2026") and all(line.startswith("    ") for line in more)
+    first, *rest = message.split("\n")
+    assert first.startswith("gossiper: name=x\\n2026") and all(line.startswith("    ") for line in rest)
 
 
 def test_the_largest_entry_fits_into_a_datagram(journald):
-    record = of_members("member-failed", *["\n" + 511 * "x"] * FIELDS_MAX)
+    record = record_about("member-failed", *["\n" + 511 * "x"] * SUMMARY_FIELDS_MAX)
     record.msg, record.args = "x" * 10 * MESSAGE_BYTES_MAX, ()
     handler = JournalHandler(journald.path, "gossipd")
     handler.emit(record)
-    assert handler.dropped == 0 and len(journald.entries()[0]) == 4 + FIELDS_MAX
+    assert handler.dropped == 0 and len(journald.entries()[0]) == 4 + SUMMARY_FIELDS_MAX
 
 
 def test_a_journald_that_hangs_costs_lines_and_one_short_wait(journald, monkeypatch):
     handler = JournalHandler(journald.path, "gossipd")
-    began = time.monotonic()
+    real_poll = handler._poll
+    waits_ms = []
+
+    def poll(timeout_ms: int) -> list[tuple[int, int]]:
+        events = real_poll.poll(timeout_ms)
+        if timeout_ms and not events:
+            waits_ms.append(timeout_ms)
+        return events
+
+    monkeypatch.setattr(handler, "_poll", SimpleNamespace(poll=poll))
     for _ in range(5000):
         handler.emit(a_record())
-    assert time.monotonic() - began < 1.0
+    assert waits_ms == [logs.WRITE_TIMEOUT_MS] and logs.WRITE_TIMEOUT_MS < 1000
     taken, dropped = len(journald.entries()), handler.dropped
     assert taken + dropped == 5000 and dropped > 1000
     handler.emit(a_record())
@@ -334,24 +345,64 @@ def test_the_last_lines_are_kept_in_serfs_form(logger):
     assert len(ring.recent(0)[-1]) == LINE_BYTES_MAX
 
 
-def test_details_are_logged_while_somebody_listens_for_them(logger):
+def test_debug_lines_are_recorded_only_while_a_listener_wants_them(logger):
     ring = a_ring(logger)
-    heard: list[str] = []
-    hear, other = (lambda level, line: heard.append(line)), (lambda level, line: heard.append("other"))
+    received: list[str] = []
+
+    def listener(level: int, line: str) -> None:
+        received.append(line)
+
+    def other(level: int, line: str) -> None:
+        received.append("other")
+
     logger.debug("before")
-    ring.listen(hear, logging.DEBUG)
+    ring.listen(listener, logging.DEBUG)
     ring.listen(other, logging.ERROR)
     logger.debug("during")
-    ring.mute(hear)
+    ring.mute(listener)
     logger.debug("after")
     logger.error("error")
     ring.mute(other)
     logger.error("nobody")
-    assert [line.partition(": ")[2] or line for line in heard] == ["during", "other"]
+    assert [line.partition(": ")[2] or line for line in received] == ["during", "other"]
     assert [line.partition(": ")[2] for line in ring.recent(0)] == ["during", "error", "nobody"]
 
 
-def test_a_daemon_that_writes_details_keeps_them_too(logger):
+def test_the_ring_keeps_debug_lines_if_the_daemon_logs_them(logger):
     ring = a_ring(logger, logging.DEBUG)
     logger.debug("detail")
     assert len(ring.recent(0)) == 1
+
+
+def test_a_listener_at_level_0_receives_debug_lines(logger):
+    ring = a_ring(logger)
+    logger.parent = logging.Logger("parent", logging.WARNING)
+    levels: list[int] = []
+    try:
+        ring.listen(lambda level, line: levels.append(level), 0)
+        logger.debug("detail")
+    finally:
+        logger.parent = logging.getLogger("gossipd")
+    assert levels == [logging.DEBUG]
+
+
+def test_a_higher_log_level_applies_to_the_output_while_clients_still_get_info_lines(pipe):
+    logger = logging.getLogger("gossipd")
+    handlers, level, propagate = logger.handlers[:], logger.level, logger.propagate
+    try:
+        ring = logs.install(handler_on(pipe), logging.DEBUG)
+        logs.change_level("error")
+        logger.debug("detail")
+        logger.info("news")
+    finally:
+        logger.handlers[:] = handlers
+        logger.setLevel(level)
+        logger.propagate = propagate
+    assert pipe.read() == ""
+    assert [line.rpartition(": ")[2] for line in ring.recent(0)] == ["news"]
+
+
+def test_a_line_of_exactly_the_maximum_length_is_not_truncated(pipe):
+    line = "x" * (LINE_BYTES_MAX - 1) + "\n"
+    handler_on(pipe).write_line(line.encode())
+    assert pipe.read() == line

@@ -1,9 +1,11 @@
+"""The rate limit for log lines."""
+
 from __future__ import annotations
 
 from gossipd.daemon.log.throttle import INTERVAL_S, KINDS_MAX, Throttle
 
 
-def test_a_kind_goes_through_once_in_an_interval_with_the_number_held_back():
+def test_one_line_per_interval_is_admitted_with_the_count_of_suppressed_ones():
     throttle = Throttle()
     assert throttle.admit("bad crc", 10.0) == 0
     assert [throttle.admit("bad crc", 10.5) for _ in range(3)] == [None, None, None]
@@ -11,13 +13,13 @@ def test_a_kind_goes_through_once_in_an_interval_with_the_number_held_back():
     assert throttle.admit("bad crc", 12.5) == 0
 
 
-def test_kinds_beyond_the_limit_are_one():
+def test_kinds_beyond_the_maximum_share_one_limit():
     throttle = Throttle()
     admitted = [throttle.admit(f"kind {number}", 10.0) for number in range(10 * KINDS_MAX)]
     assert admitted.count(0) == KINDS_MAX + 1
 
 
-def test_kinds_of_long_ago_make_room():
+def test_expired_kinds_make_room():
     throttle = Throttle(60.0)
     for number in range(KINDS_MAX):
         throttle.admit(f"kind {number}", 10.0)
@@ -26,7 +28,7 @@ def test_kinds_of_long_ago_make_room():
     assert throttle.admit("newest", 70.0) == 0 and throttle.admit("kind 1", 70.0) == 0
 
 
-def test_kinds_of_long_ago_make_room_though_they_held_something_back():
+def test_expired_kinds_make_room_even_if_they_suppressed_lines():
     throttle = Throttle(60.0)
     for number in range(KINDS_MAX):
         assert [throttle.admit(f"kind {number}", 10.0) for _ in range(2)] == [0, None]

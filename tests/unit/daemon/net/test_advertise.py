@@ -1,3 +1,5 @@
+"""The choice of the node's name, bind address and advertised address, and following an address that changes."""
+
 from __future__ import annotations
 
 import socket
@@ -37,7 +39,7 @@ def a_config(bind: str = "0.0.0.0", advertise: str = "", name: str = "", interfa
 
 @pytest.fixture
 def machine(monkeypatch):
-    """Gives this machine addresses."""
+    """Return a function that sets the (interface, host) pairs of this machine."""
 
     def has(*addresses: tuple[str, str]) -> None:
         monkeypatch.setattr(advertise, "interface_addresses", lambda: list(addresses))
@@ -64,7 +66,7 @@ def test_the_bind_address_may_be_written_in_many_ways(text, address):
     assert bind_address(a_config(bind=text)) == address
 
 
-def test_an_address_that_cannot_be_found_is_an_error_for_people():
+def test_an_unresolvable_address_raises_a_readable_error():
     with pytest.raises(GossipdError, match="address 'fe80::1%nosuch': Name or service not known"):
         resolve("fe80::1%nosuch", 7946)
 
@@ -77,7 +79,7 @@ def test_an_advertised_address_without_a_port_has_the_port_that_was_bound():
 
 @pytest.fixture
 def hosts(monkeypatch):
-    """As Debian's /etc/hosts has the name of the machine."""
+    """Resolve web1 to a loopback address, as Debian's /etc/hosts does for the machine's own name."""
     known = {"web1": "127.0.1.1", "web2": "192.0.2.2"}
 
     def look_up(host: str, port: int, type: int) -> list[tuple[object, ...]]:
@@ -87,7 +89,7 @@ def hosts(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("bind", "advertise", "left"),
+    ("bind", "advertise", "remaining"),
     [
         ("0.0.0.0", "web1", ""),
         ("0.0.0.0", "web1:7946", ""),
@@ -99,19 +101,19 @@ def hosts(monkeypatch):
         ("0.0.0.0", "", ""),
     ],
 )
-def test_a_name_that_others_have_too_is_not_advertised(hosts, caplog, bind, advertise, left):
-    assert without_own_name(a_config(bind, advertise)).network.advertise == left
-    assert ("is 127.0.1.1 here" in caplog.text) == (left != advertise)
+def test_a_name_that_resolves_to_loopback_is_not_advertised(hosts, caplog, bind, advertise, remaining):
+    assert without_own_name(a_config(bind, advertise)).network.advertise == remaining
+    assert ("resolves to 127.0.1.1" in caplog.text) == (remaining != advertise)
 
 
 def test_a_translated_port_needs_an_address_that_others_reach(hosts):
-    with pytest.raises(GossipdError, match="set its address instead of the name"):
+    with pytest.raises(GossipdError, match="use this machine's IP address instead of its name"):
         without_own_name(a_config(advertise="web1:80"))
 
 
-def test_a_node_bound_to_the_name_of_its_machine_says_that_it_is_alone(hosts, caplog):
+def test_a_bind_name_that_resolves_to_loopback_causes_a_warning(hosts, caplog):
     without_own_name(a_config("web1"))
-    assert "network.bind: web1 is 127.0.1.1 here: other machines cannot reach this node" in caplog.text
+    assert "network.bind: web1 resolves to 127.0.1.1, so other machines cannot reach this node" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -129,8 +131,8 @@ def test_a_node_bound_to_the_name_of_its_machine_says_that_it_is_alone(hosts, ca
 )
 def test_a_wildcard_takes_a_private_address_of_the_machine_or_else_the_first_public_one(machine, kind, host):
     machine(("lo", "127.0.0.1"), ("eth0", host), ("eth1", "203.0.113.5"))
-    told = advertised_address(a_config(), ("0.0.0.0", 7946))
-    assert (told.address, told.why) == ((host, 7946), f"{kind} address of eth0")
+    advertised = advertised_address(a_config(), ("0.0.0.0", 7946))
+    assert (advertised.address, advertised.why) == ((host, 7946), f"{kind} address of eth0")
     machine(("eth1", "203.0.113.5"), ("eth0", host))
     assert advertised_address(a_config(), ("0.0.0.0", 1)).address[0] == (host if kind == "private" else "203.0.113.5")
 
@@ -151,17 +153,17 @@ def test_a_machine_without_an_address_for_others_has_none_yet(machine, hosts):
 
 
 @pytest.mark.parametrize("wildcard", ["0.0.0.0", "::"])
-def test_nobody_advertises_a_wildcard(wildcard):
+def test_advertising_a_wildcard_is_an_error(wildcard):
     with pytest.raises(GossipdError, match="is a wildcard address"):
         advertised_address(a_config(advertise=wildcard), ("0.0.0.0", 7946))
 
 
-def test_an_address_found_for_a_wildcard_goes_out_as_serf_sends_it_and_one_that_somebody_chose_short():
+def test_a_detected_ipv4_address_is_sent_in_16_bytes_and_a_configured_one_in_4():
     mapped = bytes(10) + b"\xff\xff" + bytes([10, 1, 2, 3])
     assert [advertised_bytes(("10.1.2.3", 7946), found) for found in (True, False)] == [mapped, mapped[12:]]
 
 
-def test_the_kernel_tells_our_addresses():
+def test_the_addresses_come_from_the_kernel():
     found = interface_addresses()
     assert ("lo", "127.0.0.1") in ipv4_addresses() and sorted(found) == sorted([*ipv4_addresses(), *ipv6_addresses()])
 
@@ -171,7 +173,7 @@ def test_a_machine_without_ipv6_has_no_ipv6_addresses(monkeypatch):
     assert ipv6_addresses() == []
 
 
-def test_addresses_that_lead_into_the_world_come_first(monkeypatch):
+def test_addresses_of_default_routes_come_first(monkeypatch):
     monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("docker0", "172.17.0.1"), ("eth0", "10.0.0.5")])
     monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [("eth0", "fd00::5")])
     monkeypatch.setattr(interfaces, "routed_hosts", lambda: ["10.0.0.5"])
@@ -199,11 +201,11 @@ def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, t
 
 @pytest.fixture
 def addresses(monkeypatch):
-    """Gives this machine interfaces with addresses, IPv4 and IPv6."""
+    """Return a function that sets the IPv4 and IPv6 addresses that the kernel reports."""
 
     def has(*found: tuple[str, str]) -> None:
-        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [one for one in found if "." in one[1]])
-        monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [one for one in found if ":" in one[1]])
+        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [entry for entry in found if "." in entry[1]])
+        monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [entry for entry in found if ":" in entry[1]])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
 
     return has
@@ -234,7 +236,7 @@ def test_an_address_of_the_interface_may_be_chosen(addresses, bind):
     assert bind_address(a_config(bind, interface="eth0"))[0] == bind
 
 
-def test_what_serf_says_of_an_interface_is_said(addresses):
+def test_an_address_of_another_interface_fails_with_serfs_error(addresses):
     addresses(*ETH0)
     with pytest.raises(GossipdError, match="^Interface 'eth0' has no '127.0.0.1' address$"):
         bind_address(a_config("127.0.0.1", interface="eth0"))
@@ -272,20 +274,20 @@ def test_the_address_of_an_interface_is_advertised(addresses):
 
 
 class Machine:
-    """A daemon on a machine whose addresses are `found`."""
+    """An AddressMonitor on a machine whose addresses the test controls."""
 
     def __init__(self, monkeypatch, bound: str = "0.0.0.0") -> None:
-        self.found: list[tuple[str, str]] = []
+        self.addresses: list[tuple[str, str]] = []
         self.binds: list[tuple[str, int]] = []
-        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: self.found)
+        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: self.addresses)
         monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
         port = SimpleNamespace(address=(bound, 7946))
         self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0, has_address=False)
 
     async def has(self, *hosts: str) -> str:
-        """The machine has these addresses now. What the daemon waits for a moment later."""
-        self.found = [("eth0", host) for host in hosts]
+        """Set the machine's addresses, wait for the next poll, and return what the monitor is then waiting for."""
+        self.addresses = [("eth0", host) for host in hosts]
         await trio.sleep(POLL_INTERVAL_S + 0.1)
         return self.monitor.waiting_for
 
@@ -320,7 +322,7 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(machine.run, a_config(interface="eth0"), refuse)
-        machine.found = [("eth0", "10.0.0.1")]
+        machine.addresses = [("eth0", "10.0.0.1")]
         await trio.sleep(POLL_INTERVAL_S / 2)
         assert machine.monitor.waiting_for == "a network address: port in use"
         assert await machine.has("10.0.0.1") == "" and machine.binds == [("10.0.0.1", 7946)] * 2
@@ -328,6 +330,47 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
 
 
 @in_virtual_time
-async def test_a_configured_address_is_not_looked_after(monkeypatch):
+async def test_a_configured_address_is_not_monitored(monkeypatch):
     for config in (a_config("10.0.0.1"), a_config(advertise="10.0.0.1")):
         await Machine(monkeypatch).run(config)
+
+
+# --- edge cases of the choice
+
+
+@pytest.mark.parametrize(
+    ("host", "expected"),
+    [("fc00::1", True), ("fdff::1", True), ("fbff::1", False), ("fe00::1", False), ("fd::1", False)],
+)
+def test_the_private_ipv6_addresses_are_those_of_rfc_4193(host, expected):
+    assert advertise.is_private(host) is expected
+
+
+@pytest.mark.parametrize(("has_ipv6", "host"), [(True, "::"), (False, "0.0.0.0")])
+def test_the_ipv6_wildcard_falls_back_to_ipv4_on_a_machine_without_ipv6(monkeypatch, has_ipv6, host):
+    monkeypatch.setattr(advertise, "has_ipv6", lambda: has_ipv6)
+    assert bind_address(a_config("[::]:80")) == (host, 80)
+
+
+def test_a_name_resolves_to_an_address_that_is_not_loopback_and_preferably_ipv4(monkeypatch):
+    results = [(socket.AF_INET, 1, 6, "", ("127.0.1.1", 80)), (socket.AF_INET6, 1, 6, "", ("fd00::1", 80, 0, 0))]
+    monkeypatch.setattr(advertise.socket, "getaddrinfo", lambda host, port, type: results)
+    assert resolve("web1", 80) == ("fd00::1", 80)
+    results.append((socket.AF_INET, 1, 6, "", ("10.0.0.1", 80)))
+    assert resolve("web1", 80) == ("10.0.0.1", 80)
+
+
+@pytest.mark.parametrize("flags", ["01", "08", "40"], ids=["temporary", "duplicate", "tentative"])
+def test_unstable_and_unusable_ipv6_addresses_are_omitted(monkeypatch, tmp_path, flags):
+    (tmp_path / "if_inet6").write_text(f"fd000000000000000000000000000001 02 40 00 {flags}     eth0\n")
+    monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(tmp_path / "if_inet6"))
+    assert ipv6_addresses() == []
+
+
+def test_the_address_of_a_bridge_counts_only_if_a_default_route_uses_it(addresses, monkeypatch, tmp_path):
+    addresses(("docker0", "172.17.0.1"), ("eth0", "10.0.1.5"), ("br0", "10.0.0.5"))
+    (tmp_path / "docker0").touch()
+    (tmp_path / "br0").touch()
+    monkeypatch.setattr(interfaces, "_BRIDGE_PATH", f"{tmp_path}/{{}}")
+    monkeypatch.setattr(interfaces, "routed_hosts", lambda: ["10.0.0.5"])
+    assert interface_addresses() == [("br0", "10.0.0.5"), ("eth0", "10.0.1.5")]

@@ -1,4 +1,4 @@
-"""Real sockets on loopback. What a kernel cannot be made to do comes from a fake socket."""
+"""The gossip sockets on loopback. Fake sockets provide the errors that the kernel cannot be made to produce."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from gossipd.core.addresses import Address
 from gossipd.daemon.net import sockets as net
@@ -26,7 +27,7 @@ from gossipd.daemon.net.sockets import (
 )
 from gossipd.errors import GossipdError
 from tests.support.require import need
-from tests.support.virtual import in_real_time
+from tests.support.virtual import in_real_time, in_virtual_time
 
 LOOPBACK = ("127.0.0.1", 0)
 
@@ -54,7 +55,7 @@ def received(port: UdpPort) -> list[tuple[bytes, Address]]:
 
 
 async def refusals_at(port: UdpPort, to: Address) -> list[Address]:
-    """What the kernel says after one datagram to `to`."""
+    """Send one datagram to `to`, and return the refusals that the kernel reports."""
     port.send(b"anybody there?", to)
     await port.wait()
     assert received(port) == [] and port.has_errors
@@ -90,7 +91,7 @@ async def test_a_closed_port_is_reported_by_its_host_in_the_form_of_its_family(a
 
 
 @in_real_time
-async def test_an_old_error_does_not_eat_the_next_datagram():
+async def test_a_pending_error_does_not_drop_the_next_datagram():
     port, _ = bound()
     other, _ = bound()
     port.send(b"lost", ("127.0.0.1", free_port()))
@@ -102,7 +103,7 @@ async def test_an_old_error_does_not_eat_the_next_datagram():
 
 
 @in_real_time
-async def test_one_socket_for_both_families_hears_and_speaks_both():
+async def test_the_ipv6_wildcard_sends_and_receives_in_both_families():
     port, listener = bound("::")
     four, _ = bound("127.0.0.1")
     six, _ = bound("::1")
@@ -119,16 +120,16 @@ async def test_one_socket_for_both_families_hears_and_speaks_both():
         await stream.aclose()
 
 
-def test_a_datagram_that_the_network_refuses_is_counted_and_not_more():
+def test_a_datagram_that_cannot_be_sent_is_counted_and_raises_nothing():
     port, _ = bound()
-    port.send(b"x" * 70000, ("127.0.0.1", 9))
+    port.send(b"x" * 70000, port.address)
     port.send(b"x", ("127.0.0.1", 0))
     port.send(b"x", ("::1", 9))
     assert port.counters == {"send EMSGSIZE": 1, "send EINVAL": 1, "send address family": 1}
 
 
 class SendSocket:
-    """Fails to send as told."""
+    """A socket whose sends fail with the given error numbers, and then succeed."""
 
     family = socket.AF_INET
 
@@ -173,7 +174,7 @@ def test_a_full_send_buffer_drops_the_datagram_and_counts_it():
 
 
 def test_a_wake_up_without_a_datagram_makes_us_read_the_error_queue():
-    """Else an error that nothing else shows would wake us again and again."""
+    """Otherwise an unread error would keep the socket readable, and the loop would spin."""
     port = UdpPort(SendSocket())  # type: ignore[arg-type]
     assert not port.has_errors
     assert port.drain(lambda data, source: None) == 0 and port.has_errors
@@ -193,10 +194,10 @@ def test_the_receive_buffer_is_as_large_as_the_kernel_allows():
 
 
 class ErrorSocket(SendSocket):
-    """Has no end of refusals."""
+    """A socket whose error queue never runs out of refusals."""
 
     def recvmsg(self, *args: Any) -> Any:
-        error = an_error(REFUSED, 2, 3, 3, four("192.0.2.1"))
+        error = an_error(REFUSED, 2, 3, 3, sockaddr_in("192.0.2.1"))
         return b"", [(socket.IPPROTO_IP, 11, error)], 0, ("192.0.2.1", 7946)
 
 
@@ -213,11 +214,11 @@ def an_error(number: int, origin: int, kind: int, code: int, offender: bytes) ->
     return struct.pack("=IBBBBII", number, origin, kind, code, 0, 0, 0) + offender
 
 
-def four(host: str) -> bytes:
+def sockaddr_in(host: str) -> bytes:
     return struct.pack("=HH4s8x", socket.AF_INET, 0, socket.inet_aton(host))
 
 
-def six(host: str) -> bytes:
+def sockaddr_in6(host: str) -> bytes:
     return struct.pack("=HHI16sI", socket.AF_INET6, 0, 0, socket.inet_pton(socket.AF_INET6, host), 0)
 
 
@@ -225,16 +226,16 @@ REFUSED = errno.ECONNREFUSED
 
 
 @pytest.mark.parametrize(
-    "error, to, says",
+    "error, to, expected",
     [
-        (an_error(REFUSED, 2, 3, 3, four("192.0.2.1")), "192.0.2.1", True),
-        (an_error(REFUSED, 3, 1, 4, six("2001:db8::1")), "2001:db8::1", True),
-        (an_error(REFUSED, 2, 3, 3, six("::ffff:192.0.2.1")), "::ffff:192.0.2.1", True),
-        (an_error(REFUSED, 2, 3, 3, four("192.0.2.254")), "192.0.2.1", False),
-        (an_error(REFUSED, 3, 1, 4, six("2001:db8::ffff")), "2001:db8::1", False),
-        (an_error(errno.EHOSTUNREACH, 2, 3, 1, four("192.0.2.1")), "192.0.2.1", False),
-        (an_error(REFUSED, 2, 3, 2, four("192.0.2.1")), "192.0.2.1", False),
-        (an_error(errno.EMSGSIZE, 1, 0, 0, four("192.0.2.1")), "192.0.2.1", False),
+        (an_error(REFUSED, 2, 3, 3, sockaddr_in("192.0.2.1")), "192.0.2.1", True),
+        (an_error(REFUSED, 3, 1, 4, sockaddr_in6("2001:db8::1")), "2001:db8::1", True),
+        (an_error(REFUSED, 2, 3, 3, sockaddr_in6("::ffff:192.0.2.1")), "::ffff:192.0.2.1", True),
+        (an_error(REFUSED, 2, 3, 3, sockaddr_in("192.0.2.254")), "192.0.2.1", False),
+        (an_error(REFUSED, 3, 1, 4, sockaddr_in6("2001:db8::ffff")), "2001:db8::1", False),
+        (an_error(errno.EHOSTUNREACH, 2, 3, 1, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
+        (an_error(REFUSED, 2, 3, 2, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
+        (an_error(errno.EMSGSIZE, 1, 0, 0, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
         (an_error(REFUSED, 2, 3, 3, b""), "192.0.2.1", False),
     ],
     ids=[
@@ -249,8 +250,8 @@ REFUSED = errno.ECONNREFUSED
         "cut short",
     ],
 )
-def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, says):
-    assert net.port_unreachable(error, to) is says
+def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, expected):
+    assert net.is_port_unreachable(error, to) is expected
 
 
 @pytest.mark.parametrize(
@@ -305,3 +306,30 @@ async def test_segments_of_a_stream_fit_any_link():
     for stream in (ours, theirs):
         assert SEGMENT_BYTES - 40 <= stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= SEGMENT_BYTES
         await trio.aclose_forcefully(stream)
+
+
+@pytest.mark.parametrize(
+    ("host", "dialled"),
+    [("fe80::2", "fe80::2%3"), ("fe80::2%5", "fe80::2%5"), ("fd00::2", "fd00::2"), ("169.254.0.2", "169.254.0.2")],
+)
+@in_virtual_time
+async def test_a_link_local_node_adds_its_scope_to_link_local_ipv6_peers(monkeypatch, host, dialled):
+    async def return_address(to: Address) -> Address:
+        return to
+
+    monkeypatch.setattr(net, "connect_tcp", return_address)
+    assert await net.connector(("fe80::1%3", 7946))((host, 80)) == (dialled, 80)
+
+
+@in_real_time
+async def test_tasks_that_wait_on_the_sockets_continue_after_a_move():
+    port, listener = bound()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(port.wait)
+        nursery.start_soon(listener.accept)
+        await trio.testing.wait_all_tasks_blocked()
+        port.move(("127.0.0.2", 0))
+        listener.move(("127.0.0.2", 0))
+        stream = await connect_tcp(listener.address)
+    assert port.address[0] == listener.address[0] == "127.0.0.2"
+    await stream.aclose()

@@ -1,4 +1,4 @@
-"""Files that are replaced as a whole, and files that grow by lines."""
+"""Atomic replacement of files, and files that one process locks."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from gossipd.errors import GossipdError
 from tests.support.disks import small_disk
 from tests.support.require import need_root
 
-# replaced as a whole
+# atomic replacement
 
 
 @pytest.mark.parametrize("is_link", [False, True])
-def test_what_is_no_file_is_never_replaced_by_one(tmp_path, is_link):
+def test_a_special_file_is_never_replaced(tmp_path, is_link):
     """As root, with a tags file that leads to /dev/null, the machine would lose its /dev/null."""
     os.mkfifo(tmp_path / "pipe")
     path = tmp_path / ("link" if is_link else "pipe")
@@ -58,13 +58,13 @@ def test_an_existing_file_keeps_its_owner(tmp_path):
 def test_if_the_owner_cannot_be_kept_nothing_changes(tmp_path, monkeypatch):
     (tmp_path / "f").write_bytes(b"old")
     monkeypatch.setattr(files.os, "geteuid", lambda: 4321)
-    monkeypatch.setattr(files.os, "fchown", refusing(PermissionError(1, "Operation not permitted")))
+    monkeypatch.setattr(files.os, "fchown", raising(PermissionError(1, "Operation not permitted")))
     with pytest.raises(PermissionError):
         replace_file(str(tmp_path / "f"), b"new", 0o600)
     assert (tmp_path / "f").read_bytes() == b"old" and os.listdir(tmp_path) == ["f"]
 
 
-def refusing(error: OSError):
+def raising(error: OSError):
     def refuse(*arguments: object) -> None:
         raise error
 
@@ -78,7 +78,7 @@ def test_a_link_stays_a_link(tmp_path):
     assert (tmp_path / "f").is_symlink() and (tmp_path / "there").read_bytes() == b"new"
 
 
-def test_what_a_crash_left_behind_is_in_nobodys_way_and_no_link_of_a_stranger_is_followed(tmp_path):
+def test_a_leftover_temporary_file_is_removed_and_not_followed_if_it_is_a_link(tmp_path):
     (tmp_path / "precious").write_bytes(b"precious")
     (tmp_path / "f.compact").symlink_to("precious")
     replace_file(str(tmp_path / "f"), b"new", 0o600)
@@ -86,18 +86,16 @@ def test_what_a_crash_left_behind_is_in_nobodys_way_and_no_link_of_a_stranger_is
 
 
 @pytest.mark.parametrize("call", ["write", "fsync", "replace", "fchmod"])
-def test_wherever_it_fails_the_old_file_is_whole_and_alone(tmp_path, monkeypatch, call):
+def test_any_failure_leaves_the_old_file_and_no_temporary_file(tmp_path, monkeypatch, call):
     (tmp_path / "f").write_bytes(b"old")
-    monkeypatch.setattr(files.os, call, refusing(OSError(28, "No space left on device")))
+    monkeypatch.setattr(files.os, call, raising(OSError(28, "No space left on device")))
     with pytest.raises(OSError, match="No space"):
         replace_file(str(tmp_path / "f"), b"new", 0o600)
     monkeypatch.undo()
     assert (tmp_path / "f").read_bytes() == b"old" and os.listdir(tmp_path) == ["f"]
 
 
-# growing by lines
-
-TEXT = b"alive: a 10.0.0.1:7946\nclock: 12\nevent-clock: 7\n# failed: b 10.0.0.2:1\nquery-clock: 9\n"
+# reading and replacing a LockedFile
 
 
 def a_file(tmp_path: Path, text: bytes | None = None) -> LockedFile:
@@ -108,9 +106,9 @@ def a_file(tmp_path: Path, text: bytes | None = None) -> LockedFile:
     return file
 
 
-def test_a_missing_file_is_empty_and_made_at_once_so_that_nobody_else_makes_it(tmp_path):
+def test_a_missing_file_is_created_empty_and_locked(tmp_path):
     file = a_file(tmp_path)
-    assert (tmp_path / "f").read_bytes() == b"" and is_taken(tmp_path / "f")
+    assert (tmp_path / "f").read_bytes() == b"" and is_locked(tmp_path / "f")
     file.replace(b"1\n")
     assert (tmp_path / "f").read_bytes() == b"1\n"
 
@@ -119,7 +117,7 @@ def test_a_file_that_was_removed_is_made_anew(tmp_path):
     file = a_file(tmp_path, b"1\n")
     (tmp_path / "f").unlink()
     file.replace(b"2\n")
-    assert (tmp_path / "f").read_bytes() == b"2\n" and is_taken(tmp_path / "f")
+    assert (tmp_path / "f").read_bytes() == b"2\n" and is_locked(tmp_path / "f")
 
 
 def test_a_pipe_in_the_place_of_the_file_is_neither_written_to_nor_replaced(tmp_path):
@@ -132,7 +130,7 @@ def test_a_pipe_in_the_place_of_the_file_is_neither_written_to_nor_replaced(tmp_
 
 
 @pytest.mark.parametrize(
-    ("make", "why"),
+    ("make", "reason"),
     [
         (lambda path: path.mkdir(), "not a regular file|Is a directory"),
         (lambda path: os.mkfifo(path), "not a regular file"),
@@ -141,16 +139,16 @@ def test_a_pipe_in_the_place_of_the_file_is_neither_written_to_nor_replaced(tmp_
     ],
     ids=["directory", "pipe", "device", "loop"],
 )
-def test_what_cannot_be_read_is_an_error_that_names_the_file(tmp_path, make, why):
+def test_what_cannot_be_read_is_an_error_that_names_the_file(tmp_path, make, reason):
     make(tmp_path / "f")
-    with pytest.raises(GossipdError, match=f"{tmp_path}/f: .*({why})"):
+    with pytest.raises(GossipdError, match=f"{tmp_path}/f: .*({reason})"):
         list(LockedFile(str(tmp_path / "f")).read())
 
 
 # one process at a time
 
 
-def is_taken(path: Path) -> bool:
+def is_locked(path: Path) -> bool:
     try:
         file = LockedFile(str(path))
         list(file.read())
@@ -161,35 +159,35 @@ def is_taken(path: Path) -> bool:
     return False
 
 
-def test_a_file_belongs_to_one_process_until_that_closes_it_whatever_it_does_with_it(tmp_path):
+def test_the_lock_survives_replacements_until_the_file_is_closed(tmp_path):
     path = tmp_path / "f"
     file = a_file(tmp_path, b"1\n")
-    assert is_taken(path)
+    assert is_locked(path)
     for _ in range(3):
         file.replace(b"3\n")
-        assert is_taken(path)
+        assert is_locked(path)
     file.close()
-    assert not is_taken(path) and path.read_bytes() == b"3\n"
+    assert not is_locked(path) and path.read_bytes() == b"3\n"
 
 
 def test_a_file_is_never_without_a_lock_while_it_is_replaced(tmp_path, monkeypatch):
     file = a_file(tmp_path, b"1\n")
-    rename, taken = os.replace, []
+    rename, locked = os.replace, []
 
     def replace(source: str, target: str) -> None:
-        taken.append(is_taken(tmp_path / "f"))
+        locked.append(is_locked(tmp_path / "f"))
         rename(source, target)
-        taken.append(is_taken(tmp_path / "f"))
+        locked.append(is_locked(tmp_path / "f"))
 
     monkeypatch.setattr(files.os, "replace", replace)
     file.replace(b"2\n")
-    assert taken == [True, True]
+    assert locked == [True, True]
 
 
-def test_whoever_got_the_lock_of_a_file_that_was_replaced_meanwhile_takes_the_new_one(tmp_path, monkeypatch):
+def test_a_file_that_is_replaced_between_open_and_lock_is_opened_again(tmp_path, monkeypatch):
     path = tmp_path / "f"
     path.write_bytes(b"old\n")
-    lock, attempts = files._lock, []
+    lock, attempts = files._try_lock, []
 
     def slow_lock(fd: int) -> bool:
         attempts.append(fd)
@@ -197,11 +195,11 @@ def test_whoever_got_the_lock_of_a_file_that_was_replaced_meanwhile_takes_the_ne
             replace_file(str(path), b"new\n", 0o600)  # locks too
         return lock(fd)
 
-    monkeypatch.setattr(files, "_lock", slow_lock)
+    monkeypatch.setattr(files, "_try_lock", slow_lock)
     assert list(LockedFile(str(path)).read()) == [b"new\n"] and len(attempts) == 3
 
 
-def test_a_file_that_somebody_put_in_our_files_place_and_keeps_is_left_alone(tmp_path):
+def test_a_file_that_another_process_created_and_locked_at_our_path_is_not_replaced(tmp_path):
     file = a_file(tmp_path, b"1\n")
     (tmp_path / "f").unlink()
     other = a_file(tmp_path, b"theirs\n")
@@ -213,24 +211,42 @@ def test_a_file_that_somebody_put_in_our_files_place_and_keeps_is_left_alone(tmp
     assert (tmp_path / "f").read_bytes() == b"2\n"
 
 
-def test_a_file_that_cannot_be_written_is_read_and_taken_all_the_same(tmp_path):
+def test_a_read_only_file_is_still_read_and_locked(tmp_path):
     with small_disk(tmp_path / "disk") as disk:
         (disk.path / "f").write_bytes(b"1\n")
         disk.read_only(True)
         file = LockedFile(str(disk.path / "f"))
-        assert list(file.read()) == [b"1\n"] and is_taken(disk.path / "f")
+        assert list(file.read()) == [b"1\n"] and is_locked(disk.path / "f")
         with pytest.raises(OSError, match="Read-only"):
             file.replace(b"2\n")
-        assert is_taken(disk.path / "f")
+        assert is_locked(disk.path / "f")
         assert list(LockedFile(str(disk.path / "none")).read()) == []
         disk.read_only(False)
         file.replace(b"2\n")
-        assert is_taken(disk.path / "f") and (disk.path / "f").read_bytes() == b"2\n"
+        assert is_locked(disk.path / "f") and (disk.path / "f").read_bytes() == b"2\n"
         file.close()
 
 
-def test_where_there_are_no_locks_everybody_may_have_the_file(tmp_path, monkeypatch):
-    monkeypatch.setattr(files.fcntl, "flock", refusing(OSError(37, "No locks available")))
+def test_a_file_system_without_locks_allows_any_number_of_users(tmp_path, monkeypatch):
+    monkeypatch.setattr(files.fcntl, "flock", raising(OSError(37, "No locks available")))
     file = a_file(tmp_path, b"1\n")
     file.replace(b"2\n")
     assert list(LockedFile(str(tmp_path / "f")).read()) == [b"2\n"]
+
+
+# durability
+
+
+def test_short_writes_are_continued(tmp_path, monkeypatch):
+    write = os.write
+    with monkeypatch.context() as patch:
+        patch.setattr(files.os, "write", lambda fd, data: write(fd, data[:3]))
+        replace_file(str(tmp_path / "f"), b"0123456789", 0o600)
+    assert (tmp_path / "f").read_bytes() == b"0123456789"
+
+
+def test_the_file_is_synced_before_the_rename_and_its_directory_after_it(tmp_path, monkeypatch):
+    synced = []
+    monkeypatch.setattr(files.os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, os.listdir(tmp_path))))
+    replace_file(str(tmp_path / "f"), b"text", 0o600)
+    assert synced == [((tmp_path / "f").stat().st_ino, ["f.compact"]), (tmp_path.stat().st_ino, ["f"])]

@@ -1,4 +1,4 @@
-"""The snapshot's file under a running daemon. In real time: threads do the writing."""
+"""Reading the snapshot file, and keeping it up to date while the daemon runs."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -23,15 +24,21 @@ from gossipd.daemon.state.files import LockedFile, state_file
 from gossipd.daemon.state.snapshot import SnapshotWriter, read_snapshot
 from gossipd.errors import GossipdError
 from tests.support.serf import replay
-from tests.support.virtual import in_real_time, until
+from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
 
 QUICK = SerfConfig(snapshot_flush_s=0.01, snapshot_recovery_s=0.02)
 NEVER = SerfConfig(snapshot_flush_s=3600.0)
 NO_SPACE = OSError(28, "No space left on device")
 
 
+@pytest.fixture(autouse=True)
+def without_threads(monkeypatch):
+    """Write without threads, so that the tests can run in virtual time."""
+    monkeypatch.setattr(module, "in_thread", at_once)
+
+
 class AFile(LockedFile):
-    """Fails as told; may hang until told otherwise."""
+    """A file whose writes raise `error` if that is set, and block while `gate` is clear."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(str(path))
@@ -49,7 +56,7 @@ class AFile(LockedFile):
 
 
 class Daemon:
-    """What the recorder sees of a daemon: a snapshot machine, a clock, counters, an end."""
+    """A SnapshotWriter with the parts of a daemon that it uses."""
 
     def __init__(self, tmp_path: Path, config: SerfConfig = QUICK) -> None:
         self.file = AFile(tmp_path / "snapshot")
@@ -57,25 +64,25 @@ class Daemon:
         self.clock, self.counters, self.ending = LamportClock(), [], trio.Event()
         serf = SimpleNamespace(snapshot=self.snapshot, clocks=SimpleNamespace(member=self.clock))
         node = SimpleNamespace(serf=serf, config=SimpleNamespace(serf=config))
-        self.recorder = SnapshotWriter(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
+        self.writer = SnapshotWriter(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
 
     def joins(self, name: str) -> None:
         self.snapshot.member(MEMBER_JOIN, name, ("10.0.0.1", 7946))
 
-    def kept(self) -> RestoredState:
-        """What a restart would find."""
+    def on_disk(self) -> RestoredState:
+        """Return the state that a restart would restore from the file."""
         return replay(Path(self.file.path).read_bytes())
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Ended as the daemon ends: by being cancelled."""
+        """Run the writer, and end it by cancellation, as the daemon does."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.recorder.run, self.ending)
+            nursery.start_soon(self.writer.run, self.ending)
             yield
             nursery.cancel_scope.cancel()
 
 
-def test_a_file_is_read_and_its_oddities_are_told(tmp_path, caplog):
+def test_a_file_is_read_and_its_invalid_lines_are_logged(tmp_path, caplog):
     (tmp_path / "s").write_bytes(b"alive: a 10.0.0.1:7946\n\x00\x00\nclock: 7\nclock: 8")
     with caplog.at_level(logging.INFO):
         restored = read_snapshot(LockedFile(str(tmp_path / "s")), False)
@@ -83,7 +90,7 @@ def test_a_file_is_read_and_its_oddities_are_told(tmp_path, caplog):
     assert "unrecognized" in caplog.text and "incomplete" in caplog.text and "restored path=" in caplog.text
 
 
-def test_of_many_oddities_the_first_are_told(tmp_path, caplog):
+def test_only_the_first_invalid_lines_are_logged(tmp_path, caplog):
     (tmp_path / "s").write_bytes(b"?\n" * 1000)
     read_snapshot(LockedFile(str(tmp_path / "s")), False)
     assert len(caplog.records) == 11 and "990 more" in caplog.text
@@ -95,11 +102,11 @@ def test_a_missing_file_is_an_empty_one_and_an_unreadable_one_ends_the_start(tmp
         read_snapshot(LockedFile(str(tmp_path)), False)
 
 
-def test_in_a_directory_that_was_deleted_relative_paths_are_no_traceback(tmp_path, monkeypatch):
+def test_relative_paths_in_a_deleted_directory_cause_no_traceback(tmp_path, monkeypatch):
     (tmp_path / "gone").mkdir()
     monkeypatch.chdir(tmp_path / "gone")
     (tmp_path / "gone").rmdir()
-    assert read_snapshot(LockedFile("s"), False) == RestoredState()  # that it cannot be written, the log will say
+    assert read_snapshot(LockedFile("s"), False) == RestoredState()  # The first write will log an error.
     with pytest.raises(GossipdError, match="No such file"):
         bind_rpc_unix("s")
 
@@ -111,7 +118,7 @@ def test_a_service_has_its_files_in_the_state_directory_and_others_have_none(mon
     assert state_file("snapshot") == "/var/lib/gossipd/snapshot"
 
 
-@in_real_time
+@in_virtual_time
 async def test_the_file_is_free_for_others_at_the_end_and_not_before(tmp_path):
     daemon = Daemon(tmp_path)
     async with daemon.running():
@@ -123,53 +130,66 @@ async def test_the_file_is_free_for_others_at_the_end_and_not_before(tmp_path):
 # writing
 
 
-@in_real_time
+@in_virtual_time
 async def test_what_changes_is_on_the_disk_soon_and_nothing_is_written_without_a_change(tmp_path):
     daemon = Daemon(tmp_path)
     async with daemon.running():
         daemon.joins("a")
         daemon.clock.witness(7)
-        await until(lambda: daemon.file.writes and daemon.kept().alive == {"a": "10.0.0.1:7946"})
+        await until(lambda: daemon.file.writes and daemon.on_disk().alive == {"a": "10.0.0.1:7946"})
         writes = daemon.file.writes
         await trio.sleep(0.05)
-        assert daemon.file.writes == writes and daemon.kept().clock == 7
+        assert daemon.file.writes == writes and daemon.on_disk().clock == 7
 
 
-@in_real_time
+@in_virtual_time
 async def test_a_leave_a_save_and_the_end_do_not_wait_for_the_next_write(tmp_path):
     daemon = Daemon(tmp_path, NEVER)
     async with daemon.running():
         daemon.joins("a")
-        await daemon.recorder.save()
-        assert list(daemon.kept().alive) == ["a"]
+        await daemon.writer.save()
+        assert list(daemon.on_disk().alive) == ["a"]
         daemon.joins("b")
         daemon.ending.set()
-        await until(lambda: list(daemon.kept().alive) == ["a", "b"])
+        await until(lambda: list(daemon.on_disk().alive) == ["a", "b"])
         daemon.joins("c")
-    assert list(daemon.kept().alive) == ["a", "b", "c"]
+    assert list(daemon.on_disk().alive) == ["a", "b", "c"]
 
 
 @in_real_time
-async def test_a_disk_that_hangs_holds_nobody_up_and_no_old_version_replaces_a_new_one(tmp_path, monkeypatch, caplog):
+async def test_a_hanging_disk_blocks_no_task_and_no_old_version_replaces_a_new_one(tmp_path, monkeypatch, caplog):
+    threads: list[threading.Thread] = []
+
+    async def in_tracked_thread(work) -> None:
+        thread = threading.Thread(target=work)
+        threads.append(thread)
+        thread.start()
+        await until(lambda: not thread.is_alive())
+
+    def all_threads_ended() -> bool:
+        return not any(thread.is_alive() for thread in threads)
+
+    monkeypatch.setattr(module, "in_thread", in_tracked_thread)
     monkeypatch.setattr(module, "DISK_WAIT_S", 0.02)
     daemon = Daemon(tmp_path, NEVER)
     async with daemon.running():
         daemon.file.gate.clear()
         for name in "abc":
             daemon.joins(name)
-            await daemon.recorder.save(0.01)
+            await daemon.writer.save(0.01)
         daemon.file.gate.set()
-        await daemon.recorder.save(5.0)
-        await trio.sleep(0.05)
-        assert list(daemon.kept().alive) == ["a", "b", "c"] and not caplog.text
+        await daemon.writer.save(inf)
+        await until(all_threads_ended)
+        assert list(daemon.on_disk().alive) == ["a", "b", "c"] and not caplog.text
         daemon.joins("d")
         daemon.file.gate.clear()
     daemon.file.gate.set()
+    await until(all_threads_ended)
     assert "the disk is too slow" in caplog.text
 
 
-@in_real_time
-async def test_on_a_full_disk_it_runs_on_says_so_once_and_recovers_with_everything(tmp_path, caplog):
+@in_virtual_time
+async def test_a_full_disk_is_logged_once_and_all_changes_are_written_later(tmp_path, caplog):
     daemon = Daemon(tmp_path)
     with caplog.at_level(logging.INFO):
         async with daemon.running():
@@ -178,5 +198,39 @@ async def test_on_a_full_disk_it_runs_on_says_so_once_and_recovers_with_everythi
             await trio.sleep(0.1)
             assert daemon.counters == ["snapshot failures"] and caplog.text.count("cannot write") == 1
             daemon.file.error = None
-            await until(lambda: list(daemon.kept().alive) == ["a"])
+            await until(lambda: list(daemon.on_disk().alive) == ["a"])
             await until(lambda: "can be written again" in caplog.text)
+
+
+@in_virtual_time
+async def test_a_member_change_is_written_promptly_and_a_clock_change_only_when_due(tmp_path):
+    daemon = Daemon(tmp_path, SerfConfig(snapshot_flush_s=0.5))
+    async with daemon.running():
+        for name in "ab":
+            daemon.joins(name)
+            await trio.sleep(0.6)
+        assert list(daemon.on_disk().alive) == ["a", "b"]
+        daemon.clock.witness(7)
+        await trio.sleep(module.CLOCKS_S - 1)
+        assert daemon.on_disk().clock != 7
+        await trio.sleep(2)
+        assert daemon.on_disk().clock == 7
+
+
+@in_virtual_time
+async def test_an_abandoned_write_that_runs_late_does_not_replace_a_newer_one(tmp_path, monkeypatch):
+    delayed = []
+
+    async def in_delayed_thread(work) -> None:
+        delayed.append(work)
+        await trio.sleep_forever()
+
+    daemon = Daemon(tmp_path, NEVER)
+    daemon.joins("a")
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "in_thread", in_delayed_thread)
+        await daemon.writer.save()
+    daemon.joins("b")
+    await daemon.writer.save()
+    delayed.pop()()
+    assert list(daemon.on_disk().alive) == ["a", "b"]

@@ -1,5 +1,4 @@
-"""Keys and tags on the disk: before a change takes effect, and after a restart, when the last change counts, by a
-client or in the settings."""
+"""Keys and tags on disk: they are written before a change takes effect, and the latest change wins after a restart."""
 
 from __future__ import annotations
 
@@ -21,7 +20,16 @@ from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config, EncryptionSection, NodeSection
 from gossipd.config.tags_file import read_tags
 from gossipd.core.guard import Guard
-from gossipd.daemon.state.store import APPLIED, KEYRING, RETRY_S, TAGS, SavedFile, StateStore, keyring_file, tags_file
+from gossipd.daemon.state.store import (
+    APPLIED_FILE,
+    KEYRING_FILE,
+    RETRY_S,
+    TAGS_FILE,
+    ChangeWriter,
+    StateStore,
+    keyring_writer,
+    tags_writer,
+)
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import ConfigError
 from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
@@ -36,17 +44,19 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def start(key: bytes = b"", **tags: str) -> tuple[list[bytes], dict[str, str]]:
-    """With these settings. Keys and tags that the daemon then has."""
-    keys, found = StateStore(Config(encryption=EncryptionSection(key=key), core={"serf.tags": tags}), True).restore()
-    return list(keys), dict(found)
+    """Simulate a start with this key and these tags in the settings. Return the keys and tags that the daemon gets."""
+    keys, restored_tags = StateStore(
+        Config(encryption=EncryptionSection(key=key), core={"serf.tags": tags}), True
+    ).restore()
+    return list(keys), dict(restored_tags)
 
 
 def client_changes_keys(state: Path, *keys: bytes) -> None:
-    (state / KEYRING).write_text(keyring_text(keys))
+    (state / KEYRING_FILE).write_text(keyring_text(keys))
 
 
 def client_changes_tags(state: Path, **tags: str) -> None:
-    (state / TAGS).write_text(json.dumps(tags))
+    (state / TAGS_FILE).write_text(json.dumps(tags))
 
 
 def test_a_rotated_keyring_survives_the_restart_and_the_old_key_in_the_settings_is_named(state, caplog):
@@ -68,6 +78,13 @@ def test_a_new_key_in_the_settings_becomes_primary_and_the_others_still_decrypt(
     assert start(C)[0] == [C, B], "the settings change between keys that all have"
 
 
+def test_only_the_most_recent_earlier_keys_are_remembered(state, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.state.store.EARLIER_KEYS_MAX", 2)
+    for key in (A, B, C, b""):
+        start(key)
+    assert json.loads((state / APPLIED_FILE).read_text())["earlier_keys"] == [fingerprint(B), fingerprint(C)]
+
+
 def test_an_empty_keyring_is_a_cluster_without_encryption(state):
     start(A)
     client_changes_keys(state)
@@ -78,24 +95,24 @@ def test_an_empty_keyring_is_a_cluster_without_encryption(state):
 def test_a_deleted_keyring_forgets_all_but_the_settings(state):
     start(A)
     client_changes_keys(state, B)
-    os.unlink(state / KEYRING)
+    os.unlink(state / KEYRING_FILE)
     assert start(A)[0] == [A]
-    os.unlink(state / KEYRING)
+    os.unlink(state / KEYRING_FILE)
     assert start()[0] == []
 
 
-def test_without_the_file_about_the_settings_what_clients_changed_stays(state, caplog):
+def test_without_the_record_of_applied_settings_the_changes_of_clients_win(state, caplog):
     start(A, role="web")
     client_changes_keys(state, B)
     client_changes_tags(state, role="db")
-    os.unlink(state / APPLIED)
+    os.unlink(state / APPLIED_FILE)
     assert start(A, role="web") == ([B], {"role": "db"})
     assert "encryption.key is not used any more" in caplog.text
     assert start(C, role="lb") == ([C, B], {"role": "lb"})
 
 
-def test_a_damaged_keyring_is_an_error_and_no_unencrypted_node(state):
-    (state / KEYRING).write_text("[")
+def test_a_damaged_keyring_is_an_error_instead_of_disabling_encryption(state):
+    (state / KEYRING_FILE).write_text("[")
     with pytest.raises(ConfigError, match="keyring"):
         start(A)
 
@@ -109,7 +126,7 @@ def test_tags_of_clients_stay_until_the_settings_change_the_same_tag(state):
     assert start(rack="2")[1] == {"zone": "a", "rack": "2"}
 
 
-def test_tags_that_do_not_fit_together_are_those_of_the_settings(state, caplog):
+def test_the_configured_tags_win_if_the_merged_tags_are_too_long(state, caplog):
     start()
     client_changes_tags(state, notes="x" * 300)
     assert start(more="y" * 300)[1] == {"more": "y" * 300}
@@ -120,8 +137,8 @@ def test_tags_that_do_not_fit_together_are_those_of_the_settings(state, caplog):
     "text", ["", "{}", "[1]", '{"key": 1, "earlier_keys": [], "tags": 5}', '{"key": "", "tags": {}}', "{" * 9999]
 )
 def test_damaged_files_about_tags_are_reported_and_do_not_stop_the_start(state, caplog, text):
-    (state / APPLIED).write_text(text)
-    (state / TAGS).write_text("[")
+    (state / APPLIED_FILE).write_text(text)
+    (state / TAGS_FILE).write_text("[")
     assert start(A, role="web") == ([A], {"role": "web"})
     assert "ignored" in caplog.text
 
@@ -134,8 +151,8 @@ def test_a_full_disk_is_reported_and_does_not_stop_the_start(state, caplog, monk
 
 def test_the_key_is_on_the_disk_only_in_the_keyring_which_others_cannot_read(state):
     start(A)
-    assert read_keyring(str(state / KEYRING)) == (A,)
-    assert json.loads((state / APPLIED).read_text())["key"] == fingerprint(A)
+    assert read_keyring(str(state / KEYRING_FILE)) == (A,)
+    assert json.loads((state / APPLIED_FILE).read_text())["key"] == fingerprint(A)
     assert {file.stat().st_mode & 0o777 for file in state.iterdir()} == {0o600}
 
 
@@ -158,11 +175,11 @@ def test_nothing_is_kept_without_a_state_directory_and_by_serf_agent(state, monk
         without(monkeypatch)
     config = Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "web"}})
     assert StateStore(config, without is not None).restore() == ((A,), {"role": "web"})
-    assert [file.name for file in state.iterdir()] == [KEYRING]
+    assert [file.name for file in state.iterdir()] == [KEYRING_FILE]
 
 
 @in_virtual_time
-async def test_what_the_settings_say_is_written_when_a_full_disk_has_room_again(state, monkeypatch):
+async def test_the_record_of_applied_settings_is_written_when_a_full_disk_has_room_again(state, monkeypatch):
     monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
     saved = StateStore(Config(encryption=EncryptionSection(key=A)), True)
     with monkeypatch.context() as full:
@@ -172,8 +189,8 @@ async def test_what_the_settings_say_is_written_when_a_full_disk_has_room_again(
     async with trio.open_nursery() as nursery:
         saved.start(Tasks(nursery, Guard()), Engine())
         await trio.sleep(RETRY_S + 1)
-        assert json.loads((state / APPLIED).read_text())["key"] == fingerprint(A)
-        assert json.loads((state / APPLIED).read_text())["tags"] == {"role": "db"}
+        assert json.loads((state / APPLIED_FILE).read_text())["key"] == fingerprint(A)
+        assert json.loads((state / APPLIED_FILE).read_text())["tags"] == {"role": "db"}
         nursery.cancel_scope.cancel()
 
 
@@ -187,13 +204,13 @@ def no_space(*arguments: object, **options: object) -> None:
 class Engine:
     guard = Guard()
 
-    def resume(self, go_on: Callable[..., None]) -> None:
-        go_on(0.0, [])
+    def resume(self, step: Callable[..., None]) -> None:
+        step(0.0, [])
 
 
 @asynccontextmanager
-async def changing(file: SavedFile[Any], content: object) -> AsyncIterator[list[str]]:
-    """The failure of the change, "" for none, when it is over."""
+async def changing(file: ChangeWriter[Any], content: object) -> AsyncIterator[list[str]]:
+    """Run the writer and submit one change. Yield a list that receives the change's error, or "" on success."""
     failures: list[str] = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(file.run, Engine())
@@ -202,30 +219,32 @@ async def changing(file: SavedFile[Any], content: object) -> AsyncIterator[list[
         nursery.cancel_scope.cancel()
 
 
-async def failure_of(file: SavedFile[Any], content: object) -> str:
+async def failure_of(file: ChangeWriter[Any], content: object) -> str:
     async with changing(file, content) as failures:
         await until(lambda: failures)
     return failures[0]
 
 
-@in_real_time
-async def test_changes_are_written_as_serf_does_and_nobody_else_may_read_the_keys(tmp_path):
+@in_virtual_time
+async def test_changes_are_written_in_serfs_format_and_only_the_owner_may_read_the_keys(tmp_path, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
     keys, tags = tmp_path / "keys", tmp_path / "tags"
     for path in (keys, tags):
         path.touch()
         path.chmod(0o644)
-    assert await failure_of(keyring_file(str(keys)), [B, A]) == ""
-    assert await failure_of(tags_file(str(tags)), {"a": "<x>"}) == ""
+    assert await failure_of(keyring_writer(str(keys)), [B, A]) == ""
+    assert await failure_of(tags_writer(str(tags)), {"a": "<x>"}) == ""
     assert keys.read_text() == f'[\n  "{b64encode(B).decode()}",\n  "{b64encode(A).decode()}"\n]'
     assert read_keyring(str(keys)) == (B, A) and read_tags(str(tags)) == {"a": "<x>"}
     assert [path.stat().st_mode & 0o777 for path in (keys, tags)] == [0o600, 0o644]
 
 
-@in_real_time
-async def test_a_change_that_cannot_be_written_says_why_for_tags_in_serfs_words(monkeypatch, caplog):
+@in_virtual_time
+async def test_a_change_that_cannot_be_written_fails_with_the_reason(monkeypatch, caplog):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
     monkeypatch.setattr("gossipd.daemon.state.store.replace_file", no_space)
-    assert await failure_of(keyring_file("/k"), [A]) == "cannot write /k: No space left on device"
-    assert await failure_of(tags_file("/t"), {}) == "Failed to write tags file: open /t: no space left on device"
+    assert await failure_of(keyring_writer("/k"), [A]) == "cannot write /k: No space left on device"
+    assert await failure_of(tags_writer("/t"), {}) == "Failed to write tags file: open /t: no space left on device"
     assert "keys not changed: cannot write /k" in caplog.text and "tags not changed: cannot write /t" in caplog.text
 
 
@@ -238,7 +257,7 @@ async def test_a_disk_that_hangs_does_not_hold_up_the_end_of_the_daemon(monkeypa
         gate.wait(20.0)
 
     monkeypatch.setattr("gossipd.daemon.state.store.replace_file", hang)
-    async with changing(keyring_file("/k"), [A]) as failures:
+    async with changing(keyring_writer("/k"), [A]) as failures:
         await until(reached.is_set)
     assert failures == []
     gate.set()

@@ -1,36 +1,37 @@
-"""A running daemon imports nothing: what its functions import is loaded before, or belongs to the start."""
+"""A running daemon imports nothing on its event loop: whatever its functions import has been loaded before."""
 
 from __future__ import annotations
 
 import ast
+import subprocess
+import sys
 from collections.abc import Iterator
 
+import trio
+
 from gossipd.daemon.system import threads
-from gossipd.daemon.system.threads import ALWAYS, TO_ENCRYPT, preload
+from gossipd.daemon.system.threads import CRYPTOGRAPHY_MODULES, IMPORT_RETRY_S, PRELOAD_DELAY_S, preload
 from tests.project.test_layers import MODULES, within
+from tests.support.paths import ROOT
 from tests.support.virtual import in_virtual_time
 
-OTHER_PROGRAMS = ("ctl", "client", "rpc.plain", "serfcli")
-AT_THE_START = {
-    ("gossipd.__main__", "signal"),
-    ("gossipd.__main__", "gossipd.daemon.main"),
+OTHER_PROGRAMS = ("ctl", "client", "serfcli")
+ALLOWED_LATE_IMPORTS = {
+    # These run while the program starts.
     ("gossipd.__main__", "gossipd.serfcli.main"),
-    # the only version that needs it loads it with the ciphers
+    ("gossipd.daemon.system.systemd", "sdnotify"),
+    ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
+    # The only version of cryptography that needs this module loads it together with the ciphers.
     ("gossipd.core.wire.secure", "cryptography.hazmat.primitives.serialization"),
-    ("gossipd.config.source", "gossipd.config.syntax_errors"),  # loaded with the settings
+    # These are imported in a thread, and only if they are configured.
     ("gossipd.daemon.gossip.seed_sources", "dns.exception"),
     ("gossipd.daemon.gossip.seed_sources", "dns.resolver"),
-    ("gossipd.daemon.discovery.supervisor", "gossipd.daemon.discovery.mdns"),  # loaded in a thread, if it is configured
-    ("gossipd.daemon.main", "gossipd.daemon"),
-    ("gossipd.daemon.main", "gossipd.daemon.frontend"),
-    ("gossipd.daemon.system.systemd", "sdnotify"),
-    ("gossipd.serfcli.agent.main", "gossipd.daemon"),
-    ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
+    ("gossipd.daemon.discovery.supervisor", "gossipd.daemon.discovery.mdns"),
 }
 
 
 def imported_in_functions() -> Iterator[tuple[str, str]]:
-    """(module, what one of its functions imports), in all that a daemon consists of."""
+    """Yield (module, imported module) for each import inside a function, in all modules that a daemon consists of."""
     for name, path in MODULES.items():
         if within(name, OTHER_PROGRAMS) and not within(name, ("serfcli.agent",)):
             continue
@@ -43,24 +44,35 @@ def imported_in_functions() -> Iterator[tuple[str, str]]:
                         yield name, node.module or ""
 
 
+def modules_loaded_at_start() -> set[str]:
+    """Return the modules that a fresh interpreter has loaded after importing the daemon."""
+    script = "import sys, gossipd.daemon.main, gossipd.daemon.app; print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True)
+    return set(result.stdout.split())
+
+
 def test_what_functions_import_is_loaded_before_it_is_needed():
-    late = set(imported_in_functions())
-    assert {one for one in late if one[1] not in (*ALWAYS, *TO_ENCRYPT)} == AT_THE_START
+    at_start = modules_loaded_at_start()
+    loaded = at_start | set(CRYPTOGRAPHY_MODULES)
+    assert {entry for entry in imported_in_functions() if entry[1] not in loaded} == ALLOWED_LATE_IMPORTS
+    assert {"encodings.idna", "unicodedata", "binascii"} <= at_start  # The standard library imports these on demand.
+    assert not {"cryptography", "dns", "gossipd.daemon.discovery.mdns"} & at_start
 
 
 @in_virtual_time
-async def test_modules_are_loaded_by_what_is_configured_and_again_after_a_failure(monkeypatch):
+async def test_cryptography_is_preloaded_only_with_encryption_and_a_failed_import_is_retried(monkeypatch):
     loaded: list[str] = []
-    failures = [OSError(24, "Too many open files")]
+    failures = [OSError(24, "Too many open files"), ImportError("the file is missing")]
 
     async def in_thread(load, module):
-        if module == "json" and failures:
+        if module == CRYPTOGRAPHY_MODULES[1] and failures:
             raise failures.pop()
         loaded.append(module)
 
     monkeypatch.setattr(threads, "in_thread", in_thread)
-    await preload(False)
-    assert loaded == list(ALWAYS)
-    loaded.clear()
-    await preload(True)
-    assert loaded == [*ALWAYS, *TO_ENCRYPT]
+    await preload(encrypts=False)
+    assert loaded == []
+    started = trio.current_time()
+    await preload(encrypts=True)
+    assert loaded == list(CRYPTOGRAPHY_MODULES)
+    assert round(trio.current_time() - started, 3) == PRELOAD_DELAY_S + 2 * IMPORT_RETRY_S

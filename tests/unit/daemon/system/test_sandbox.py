@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 
 from gossipd.config.schema import Config, JoinSection, SnapshotSection
+from gossipd.daemon.system import sandbox
 from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, sandbox_warnings
 from tests.support.require import ROOT
 
 UNIT = dict(line.partition("=")[::2] for line in (ROOT / "systemd/gossipd.service").read_text().splitlines())
 
 
-def test_of_proc_the_daemon_needs_only_its_own_process():
+def test_the_daemon_needs_only_its_own_directory_in_proc():
     named = {
         path
         for file in (ROOT / "gossipd/daemon").rglob("*.py")
@@ -34,4 +35,12 @@ def test_a_setting_with_a_path_that_the_service_cannot_use_is_a_warning():
         "/home/ann/seeds",
         "/tmp/snapshot",
         "/var/lib/gossipd/find",
+    ]
+
+
+def test_a_link_into_a_hidden_directory_is_a_warning(tmp_path, monkeypatch):
+    monkeypatch.setattr(sandbox, "HIDDEN", {"ProtectHome": (str(tmp_path / "home"),)})
+    (tmp_path / "link").symlink_to(tmp_path / "home/settings")
+    assert list(sandbox_warnings(Config(), [str(tmp_path / "link")])) == [
+        f"{tmp_path}/link: the service cannot use this path, because gossipd.service sets ProtectHome="
     ]

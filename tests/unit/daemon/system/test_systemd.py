@@ -1,3 +1,5 @@
+"""Notifications, the watchdog and the socket store, against a socket that plays the part of systemd."""
+
 from __future__ import annotations
 
 import os
@@ -5,7 +7,7 @@ import socket
 import stat
 import subprocess
 import sys
-import time
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -20,7 +22,7 @@ import trio
 from gossipd.config.schema import Config, NetworkSection, RpcSection
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system import systemd
-from gossipd.daemon.system.systemd import SIGNS_OF_LIFE, STOP_MORE_S, TIMER_LATE_MAX_S, Notifier, SocketStore
+from gossipd.daemon.system.systemd import KEEPALIVES_PER_TIMEOUT, STOP_EXTRA_S, TIMER_LATE_MAX_S, Notifier, SocketStore
 from gossipd.errors import GossipdError
 from tests.support.virtual import in_real_time, in_virtual_time
 
@@ -35,36 +37,39 @@ def manager(tmp_path: Any, monkeypatch: Any) -> Any:
         yield sock
 
 
-def test_the_manager_is_told_of_the_beginning_and_the_end_and_waits_for_a_long_leave(manager):
+def test_start_and_stop_are_reported_and_a_leave_extends_the_stop_timeout(manager):
     notifier = Notifier()
     notifier.ready("node ann")
     notifier.stopping("leaving", leave_s=60.0)
-    told = [manager.recv(1000).decode().split("\n") for _ in range(2)]
-    more = int((60.0 + STOP_MORE_S) * 1e6)
-    assert told == [["READY=1", "STATUS=node ann"], ["STOPPING=1", "STATUS=leaving", f"EXTEND_TIMEOUT_USEC={more}"]]
+    messages = [manager.recv(1000).decode().split("\n") for _ in range(2)]
+    extension_us = int((60.0 + STOP_EXTRA_S) * 1e6)
+    assert messages == [
+        ["READY=1", "STATUS=node ann"],
+        ["STOPPING=1", "STATUS=leaving", f"EXTEND_TIMEOUT_USEC={extension_us}"],
+    ]
 
 
-def test_a_manager_that_does_not_listen_is_none(monkeypatch, tmp_path):
+def test_a_notify_socket_without_a_listener_means_no_manager(monkeypatch, tmp_path):
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
     notifier = Notifier()
     notifier.ready("node ann")
     with socket.socket(socket.AF_UNIX) as sock:
-        notifier.store("rpc", sock)
+        notifier.store_socket("rpc", sock)
     assert not notifier.has_manager
 
 
 @in_virtual_time
 async def test_the_status_is_sent_once_a_second_at_most_and_only_if_it_has_changed(manager):
-    end, asked = trio.Event(), []
+    end, polls = trio.Event(), []
 
     def status() -> str:
-        asked.append(trio.current_time())
-        if len(asked) == 5:
+        polls.append(trio.current_time())
+        if len(polls) == 5:
             end.set()
-        return "alone" if len(asked) < 3 else "2 members"
+        return "alone" if len(polls) < 3 else "2 members"
 
     await Notifier().run(status, end)
-    assert [round(later - at) for at, later in pairwise(asked)] == [1, 1, 1, 1]
+    assert [round(later - at) for at, later in pairwise(polls)] == [1, 1, 1, 1]
     assert [manager.recv(1000).decode() for _ in range(2)] == ["STATUS=alone", "STATUS=2 members"]
     with pytest.raises(BlockingIOError):
         manager.recv(1000)
@@ -84,8 +89,8 @@ async def test_a_member_cannot_command_the_manager_by_its_name(manager):
     assert manager.recv(1000).decode() == "READY=1\nSTATUS=node \\udcff Jürgen"
 
 
-def fill(path: str) -> socket.socket:
-    """The queue of this socket, by messages of other services."""
+def fill_queue(path: str) -> socket.socket:
+    """Fill the queue of the socket at `path` with messages, as other services would."""
     other = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     other.connect(path)
     other.setblocking(False)
@@ -103,12 +108,21 @@ def received(manager: socket.socket) -> list[bytes]:
     return got
 
 
-def test_the_beginning_the_end_and_sockets_wait_for_room_in_the_managers_queue(manager):
-    notifier, got = Notifier(), []
-    fill(os.environ["NOTIFY_SOCKET"]).close()
+def test_essential_messages_wait_for_room_in_the_managers_queue(manager, monkeypatch):
+    notifier, got, timeouts = Notifier(), [], []
+    fill_queue(os.environ["NOTIFY_SOCKET"]).close()
+    is_sending = threading.Event()
+    send_fds = socket.send_fds
+
+    def record_send(sock: socket.socket, *arguments: Any) -> int:
+        timeouts.append(sock.gettimeout())
+        is_sending.set()
+        return send_fds(sock, *arguments)
+
+    monkeypatch.setattr(socket, "send_fds", record_send)
 
     def read_late() -> None:
-        time.sleep(0.1)
+        is_sending.wait()
         manager.setblocking(True)
         while len(got) < 4:
             data = manager.recv(1000).partition(b"\n")[0]
@@ -117,35 +131,36 @@ def test_the_beginning_the_end_and_sockets_wait_for_room_in_the_managers_queue(m
 
     with socket.socket() as kept, ThreadPoolExecutor() as pool:
         reading = pool.submit(read_late)
-        notifier.store("tcp", kept)
-        notifier.forget("udp")
+        notifier.store_socket("tcp", kept)
+        notifier.remove_socket("udp")
         notifier.ready("node ann")
         notifier.stopping("stopping")
         reading.result(20)
     assert got == [b"FDSTORE=1", b"FDSTOREREMOVE=1", b"READY=1", b"STOPPING=1"]
+    assert timeouts == [systemd.SEND_TIMEOUT_S] * 4
 
 
 @in_virtual_time
 async def test_a_manager_that_reads_much_later_still_learns_that_the_daemon_is_ready(manager, monkeypatch, caplog):
-    monkeypatch.setattr(systemd, "SEND_MAX_S", 0.01)
-    notifier, end, asked = Notifier(), trio.Event(), []
-    fill(os.environ["NOTIFY_SOCKET"]).close()
+    monkeypatch.setattr(systemd, "SEND_TIMEOUT_S", 0.01)
+    notifier, end, polls = Notifier(), trio.Event(), []
+    fill_queue(os.environ["NOTIFY_SOCKET"]).close()
     notifier.ready("node ann")
     assert "not notified of READY=1" in caplog.text
 
     def status() -> str:
-        asked.append("")
-        if len(asked) == 3:
+        polls.append("")
+        if len(polls) == 3:
             assert set(received(manager)) == {b"STATUS=other"}
-        elif len(asked) == 5:
+        elif len(polls) == 5:
             end.set()
-        return "alone"
+        return "2 members" if end.is_set() else "alone"
 
     await notifier.run(status, end)
-    assert received(manager) == [b"READY=1\nSTATUS=alone"]
+    assert received(manager) == [b"READY=1\nSTATUS=alone", b"STATUS=2 members"]
 
 
-def test_without_a_manager_nothing_is_told_and_nothing_imported():
+def test_without_a_manager_sdnotify_is_not_imported():
     code = (
         "import sys\nfrom gossipd.daemon.system.systemd import Notifier\nNotifier().ready('x')\n"
         "sys.exit('sdnotify' in sys.modules)"
@@ -165,35 +180,35 @@ def watched(manager, monkeypatch):
     return manager
 
 
-async def signs_of_life(manager: Any, late_s: float, for_s: float) -> int:
+async def count_keepalives(manager: Any, late_s: float, for_s: float) -> int:
     with trio.move_on_after(for_s):
         await Notifier().feed_watchdog(lambda: late_s)
-    signs = received(manager)
-    assert {*signs} <= {b"WATCHDOG=1"}
-    return len(signs)
+    keepalives = received(manager)
+    assert {*keepalives} <= {b"WATCHDOG=1"}
+    return len(keepalives)
 
 
 @in_virtual_time
-async def test_the_watchdog_gets_more_signs_of_life_than_it_wants(watched):
-    assert await signs_of_life(watched, float("-inf"), 2 * WATCHDOG_S - 0.1) == 2 * SIGNS_OF_LIFE
+async def test_the_watchdog_is_notified_several_times_per_timeout(watched):
+    assert await count_keepalives(watched, float("-inf"), 2 * WATCHDOG_S - 0.1) == 2 * KEEPALIVES_PER_TIMEOUT
 
 
 @in_virtual_time
-async def test_a_timer_that_hangs_is_a_reason_to_be_restarted_and_a_busy_daemon_is_none(watched, caplog):
-    assert await signs_of_life(watched, TIMER_LATE_MAX_S, WATCHDOG_S) > 1
-    assert await signs_of_life(watched, TIMER_LATE_MAX_S + 0.1, WATCHDOG_S) == 0
-    assert "a timer hangs" in caplog.text
+async def test_the_watchdog_is_notified_only_while_no_timer_is_far_overdue(watched, caplog):
+    assert await count_keepalives(watched, TIMER_LATE_MAX_S, WATCHDOG_S) > 1
+    assert await count_keepalives(watched, TIMER_LATE_MAX_S + 0.1, WATCHDOG_S) == 0
+    assert "protocol timer overdue: not notifying the watchdog" in caplog.text
 
 
 @in_virtual_time
-async def test_another_process_is_watched(watched, monkeypatch):
+async def test_a_watchdog_for_another_process_is_not_notified(watched, monkeypatch):
     monkeypatch.setenv("WATCHDOG_PID", "1")
-    assert await signs_of_life(watched, 0.0, WATCHDOG_S) == 0
+    assert await count_keepalives(watched, 0.0, WATCHDOG_S) == 0
 
 
 # --- sockets that the manager keeps ----------------------------------------------------------------------------------
 
-FIRST = 700  # descriptors of the next process, which is this one
+FIRST = 700  # The test process plays the next daemon too, and its descriptors from 3 on are taken.
 
 
 class Manager:
@@ -204,7 +219,7 @@ class Manager:
         self.kept: dict[str, int] = {}
 
     def listen(self) -> None:
-        """Carry out all requests."""
+        """Process all requests that are waiting in the notification socket."""
         while True:
             try:
                 data, descriptors, _, _ = socket.recv_fds(self._sock, 1000, 4)
@@ -219,7 +234,7 @@ class Manager:
                 (self.kept[name],) = descriptors
 
     def start(self) -> SocketStore:
-        """What the next process finds."""
+        """Pass the stored sockets as systemd does at a start, and return the new process's store."""
         self.listen()
         for number, descriptor in enumerate(self.kept.values()):
             os.dup2(descriptor, FIRST + number)
@@ -236,10 +251,10 @@ class Manager:
 
 
 @pytest.fixture
-def keeper(manager, monkeypatch) -> Iterator[Manager]:
-    keeper = Manager(manager, monkeypatch)
-    yield keeper
-    keeper.close()
+def fake_systemd(manager, monkeypatch) -> Iterator[Manager]:
+    fake_systemd = Manager(manager, monkeypatch)
+    yield fake_systemd
+    fake_systemd.close()
 
 
 def free_port() -> int:
@@ -256,23 +271,23 @@ def config(tmp_path: Path) -> Config:
     )
 
 
-def waiting(sockets: ListeningSockets) -> list[bytes]:
+def queued_datagrams(sockets: ListeningSockets) -> list[bytes]:
     got: list[bytes] = []
     sockets.udp.drain(lambda data, source: got.append(data))
     return got
 
 
 @in_real_time
-async def test_what_comes_between_two_processes_waits_for_the_second(keeper, config):
-    first = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+async def test_packets_and_clients_that_arrive_during_a_restart_reach_the_new_process(fake_systemd, config):
+    first = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
     gossip, rpc = first.udp.address, config.rpc.socket
     first.close(may_restart=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as peer:
         peer.sendto(b"ping", gossip)
     stream, client = socket.create_connection(gossip), socket.socket(socket.AF_UNIX)
     client.connect(rpc)
-    second = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
-    assert waiting(second) == [b"ping"]
+    second = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
+    assert queued_datagrams(second) == [b"ping"]
     assert second.udp.address == second.tcp.address == gossip
     assert [listener.name for listener in second.rpc] == [config.rpc.tcp, rpc]
     second.rpc[1].sock.accept()[0].close()
@@ -282,58 +297,60 @@ async def test_what_comes_between_two_processes_waits_for_the_second(keeper, con
 
 
 @in_real_time
-async def test_after_a_restart_the_socket_has_the_mode_that_the_settings_need_now(keeper, config):
+async def test_after_a_restart_the_socket_has_the_mode_that_the_settings_need_now(fake_systemd, config):
     path = config.rpc.socket
-    ListeningSockets(replace(config, rpc=replace(config.rpc, admin=())), keeper.start(), rpc_needs_key=True).close(
-        may_restart=True
-    )
+    ListeningSockets(
+        replace(config, rpc=replace(config.rpc, admin=())), fake_systemd.start(), rpc_needs_key=True
+    ).close(may_restart=True)
     assert stat.S_IMODE(os.stat(path).st_mode) == 0o600
     before = os.stat(path).st_ino
-    ListeningSockets(replace(config, rpc=replace(config.rpc, read=("0",))), keeper.start(), rpc_needs_key=True).close(
-        may_restart=True
-    )
+    ListeningSockets(
+        replace(config, rpc=replace(config.rpc, read=("0",))), fake_systemd.start(), rpc_needs_key=True
+    ).close(may_restart=True)
     assert (stat.S_IMODE(os.stat(path).st_mode), os.stat(path).st_ino) == (0o666, before)
 
 
 @in_real_time
-async def test_a_port_is_given_up_when_the_settings_change(keeper, config, monkeypatch):
+async def test_a_port_is_given_up_when_the_settings_change(fake_systemd, config, monkeypatch):
     """The same port at all addresses can only be bound once the manager has closed the old socket."""
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
-    monkeypatch.setattr(systemd.time, "sleep", lambda duration_s: keeper.listen())
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
+    monkeypatch.setattr(systemd.time, "sleep", lambda duration_s: fake_systemd.listen())
     port = int(config.network.bind.rpartition(":")[2])
     changed = replace(config, network=NetworkSection(bind=f"0.0.0.0:{port}"), rpc=RpcSection(socket=config.rpc.socket))
-    sockets = ListeningSockets(changed, keeper.start(), rpc_needs_key=True)
+    sockets = ListeningSockets(changed, fake_systemd.start(), rpc_needs_key=True)
     assert sockets.udp.address == sockets.tcp.address == ("0.0.0.0", port)
-    keeper.listen()
-    assert list(keeper.kept) == ["rpc", "udp", "tcp"]  # no longer the client's TCP port
+    fake_systemd.listen()
+    assert list(fake_systemd.kept) == ["rpc", "udp", "tcp"]  # no longer the client's TCP port
     with socket.socket() as free:
         free.bind(("127.0.0.1", int(config.rpc.tcp.rpartition(":")[2])))
     sockets.close()
 
 
 @in_real_time
-async def test_a_port_that_another_program_has_is_refused_as_ever(keeper, config, monkeypatch):
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
-    monkeypatch.setattr(systemd, "RELEASE_S", 0.0)
+async def test_a_port_that_another_program_uses_is_still_an_error(fake_systemd, config, monkeypatch):
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
+    monkeypatch.setattr(systemd, "RELEASE_TIMEOUT_S", 0.0)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
         bind = f"127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(GossipdError, match="Address already in use"):
-            ListeningSockets(replace(config, network=NetworkSection(bind=bind)), keeper.start(), rpc_needs_key=True)
-    keeper.listen()
-    assert keeper.kept == {}  # what might have been in the way of the next attempt
+            ListeningSockets(
+                replace(config, network=NetworkSection(bind=bind)), fake_systemd.start(), rpc_needs_key=True
+            )
+    fake_systemd.listen()
+    assert fake_systemd.kept == {}  # A stored socket could block the next attempt.
 
 
 @pytest.mark.parametrize("replaced", [False, True])
 @in_real_time
-async def test_a_socket_file_that_was_removed_or_replaced_is_made_again(keeper, config, replaced):
+async def test_a_socket_file_that_was_removed_or_replaced_is_made_again(fake_systemd, config, replaced):
     path = config.rpc.socket
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
     os.unlink(path)
     if replaced:
         with socket.socket(socket.AF_UNIX) as other:
             other.bind(path)
-    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+    sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(path)
         sockets.rpc[1].sock.accept()[0].close()
@@ -341,27 +358,27 @@ async def test_a_socket_file_that_was_removed_or_replaced_is_made_again(keeper, 
 
 
 @in_real_time
-async def test_the_socket_of_another_daemon_is_left_to_it(keeper, config, tmp_path):
+async def test_the_socket_of_another_daemon_is_left_to_it(fake_systemd, config, tmp_path):
     path = config.rpc.socket
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
     os.unlink(path)
     serve = "import socket, sys; s = socket.socket(1); s.bind(sys.argv[1]); s.listen(); print(flush=True); input()"
     with subprocess.Popen([sys.executable, "-c", serve, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdout and other.stdout.readline()
         with pytest.raises(GossipdError, match="another daemon is listening"):
-            ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+            ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
         other.communicate(b"\n")
 
 
 @in_real_time
-async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(keeper, config):
-    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(fake_systemd, config):
+    sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
     moved = ("127.0.0.1", free_port())
-    keeper.listen()
+    fake_systemd.listen()
     sockets.move(moved)
     sockets.close()
     again = ListeningSockets(
-        replace(config, network=NetworkSection(bind=f"{moved[0]}:{moved[1]}")), keeper.start(), rpc_needs_key=True
+        replace(config, network=NetworkSection(bind=f"{moved[0]}:{moved[1]}")), fake_systemd.start(), rpc_needs_key=True
     )
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", int(config.network.bind.rpartition(":")[2])))
@@ -369,9 +386,9 @@ async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(keeper, c
 
 
 @in_real_time
-async def test_children_inherit_neither_the_sockets_nor_their_variables(keeper, config):
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=True)
-    again = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+async def test_children_inherit_neither_the_sockets_nor_their_variables(fake_systemd, config):
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
+    again = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
     assert [name for name in os.environ if name.startswith("LISTEN_")] == []
     shown = subprocess.run(["ls", "/proc/self/fd"], close_fds=False, capture_output=True, text=True).stdout
     assert not {str(number) for number in range(FIRST, FIRST + 4)} & set(shown.split())
@@ -379,18 +396,18 @@ async def test_children_inherit_neither_the_sockets_nor_their_variables(keeper, 
 
 
 @in_real_time
-async def test_files_and_sockets_that_nobody_wants_are_closed(keeper, config):
-    keeper.kept = {"file": os.open("/dev/null", os.O_RDONLY), "other": socket.socket().detach()}
-    sockets = ListeningSockets(config, keeper.start(), rpc_needs_key=True)
+async def test_unused_inherited_descriptors_are_closed(fake_systemd, config):
+    fake_systemd.kept = {"file": os.open("/dev/null", os.O_RDONLY), "other": socket.socket().detach()}
+    sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
     assert not {str(FIRST), str(FIRST + 1)} & set(os.listdir("/proc/self/fd"))
     sockets.close()
 
 
 @in_real_time
-async def test_what_is_meant_for_another_process_is_not_touched(keeper, config, monkeypatch):
-    keeper.kept = {"udp": socket.socket().detach()}
-    keeper.start()
-    os.dup2(keeper.kept["udp"], FIRST)
+async def test_what_is_meant_for_another_process_is_not_touched(fake_systemd, config, monkeypatch):
+    fake_systemd.kept = {"udp": socket.socket().detach()}
+    fake_systemd.start()
+    os.dup2(fake_systemd.kept["udp"], FIRST)
     monkeypatch.setenv("LISTEN_PID", "1")
     monkeypatch.setenv("LISTEN_FDS", "1")
     ListeningSockets(config, SocketStore(Notifier()), rpc_needs_key=True).close()
@@ -398,8 +415,8 @@ async def test_what_is_meant_for_another_process_is_not_touched(keeper, config, 
 
 
 @in_real_time
-async def test_the_socket_file_goes_with_a_daemon_that_left_or_has_no_manager(keeper, config):
-    ListeningSockets(config, keeper.start(), rpc_needs_key=True).close(may_restart=False)
+async def test_the_socket_file_is_removed_after_a_leave_or_without_a_manager(fake_systemd, config):
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=False)
     assert not os.path.exists(config.rpc.socket)
     ListeningSockets(
         Config(network=NetworkSection(bind="127.0.0.1:0"), rpc=RpcSection(config.rpc.socket)),

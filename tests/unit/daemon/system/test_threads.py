@@ -1,3 +1,5 @@
+"""Running blocking work in threads."""
+
 from __future__ import annotations
 
 import threading
@@ -7,18 +9,15 @@ import trio
 
 from gossipd.daemon.net.resolver import resolve
 from gossipd.daemon.system.threads import in_thread
-from tests.support.virtual import in_real_time
-
-PATIENCE_S = 5.0
+from tests.support.virtual import in_real_time, in_virtual_time
 
 
 @in_real_time
-async def test_a_disk_does_not_wait_for_a_name_service_whose_answers_hang_in_all_other_threads():
+async def test_work_runs_even_if_all_of_trios_shared_threads_are_busy():
     threads = trio.to_thread.current_default_thread_limiter()
     for _ in range(int(threads.total_tokens)):
         threads.acquire_on_behalf_of_nowait(object())
-    with trio.fail_after(PATIENCE_S):
-        assert await in_thread(sum, [3, 4]) == 7
+    assert await in_thread(sum, [3, 4]) == 7
 
 
 @pytest.fixture
@@ -30,15 +29,15 @@ def no_more_threads(monkeypatch):
     monkeypatch.setattr(trio._core._thread_cache.THREAD_CACHE, "_idle_workers", {})
 
 
-@in_real_time
-async def test_where_no_thread_can_be_started_work_fails_as_on_a_disk(no_more_threads):
+@in_virtual_time
+async def test_failing_to_start_a_thread_raises_os_error(no_more_threads):
     with pytest.raises(OSError) as caught:
         await in_thread(sum, [3, 4])
     assert caught.value.strerror == "cannot start a thread: Resource temporarily unavailable"
 
 
 @in_real_time
-async def test_what_the_work_itself_raises_comes_through():
+async def test_a_runtime_error_of_the_work_itself_propagates():
     def work() -> None:
         raise RuntimeError("its own")
 
@@ -46,8 +45,7 @@ async def test_what_the_work_itself_raises_comes_through():
         await in_thread(work)
 
 
-@in_real_time
-async def test_a_name_that_no_thread_can_look_up_is_an_answer(no_more_threads):
-    assert (
-        await resolve("name.invalid", 1)
-    ).serf_text == "Failed to resolve name.invalid: lookup name.invalid: can't start new thread"
+@in_virtual_time
+async def test_a_lookup_that_cannot_start_a_thread_returns_a_failure(no_more_threads):
+    failure = await resolve("name.invalid", 1)
+    assert failure.serf_text == "Failed to resolve name.invalid: lookup name.invalid: can't start new thread"

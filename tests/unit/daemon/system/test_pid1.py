@@ -1,0 +1,43 @@
+"""The minimal init process, with fakes in place of the system calls."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.daemon.system import pid1
+
+DAEMON_PID = 7
+ORPHAN_PID = 8
+
+
+@pytest.mark.parametrize(("wait_status", "exit_code"), [(0, 0), (78 << 8, 78), (signal.SIGKILL, 137)])
+def test_pid_1_forwards_signals_reaps_orphans_and_exits_with_the_daemons_status(monkeypatch, wait_status, exit_code):
+    signals = iter([signal.SIGHUP, signal.SIGCHLD, signal.SIGTERM, signal.SIGCHLD])
+    exits = iter([(ORPHAN_PID, 1 << 8), (0, 0), (ORPHAN_PID + 1, 0), (DAEMON_PID, wait_status)])
+    forwarded = []
+    fake_os = SimpleNamespace(
+        getpid=lambda: 1,
+        fork=lambda: DAEMON_PID,
+        kill=lambda pid, number: forwarded.append((pid, number)),
+        waitpid=lambda pid, options: next(exits),
+        waitstatus_to_exitcode=os.waitstatus_to_exitcode,
+        WNOHANG=os.WNOHANG,
+        _exit=sys.exit,
+    )
+    fake_signal = SimpleNamespace(
+        SIGCHLD=signal.SIGCHLD,
+        SIG_BLOCK=signal.SIG_BLOCK,
+        pthread_sigmask=lambda how, mask: set(),
+        sigwait=lambda awaited: next(signals),
+    )
+    monkeypatch.setattr(pid1, "os", fake_os)
+    monkeypatch.setattr(pid1, "signal", fake_signal)
+    with pytest.raises(SystemExit) as caught:
+        pid1.fork_if_pid1()
+    assert caught.value.code == exit_code
+    assert forwarded == [(DAEMON_PID, signal.SIGHUP), (DAEMON_PID, signal.SIGTERM)]
