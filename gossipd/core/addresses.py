@@ -1,53 +1,66 @@
-"""Addresses: (host, port) in the program, 4 or 16 raw bytes and a number on the wire."""
+"""Conversions between the forms of a network address.
+
+The program uses (host, port) pairs. On the wire, a host is 4 or 16 raw bytes. Users write `host:port`.
+
+`ipaddress` is imported only where it is used. Several gossipctl commands load this module through the settings, and the
+import would add 3 ms to each of them.
+"""
 
 from __future__ import annotations
 
 from gossipd.errors import WireError
 
 Address = tuple[str, int]
-"""Numeric host and port, as socket calls take and give them. IPv4-mapped addresses appear as IPv4."""
+"""A numeric host and a port, as used by socket calls. An IPv4-mapped IPv6 address appears in its IPv4 form."""
 
 PORT_MAX = 65535
-ANY_IP4, ANY_IP6 = WILDCARDS = ("0.0.0.0", "::")
-"""All addresses of this machine: those of IPv4; those of both families."""
-_MAPPED = bytes(10) + b"\xff\xff"
+ANY_IP4 = "0.0.0.0"
+"""The wildcard for all IPv4 addresses of this machine."""
+ANY_IP6 = "::"
+"""The wildcard for all addresses of this machine, both IPv4 and IPv6."""
+WILDCARDS = (ANY_IP4, ANY_IP6)
+_IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 
 def unpack_ip(raw: bytes) -> str:
-    """The numeric host of 4 or 16 raw bytes. IPv4-mapped IPv6 becomes IPv4. Raises WireError otherwise."""
+    """Convert 4 or 16 raw bytes to a numeric host. An IPv4-mapped IPv6 address is returned in its IPv4 form.
+
+    Raises WireError for any other length.
+    """
     raw = plain_ip(raw)
     if len(raw) == 4:
         return "%d.%d.%d.%d" % tuple(raw)
     if len(raw) == 16:
-        from ipaddress import IPv6Address  # 3 ms that an IPv4 cluster never pays
+        from ipaddress import IPv6Address
 
         return str(IPv6Address(raw))
     raise WireError("bad address", f"{len(raw)} bytes")
 
 
 def pack_ip(host: str) -> bytes:
-    """4 or 16 raw bytes of a numeric host. Raises ValueError if it is not one."""
+    """Convert a numeric host to 4 or 16 raw bytes, dropping any IPv6 zone. Raises ValueError if it is not numeric."""
     from ipaddress import ip_address
 
     return ip_address(host.partition("%")[0]).packed
 
 
 def plain_ip(raw: bytes) -> bytes:
-    """The same address with an IPv4-mapped form shortened to 4 bytes, as RPC clients expect it."""
-    return raw[12:] if len(raw) == 16 and raw.startswith(_MAPPED) else raw
+    """Shorten a raw IPv4-mapped address to the 4 bytes that RPC clients expect. Return any other one unchanged."""
+    return raw[12:] if len(raw) == 16 and raw.startswith(_IPV4_MAPPED_PREFIX) else raw
 
 
 def format_address(address: Address) -> str:
+    """Format an address as `host:port`, with brackets around an IPv6 host."""
     host, port = address
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_address(text: str, default_port: int) -> Address:
-    """`host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address; the host may be a name.
+    """Parse `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. A host name is accepted but not resolved.
 
-    Raises ValueError with a sentence for a person.
+    Raises ValueError with a message for the user.
     """
-    host, port_text = _split(text)
+    host, port_text = _split_host_port(text)
     if not host:
         raise ValueError(f"address {text!r} has no host")
     if port_text is None:
@@ -57,19 +70,23 @@ def parse_address(text: str, default_port: int) -> Address:
     return host, int(port_text)
 
 
-def _split(text: str) -> tuple[str, str | None]:
+def _split_host_port(text: str) -> tuple[str, str | None]:
+    """Split an address into its host and the text of its port, which is None if there is no port.
+
+    Raises ValueError if brackets are misplaced.
+    """
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")):
             raise ValueError(f"address {text!r}: expected [host]:port")
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
-        return text, None  # bare IPv6
+        return text, None  # An IPv6 address without brackets cannot have a port.
     host, colon, port = text.partition(":")
     return host, port if colon else None
 
 
 def is_loopback(host: str) -> bool:
-    """True for numeric loopback addresses and for `localhost`; other names may lead anywhere."""
+    """Return True for a numeric loopback address and for `localhost`. Other names are not resolved, and give False."""
     numeric = host.isascii() and host.replace(".", "").isdigit()
     return host in ("localhost", "::1") or (numeric and host.startswith("127."))

@@ -1,4 +1,4 @@
-"""Event filters of streams and handlers, in Serf's format."""
+"""Parses and applies the filters, in Serf's format, with which RPC streams and handlers select events."""
 
 from __future__ import annotations
 
@@ -23,20 +23,24 @@ ANY = "*"
 USER = "user"
 QUERY = "query"
 ONLY_BY_NAME = (ISOLATED, RECONNECTED, MEMBERS)
-"""Unknown to Serf, and so to the scripts and clients that ask for everything."""
+"""The kinds that `*` does not match. Serf lacks them, so its scripts and clients would not expect them."""
 KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *ONLY_BY_NAME)
 
-FILTERS_MAX = 256  # different ones in one list; Serf takes any number
+FILTERS_MAX = 256
+"""The limit on distinct filters in one list. Serf has no limit."""
 
 EventFilter = tuple[str, str]
-"""Kind and name. The name, of a user event or query, is "" for any."""
+"""The kind of an event, and the name of a user event or query. The name "" matches any name."""
 _EVERYTHING: EventFilter = (ANY, "")
 
 
-def parse_filters(words: str) -> frozenset[EventFilter]:
-    """Those of a stream: `member-join,user:deploy` and the like; "" means everything. Raises CommandError with Serf's
-    text."""
-    filters = frozenset(parse_filter(word) for word in (words or ANY).split(","))
+def parse_filters(text: str) -> frozenset[EventFilter]:
+    """Parse the comma-separated filters of an RPC stream, such as `member-join,user:deploy`. "" is the same as `*`.
+
+    The kind `members` is rejected, because only handlers can use it. Raises CommandError, with Serf's text for an
+    invalid filter.
+    """
+    filters = frozenset(parse_filter(word) for word in (text or ANY).split(","))
     if len(filters) > FILTERS_MAX:
         raise CommandError(f"More than {FILTERS_MAX} event filters")
     if (MEMBERS, "") in filters:
@@ -45,7 +49,7 @@ def parse_filters(words: str) -> frozenset[EventFilter]:
 
 
 def parse_filter(word: str) -> EventFilter:
-    """One word of such a list. Raises CommandError with Serf's text."""
+    """Parse one filter, such as `member-join` or `user:deploy`. Raises CommandError with Serf's text."""
     kind, colon, name = word.partition(":")
     if kind not in KINDS or (colon and kind not in (USER, QUERY)):
         raise CommandError("Invalid event filter")
@@ -53,17 +57,20 @@ def parse_filter(word: str) -> EventFilter:
 
 
 def kind_and_name(event: Event) -> EventFilter:
-    """The values that filters compare. The name of member events is ""."""
+    """Return the kind and the name by which filters select `event`. A member event has the name ""."""
     if isinstance(event, MemberEvent):
         return event.kind, ""
-    return (USER if isinstance(event, UserEvent) else QUERY), event.name
+    kind = USER if isinstance(event, UserEvent) else QUERY
+    return kind, event.name
 
 
 def wanted(filters: Container[EventFilter], event: Event) -> bool:
-    """Does any filter match this event?"""
+    """Return True if any of the filters matches `event`."""
     return match(filters, *kind_and_name(event))
 
 
 def match(filters: Container[EventFilter], kind: str, name: str) -> bool:
-    """Does any filter match events of this kind and name?"""
-    return _EVERYTHING in filters and kind not in ONLY_BY_NAME or (kind, "") in filters or (kind, name) in filters
+    """Return True if any of the filters matches events of this kind and name."""
+    if _EVERYTHING in filters and kind not in ONLY_BY_NAME:
+        return True
+    return (kind, "") in filters or (kind, name) in filters

@@ -1,4 +1,4 @@
-"""Guards: an unexpected exception ends only the handling of the input that caused it."""
+"""Confines an unexpected exception to the handling of the one input that caused it."""
 
 from __future__ import annotations
 
@@ -7,14 +7,16 @@ from types import TracebackType
 
 
 def raise_again(error: Exception) -> None:
+    """Raise `error`. This is how a `Guard` reports exceptions by default."""
     raise error
 
 
 class Guard:
-    """`with guard:` ends the work inside if it raises, reports the exception, and goes on after the block.
+    """A context manager that passes an exception from its block to `report`, and then continues after the block.
 
-    By default the report raises it again: tests and the simulator stop at every defect. The daemon sets `report` to
-    count and log it. Cancellation, KeyboardInterrupt and SystemExit always pass.
+    The default `report` raises the exception again, so that tests and the simulator stop at every bug. The daemon
+    replaces it with a function that counts and logs the exception. Cancellation, KeyboardInterrupt and SystemExit are
+    never caught.
     """
 
     __slots__ = ("report",)
@@ -35,7 +37,10 @@ class Guard:
 
 
 def place_of(error: Exception) -> str:
-    """Where it was raised: `gossipd.core.swim.state:120`."""
+    """Return the module and line that raised `error`, such as `gossipd.core.swim.state:120`.
+
+    For an exception without a traceback, return the name of its type.
+    """
     traceback = error.__traceback__
     if traceback is None:
         return type(error).__name__

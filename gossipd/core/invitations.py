@@ -1,4 +1,10 @@
-"""The invitations that this node has made: who may use them, how often and until when. They end with the process."""
+"""The invitations that this node has issued, and the rules for who may use them, how often and until when.
+
+An invitation is a secret with which a new machine, the invitee, obtains the cluster's name and keys from this node.
+wire/invitation.py has the format of that exchange. An invitation ends when it expires, is used up or is revoked, or
+when the key that was primary at its creation is removed. Invitations are kept only in memory, so a restart ends them
+all.
+"""
 
 from __future__ import annotations
 
@@ -16,38 +22,50 @@ from gossipd.core.wire.secure import Keyring
 from gossipd.errors import CommandError, WireError
 
 INVITATIONS_MAX = 16
-"""Each costs 0.03 ms for every stream that no key opens."""
+"""The limit on stored invitations. Each adds 0.03 ms to the handling of every stream that no key decrypts."""
 USES_MAX = 1000
+"""The limit on the number of machines that one invitation admits."""
 TTL_MAX_S = 86400.0
-REMEMBERED_S = 3600.0  # after its end, so that a newcomer who is late learns why it does not work
-FINISH_S = 30.0  # in which a newcomer gets the present keys again, while they are being changed
-SAME_NAME_S = 10.0  # until a newcomer that was let in is a member, so that its name is taken
-SLEEP_MIN_S = 1.0  # of a machine; less is the time between looks at two clocks
+"""The longest lifetime of an invitation."""
+REMEMBERED_S = 3600.0
+"""How long an ended invitation is kept, so that a late invitee is told why it is refused."""
+KEY_CHANGE_GRACE_S = 30.0
+"""How long after its admission an invitee may fetch the current keys again, although the keys have changed."""
+SAME_NAME_S = 10.0
+"""How long the name of an admitted invitee is reserved, which gives it time to appear in the member list."""
+SUSPEND_MIN_S = 1.0
+"""The shortest suspension of the machine that counts. Smaller values come from reading two clocks in succession."""
 
 
 @dataclass(slots=True)
 class Use:
-    name: str  # of the newcomer, not verified
-    host: str
-    at: float  # seconds, monotonic
+    """The admission of one invitee."""
+
+    name: str  # The node name that the invitee claimed. It is not verified.
+    host: str  # The IP address from which the request came.
+    at: float  # The time of the admission, in monotonic seconds.
 
 
 @dataclass(slots=True)
 class Invitation:
+    """One invitation and the record of its uses. Times are in monotonic seconds."""
+
     id: int
-    text: str = field(repr=False)  # the secret, as in the line
+    text: str = field(repr=False)  # The secret, as it appears in the line that the user pastes.
     inviter: Inviter = field(repr=False)
-    key: bytes | None = field(repr=False)  # the cluster's when it was made: it ends when that is removed
+    key: bytes | None = field(repr=False)  # The primary key at its creation, or None without encryption.
     uses_max: int
-    expires: float  # seconds, monotonic
-    ended: float = inf  # when it was revoked or used for the last time
+    expires: float
+    ended: float = inf  # When it was revoked or used up.
     revoked: bool = False
-    uses: dict[bytes, Use] = field(default_factory=dict)  # by the key of the request
+    uses: dict[bytes, Use] = field(default_factory=dict)  # Indexed by the public key in the invitee's request.
 
     def is_open(self, now: float) -> bool:
+        """Return True unless the invitation has expired, is used up or was revoked. Key changes are not checked."""
         return now < min(self.expires, self.ended)
 
     def last_use(self) -> Use | None:
+        """Return the most recent use, or None if the invitation is unused."""
         return next(reversed(self.uses.values()), None)
 
 
@@ -57,148 +75,197 @@ def never_suspended() -> float:
 
 
 class Invitations:
-    """Has a length, as `Envelope.invitations`."""
+    """Issues and revokes this node's invitations, and replies to the invitees that present them."""
 
     def __init__(
         self, config: SwimConfig, roster: Roster, keyring: Keyring, entropy: Entropy, suspended_s: Callable[[], float]
     ) -> None:
         """`suspended_s` returns the total time for which the machine has been suspended, which `now` does not count."""
-        self._config, self._roster, self._keyring, self._entropy = config, roster, keyring, entropy
-        self._known: list[Invitation] = []  # open ones, and ended ones that are remembered
-        self._made = 0
-        self.moving = False  # this node accepts an invitation itself: its keys are about to change
-        self.counters: Counter[str] = Counter()
+        self._config = config
+        self._roster = roster
+        self._keyring = keyring
+        self._entropy = entropy
         self._suspended_s = suspended_s
-        self._slept = 0.0  # of these, what the times of all invitations account for
+        self._counted_suspension_s = 0.0  # The part of that total by which the invitations have already been aged.
+        self._stored: list[Invitation] = []  # Open and recently ended invitations, oldest first.
+        self._last_id = 0
+        # True while this node is accepting an invitation itself. Its keys are about to change, so it admits no invitee.
+        self.moving = False
+        self.counters: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        return len(self._known)
+        """Return the number of invitations to which this node replies, including recently ended ones."""
+        return len(self._stored)
 
     def make(self, uses: int, ttl_s: float, now: float) -> Invitation:
-        """Raises CommandError."""
+        """Issue an invitation that admits up to `uses` machines during the next `ttl_s` seconds.
+
+        Raises CommandError if an argument is out of range, or if INVITATIONS_MAX invitations are already open.
+        """
         if not 1 <= uses <= USES_MAX:
-            raise CommandError(f"an invitation works 1 to {USES_MAX} times, not {uses}")
+            raise CommandError(f"an invitation must allow 1 to {USES_MAX} uses, not {uses}")
         if not 1 <= ttl_s <= TTL_MAX_S:
-            raise CommandError(f"an invitation lasts 1 to {TTL_MAX_S:.0f} s, not {ttl_s:.0f}")
+            raise CommandError(f"an invitation must be valid for 1 to {TTL_MAX_S:.0f} s, not {ttl_s:.0f} s")
         self._forget_old(now)
-        if len(self._known) >= INVITATIONS_MAX:
-            ended = [one for one in self._known if not (one.is_open(now) and self._has_key_of(one))]
+        if len(self._stored) >= INVITATIONS_MAX:
+            ended = [invitation for invitation in self._stored if not self._is_usable(invitation, now)]
             if not ended:
-                raise CommandError(f"there are {INVITATIONS_MAX} open invitations already: revoke one first")
-            self._known.remove(ended[0])
-        self._made += 1
+                raise CommandError(f"there are already {INVITATIONS_MAX} open invitations: revoke one first")
+            self._stored.remove(ended[0])
+        self._last_id += 1
         secret = self._entropy(SECRET_BYTES)
-        self._known.append(
-            Invitation(
-                self._made,
-                secret_text(secret),
-                Inviter(secret, self._entropy),
-                self._keyring.primary,
-                uses,
-                now + ttl_s,
-            )
+        invitation = Invitation(
+            id=self._last_id,
+            text=secret_text(secret),
+            inviter=Inviter(secret, self._entropy),
+            key=self._keyring.primary,
+            uses_max=uses,
+            expires=now + ttl_s,
         )
-        return self._known[-1]
+        self._stored.append(invitation)
+        return invitation
 
     def all_open(self, now: float) -> list[Invitation]:
-        """Oldest first."""
-        self._catch_up()
-        return [one for one in self._known if one.is_open(now) and self._has_key_of(one)]
+        """Return the invitations that can still be used, oldest first."""
+        self._age_by_suspension()
+        return [invitation for invitation in self._stored if self._is_usable(invitation, now)]
 
-    def _has_key_of(self, one: Invitation) -> bool:
-        return one.key in self._keyring.keys if self._keyring else one.key is None
+    def _is_usable(self, invitation: Invitation, now: float) -> bool:
+        """Return True if the invitation is open and has not been ended by a key change."""
+        return invitation.is_open(now) and self._has_key_of(invitation)
+
+    def _has_key_of(self, invitation: Invitation) -> bool:
+        """Return True if the keyring still has the invitation's key, or if neither has a key."""
+        if not self._keyring:
+            return invitation.key is None
+        return invitation.key in self._keyring.keys
 
     def guest(self, now: float) -> str:
-        """A newcomer that was let in a moment ago and may be about to join, "" for none."""
-        self._catch_up()
-        return next((use.name for one in self._known for use in one.uses.values() if now < use.at + SAME_NAME_S), "")
-
-    def revoke(self, id: int, now: float) -> int:
-        """End this one, or all for 0. Returns how many were open."""
-        found = [one for one in self.all_open(now) if id in (0, one.id)]
-        for one in found:
-            one.revoked, one.ended = True, now
-        return len(found)
-
-    def answer(self, frame: bytes, source: Address, now: float, out: list[Effect]) -> bytes:
-        """The response to a stream that no key of the cluster opens; b"" if no invitation opens it either."""
-        self._forget_old(now)
-        welcome = InvitationGrant(self._config.cluster, self._config.name, self._keyring.keys)
-        for one in self._known:
-            try:
-                request = one.inviter.read(frame)
-                error = self._refusal(one, request, source[0], now)
-                response = one.inviter.refuse(error) if error else one.inviter.welcome(request, welcome)
-            except WireError:  # of another one; or made by someone who has the line, but no newcomer
-                continue
-            self._record(one, request, source[0], error, now, out)
-            return response
-        return b""
-
-    def _refusal(self, one: Invitation, request: Request, host: str, now: float) -> str:
-        """Why this newcomer is not let in, "" if it is."""
-        last, again = one.last_use(), one.uses.get(request.key)
-        if one.revoked:
-            return "this invitation was revoked"
-        if not self._has_key_of(one) and (again is None or now >= again.at + FINISH_S):
-            return "the keys of the cluster have changed since: this needs a new invitation"
-        if last is not None and len(one.uses) >= one.uses_max and again is None:
-            return f"this invitation was used already, by {last.name} from {last.host}, {now - last.at:.0f} s ago"
-        if now >= one.expires:
-            return f"this invitation expired {now - one.expires:.0f} s ago"
-        member = self._roster.table.get(request.name)
-        twin = next(
-            (
-                use
-                for use in one.uses.values()
-                if use.name == request.name and use.host != host and now < use.at + SAME_NAME_S
-            ),
-            None,
-        )
-        if again is None and twin is not None:
-            return _name_taken(request.name, twin.host)
-        if again is None and member is not None and self._roster.is_here(request.name):
-            at = unpack_ip(member.addr)
-            if request.name == self._config.name and (at == host or is_loopback(host)):
-                return "this line was made here: type it on the new machine"
-            if at != host:
-                return _name_taken(request.name, at)
-        if self.moving:
-            return "this machine is joining a cluster itself: try again in a few seconds"
-        ours = self._config.cluster
-        if request.cluster and ours and request.cluster != ours:
-            return f"this is cluster {ours!r}, and the settings of this machine say {request.cluster!r}"
+        """Return the name of an invitee that was just admitted and may be about to join, or "" if there is none."""
+        self._age_by_suspension()
+        for invitation in self._stored:
+            for use in invitation.uses.values():
+                if now < use.at + SAME_NAME_S:
+                    return use.name
         return ""
 
-    def _record(self, one: Invitation, request: Request, host: str, error: str, now: float, out: list[Effect]) -> None:
-        about = f"id={one.id} name={request.name!r} source={host}"
-        if error:
-            self.counters["invitations refused"] += 1
-            out.append(Notice(WARNING, f"invitation refused {about}: {error}", kind=f"invitation refused {one.id}"))
-        elif request.key not in one.uses:  # else the newcomer did not get its response
-            self.counters["invitations used"] += 1
-            one.uses[request.key] = Use(request.name, host, now)
-            if len(one.uses) == one.uses_max:
-                one.ended = now
-            out.append(Notice(INFO, f"invitation used {about} uses={len(one.uses)}/{one.uses_max}"))
+    def revoke(self, id: int, now: float) -> int:
+        """Revoke the open invitation with this id, or all of them if `id` is 0. Return how many were revoked."""
+        selected = [invitation for invitation in self.all_open(now) if id in (0, invitation.id)]
+        for invitation in selected:
+            invitation.revoked = True
+            invitation.ended = now
+        return len(selected)
 
-    def _catch_up(self) -> None:
-        """Invitations get older while the machine sleeps."""
-        slept = self._suspended_s()
-        missed_s = slept - self._slept
-        if missed_s < SLEEP_MIN_S:
+    def answer(self, frame: bytes, source: Address, now: float, out: list[Effect]) -> bytes:
+        """Try each invitation on a stream that no cluster key decrypts, and return the reply: a grant or a refusal.
+
+        Returns b"" if the stream is not a valid request for any invitation.
+        """
+        self._forget_old(now)
+        grant = InvitationGrant(self._config.cluster, self._config.name, self._keyring.keys)
+        host = source[0]
+        for invitation in self._stored:
+            inviter = invitation.inviter
+            try:
+                request = inviter.read(frame)
+                refusal = self._refusal(invitation, request, host, now)
+                reply = inviter.refuse(refusal) if refusal else inviter.welcome(request, grant)
+            except WireError:
+                continue  # The stream was made with another secret, or has this one but is not a valid request.
+            self._record_attempt(invitation, request, host, refusal, now, out)
+            return reply
+        return b""
+
+    def _refusal(self, invitation: Invitation, request: Request, host: str, now: float) -> str:
+        """Return the reason for refusing a request from `host`, or "" if the invitee is admitted.
+
+        The invitee displays the text after "ADDRESS refused: ". An invitee that was already admitted may repeat its
+        request, for example because the reply was lost.
+        """
+        if invitation.revoked:
+            return "this invitation was revoked"
+        earlier_use = invitation.uses.get(request.key)
+        is_repeat = earlier_use is not None
+        in_grace_period = earlier_use is not None and now < earlier_use.at + KEY_CHANGE_GRACE_S
+        if not self._has_key_of(invitation) and not in_grace_period:
+            return (
+                "the cluster's keys have changed since this invitation was created. "
+                "On the inviting machine, run: gossipctl invite"
+            )
+        last = invitation.last_use()
+        if last is not None and len(invitation.uses) >= invitation.uses_max and not is_repeat:
+            return f"this invitation was already used by {last.name} from {last.host}, {now - last.at:.0f} s ago"
+        if now >= invitation.expires:
+            return f"this invitation expired {now - invitation.expires:.0f} s ago"
+        if not is_repeat and (conflict := self._name_conflict(invitation, request.name, host, now)):
+            return conflict
+        if self.moving:
+            return "the inviting machine is itself joining a cluster: try again in a few seconds"
+        cluster = self._config.cluster
+        if request.cluster and cluster and request.cluster != cluster:
+            return f"the cluster is named {cluster!r}, but network.cluster on this machine is {request.cluster!r}"
+        return ""
+
+    def _name_conflict(self, invitation: Invitation, name: str, host: str, now: float) -> str:
+        """Return the reason why an invitee at `host` cannot have the node name `name`, or "" if it can.
+
+        A name is taken if a live member on another host has it, or an invitee that this invitation has just admitted
+        from another host. The inviting node cannot accept its own invitation.
+        """
+        for use in invitation.uses.values():
+            if use.name == name and use.host != host and now < use.at + SAME_NAME_S:
+                return _name_taken(name, use.host)
+        member = self._roster.table.get(name)
+        if member is None or not self._roster.is_here(name):
+            return ""
+        member_host = unpack_ip(member.addr)
+        if name == self._config.name and (member_host == host or is_loopback(host)):
+            return "this invitation was created on this machine: run the command on the new machine instead"
+        if member_host != host:
+            return _name_taken(name, member_host)
+        return ""
+
+    def _record_attempt(
+        self, invitation: Invitation, request: Request, host: str, refusal: str, now: float, out: list[Effect]
+    ) -> None:
+        """Count and log a refusal, or an admission if `refusal` is "". A repeated request is not another use."""
+        details = f"id={invitation.id} name={request.name!r} source={host}"
+        if refusal:
+            self.counters["invitations refused"] += 1
+            text = f"invitation refused {details}: {refusal}"
+            out.append(Notice(WARNING, text, kind=f"invitation refused {invitation.id}"))
+        elif request.key not in invitation.uses:
+            self.counters["invitations used"] += 1
+            invitation.uses[request.key] = Use(request.name, host, now)
+            if len(invitation.uses) == invitation.uses_max:
+                invitation.ended = now
+            out.append(Notice(INFO, f"invitation used {details} uses={len(invitation.uses)}/{invitation.uses_max}"))
+
+    def _age_by_suspension(self) -> None:
+        """Age all invitations by the time for which the machine has been suspended since they were last aged.
+
+        The monotonic clock stops during a suspension, so the stored times are moved into the past instead.
+        """
+        total_s = self._suspended_s()
+        uncounted_s = total_s - self._counted_suspension_s
+        if uncounted_s < SUSPEND_MIN_S:
             return
-        self._slept = slept
-        for one in self._known:
-            one.expires -= missed_s
-            one.ended -= missed_s
-            for use in one.uses.values():
-                use.at -= missed_s
+        self._counted_suspension_s = total_s
+        for invitation in self._stored:
+            invitation.expires -= uncounted_s
+            invitation.ended -= uncounted_s
+            for use in invitation.uses.values():
+                use.at -= uncounted_s
 
     def _forget_old(self, now: float) -> None:
-        self._catch_up()
-        self._known = [one for one in self._known if now < min(one.expires, one.ended) + REMEMBERED_S]
+        """Drop the invitations that expired, were used up or were revoked at least REMEMBERED_S ago."""
+        self._age_by_suspension()
+        self._stored = [
+            invitation for invitation in self._stored if now < min(invitation.expires, invitation.ended) + REMEMBERED_S
+        ]
 
 
 def _name_taken(name: str, host: str) -> str:
-    return f"there is a member {name!r} already, at {host}: set node.name on this machine"
+    """Return the refusal for an invitee whose name is in use at `host`."""
+    return f"a member named {name!r} already exists at {host}: set a different node.name on this machine"

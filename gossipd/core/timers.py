@@ -1,4 +1,4 @@
-"""Deadlines by key, and rate limits, for state machines that are given the time."""
+"""Timers and rate limits for state machines. None of them reads a clock: all times are given in monotonic seconds."""
 
 from __future__ import annotations
 
@@ -14,19 +14,21 @@ STALE_ENTRIES_MAX = 64
 
 
 class TimerQueue(Generic[K]):
-    """At most one deadline for each key: `set` replaces it.
+    """A set of timers, each identified by a key and with one deadline.
 
-    Ties go to the deadline that was set first, so a seed gives the same run everywhere.
+    Timers with equal deadlines expire in the order in which they were set, so that a simulation is reproducible.
+    Cancelling or replacing a timer leaves a stale entry in the heap, which is discarded when it reaches the top.
     """
 
     __slots__ = ("_due", "_heap", "_count")
 
     def __init__(self) -> None:
-        self._due: dict[K, tuple[float, int]] = {}
-        self._heap: list[tuple[float, int, K]] = []
-        self._count = 0
+        self._due: dict[K, tuple[float, int]] = {}  # The deadline and sequence number of each timer that is set.
+        self._heap: list[tuple[float, int, K]] = []  # An entry is stale unless it agrees with `_due`.
+        self._count = 0  # The last sequence number.
 
     def set(self, key: K, deadline: float) -> None:
+        """Set the timer `key` to expire at `deadline`, replacing any deadline that it had."""
         self._count += 1
         self._due[key] = (deadline, self._count)
         heappush(self._heap, (deadline, self._count, key))
@@ -34,6 +36,7 @@ class TimerQueue(Generic[K]):
             self._heap = sorted((at, count, k) for k, (at, count) in self._due.items())
 
     def cancel(self, *keys: K) -> None:
+        """Cancel these timers. Keys that are not set are ignored."""
         for key in keys:
             self._due.pop(key, None)
 
@@ -41,10 +44,11 @@ class TimerQueue(Generic[K]):
         return key in self._due
 
     def deadline(self, key: K) -> float:
-        """When `key` is due: seconds, monotonic; inf if it is not set."""
+        """Return the deadline of the timer `key`, or inf if it is not set."""
         return self._due.get(key, (inf, 0))[0]
 
     def next_deadline(self) -> float:
+        """Return the earliest deadline, or inf if no timer is set."""
         heap, due = self._heap, self._due
         while heap:
             at, count, key = heap[0]
@@ -54,7 +58,10 @@ class TimerQueue(Generic[K]):
         return inf
 
     def pop_due(self, now: float) -> K | None:
-        """Remove and return the next key that is due, or None. Call it again: handling one may set or cancel others."""
+        """Remove the earliest timer that is due at `now` and return its key, or return None if none is due.
+
+        Timers are returned one at a time, because handling one may set or cancel others.
+        """
         if self.next_deadline() > now:
             return None
         key = heappop(self._heap)[2]
@@ -63,40 +70,50 @@ class TimerQueue(Generic[K]):
 
 
 class LogBackoff:
-    """When to repeat a log line: at once, after `first_s`, then after twice as long each time."""
+    """Limits how often a recurring log line is written.
 
-    __slots__ = ("_next", "_pause_s", "_max_s")
+    The first line is due immediately, and the second after `first_s`. The pause then doubles each time, up to `max_s`.
+    """
+
+    __slots__ = ("_next_due", "_pause_s", "_max_s")
 
     def __init__(self, first_s: float = 60.0, max_s: float = 3600.0) -> None:
-        self._next, self._pause_s, self._max_s = -inf, first_s, max_s
+        self._next_due = -inf
+        self._pause_s = first_s
+        self._max_s = max_s
 
     def is_due(self, now: float) -> bool:
-        """If so, the next pause begins."""
-        if now < self._next:
+        """Return True if the line should be written now, and in that case start the next pause."""
+        if now < self._next_due:
             return False
-        self._next = now + self._pause_s
+        self._next_due = now + self._pause_s
         self._pause_s = min(2 * self._pause_s, self._max_s)
         return True
 
 
 class TokenBucket:
-    """A rate limit: `per_s` on average, `most` at once."""
+    """A rate limit that allows `per_s` tokens a second on average, and up to `burst` at once. It starts full."""
 
-    __slots__ = ("_per_s", "_most", "_left", "_at")
+    __slots__ = ("_per_s", "_burst", "_tokens", "_refilled_at")
 
-    def __init__(self, per_s: float, most: float) -> None:
-        self._per_s, self._most, self._left = per_s, most, most
-        self._at = 0.0  # when `_left` was right: seconds, monotonic
+    def __init__(self, per_s: float, burst: float) -> None:
+        self._per_s = per_s
+        self._burst = burst
+        self._tokens = burst
+        self._refilled_at = 0.0
 
     def take(self, now: float, count: int = 1) -> bool:
-        """Take `count` tokens if there are as many, else none."""
-        self._left = min(self._most, self._left + max(0.0, now - self._at) * self._per_s)
-        self._at = now
-        if self._left < count:
+        """Take `count` tokens and return True. If fewer are available, take none and return False."""
+        self._tokens = min(self._burst, self._tokens + max(0.0, now - self._refilled_at) * self._per_s)
+        self._refilled_at = now
+        if self._tokens < count:
             return False
-        self._left -= count
+        self._tokens -= count
         return True
 
     def spend(self, count: int) -> None:
-        """Take `count` tokens even if there are fewer, for costs known afterwards: `take` fails until they are back."""
-        self._left -= count
+        """Take `count` tokens unconditionally, for a cost that is known only after the work is done.
+
+        The balance may become negative, in which case `take` fails until the bucket has refilled.
+        """
+        self._tokens -= count

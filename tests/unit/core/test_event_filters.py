@@ -1,8 +1,10 @@
+"""Tests the parsing and matching of event filters."""
+
 from __future__ import annotations
 
 import pytest
 
-from gossipd.core.event_filters import FILTERS_MAX, parse_filters, wanted
+from gossipd.core.event_filters import FILTERS_MAX, parse_filter, parse_filters, wanted
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.errors import CommandError
 
@@ -13,7 +15,7 @@ ISOLATED, RECONNECTED = MemberEvent("isolated"), MemberEvent("reconnected")
 
 
 @pytest.mark.parametrize(
-    ("words", "heard"),
+    ("words", "expected"),
     [
         ("*", [JOINED, DEPLOY, LOAD]),
         ("", [JOINED, DEPLOY, LOAD]),
@@ -28,13 +30,13 @@ ISOLATED, RECONNECTED = MemberEvent("isolated"), MemberEvent("reconnected")
         ("*,reconnected", [JOINED, DEPLOY, LOAD, RECONNECTED]),
     ],
 )
-def test_a_filter_list_lets_through_what_it_names(words, heard):
+def test_a_filter_list_matches_the_events_that_it_names(words, expected):
     filters = parse_filters(words)
-    assert [event for event in (JOINED, DEPLOY, LOAD, ISOLATED, RECONNECTED) if wanted(filters, event)] == heard
+    assert [event for event in (JOINED, DEPLOY, LOAD, ISOLATED, RECONNECTED) if wanted(filters, event)] == expected
 
 
 @pytest.mark.parametrize("words", ["bogus", "user,bogus", "user, query", "member-join:alpha", ",", "*:x", "User"])
-def test_anything_else_is_refused_with_serfs_words(words):
+def test_an_invalid_filter_is_rejected_with_serfs_text(words):
     with pytest.raises(CommandError, match="^Invalid event filter$"):
         parse_filters(words)
 
@@ -44,3 +46,9 @@ def test_a_list_is_bounded_and_repetitions_do_not_count():
     assert len(parse_filters(",".join(many * 3))) == FILTERS_MAX
     with pytest.raises(CommandError, match="More than 256"):
         parse_filters(",".join([*many, "query"]))
+
+
+def test_a_stream_cannot_ask_for_the_kind_that_only_handlers_have():
+    assert parse_filter("members") == ("members", "")
+    with pytest.raises(CommandError, match="^Invalid event filter$"):
+        parse_filters("user,members")

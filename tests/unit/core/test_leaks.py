@@ -1,11 +1,12 @@
-"""Refused input leaves no memory behind: msgpack leaks what it has built when it fails half-way, up to 1.2.0.
+"""Tests that rejected input leaks no memory. Up to version 1.2.0, msgpack leaks partial results when it fails.
 
-Each kind of input has a process of its own, so that its RSS shows nothing else:
-`python -m tests.unit.core.test_leaks KIND`.
+Each kind of input runs in its own process, so that nothing else affects the RSS: `python -m tests.unit.core.test_leaks
+KIND`.
 """
 
 from __future__ import annotations
 
+import resource
 import subprocess
 import sys
 from collections.abc import Callable
@@ -22,7 +23,8 @@ from tests.support.require import ROOT
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 REFUSALS = 100_000
-GROWTH_KB_MAX = 8 * 1024  # a leak of the 1000 bytes in each input would be 100 MB
+GROWTH_KB_MAX = 8 * 1024  # Leaking the 1000 bytes of each input would add 100 MB.
+CPU_S_MAX = 120  # This ends an endless loop. Unlike a limit on wall time, it does not depend on the machine's load.
 WARM_UP = 5000
 STRING = b"\xda\x03\xe8" + b"x" * 1000
 BODIES = {
@@ -41,15 +43,16 @@ def a_node() -> Node:
 
 
 def by_datagram() -> Callable[[bytes], bool]:
+    """Return a function that sends a body in a packet, and returns True if the node rejects it."""
     node, kinds = a_node(), cycle((b"\x04", b"\x08\x01"))  # alive, and Serf's join intent
     return lambda body: bool(node.receive_datagram(next(kinds) + body, SOURCE, 0.0))
 
 
 def by_stream() -> Callable[[bytes], bool]:
+    """Return a function that sends a body as the only entry of a push/pull, and returns True if it is rejected."""
     node = a_node()
 
     def refuses(body: bytes) -> bool:
-        """As the only member in a push/pull."""
         decoder = node.stream_decoder(dialled=False)
         try:
             decoder.feed(b"\x06\x81\xa5Nodes\x01" + body.replace(b"Node", b"Name"))
@@ -66,13 +69,13 @@ def by_stream() -> Callable[[bytes], bool]:
 
 
 def by_rpc() -> Callable[[bytes], bool]:
-    """From clients that have not presented the key."""
+    """Return a function that sends a body as an unauthenticated RPC client, and returns True if it has no effect."""
     backend = FakeBackend()
 
     def refuses(body: bytes) -> bool:
         client = Client(backend, handshake=False, auth_key="secret")
         client.send_bytes(body)
-        refused = client.session.closed or client.session.wants_input  # the rest never comes
+        refused = client.session.closed or client.session.wants_input  # The rest is never sent.
         client.session.close()
         return refused and not backend.commands
 
@@ -88,7 +91,7 @@ def rss_kb() -> int:
 
 
 def growth_kb(refuses: Callable[[bytes], bool]) -> int:
-    """By how much this process grows while it refuses inputs."""
+    """Return the growth of this process's RSS while it rejects REFUSALS inputs, after a warm-up."""
     inputs = cycle(BODIES.values())
     before = 0
     for count in (WARM_UP, REFUSALS):
@@ -104,11 +107,11 @@ def test_a_hundred_thousand_refused_inputs_leave_no_memory_behind(kind: str) -> 
         cwd=ROOT,
         capture_output=True,
         text=True,
-        timeout=120,
     )
     assert done.returncode == 0, done.stderr
     assert int(done.stdout) < GROWTH_KB_MAX
 
 
 if __name__ == "__main__":
+    resource.setrlimit(resource.RLIMIT_CPU, (CPU_S_MAX, CPU_S_MAX))
     print(growth_kb(KINDS[sys.argv[1]]()))

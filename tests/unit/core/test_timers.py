@@ -1,0 +1,54 @@
+"""Tests the timer queue and the rate limits."""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipd.core.timers import STALE_ENTRIES_MAX, LogBackoff, TimerQueue, TokenBucket
+
+
+def pop_all(timers: TimerQueue[str], now: float) -> list[str]:
+    """Remove and return the keys of all timers that are due."""
+    return list(iter(lambda: timers.pop_due(now), None))
+
+
+def test_timers_expire_by_deadline_and_then_in_the_order_in_which_they_were_set():
+    timers = TimerQueue[str]()
+    for key, deadline in (("z", 2.0), ("a", 2.0), ("first", 1.0), ("later", 2.1)):
+        timers.set(key, deadline)
+    assert pop_all(timers, 2.0) == ["first", "z", "a"]
+    assert "z" not in timers and timers.next_deadline() == 2.1
+
+
+def test_replaced_and_cancelled_deadlines_never_expire():
+    timers = TimerQueue[str]()
+    timers.set("cancelled", 1.0)
+    timers.set("kept", 500.0)
+    timers.cancel("cancelled", "unknown")
+    for deadline in range(3 * STALE_ENTRIES_MAX):  # This many replacements also rebuild the heap.
+        timers.set("replaced", float(deadline))
+    timers.set("replaced", 400.0)
+    assert pop_all(timers, 399.0) == []
+    assert (timers.deadline("replaced"), timers.deadline("cancelled")) == (400.0, inf)
+    assert pop_all(timers, 500.0) == ["replaced", "kept"]
+    assert timers.next_deadline() == inf
+
+
+def test_the_pause_between_log_lines_doubles_up_to_its_limit():
+    backoff = LogBackoff(first_s=10.0, max_s=30.0)
+    assert [now for now in range(100) if backoff.is_due(now)] == [0, 10, 30, 60, 90]
+
+
+def test_a_bucket_starts_full_and_refills_at_its_rate_up_to_its_burst():
+    bucket = TokenBucket(per_s=2.0, burst=3.0)
+    for now, available in ((0.0, 3), (1.0, 2), (100.0, 3)):
+        assert not bucket.take(now, available + 1)
+        assert bucket.take(now, available)
+        assert not bucket.take(now)
+
+
+def test_overspent_tokens_must_be_refilled_first():
+    bucket = TokenBucket(per_s=1.0, burst=2.0)
+    bucket.spend(5)
+    assert not bucket.take(3.5)
+    assert bucket.take(4.0)
