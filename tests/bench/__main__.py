@@ -1,7 +1,7 @@
-"""`make bench`: gossipd and Serf side by side on this machine, in turns, and a table of ratios.
+"""The benchmark that `make bench` runs: it measures gossipd and Serf alternately, and prints a table of ratios.
 
-Absolute times depend on the machine and on what else it does; a ratio of two runs of the same minute hardly does. Needs
-a network namespace of its own (the Makefile makes one), so that other programs' packets are not counted.
+Absolute times depend on the machine and its load, but the ratio of two runs within the same minute hardly does. The
+benchmark needs its own network namespace, which the Makefile creates, so that other programs' packets are not counted.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from tests.support.require import find_program
 KINDS = ("serf", "gossipd")
 PAGE = ROOT / "docs/performance.md"
 MARK = "## Latest results\n"
-ROUND_S = 120  # of both kinds, with the usual arguments
+ROUND_S = 120  # The duration of one round for both programs, with the default arguments.
 
 
 def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
-    """One round of one kind."""
+    """Measure one round for gossipd or Serf, on a small and a large cluster of the given sizes."""
     numbers: Numbers = {}
     for measure_cluster, size in zip((small_cluster, large_cluster), sizes, strict=True):
         with Lab() as lab:
@@ -38,6 +38,7 @@ def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
 
 
 def start(lab: Lab, kind: str, name: str) -> Agent:
+    """Launch an agent that logs only errors, without waiting for it to be ready."""
     agent = (
         lab.serf(name, options=["-log-level=err"])
         if kind == "serf"
@@ -48,7 +49,7 @@ def start(lab: Lab, kind: str, name: str) -> Agent:
 
 
 def table(rounds: Mapping[str, Sequence[Numbers]]) -> str:
-    """In Markdown. A ratio below 1 means that gossipd needs less; its range is that of the single rounds."""
+    """Format the medians in Markdown. A ratio below 1 favors gossipd, and its range is over the individual rounds."""
     lines = ["| | Serf | gossipd | gossipd / Serf | range |", "|---|--:|--:|--:|--:|"]
     for row, (what, unit) in ROWS.items():
         serf, gossipd = ([numbers[row] for numbers in rounds[kind]] for kind in KINDS)
@@ -61,12 +62,13 @@ def table(rounds: Mapping[str, Sequence[Numbers]]) -> str:
 
 
 def replaced(page: str, result: str) -> str:
-    """`page` with this result; its other sections stay."""
+    """Return `page` with `result` as the content of its results section. Other sections are unchanged."""
     before, _, after = page.partition(MARK)
     return before + MARK + "\n" + result + "".join(after.partition("\n## ")[1:])
 
 
 def machine() -> str:
+    """Describe this machine's processors and kernel."""
     model = next((line.split(":")[1].strip() for line in open("/proc/cpuinfo") if line.startswith("model name")), "")
     return f"{os.cpu_count()} × {model or platform.machine()}, Linux {platform.release().split('-')[0]}"
 
@@ -75,15 +77,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description="gossipd and Serf side by side")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--sizes", type=int, nargs=2, default=(5, 20), help="nodes of the two clusters")
-    parser.add_argument("--seconds", type=float, default=4.0, help="length of the single steps")
+    parser.add_argument("--seconds", type=float, default=4.0, help="duration of each measurement")
     parser.add_argument("--write", action="store_true", help=f"put the table into {PAGE.relative_to(ROOT)}")
     options = parser.parse_args()
     if find_program("serf") is None:
-        sys.exit("no serf program: apt-get install serf")
+        sys.exit("the serf program was not found; run: apt-get install serf")
     load = os.getloadavg()[0]
     print(f"{options.rounds} rounds take about {options.rounds * ROUND_S / 60:.0f} minutes", file=sys.stderr)
     if load > 0.5:
-        print(f"other programs disturb the results: the load of this machine is {load:.1f}", file=sys.stderr)
+        print(f"the load average is {load:.1f}, so other programs may distort the results", file=sys.stderr)
     rounds: dict[str, list[Numbers]] = {kind: [] for kind in KINDS}
     for number in range(options.rounds):
         for kind in KINDS if number % 2 == 0 else reversed(KINDS):

@@ -1,4 +1,4 @@
-"""What is measured, a few lines each, with running agents of one kind. `ROWS` are the rows of the table."""
+"""The measurements of the benchmark. Each takes running agents that are either all gossipd or all Serf."""
 
 from __future__ import annotations
 
@@ -29,27 +29,29 @@ ROWS = {
     "memory": ("idle: memory of a node (RSS)", " MB"),
     "crash": ("a crash: until all others list the node as failed", " s"),
 }
-"""The first row is of the small cluster; others that name none are of the large one."""
+"""The label and the unit of each row. The first row uses the small cluster; the others default to the large one."""
 Numbers = dict[str, float]
 
 
 class Rpc(Connection):
+    """A minimal RPC client that works with both gossipd and Serf."""
+
     timeout_s = 5.0
 
     def call(self, command: str, body: object = None) -> None:
-        """A request whose response has no body."""
+        """Send a request, read the header of its reply, and assert that it reports no error."""
         self.send(ask(command, body))
         error = self.read()["Error"]
         assert not error, f"{command}: {error}"
 
     def ask(self, command: str) -> Any:
-        """The body of the response."""
+        """Send a request without a body, and return the body of its reply."""
         self.call(command)
         return self.read()
 
 
 def small_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
-    """Clients and steady events; about 3 * `seconds`."""
+    """Measure clients and steady events on the small cluster. This takes about 3 * `seconds`."""
     join(agents)
     time.sleep(seconds)
     return {
@@ -60,12 +62,13 @@ def small_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
 
 
 def large_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
-    """Joins, single and steady events, rest, a client and a crash; about 7 * `seconds`."""
+    """Measure joins, idling, a client, events and a crash on the large cluster. This takes about 7 * `seconds`."""
     joined = join(agents)
-    time.sleep(3 * seconds)  # threads that the start needed end after 10 s, and take their CPU time along
+    # Threads from the start-up exit after 10 s, and their CPU time then disappears from `cpu_s`.
+    time.sleep(3 * seconds)
     return {
         "join": joined,
-        **rest(agents, seconds),
+        **idle_costs(agents, seconds),
         "rpc, large": members_by_rpc(agents[0], seconds),
         "event": single_events(agents, seconds),
         **{f"{row}, large": number for row, number in steady_events(agents, seconds).items()},
@@ -74,6 +77,7 @@ def large_cluster(agents: Sequence[Agent], seconds: float) -> Numbers:
 
 
 def command_line(agent: Agent) -> float:
+    """Return the median time of the `members` command-line program, in milliseconds."""
     if isinstance(agent, Gossipd):
         launcher = str(ROOT / "packaging/bin/gossipctl")
         argv = [sys.executable, "-IS", launcher, "members", "--rpc-socket", str(agent.socket)]
@@ -84,6 +88,7 @@ def command_line(agent: Agent) -> float:
 
 
 def members_by_rpc(agent: Agent, seconds: float) -> float:
+    """Send `members` requests on one connection for `seconds`, and return their median time in milliseconds."""
     end = time.perf_counter() + seconds
     with Rpc(agent) as client:
         times = []
@@ -93,7 +98,10 @@ def members_by_rpc(agent: Agent, seconds: float) -> float:
 
 
 def steady_events(agents: Sequence[Agent], seconds: float, tries: int = 5) -> Numbers:
-    """Until all have all. A try in which an event is lost is repeated, as the wait for it would count, too."""
+    """Send STEADY_HZ events a second, and return the CPU time and the packets per event until all nodes have them all.
+
+    If an event is lost, the measurement is repeated, because the wait for that event would distort it.
+    """
     count = int(seconds * STEADY_HZ)
     with ExitStack() as stack:
         streams, sender = subscribe(agents, stack), stack.enter_context(Rpc(agents[0]))
@@ -106,12 +114,12 @@ def steady_events(agents: Sequence[Agent], seconds: float, tries: int = 5) -> Nu
                 "steady cpu": 1000 * (cpu_s(agents) - cpu) / count,
                 "steady packets": (udp_packets() - packets) / count,
             }
-    print(f"  an event did not reach all {len(agents)} nodes: once more", file=sys.stderr)
+    print(f"  an event did not reach all {len(agents)} nodes; repeating the measurement", file=sys.stderr)
     return steady_events(agents, seconds, tries - 1)
 
 
 def join(agents: Sequence[Agent]) -> float:
-    """Milliseconds until each lists all."""
+    """Make all agents join the first one at once, and return the milliseconds until each lists all members."""
     with ExitStack() as stack:
         observers = [stack.enter_context(Rpc(agent)) for agent in agents]
         joiners = [stack.enter_context(Rpc(agent)) for agent in agents[1:]]
@@ -125,12 +133,14 @@ def join(agents: Sequence[Agent]) -> float:
 
 
 def single_events(agents: Sequence[Agent], seconds: float) -> float:
-    """Far enough apart that nothing of the last one is under way."""
+    """Return the median milliseconds until an event reaches all nodes. Events are spaced so that they do not
+    overlap.
+    """
     with ExitStack() as stack:
         streams, sender = subscribe(agents, stack), stack.enter_context(Rpc(agents[0]))
         times = []
         for number in range(int(4 * seconds)):
-            time.sleep(0.25 + 0.037 * (number % 5))  # not in step with a gossip interval
+            time.sleep(0.25 + 0.037 * (number % 5))  # The pause varies, to avoid locking to the gossip interval.
 
             def run(number: int = number) -> None:
                 send_event(sender, number)
@@ -140,7 +150,8 @@ def single_events(agents: Sequence[Agent], seconds: float) -> float:
         return median(times)
 
 
-def rest(agents: Sequence[Agent], seconds: float) -> Numbers:
+def idle_costs(agents: Sequence[Agent], seconds: float) -> Numbers:
+    """Return the CPU usage, in percent, and the RSS, in MB, of an idle node."""
     before = cpu_s(agents)
     time.sleep(2 * seconds)
     return {
@@ -150,43 +161,45 @@ def rest(agents: Sequence[Agent], seconds: float) -> Numbers:
 
 
 def crash(agents: Sequence[Agent]) -> float:
-    """Seconds."""
+    """Kill the last agent, and return the seconds until all others list it as failed."""
     with ExitStack() as stack:
         observers = [stack.enter_context(Rpc(agent)) for agent in agents[:-1]]
         agents[-1].kill()
         return timed_ms(lambda: wait_for_stats(observers, "failed", 1)) / 1000
 
 
-# tools
+# Helpers
 
 
 def timed_ms(run: Callable[[], object]) -> float:
+    """Call `run`, and return its duration in milliseconds."""
     start = time.perf_counter()
     run()
     return 1000 * (time.perf_counter() - start)
 
 
-def wait_for_stats(observers: Sequence[Rpc], what: str, number: int) -> None:
-    """Until every agent counts `number` members, or so many failed ones."""
+def wait_for_stats(observers: Sequence[Rpc], key: str, number: int) -> None:
+    """Wait until the Serf statistic `key`, such as "members" or "failed", equals `number` on every agent."""
     for observer in observers:
-        while int(observer.ask("stats")["serf"][what]) != number:
+        while int(observer.ask("stats")["serf"][key]) != number:
             time.sleep(0.005)
 
 
 def subscribe(agents: Sequence[Agent], stack: ExitStack) -> list[Rpc]:
+    """Open a stream of user events to each agent. `stack` closes the streams."""
     streams = [stack.enter_context(Rpc(agent)) for agent in agents]
     for stream in streams:
         stream.call("stream", {"Type": "user"})
-    time.sleep(0.1)  # Serf subscribes after it has responded
+    time.sleep(0.1)  # Serf subscribes only after it has replied.
     return streams
 
 
 def receive(streams: Sequence[Rpc], count: int) -> bool:
-    """Wait for `count` events on each stream. False, after the client's timeout, if one is lost."""
+    """Read `count` events from each stream. Return False, after the client's timeout, if an event is missing."""
     complete = 0
     for stream in streams:
         with suppress(TimeoutError):
-            for _ in range(2 * count):  # a header and a body
+            for _ in range(2 * count):  # Each event is a header and a body.
                 stream.read()
             complete += 1
     return complete == len(streams)
@@ -197,13 +210,13 @@ def send_event(sender: Rpc, number: int) -> None:
 
 
 def cpu_s(agents: Sequence[Agent]) -> float:
-    """CPU time of all threads so far."""
+    """Return the CPU time that all existing threads of these agents have used, in seconds."""
     files = [file for agent in agents for file in Path(f"/proc/{agent.pid}/task").glob("*/schedstat")]
     return sum(int(file.read_text().split()[0]) for file in files) / 1e9
 
 
 def udp_packets() -> int:
-    """Sent in this network namespace so far."""
+    """Return the number of UDP packets sent in this network namespace so far."""
     names, values = (
         line.split() for line in Path("/proc/self/net/snmp").read_text().splitlines() if line.startswith("Udp:")
     )

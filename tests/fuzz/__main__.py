@@ -1,7 +1,7 @@
-"""Mutated inputs into every parser for some time: `python -m tests.fuzz --seconds 60`, or `make fuzz SECONDS=60`.
+"""Feeds mutated inputs to every parser: `python -m tests.fuzz --seconds 60`, or `make fuzz SECONDS=60`.
 
-Exit status 1 if an exception escaped or was caught and logged, an input took more than 10 ms of CPU time, or memory
-grew. Each finding is printed once, with a command line that shows it again.
+The exit status is 1 if an exception escaped or was logged, if an input took more than 10 ms of CPU time, or if memory
+grew. Each kind of finding is printed once, with a command line that reproduces it.
 """
 
 from __future__ import annotations
@@ -17,40 +17,42 @@ from multiprocessing import get_context
 from pathlib import Path
 from tempfile import gettempdir
 
-from tests.fuzz.rounds import SLOW, Finding, cpu_s, play, shortened, take_all
+from tests.fuzz.rounds import SLOW, Finding, cpu_s, feed_all, run_round, shortened
 from tests.fuzz.targets import TARGETS
 
-WARM_UP_ROUNDS = 5  # until caches are full
-RSS_GROWTH_MB_MAX = 50.0  # of one process afterwards
-ARGUMENT_CHARS_MAX = 100_000  # Linux takes 128 KB; longer findings go to a file
+WARM_UP_ROUNDS = 5  # Memory is measured after these rounds, which fill the caches.
+RSS_GROWTH_MB_MAX = 50.0  # The limit on the growth of one process after its warm-up.
+ARGUMENT_CHARS_MAX = 100_000  # Linux limits an argument to 128 KB, so longer findings go to a file.
 PAGES_PER_MB = (1 << 20) / os.sysconf("SC_PAGE_SIZE")
 
 
 @dataclass(slots=True)
 class Result:
-    """Of one process and one mode."""
+    """The result of fuzzing one mode in one process."""
 
     mode: str
     inputs: int = 0
     took_s: float = 0.0
     slowest_s: float = 0.0
     growth_mb: float = 0.0
-    findings: dict[str, Finding] = field(default_factory=dict)  # the first of each kind
+    findings: dict[str, Finding] = field(default_factory=dict)  # The first finding of each kind.
     times: Counter[str] = field(default_factory=Counter)
 
 
 def fuzz(seed: int, seconds: float, jobs: int, part: tuple[str, int]) -> Result:
-    """One mode in a process of its own. `part` is (mode, which of `jobs`); each has rounds that no other has."""
+    """Fuzz one mode for `seconds` in this process. `part` is (mode, job index); each job runs different rounds."""
     mode, job = part
     result = Result(mode)
-    started, number, base_mb = time.monotonic(), job, rss_mb()
+    started = time.monotonic()
+    number = job
+    base_mb = rss_mb()
     while time.monotonic() < started + seconds:
-        one = play(mode, seed, number)
-        result.inputs += one.inputs
-        result.slowest_s = max(result.slowest_s, one.slowest_s)
-        for finding in one.findings:
-            result.findings.setdefault(finding.what, finding)
-            result.times[finding.what] += 1
+        round_result = run_round(mode, seed, number)
+        result.inputs += round_result.inputs
+        result.slowest_s = max(result.slowest_s, round_result.slowest_s)
+        for finding in round_result.findings:
+            result.findings.setdefault(finding.kind, finding)
+            result.times[finding.kind] += 1
         if number // jobs < WARM_UP_ROUNDS:
             base_mb = rss_mb()
         number += jobs
@@ -64,16 +66,16 @@ def rss_mb() -> float:
 
 
 def run(seed: int, seconds: float, jobs: int) -> int:
-    """All modes, each for its share of the time on all cores. How many kinds of findings there were."""
+    """Fuzz all modes on `jobs` cores, each for an equal share of `seconds`. Return the number of kinds of findings."""
     parts = [(mode, job) for mode in TARGETS for job in range(jobs)]
     shown: set[tuple[str, str]] = set()
     total = 0
     with get_context("fork").Pool(jobs, maxtasksperchild=1) as pool:
         for result in pool.imap(partial(fuzz, seed, seconds / len(TARGETS), jobs), parts, chunksize=1):
             total += result.inputs
-            for what, finding in result.findings.items():
-                if (result.mode, what) not in shown:
-                    shown.add((result.mode, what))
+            for kind, finding in result.findings.items():
+                if (result.mode, kind) not in shown:
+                    shown.add((result.mode, kind))
                     show(finding)
             if result.growth_mb > RSS_GROWTH_MB_MAX:
                 shown.add((result.mode, "memory"))
@@ -88,11 +90,13 @@ def run(seed: int, seconds: float, jobs: int) -> int:
 
 
 def show(finding: Finding) -> None:
-    short = finding if finding.what == SLOW else shortened(finding)
-    print(f"{finding.what}:\n{finding.details}\n  {command_line(short)}", flush=True)
+    """Print a finding, and the command line that reproduces it with as few inputs as possible."""
+    short = finding if finding.kind == SLOW else shortened(finding)
+    print(f"{finding.kind}:\n{finding.details}\n  {command_line(short)}", flush=True)
 
 
 def command_line(finding: Finding) -> str:
+    """Return the command that replays a finding. Inputs too long for an argument are written to a temporary file."""
     text = " ".join(data.hex() for data in finding.inputs)
     if len(text) > ARGUMENT_CHARS_MAX:
         path = Path(gettempdir(), f"fuzz-{finding.mode}-{len(text)}.hex")
@@ -102,8 +106,8 @@ def command_line(finding: Finding) -> str:
 
 
 def replay(mode: str, inputs: list[bytes]) -> int:
-    """What these do: exit status 1 if an exception escapes."""
-    error, _ = take_all(mode, inputs)
+    """Feed these inputs to a new target. Raise the exception that they cause, or print their CPU time and return 0."""
+    error, _ = feed_all(mode, inputs)
     if error is not None:
         raise error
     print(f"nothing escapes; {cpu_s(mode, inputs) * 1000:.1f} ms of CPU time for the last")
@@ -119,12 +123,12 @@ def main() -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description="Mutated inputs into every parser.")
-    parser.add_argument("--seconds", type=float, default=60.0, help="for all modes together (60)")
+    parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description="Feed mutated inputs to every parser.")
+    parser.add_argument("--seconds", type=float, default=60.0, help="total duration for all modes (default: 60)")
     parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(3), "big"), help="default: a new one")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes; default: one for each core")
-    parser.add_argument("--mode", choices=list(TARGETS), default="datagram", help="for --inputs")
-    parser.add_argument("--inputs", nargs="+", metavar="HEX", help="take only these, one after the other")
+    parser.add_argument("--mode", choices=list(TARGETS), default="datagram", help="the mode to which --inputs are fed")
+    parser.add_argument("--inputs", nargs="+", metavar="HEX", help="replay these inputs in order instead of fuzzing")
     return parser
 
 

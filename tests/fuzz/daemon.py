@@ -1,4 +1,4 @@
-"""A whole daemon in one process, without sockets and tasks: node, engine, log, an RPC client, what handlers get."""
+"""A daemon for fuzzing, without sockets or tasks: a node, its engine, the log, an RPC client and handler input."""
 
 from __future__ import annotations
 
@@ -40,19 +40,20 @@ EXCHANGES_MAX = 50
 FAILURES = ("timeout", "refused", "closed", "connect: no route")
 
 
-class Defects(logging.Handler):
-    """Exceptions that the daemon has survived and logged. They are findings like those that escape."""
+class LoggedErrors(logging.Handler):
+    """Collects the exceptions that the daemon caught and logged. They count as findings, like those that escape."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.found: list[BaseException] = []
+        self.errors: list[BaseException] = []
 
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and record.exc_info[1]:
-            self.found.append(record.exc_info[1])
+            self.errors.append(record.exc_info[1])
 
 
 def request(command: str, seq: int, body: Any = None) -> bytes:
+    """Encode an RPC request: its header, followed by its body if it has one."""
     return pack({"Command": command, "Seq": seq}) + (b"" if body is None else pack(body))
 
 
@@ -60,14 +61,14 @@ HANDSHAKE = request("handshake", 0, {"Version": 1, "View": "gossipd"})
 
 
 class Daemon:
-    """Every exception that an input causes leaves `check`, if it does not escape at once."""
+    """The daemon under test. An exception that an input causes either escapes immediately or is raised by `check`."""
 
     def __init__(self, key: bytes) -> None:
         self.now = STARTED_S
-        self.defects = Defects()
+        self.logged_errors = LoggedErrors()
         logger = logging.getLogger("gossipd")
         self.ring = LogRing(logger, logging.INFO)
-        logger.handlers[:] = [self.ring, self.defects]
+        logger.handlers[:] = [self.ring, self.logged_errors]
         logger.propagate = False
         swim = SwimConfig(NAME, bytes((10, 0, 0, 1)), OWN[1], keys=(key,) if key else ())
         self.node = Node(
@@ -81,6 +82,7 @@ class Daemon:
         self.engine.start()
 
     def _connect(self) -> None:
+        """Attach a fake dialer, the event listeners, and an RPC client that subscribes to all events and log lines."""
         engine = self.engine
         for purpose in ("ping", "sync"):
             engine._dialers[purpose] = self._dial
@@ -96,6 +98,7 @@ class Daemon:
         return replace(a_backend(self.engine), joiner=SimpleNamespace(join=self._join))
 
     def session(self, auth_key: str = "") -> Session:
+        """Return a new RPC session, which requires `auth_key` unless that is ""."""
         return Session(
             self.backend(),
             "fuzz",
@@ -105,6 +108,7 @@ class Daemon:
         )
 
     def _dial(self, exchange: OpenExchange) -> bool:
+        """Accept an exchange without connecting. `step` or `deliver_join_reply` finishes it later."""
         self._open.append(exchange)
         return len(self._open) < EXCHANGES_MAX
 
@@ -113,38 +117,42 @@ class Daemon:
 
     @staticmethod
     def _handle(event: Event) -> None:
-        """What a handler script is given."""
+        """Build the environment and the standard input that a handler would get for `event`."""
         variables(event, NAME, {"role": "x", "a b": "\n"})
         standard_input(event)
 
-    def step(self, fate: int) -> None:
-        """Time passes, more or less of it, and exchanges fail."""
-        self.now += STEPS_S[fate % len(STEPS_S)]
+    def step(self, choice: int) -> None:
+        """Advance the time, run due timers and fail all open exchanges. `choice` selects the time step and the
+        failure.
+        """
+        self.now += STEPS_S[choice % len(STEPS_S)]
         for machine in (self.node.prober, self.node.gossiper, self.node.serf):
             if machine.next_deadline() <= self.now:
                 self.engine.resume(machine.advance)
         while self._open:
-            self.engine.exchange_done(self._open.pop().id, None, ExchangeFailure.parse(FAILURES[fate % len(FAILURES)]))
+            self.engine.exchange_done(
+                self._open.pop().id, None, ExchangeFailure.parse(FAILURES[choice % len(FAILURES)])
+            )
         while self.client.take_output():
             pass
 
-    def answer(self, message: Message) -> None:
-        """It dialled a peer to join, and this came back."""
+    def deliver_join_reply(self, message: Message) -> None:
+        """Start a join, and deliver `message` as the peer's reply."""
         with suppress(CommandError):
             self.engine.submit(Join([PEERS[0]]), lambda result, error: None)
         if self._open:
             self.engine.exchange_done(self._open.pop().id, message, None)
 
     def check(self) -> None:
-        """Raises what was caught and logged."""
+        """Assert that the packets sent are well-typed, and raise the first exception that the daemon logged, if any."""
         for data, (host, port) in self.port.sent:
             assert type(data) is bytes and type(host) is str and 0 <= port <= 65535
         self.port.sent.clear()
-        if self.defects.found:
-            raise self.defects.found[0]
+        if self.logged_errors.errors:
+            raise self.logged_errors.errors[0]
         assert not self.engine.counters.get("internal error"), "an internal error without a traceback"
 
     @property
-    def over(self) -> bool:
-        """It has left, or lost its name: no input does anything any more."""
+    def finished(self) -> bool:
+        """True if the node has left or lost its name, after which inputs have no effect."""
         return self.engine.life.end_requested.is_set()

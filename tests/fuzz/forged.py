@@ -1,4 +1,7 @@
-"""Messages about members that the fuzzed daemon knows: few of the vectors are, and they do not get far."""
+"""Seed messages about the members that the fuzzed daemon knows.
+
+Few of the recorded vectors concern those members, so the daemon discards them before they reach much of its code.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,8 @@ from gossipd.core.wire.stream import encode_entry
 from tests.fuzz.mutations import Mutator, pack, seed_of
 from tests.support.members import build_member
 
-HOST, OTHER = bytes((10, 0, 0, 1)), bytes((10, 0, 0, 9))
+HOST = bytes((10, 0, 0, 1))
+OTHER = bytes((10, 0, 0, 9))
 ANSWERS = (
     None,
     encode_conflict_response(build_member("t", OTHER)),
@@ -96,8 +100,8 @@ MESSAGES = tuple(
 
 
 def exchange(mutator: Mutator) -> bytes:
-    """A push/pull whose entries and state were changed."""
-    entries = [pack(mutator.changed_tree(ENTRY)) for _ in range(mutator.rng.randrange(5))]
-    state = b"\x02" + pack(mutator.changed_tree(STATE))
+    """Return a push/pull with mutated entries and a mutated Serf state."""
+    entries = [pack(mutator.mutate_tree(ENTRY)) for _ in range(mutator.rng.randrange(5))]
+    state = b"\x02" + pack(mutator.mutate_tree(STATE))
     header = {"Join": mutator.rng.random() < 0.5, "Nodes": len(entries), "UserStateLen": len(state)}
     return b"".join((b"\x06", pack(header), *entries, state))

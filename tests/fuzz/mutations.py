@@ -1,4 +1,4 @@
-"""Known inputs, and others made from them: bytes changed, MessagePack trees changed, pieces put together."""
+"""Derives new inputs from known ones by changing bytes, changing MessagePack values, and splicing inputs together."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.support.paths import ROOT
 
 VECTORS = ROOT / "tests/vectors"
 SEED_BYTES_MAX = 10_000
-INPUT_BYTES_MAX = 70_000  # a little more than a datagram holds
+INPUT_BYTES_MAX = 70_000  # This is slightly more than a UDP packet can hold.
 DEPTH_MAX = 6
-POOL_MAX = 4000  # seeds at a time
+POOL_MAX = 4000  # The limit on seeds in a pool.
 
 INTS = (
     0,
@@ -62,7 +62,7 @@ TEXTS = (
     b"10.0.0.1",
 )
 OTHERS: tuple[Any, ...] = (None, True, False, [], {}, 1.5, float("nan"), float("inf"), bytes((10, 0, 0, 1)), bytes(16))
-TELLING_BYTES = bytes.fromhex("00017f8090a0c0c1c4c7cacfd3d9dadcdddeff")  # MessagePack's type bytes, mostly
+SPECIAL_BYTES = bytes.fromhex("00017f8090a0c0c1c4c7cacfd3d9dadcdddeff")  # Most of these are MessagePack type bytes.
 
 _packer = msgpack.Packer(use_bin_type=False)
 
@@ -74,7 +74,10 @@ def pack(value: Any) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Seed:
-    """A known input. Of one with MessagePack behind a type byte or two, `tree` is what that says."""
+    """A known input. If it has a MessagePack map or array after at most two type bytes, `tree` is the decoded value.
+
+    `start` and `end` are the offsets of that value in `data`.
+    """
 
     data: bytes
     tree: Any = None
@@ -83,6 +86,7 @@ class Seed:
 
 
 def seed_of(data: bytes) -> Seed:
+    """Return the seed for `data`, with its MessagePack value decoded if it has one."""
     for start in (0, 1, 2):
         tree, end = _unpacked(data[start:])
         if isinstance(tree, dict | list) and tree:
@@ -91,7 +95,10 @@ def seed_of(data: bytes) -> Seed:
 
 
 def _unpacked(data: bytes) -> tuple[Any, int]:
-    """`skip` first: what fails half-way while it builds objects leaks them in some versions of msgpack."""
+    """Decode the MessagePack value at the start of `data`. Return it with its length, or (None, 0) if it is invalid.
+
+    The value is validated with `skip` first, because some versions of msgpack leak memory when decoding fails partway.
+    """
     unpacker = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=len(data) + 1)
     unpacker.feed(data)
     try:
@@ -101,13 +108,13 @@ def _unpacked(data: bytes) -> tuple[Any, int]:
     end = unpacker.tell()
     try:
         return msgpack.unpackb(data[:end], raw=True, strict_map_key=False), end
-    except (ValueError, TypeError):  # a key that is a list, or an unknown extension
+    except (ValueError, TypeError):  # A key is a list, or an extension type is unknown.
         return None, 0
 
 
 @cache
 def vectors(*patterns: str) -> tuple[Seed, ...]:
-    """Every string of hexadecimal digits in these files below tests/vectors."""
+    """Return a seed for each hexadecimal string in the files below tests/vectors that match these glob patterns."""
     found: dict[bytes, None] = {}
     for pattern in patterns:
         for path in sorted(VECTORS.glob(pattern)):
@@ -118,51 +125,52 @@ def vectors(*patterns: str) -> tuple[Seed, ...]:
 
 
 class Mutator:
-    """Draws from the seeds, and changes what it has drawn."""
+    """Draws inputs from a pool of seeds, and mutates them."""
 
     def __init__(self, rng: Random, seeds: tuple[Seed, ...]) -> None:
         self.rng = rng
         self._seeds = list(seeds)
 
     def add(self, data: bytes) -> None:
-        """One more seed, in place of another if there are many."""
+        """Add a seed to the pool. If the pool is full, the seed replaces a random one."""
         if len(self._seeds) < POOL_MAX:
             self._seeds.append(seed_of(data))
         else:
             self._seeds[self.rng.randrange(POOL_MAX)] = seed_of(data)
 
     def known(self) -> bytes:
-        """A seed as it is."""
+        """Return a random seed unchanged."""
         return self.rng.choice(self._seeds).data
 
     def draw(self) -> bytes:
-        """A seed that was changed."""
+        """Return a random seed with its bytes or its MessagePack value mutated."""
         rng = self.rng
         seed = rng.choice(self._seeds)
         if seed.tree is None or rng.random() < 0.3:
-            return self.changed(seed.data)
+            return self.mutate_bytes(seed.data)
         rest = seed.data[seed.end :] if rng.random() < 0.8 else b""
-        return (seed.data[: seed.start] + pack(self.changed_tree(seed.tree)) + rest)[:INPUT_BYTES_MAX]
+        return (seed.data[: seed.start] + pack(self.mutate_tree(seed.tree)) + rest)[:INPUT_BYTES_MAX]
 
-    def changed_tree(self, value: Any, depth: int = 0) -> Any:
+    def mutate_tree(self, value: Any, depth: int = 0) -> Any:
+        """Return a copy of a decoded MessagePack value with random parts changed, replaced or dropped."""
         rng = self.rng
         if rng.random() < 0.15 or depth > DEPTH_MAX:
             return self._leaf(value)
         if isinstance(value, dict):
             return {
-                key: self.changed_tree(part, depth + 1) if rng.random() < 0.35 else part
+                key: self.mutate_tree(part, depth + 1) if rng.random() < 0.35 else part
                 for key, part in value.items()
                 if rng.random() > 0.02
             }
         if isinstance(value, list):
-            return [self.changed_tree(part, depth + 1) if rng.random() < 0.4 else part for part in value]
+            return [self.mutate_tree(part, depth + 1) if rng.random() < 0.4 else part for part in value]
         if isinstance(value, bytes):
             return rng.choice(
                 (
                     value[: rng.randrange(len(value) + 1)],
                     value + rng.choice(TEXTS),
                     rng.choice(TEXTS),
-                    self.changed(value),
+                    self.mutate_bytes(value),
                 )
             )
         if type(value) is int:
@@ -171,7 +179,7 @@ class Mutator:
         return value
 
     def _leaf(self, value: Any) -> Any:
-        """Something of another kind, or the same twice."""
+        """Return a replacement for `value`: a boundary value of any type, or a list that contains `value` twice."""
         kind = self.rng.randrange(4)
         if kind == 0:
             return self.rng.choice(INTS)
@@ -179,24 +187,26 @@ class Mutator:
             return self.rng.choice(TEXTS)
         return [value, value] if kind == 2 else self.rng.choice(OTHERS)
 
-    def changed(self, data: bytes) -> bytes:
-        """The same with one change or some."""
+    def mutate_bytes(self, data: bytes) -> bytes:
+        """Return `data` with one or more random changes to its bytes."""
         result = bytearray(data)
         for _ in range(self.rng.choice((1, 1, 1, 2, 4, 10))):
             self._change(result)
         return bytes(result[:INPUT_BYTES_MAX])
 
     def _change(self, data: bytearray) -> None:
+        """Apply one random change to `data` in place."""
         rng = self.rng
         if not data:
             data += rng.randbytes(rng.randrange(1, 9))
             return
-        at, size = rng.randrange(len(data)), rng.choice((1, 2, 4, 20))
+        at = rng.randrange(len(data))
+        size = rng.choice((1, 2, 4, 20))
         match rng.randrange(8):
             case 0:
                 data[at] ^= 1 << rng.randrange(8)
             case 1:
-                data[at] = rng.choice(TELLING_BYTES)
+                data[at] = rng.choice(SPECIAL_BYTES)
             case 2:
                 del data[at : at + size]
             case 3:

@@ -1,6 +1,7 @@
-"""The daemon's tasks for handlers and RPC clients, in virtual time, with extreme timeouts and sizes.
+"""Fuzzes the daemon's tasks for handlers and RPC clients in virtual time, with extreme timeouts and sizes.
 
-An input is the seed of one short life of a daemon: its handlers, what peers and a client send, and how scripts end.
+Each input is the random seed for one short run of a daemon. It determines the handlers, the messages from peers and
+from a client, and how the scripts end.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ TIMEOUTS_NS = (0, 1, 1000, 100_000, 10**9, 3600 * 10**9, 2**63 - 1, -1, -(2**63)
 SIZES = (0, 1, 400, 900, 1024, 1025, OUTPUT_BYTES_MAX)
 DURATIONS_S = (0.0, 1e-9, 0.001, 0.4, 2.0, 1e9)
 PAUSES_S = (0.0, 0.0, 1e-6, 0.3, 1.5)
-BUSY_S = (0.0, 0.001, 0.001, 2.0)  # between an input and the start of its tasks
+BUSY_S = (0.0, 0.001, 0.001, 2.0)  # The delays between an input and the start of its tasks.
 NAMES = ("load", "load", "other", "", "\0", "_serf_ping", "n" * 300)
 FILTERS = (*map(parse_filters, ("*", "query", "query:load", "user", "member-update")), ((MEMBERS, ""),))
 PEER = bytes((10, 0, 0, 9))
 
 
-class NoScripts(LocalLauncher):
-    """Pretends that scripts run and end in any way."""
+class FakeLauncher(LocalLauncher):
+    """A launcher that starts no process, and gives each script a random duration, exit status and output size."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
@@ -63,37 +64,46 @@ class NoScripts(LocalLauncher):
         return finish
 
 
-class Lives:
+class DaemonRuns:
+    """The fuzz target whose inputs are seeds, each for one `DaemonRun`."""
+
     def __init__(self, rng: Random) -> None:
         self._rng = rng
 
     def draw(self) -> bytes:
         return self._rng.randbytes(8)
 
-    def take(self, data: bytes) -> None:
+    def feed(self, data: bytes) -> None:
         trio.run(
-            Life(Random(data)).run, clock=trio.testing.MockClock(autojump_threshold=0), strict_exception_groups=True
+            DaemonRun(Random(data)).run,
+            clock=trio.testing.MockClock(autojump_threshold=0),
+            strict_exception_groups=True,
         )
 
 
-class Life:
+class DaemonRun:
+    """One short run of a daemon with handlers and an RPC client, driven by `rng`."""
+
     def __init__(self, rng: Random) -> None:
-        self._rng, self._daemon = rng, Daemon(b"")
+        self._rng = rng
+        self._daemon = Daemon(b"")
 
     async def run(self) -> None:
+        """Start the daemon's tasks, apply STEPS random inputs, shut down, and raise any exception that was logged."""
         await trio.sleep(STARTED_S)
-        daemon, engine = self._daemon, self._daemon.engine
+        daemon = self._daemon
+        engine = daemon.engine
         engine.clock = trio.current_time
         engine.node.set_responder_check(engine.may_respond)
         with socket.socket(socket.AF_UNIX) as listening, socket.socket(socket.AF_UNIX) as client:
-            listening.bind("")  # the kernel chooses an abstract name
+            listening.bind("")  # The kernel chooses an abstract name.
             listener = RpcListener(listening, "", Permissions(os.getuid()))
             client.connect(listening.getsockname())
             client.setblocking(False)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(engine.run_timers, engine.node.serf)
                 dispatcher = await nursery.start(
-                    run_handlers, engine, NoScripts(self._rng), AlwaysReady(), trio.lowlevel.checkpoint
+                    run_handlers, engine, FakeLauncher(self._rng), AlwaysReady(), trio.lowlevel.checkpoint
                 )
                 dispatcher.begin(self._handlers())
                 rpc = await nursery.start(run_rpc, daemon.backend(), [listener], daemon.ring)
@@ -109,6 +119,7 @@ class Life:
         daemon.check()
 
     def _handlers(self) -> list[Handler]:
+        """Draw a random set of handlers."""
         rng = self._rng
         return [
             Handler(rng.choice(FILTERS), rng.choice("abc"), rng.choice((0.001, 1.0, 1e6)), queue=rng.choice(("", "q")))
@@ -116,8 +127,12 @@ class Life:
         ]
 
     def _step(self, number: int, dispatcher: Dispatcher, client: socket.socket) -> None:
-        rng, engine = self._rng, self._daemon.engine
-        name, payload, timeout_ns = rng.choice(NAMES), b"p" * rng.choice(SIZES), rng.choice(TIMEOUTS_NS)
+        """Apply one random input: a peer's query or event, a client's request, or a new set of handlers."""
+        rng = self._rng
+        engine = self._daemon.engine
+        name = rng.choice(NAMES)
+        payload = b"p" * rng.choice(SIZES)
+        timeout_ns = rng.choice(TIMEOUTS_NS)
         match rng.randrange(5):
             case 0 | 1:
                 query = QueryMessage(
@@ -150,7 +165,7 @@ class Life:
                     "Type": "*",
                     "Query": number,
                 }
-                with suppress(OSError):  # the daemon has closed the connection, or does not read
+                with suppress(OSError):  # The daemon has closed the connection, or is not reading.
                     client.send(request(command, number, body))
             case 4:
                 dispatcher.replace(self._handlers())

@@ -1,4 +1,4 @@
-"""A few thousand inputs for each parser, always the same. `make fuzz` takes new ones, and judges time and memory."""
+"""Feeds a fixed set of a few thousand inputs to each parser. `make fuzz` uses new ones, and checks time and memory."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from gossipd.core.addresses import Address
 from gossipd.core.swim.claim_checks import ClaimChecks
 from gossipd.core.wire.messages import Alive
 from gossipd.daemon.engine import Engine
-from tests.fuzz.rounds import SLOW, play, shortened, take_all
+from tests.fuzz.rounds import SLOW, feed_all, run_round, shortened
 from tests.fuzz.targets import TARGETS
 
-SEED, INPUTS = 1, 3000
+SEED = 1
+INPUTS = 3000
 
 
 @pytest.fixture(autouse=True)
 def own_log() -> Iterator[None]:
-    """Targets take the daemon's log for themselves."""
+    """Restore the daemon's logger after each test, because the targets replace its handlers."""
     logger = logging.getLogger("gossipd")
     handlers, level, propagate = logger.handlers[:], logger.level, logger.propagate
     yield
@@ -30,11 +31,11 @@ def own_log() -> Iterator[None]:
 
 @pytest.mark.parametrize("mode", TARGETS)
 def test_no_exception_escapes(mode: str) -> None:
-    escaped = [finding for finding in play(mode, SEED, 0, INPUTS).findings if finding.what != SLOW]
+    escaped = [finding for finding in run_round(mode, SEED, 0, INPUTS).findings if finding.kind != SLOW]
     assert not escaped, escaped[0].details
 
 
-def test_an_exception_is_found_and_the_inputs_before_it_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_is_found_and_reduced_to_one_input(monkeypatch: pytest.MonkeyPatch) -> None:
     on_alive = ClaimChecks.on_alive
 
     def fragile(self: ClaimChecks, alive: Alive, *others: object, **more: object) -> None:
@@ -43,10 +44,12 @@ def test_an_exception_is_found_and_the_inputs_before_it_left_out(monkeypatch: py
         on_alive(self, alive, *others, **more)  # type: ignore[arg-type]
 
     monkeypatch.setattr(ClaimChecks, "on_alive", fragile)
-    finding = next(one for one in play("datagram", SEED, 0).findings if one.what.startswith("KeyError"))
+    finding = next(
+        finding for finding in run_round("datagram", SEED, 0).findings if finding.kind.startswith("KeyError")
+    )
     short = shortened(finding)
     assert len(short.inputs) == 1
-    assert isinstance(take_all("datagram", short.inputs)[0], KeyError)
+    assert isinstance(feed_all("datagram", short.inputs)[0], KeyError)
 
 
 def test_an_exception_that_was_survived_and_logged_is_found_too(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -56,4 +59,4 @@ def test_an_exception_that_was_survived_and_logged_is_found_too(monkeypatch: pyt
     monkeypatch.setattr(Engine, "receive", survive)
     target = TARGETS["datagram"](Random(1))
     with pytest.raises(KeyError):
-        target.take(b"x")
+        target.feed(b"x")

@@ -1,4 +1,4 @@
-"""Scenarios that count what it costs."""
+"""Scenarios that measure the protocol's cost in packets and bytes."""
 
 from __future__ import annotations
 
@@ -13,26 +13,27 @@ from tests.sim.recorders import EventRecorder
 from tests.sim.run import Run
 from tests.sim.world import World
 
-EVENTS, EVENTS_BEGIN_S = 40, 5.0
+EVENTS = 40
+EVENTS_BEGIN_S = 5.0
 
 
 def quiet(run: Run) -> None:
-    """Nothing happens, for the cost of it: nobody fails, and only probes and push/pulls travel."""
-    world = run.begin()
+    """An idle cluster, for measuring its traffic. No node fails, and only probes and push/pulls are sent."""
+    world = run.new_world()
     world.run_until(run.seconds)
     run.facts["packets_per_node_s"] = round(_packets(world) / run.nodes / run.seconds, 3)
     sent_bytes = sum(host.sent_bytes for host in world.hosts.values())
     run.facts["bytes_per_node_s"] = round(sent_bytes / run.nodes / run.seconds, 1)
     run.expect(
-        not any(kind == MEMBER_FAILED for host in world.hosts.values() for _, kind, _ in host.events), "somebody failed"
+        not any(kind == MEMBER_FAILED for host in world.hosts.values() for _, kind, _ in host.events), "a node failed"
     )
 
 
 def eager(run: Run) -> None:
-    """The same joins and crashes with and without eager first copies: the updates sent hardly become more."""
+    """The same joins and crash, with and without eager first copies. Eager copies add at most 15% more updates."""
     counts = {}
     for eagerly in (False, True):
-        world = run.begin(acquainted=False, nodes=1, eager=eagerly)
+        world = run.new_world(acquainted=False, nodes=1, eager=eagerly)
         counts[eagerly] = sent = Counter[int]()
         _count_updates(world, sent)
         for number in range(1, run.nodes):
@@ -45,22 +46,22 @@ def eager(run: Run) -> None:
 
 
 def events(run: Run) -> None:
-    """User events with and without eager copies: how many packets each takes, and how long."""
+    """User events, with and without eager copies, for measuring the packets and the time that each event takes."""
     for eagerly in (False, True):
-        world = run.begin(eager=eagerly)
-        ears = EventRecorder(world)
+        world = run.new_world(eager=eagerly)
+        recorder = EventRecorder(world)
         world.run_until(EVENTS_BEGIN_S)
         before = _packets(world)
         world.run_for(run.seconds)
         idle = _packets(world) - before
         for number in range(EVENTS):
-            world.at(world.now + run.seconds * number / EVENTS, ears.send, f"n{number % run.nodes}", f"e{number}")
+            world.at(world.now + run.seconds * number / EVENTS, recorder.send, f"n{number % run.nodes}", f"e{number}")
         world.run_for(run.seconds)
         each = (_packets(world) - before - 2 * idle) / EVENTS
         run.facts["eager_packets" if eagerly else "plain_packets"] = round(each, 1)
-        run.facts["eager_all_s" if eagerly else "plain_all_s"] = round(median(ears.last_delays()), 3)
-        if eagerly:  # memberlist's gossip rounds alone miss one delivery in some thousands
-            run.problems += ears.problems()
+        run.facts["eager_all_s" if eagerly else "plain_all_s"] = round(median(recorder.last_delays()), 3)
+        if eagerly:  # Gossip rounds alone, as in memberlist, miss one delivery in several thousand.
+            run.problems += recorder.problems()
 
 
 def _packets(world: World) -> int:
@@ -68,11 +69,12 @@ def _packets(world: World) -> int:
 
 
 def _count_updates(world: World, sent: Counter[int]) -> None:
+    """From now on, count the broadcast messages that the nodes send in `sent`, by message type."""
     envelope = Envelope(None, b"", False, lambda size: bytes(size))
 
-    def look(_host: object, data: bytes, _to: object) -> None:
+    def count_packet(_host: object, data: bytes, _to: object) -> None:
         for part in envelope.open(data)[0]:
             if part[0] in (m.ALIVE, m.SUSPECT, m.DEAD, m.USER):
                 sent[part[0]] += 1
 
-    world.taps.append(look)
+    world.taps.append(count_packet)

@@ -1,6 +1,7 @@
-"""Well-formed messages with wrong contents: drawn by chance, written as text, sent to simulated nodes.
+"""Forgeries: well-formed messages with false contents, which are drawn at random and sent to simulated nodes.
 
-As text a forgery is one line, `leave node=n1 ltime=50 prune=1 to=n0,n2 pause=0.2`; what is not said has its default.
+The text form of a forgery is one line, such as `leave node=n1 ltime=50 prune=1 to=n0,n2 pause=0.2`. Omitted values have
+their defaults.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ from tests.sim.host import Host
 from tests.sim.world import World
 from tests.support.swim import encode_stream_user
 
-STRANGER: Address = ("10.9.9.9", 7946)  # no host of the world
-GHOSTS = ("ghost", "phantom")  # names that no host has
+OUTSIDER: Address = ("10.9.9.9", 7946)  # No simulated host has this address.
+GHOSTS = ("ghost", "phantom")  # No simulated host has these names.
 FORGED_TAGS = {"": b"", "none": encode_tags({}, 5), "bad": encode_tags({"role": "bad"}, 5)}
 VERSION_SETS = {"": VERSIONS, "old": bytes((1, 2, 2, 2, 5, 5)), "new": bytes((1, 5, 5, 2, 5, 5))}
-PADDING = 2048  # bytes: such a message fits no packet, so it is not passed on
+PADDING = 2048  # A message with this many extra bytes fits into no packet, so nodes do not rebroadcast it.
 
 INCARNATIONS = (0, 1, 2, 5, 1000, 1 << 31, (1 << 32) - 3, (1 << 32) - 2, (1 << 32) - 1)
 TIMES = (0, 1, 2, 3, 5, 8, 20, 600, 1 << 32, (1 << 32) + 3, 1 << 33, 1 << 62, (1 << 63) - 1)
@@ -49,12 +50,12 @@ Values = dict[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Forgery:
-    """`values` are texts, and differ by kind; without `to` it goes to all."""
+    """One forged message. The keys of `values` depend on `kind`. If `to` is empty, the message goes to all hosts."""
 
     kind: str
     values: tuple[tuple[str, str], ...]
     to: tuple[str, ...]
-    pause_s: float  # before the next one
+    pause_s: float  # The pause before the next forgery.
 
     def __str__(self) -> str:
         words = [self.kind, *(f"{key}={value}" for key, value in self.values)]
@@ -63,19 +64,24 @@ class Forgery:
         return " ".join(words)
 
 
-def read(line: str) -> Forgery:
-    """The forgery that `str` has written."""
+def parse_forgery(line: str) -> Forgery:
+    """Parse a forgery from its text form."""
     kind, *words = line.split()
     values = dict(word.split("=", 1) for word in words)
-    to, pause = values.pop("to", ""), values.pop("pause", "0")
+    to = values.pop("to", "")
+    pause = values.pop("pause", "0")
     return Forgery(kind, tuple(values.items()), tuple(to.split(",")) if to else (), float(pause))
 
 
-# drawing
+# Drawing
 
 
 def draw(rng: Random, names: list[str], victim: str) -> Forgery:
-    """Most are about the victim, and go to it alone or to all others: lies that agree do more than scattered ones."""
+    """Draw a random forgery.
+
+    Forgeries are biased towards being about `victim`, and towards going either to it alone or to all others, because
+    consistent lies do more harm than scattered ones.
+    """
     kind = rng.choice(list(KINDS))
     drawn = KINDS[kind][0](rng, [*names, *names, victim, victim, victim, victim, victim, victim])
     others = tuple(name for name in names if name != victim)
@@ -88,8 +94,8 @@ def draw(rng: Random, names: list[str], victim: str) -> Forgery:
 Drawn = dict[str, object]
 
 
-def _claim(rng: Random, names: list[str]) -> Drawn:
-    """About whom, which incarnation, and from which address the datagram seems to come."""
+def _draw_claim(rng: Random, names: list[str]) -> Drawn:
+    """Draw the subject of a claim, its incarnation, and the host from which the packet appears to come."""
     return {
         "node": rng.choice((*names, *GHOSTS)),
         "incarnation": rng.choice(INCARNATIONS),
@@ -99,7 +105,7 @@ def _claim(rng: Random, names: list[str]) -> Drawn:
 
 def _draw_alive(rng: Random, names: list[str]) -> Drawn:
     return {
-        **_claim(rng, names),
+        **_draw_claim(rng, names),
         "address": rng.choice(("", "", "stranger", rng.choice(names))),
         "port": rng.choice((0, 0, 0, 53)),
         "tags": rng.choice(list(FORGED_TAGS)),
@@ -109,12 +115,12 @@ def _draw_alive(rng: Random, names: list[str]) -> Drawn:
 
 
 def _draw_suspect(rng: Random, names: list[str]) -> Drawn:
-    return {**_claim(rng, names), "by": rng.choice(names), "refused": rng.choice((0, 1))}
+    return {**_draw_claim(rng, names), "by": rng.choice(names), "refused": rng.choice((0, 1))}
 
 
 def _draw_dead(rng: Random, names: list[str]) -> Drawn:
-    """By itself: it left."""
-    return {**_claim(rng, names), "by": rng.choice(("", rng.choice(names)))}
+    """Draw a dead message. Without `by`, the member itself is the sender, which means that it left."""
+    return {**_draw_claim(rng, names), "by": rng.choice(("", rng.choice(names)))}
 
 
 def _draw_entry(rng: Random, names: list[str]) -> Drawn:
@@ -123,19 +129,20 @@ def _draw_entry(rng: Random, names: list[str]) -> Drawn:
 
 
 def _draw_join(rng: Random, names: list[str]) -> Drawn:
-    return {"node": rng.choice((*names, *GHOSTS)), "ltime": rng.choice(TIMES), **_way(rng)}
+    return {"node": rng.choice((*names, *GHOSTS)), "ltime": rng.choice(TIMES), **_draw_transport(rng)}
 
 
 def _draw_leave(rng: Random, names: list[str]) -> Drawn:
     return {**_draw_join(rng, names), "prune": rng.choice((0, 1))}
 
 
-def _way(rng: Random) -> Drawn:
+def _draw_transport(rng: Random) -> Drawn:
+    """Draw how a Serf message is sent: whether it is padded, and whether it uses a stream."""
     return {"large": rng.choice((0, 0, 0, 1)), "stream": rng.choice((0, 0, 0, 1))}
 
 
 def _draw_event(rng: Random, names: list[str]) -> Drawn:
-    return {"ltime": rng.choice(TIMES), "name": f"forged{rng.randrange(3)}", **_way(rng)}
+    return {"ltime": rng.choice(TIMES), "name": f"forged{rng.randrange(3)}", **_draw_transport(rng)}
 
 
 def _draw_query(rng: Random, names: list[str]) -> Drawn:
@@ -146,7 +153,7 @@ def _draw_query(rng: Random, names: list[str]) -> Drawn:
         "about": rng.choice(names),
         "asker": rng.choice(names),
         "flags": rng.randrange(4),
-        **_way(rng),
+        **_draw_transport(rng),
     }
 
 
@@ -162,11 +169,11 @@ def _draw_nothing(rng: Random, names: list[str]) -> Drawn:
     return {}
 
 
-# sending
+# Sending
 
 
 class Attacker:
-    """Sends forgeries to the hosts of a world that has no encryption."""
+    """Sends forgeries to the hosts of an unencrypted world. There is one method for each kind in KINDS."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -176,11 +183,11 @@ class Attacker:
         KINDS[forgery.kind][1](self, dict(forgery.values), forgery.to or tuple(self._world.hosts))
 
     def acknowledge(self, values: Values, to: tuple[str, ...]) -> None:
-        """From now on the stranger's address acknowledges every ping, whatever the name in it."""
+        """Make the address STRANGER acknowledge every ping from now on, whichever node the ping names."""
         self._world.taps.append(self._tap)
 
     def _tap(self, host: Host, data: bytes, to: Address) -> None:
-        if to[0] == STRANGER[0]:
+        if to[0] == OUTSIDER[0]:
             for ping in self._pings(data):
                 self._world.at(self._world.now + 0.001, self._world.inject, host.name, encode(Ack(ping.seq)), to)
 
@@ -211,11 +218,11 @@ class Attacker:
         self._datagram(encode(Dead(_int(values, "incarnation"), values["node"], by)), values, to)
 
     def entry(self, values: Values, to: tuple[str, ...]) -> None:
-        """A push/pull with one member."""
+        """Send a push/pull that lists one member."""
         self._stream(encode_exchange("join" in values, [self._entry(values)], b""), to)
 
     def state(self, values: Values, to: tuple[str, ...]) -> None:
-        """A push/pull with Serf's clocks."""
+        """Send a push/pull that carries only Serf's state: its clocks, status times and left members."""
         times = dict.fromkeys(self._world.hosts, _int(values, "status")) if "status" in values else {}
         left = values["left"].split(",") if "left" in values else []
         state = PushPullState(_int(values, "ltime"), times, left, _int(values, "event"), _int(values, "query"))
@@ -252,9 +259,9 @@ class Attacker:
         )
 
     def _entry(self, values: Values) -> PushPullEntry:
-        """As the member itself would have it, but for what is forged."""
+        """Return a member's push/pull entry, with the forged values in place of the true ones."""
         host = self._world.hosts.get(values.get("address", values["node"]))
-        address = host.address if host else STRANGER
+        address = host.address if host else OUTSIDER
         state = MemberState[values.get("state", "alive").upper()]
         return PushPullEntry(
             values["node"],
@@ -267,6 +274,7 @@ class Attacker:
         )
 
     def _user(self, message: bytes, values: Values, to: tuple[str, ...]) -> None:
+        """Send a Serf message, padded or on a stream if `values` says so."""
         if "large" in values:
             message = _padded(message)
         if "stream" in values:
@@ -275,13 +283,13 @@ class Attacker:
             self._datagram(bytes([USER]) + message, values, to)
 
     def _datagram(self, message: bytes, values: Values, to: tuple[str, ...]) -> None:
-        source = self._world.hosts[values["source"]].address if "source" in values else STRANGER
+        source = self._world.hosts[values["source"]].address if "source" in values else OUTSIDER
         for name in to:
             self._world.inject(name, message, source)
 
     def _stream(self, message: bytes, to: tuple[str, ...]) -> None:
         for name in to:
-            self._world.inject_stream(name, message, STRANGER)
+            self._world.inject_stream(name, message, OUTSIDER)
 
 
 def _int(values: Values, key: str) -> int:
@@ -289,7 +297,7 @@ def _int(values: Values, key: str) -> int:
 
 
 def _padded(message: bytes) -> bytes:
-    """The same with one more field, which receivers skip."""
+    """Return the Serf message with an extra field of PADDING bytes, which receivers skip."""
     assert 0x80 <= message[1] < 0x8F, "a map of less than 15 fields"
     return message[:1] + bytes([message[1] + 1]) + message[2:] + pack("Zero") + pack(bytes(PADDING))
 

@@ -1,4 +1,4 @@
-"""The network between simulated hosts: the fate of a datagram, how long a stream takes, who is cut off from whom."""
+"""The simulated network: loss, delay and corruption of packets, the duration of streams, and partitions."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from random import Random
 
 SEGMENT_BYTES = 1460
 FIRST_WINDOW_BYTES = 10 * SEGMENT_BYTES
-SYN_RETRY_S = 1.0  # Linux: the first retransmission of a SYN, doubling
-DATA_RETRY_S = 0.2  # Linux: the least retransmission timeout, doubling
+SYN_RETRY_S = 1.0  # Linux's delay before it first retransmits a SYN. The delay doubles each time.
+DATA_RETRY_S = 0.2  # Linux's minimum retransmission timeout, which also doubles.
 BYTES_PER_S = 125e6
 FLIPPED_BITS_MAX = 8
 
 
 @dataclass(slots=True)
 class Quality:
-    """Chances are per datagram, 0 to 1. Delays are one way, in seconds, uniform between the two."""
+    """The quality of the network. Probabilities apply to each packet. One-way delays are uniform between the bounds."""
 
     delay_min_s: float = 0.0002
     delay_max_s: float = 0.0010
     loss: float = 0.0
     duplicate: float = 0.0
-    reorder: float = 0.0  # delayed by up to `reorder_s` more, so that later ones overtake
+    reorder: float = 0.0  # The probability of an extra delay of up to `reorder_s`, so that later packets overtake.
     reorder_s: float = 0.05
-    corrupt: float = 0.0  # bits flipped, cut short, or lengthened
+    corrupt: float = 0.0  # The probability that a packet has bits flipped, is truncated, or is extended.
 
 
 class Network:
-    """Draws the fate of everything that travels. Cuts and firewalls are by host name."""
+    """Decides at random what happens to each packet and stream. Partitions and firewalls refer to hosts by name."""
 
     def __init__(self, quality: Quality, rng: Random) -> None:
         self.quality = quality
@@ -36,34 +36,35 @@ class Network:
         self._groups: dict[str, int] = {}
         self._cut_links: set[tuple[str, str]] = set()
         self._rejects: set[tuple[str, str]] = set()
-        self.restricted = False  # any cut or firewall: asked for every datagram, so it is kept as a flag
+        self.restricted = False  # True if there is any partition, cut or firewall. Every packet checks this.
 
-    # who may talk to whom
+    # Reachability
 
     def split(self, groups: list[list[str]]) -> None:
-        """Hosts of different groups hear nothing of each other. Hosts in no group form one of their own."""
+        """Block all traffic between hosts of different groups. The hosts that are not listed form one more group."""
         self._groups = {name: number for number, group in enumerate(groups, 1) for name in group}
-        self._note()
+        self._update_restricted()
 
     def heal(self) -> None:
-        """Take back every split, cut and firewall."""
+        """Remove all partitions, cuts and firewalls."""
         self._groups = {}
         self._cut_links.clear()
         self._rejects.clear()
-        self._note()
+        self._update_restricted()
 
     def cut(self, source: str, target: str) -> None:
-        """Nothing from `source` reaches `target`; the other direction is untouched."""
+        """Drop all traffic from `source` to `target`. The opposite direction is not affected."""
         self._cut_links.add((source, target))
-        self._note()
+        self._update_restricted()
 
     def reject(self, source: str, target: str) -> None:
-        """A firewall answers what `source` sends to `target` with port unreachable. Replies on streams pass."""
+        """Add a firewall that refuses packets and connections from `source` to `target`. Replies on streams pass."""
         self._rejects.add((source, target))
-        self._note()
+        self._update_restricted()
 
-    def separated(self, one: str, other: str) -> bool:
-        return self._groups.get(one, 0) != self._groups.get(other, 0)
+    def separated(self, first: str, second: str) -> bool:
+        """Return True if a partition separates the two hosts."""
+        return self._groups.get(first, 0) != self._groups.get(second, 0)
 
     def is_cut(self, source: str, target: str) -> bool:
         return (source, target) in self._cut_links or self.separated(source, target)
@@ -71,18 +72,20 @@ class Network:
     def is_rejected(self, source: str, target: str) -> bool:
         return (source, target) in self._rejects
 
-    def _note(self) -> None:
+    def _update_restricted(self) -> None:
         self.restricted = bool(self._groups or self._cut_links or self._rejects)
 
-    # what happens on the way
+    # Delay, loss and corruption
 
     def delay_s(self) -> float:
+        """Draw a one-way delay."""
         quality = self.quality
         return quality.delay_min_s + (quality.delay_max_s - quality.delay_min_s) * self._rng.random()
 
     def copies(self, data: bytes) -> list[tuple[float, bytes]]:
-        """What arrives of a datagram: (delay in seconds, bytes) for each copy; none if it is lost."""
-        quality, rng = self.quality, self._rng
+        """Return (delay in seconds, bytes) for each copy of a packet that arrives. The list is empty if it is lost."""
+        quality = self.quality
+        rng = self._rng
         arrivals: list[tuple[float, bytes]] = []
         if not (quality.loss and rng.random() < quality.loss):
             arrivals.append(self._arrival(data))
@@ -91,7 +94,9 @@ class Network:
         return arrivals
 
     def _arrival(self, data: bytes) -> tuple[float, bytes]:
-        quality, rng = self.quality, self._rng
+        """Draw the delay of one copy of a packet, and possibly corrupt it."""
+        quality = self.quality
+        rng = self._rng
         delay = self.delay_s()
         if quality.reorder and rng.random() < quality.reorder:
             delay += quality.reorder_s * rng.random()
@@ -100,6 +105,7 @@ class Network:
         return delay, data
 
     def _corrupted(self, data: bytes) -> bytes:
+        """Return `data` truncated, extended with random bytes, or with some bits flipped."""
         rng = self._rng
         kind = rng.random()
         if kind < 0.2:
@@ -112,16 +118,19 @@ class Network:
         return bytes(damaged)
 
     def connect_s(self) -> float:
-        """How long a TCP handshake takes; a refusal takes as long."""
+        """Draw the duration of a TCP handshake, which is the same for a refused connection."""
         return self._retries_s(SYN_RETRY_S, 2) + 2 * self.delay_s()
 
     def transfer_s(self, size: int) -> float:
-        """How long `size` bytes take on an open connection: slow start, bandwidth, retransmissions."""
+        """Draw the time to send `size` bytes on an open connection, including slow start and retransmissions."""
         round_trips = math.log2(1 + size / FIRST_WINDOW_BYTES)
         rounds = 1 + int(round_trips)
         return self.delay_s() * (1 + 2 * int(round_trips)) + size / BYTES_PER_S + self._retries_s(DATA_RETRY_S, rounds)
 
     def _retries_s(self, first_s: float, packets: int) -> float:
+        """Draw the time lost to retransmitting `packets` consecutive packets, with a backoff that starts at
+        `first_s`.
+        """
         if not self.quality.loss:
             return 0.0
         waited = 0.0

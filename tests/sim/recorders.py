@@ -1,4 +1,4 @@
-"""Who heard which events and queries, when, and what must hold of that. Who answers, and what snapshots keep."""
+"""Attachments for a world that record and check user events, respond to queries, and keep snapshots."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from gossipd.errors import CommandError
 from tests.sim.host import Host, HostState
 from tests.sim.world import World
 
-NAMED_MAX = 5  # names listed in one sentence
-FLUSH_S = 0.5  # how often the daemon writes its snapshot
+NAMED_MAX = 5  # The limit on cases in one message.
+FLUSH_S = 0.5  # The interval at which the daemon writes its snapshot.
 
 
 @dataclass(slots=True)
-class Heard:
-    """A user event, as one process was told of it."""
+class Delivery:
+    """The delivery of a user event to one process."""
 
     at: float
     boot: int
@@ -29,40 +29,45 @@ class Heard:
 
 
 @dataclass(slots=True)
-class Sent:
+class SentEvent:
+    """The sending of a user event."""
+
     at: float
     sender: str
     ltime: int
-    known: int  # the highest Lamport time that the sender had heard by then
+    known: int  # The highest Lamport time among the events that the sender had received.
 
 
 @dataclass(slots=True)
 class EventRecorder:
-    """Listens at every host. Events are told apart by their names: send each name once, with `send`."""
+    """Records the user events that each host delivers. Events are identified by name, so `send` each name once."""
 
     world: World
-    heard: dict[str, list[Heard]] = field(default_factory=dict)  # by host
-    sent: dict[str, Sent] = field(default_factory=dict)  # by name of the event
+    deliveries: dict[str, list[Delivery]] = field(default_factory=dict)  # Indexed by host name.
+    sent: dict[str, SentEvent] = field(default_factory=dict)  # Indexed by event name.
 
     def __post_init__(self) -> None:
         self.world.listeners.append(self._listen)
 
     def _listen(self, host: Host, event: Event) -> None:
         if isinstance(event, UserEvent):
-            one = Heard(self.world.now, host.boot, event.name, event.ltime, event.payload)
-            self.heard.setdefault(host.name, []).append(one)
+            delivery = Delivery(self.world.now, host.boot, event.name, event.ltime, event.payload)
+            self.deliveries.setdefault(host.name, []).append(delivery)
 
     def send(self, sender: str, name: str, payload: bytes | None = None) -> None:
-        known = max((one.ltime for one in self.heard.get(sender, ())), default=0)
+        """Send a user event from the host `sender`, and record it."""
+        known = max((delivery.ltime for delivery in self.deliveries.get(sender, ())), default=0)
         self.world.command(sender, SendEvent(name, payload, coalesce=False))
-        self.sent[name] = Sent(self.world.now, sender, self.heard[sender][-1].ltime, known)
+        self.sent[name] = SentEvent(self.world.now, sender, self.deliveries[sender][-1].ltime, known)
 
     def count(self, host: str, boot: int | None = None) -> Counter[str]:
-        """How often each event was heard there, by one process or by all."""
-        return Counter(one.name for one in self.heard.get(host, ()) if boot is None or one.boot == boot)
+        """Count the deliveries of each event at a host: by the process with this `boot`, or by all its processes."""
+        return Counter(
+            delivery.name for delivery in self.deliveries.get(host, ()) if boot is None or delivery.boot == boot
+        )
 
     def missing(self) -> list[str]:
-        """Events not heard, as "event at host", of the hosts that run now."""
+        """Return "EVENT at HOST" for each event that a running host has not delivered."""
         return [
             f"{name} at {host.name}"
             for host in self.world.running()
@@ -71,7 +76,9 @@ class EventRecorder:
         ]
 
     def problems(self) -> list[str]:
-        """What is wrong if every running host should have heard every event once."""
+        """Check that every running host delivered exactly the sent events, once each and with the right Lamport
+        time.
+        """
         twice = [
             f"{name} at {host.name} {times} times"
             for host in self.world.running()
@@ -79,61 +86,72 @@ class EventRecorder:
             if times > 1
         ]
         unsent = [
-            f"{one.name} at {name}" for name, all_ in self.heard.items() for one in all_ if one.name not in self.sent
+            f"{delivery.name} at {name}"
+            for name, deliveries_at_host in self.deliveries.items()
+            for delivery in deliveries_at_host
+            if delivery.name not in self.sent
         ]
         return [
-            *_sentence("never heard", self.missing()),
-            *_sentence("heard again", twice),
-            *_sentence("heard but never sent", unsent),
-            *self.disorder(),
+            *_summarize("never heard", self.missing()),
+            *_summarize("heard again", twice),
+            *_summarize("heard but never sent", unsent),
+            *self.lamport_problems(),
         ]
 
-    def disorder(self) -> list[str]:
-        """Lamport's promise: whoever sends an event gives it a later time than all that it had heard of."""
+    def lamport_problems(self) -> list[str]:
+        """Check that each event's Lamport time exceeds all that its sender had seen, and is the same on all hosts."""
         early = [
             f"{name} of {sent.ltime} after {sent.known}" for name, sent in self.sent.items() if sent.ltime <= sent.known
         ]
         changed = [
-            f"{one.name} at {host}: {one.ltime}"
-            for host, all_ in self.heard.items()
-            for one in all_
-            if one.name in self.sent and one.ltime != self.sent[one.name].ltime
+            f"{delivery.name} at {host}: {delivery.ltime}"
+            for host, deliveries_at_host in self.deliveries.items()
+            for delivery in deliveries_at_host
+            if delivery.name in self.sent and delivery.ltime != self.sent[delivery.name].ltime
         ]
-        return [*_sentence("sent with too early a time", early), *_sentence("heard with another time", changed)]
+        return [*_summarize("sent with too early a time", early), *_summarize("heard with another time", changed)]
 
     def overtakings(self) -> int:
-        """How often a host heard an event after one with a later time."""
+        """Return how often a host delivered an event right after one with a later Lamport time."""
         return sum(
             later.ltime < former.ltime
-            for all_ in self.heard.values()
-            for former, later in zip(all_, all_[1:], strict=False)
+            for deliveries_at_host in self.deliveries.values()
+            for former, later in zip(deliveries_at_host, deliveries_at_host[1:], strict=False)
         )
 
     def delays(self) -> list[float]:
-        """How long each event took to each host, in seconds, in order."""
+        """Return the delay of every delivery in seconds, sorted."""
         return sorted(
-            one.at - self.sent[one.name].at for all_ in self.heard.values() for one in all_ if one.name in self.sent
+            delivery.at - self.sent[delivery.name].at
+            for deliveries_at_host in self.deliveries.values()
+            for delivery in deliveries_at_host
+            if delivery.name in self.sent
         )
 
     def last_delays(self) -> list[float]:
-        """How long each event took to the last host, in seconds."""
+        """Return, for each event, the seconds until its last delivery."""
         last: dict[str, float] = {}
-        for one in (one for all_ in self.heard.values() for one in all_ if one.name in self.sent):
-            last[one.name] = max(last.get(one.name, 0.0), one.at - self.sent[one.name].at)
+        for delivery in (
+            delivery
+            for deliveries_at_host in self.deliveries.values()
+            for delivery in deliveries_at_host
+            if delivery.name in self.sent
+        ):
+            last[delivery.name] = max(last.get(delivery.name, 0.0), delivery.at - self.sent[delivery.name].at)
         return list(last.values())
 
 
-Answering = Callable[[Host, QueryEvent], float | None]
-"""After how many seconds a host answers a query; None: never."""
+ResponseDelay = Callable[[Host, QueryEvent], float | None]
+"""A function that returns the seconds after which a host responds to a query, or None if it does not respond."""
 
 
 @dataclass(slots=True)
 class QueryResponders:
-    """Answers queries at every host, with its name."""
+    """Makes every host respond to queries with its own name, after the delay that `response_delay` returns."""
 
     world: World
-    answering: Answering
-    asked: Counter[str] = field(default_factory=Counter)  # queries seen, by host
+    response_delay: ResponseDelay
+    asked: Counter[str] = field(default_factory=Counter)  # The number of queries that each host has received.
 
     def __post_init__(self) -> None:
         self.world.listeners.append(self._listen)
@@ -141,20 +159,20 @@ class QueryResponders:
     def _listen(self, host: Host, event: Event) -> None:
         if isinstance(event, QueryEvent):
             self.asked[host.name] += 1
-            after = self.answering(host, event)
+            after = self.response_delay(host, event)
             if after is not None:
                 self.world.at(self.world.now + after, self._respond, host, host.boot, event)
 
     def _respond(self, host: Host, boot: int, event: QueryEvent) -> None:
         if host.boot != boot or host.state is not HostState.RUNNING:
             return
-        with suppress(CommandError):  # it is too late
+        with suppress(CommandError):  # The query's deadline has passed.
             self.world.command(host.name, Respond(event.id, host.name.encode()))
 
 
 @dataclass(slots=True)
-class Asked:
-    """A query of ours, over or not."""
+class SentQuery:
+    """A query that a scenario has sent, and that may still be running."""
 
     host: Host
     id: int
@@ -162,58 +180,60 @@ class Asked:
 
     @property
     def outcome(self) -> QueryOutcome | None:
+        """The query's outcome, or None while it is running."""
         reply = self.host.replies.get(self.id)
         return reply.result if reply is not None and isinstance(reply.result, QueryOutcome) else None
 
     @property
     def answers(self) -> dict[str, bytes | None]:
-        """Payloads by name, acks left out."""
+        """The payload of each response so far, by member name. Acks are not included."""
         values = [value for _, value in self.host.parts.get(self.id, ())]
         return {value.source: value.payload for value in values if isinstance(value, QueryAnswer) and not value.ack}
 
 
-def ask(world: World, name: str, *, early: bool = False, timeout_s: float = 0.0, relay_factor: int = 0) -> Asked:
-    """Ask everybody, with acks."""
+def ask(world: World, name: str, *, early: bool = False, timeout_s: float = 0.0, relay_factor: int = 0) -> SentQuery:
+    """Send a query with acks from the host `name` to all members."""
     query = StartQuery("load", ack=True, early=early, timeout_s=timeout_s, relay_factor=relay_factor)
-    return Asked(world.hosts[name], world.command(name, query), world.now)
+    return SentQuery(world.hosts[name], world.command(name, query), world.now)
 
 
 def ask_and_wait(
     world: World, name: str, *, early: bool = False, timeout_s: float = 0.0, relay_factor: int = 0
-) -> tuple[Asked, float]:
-    """Ask everybody and run until the query is over. Returns the query and how long it took, in seconds."""
+) -> tuple[SentQuery, float]:
+    """Send a query as `ask` does, and run until it ends. Return the query and its duration in seconds."""
     asked = ask(world, name, early=early, timeout_s=timeout_s, relay_factor=relay_factor)
     took = world.wait_for(lambda: asked.outcome is not None, 30.0, 0.005)
     assert took is not None, f"a query of {name} never ended"
     return asked, took
 
 
-# snapshots
+# Snapshots
 
 
-def write(host: Host) -> bytes:
-    """The snapshot as it would be written now, or was before the process died."""
+def write_snapshot(host: Host) -> bytes:
+    """Write the node's current snapshot to `host.disk` and return it. This also works after the process has died."""
     host.core.serf.snapshot.clock(host.core.serf.clocks.member.time)
     host.disk = host.core.serf.snapshot.text()()
     return host.disk
 
 
 def keep_snapshots(world: World) -> None:
-    """From now on every node writes its snapshot as the daemon does."""
+    """Make every running node write its snapshot periodically from now on, as the daemon does."""
     for host in world.running():
-        write(host)
+        write_snapshot(host)
     world.at(world.now + FLUSH_S, keep_snapshots, world)
 
 
 def restart_from_disk(world: World, name: str) -> None:
-    """Start the process again with what its snapshot kept, and nothing else."""
-    world.restart(name, snapshot=write(world.hosts[name]))
+    """Restart the process from an up-to-date snapshot."""
+    world.restart(name, snapshot=write_snapshot(world.hosts[name]))
 
 
-def restart_without_tail(world: World, name: str) -> None:
-    """The same after it died before it wrote its last changes."""
+def restart_from_last_write(world: World, name: str) -> None:
+    """Restart the process from the last snapshot written, which may lack its latest changes."""
     world.restart(name, snapshot=world.hosts[name].disk)
 
 
-def _sentence(what: str, cases: list[str]) -> list[str]:
+def _summarize(what: str, cases: list[str]) -> list[str]:
+    """Return one problem that counts and lists these cases, or [] if there are none."""
     return [f"{what}: {len(cases)}: {'; '.join(cases[:NAMED_MAX])}"] if cases else []

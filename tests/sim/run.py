@@ -1,4 +1,4 @@
-"""One run of a scenario: its settings, its world, what was measured and what was wrong."""
+"""One run of a scenario: its settings, its world, its measurements and the problems found."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from time import perf_counter, process_time
 from typing import Any
 
-from tests.sim.checkers import Agreement, ClockWatch, false_failures, odd_events
+from tests.sim.checkers import Agreement, ClockWatch, false_failures, impossible_events
 from tests.sim.network import Quality
 from tests.sim.real import real_world
 from tests.sim.trace import Trace
@@ -17,7 +17,7 @@ from tests.sim.world import World
 
 @dataclass(slots=True)
 class Settings:
-    """What the command line may change. None: the scenario's own choice."""
+    """The settings that the command line can change. None selects the scenario's default."""
 
     seed: int = 1
     nodes: int | None = None
@@ -28,7 +28,7 @@ class Settings:
 
 @dataclass(slots=True)
 class Run:
-    """One run: facts to report and problems found."""
+    """The state of one run. A scenario records its measurements in `facts`, and its failed checks in `problems`."""
 
     name: str
     settings: Settings
@@ -39,19 +39,20 @@ class Run:
     clocks: ClockWatch = field(init=False)
     facts: dict[str, object] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
-    building_s: float = 0.0  # real time that making the world took
+    building_s: float = 0.0  # The wall time spent on creating worlds.
     building_cpu_s: float = 0.0
-    overrides: dict[str, Any] = field(default_factory=dict)  # settings over the scenario's own
-    slow_ones_may_err: bool = False
+    overrides: dict[str, Any] = field(default_factory=dict)  # Node settings that override the scenario's.
+    excuse_faulty_observers: bool = False  # True if nodes that have a fault themselves may report false failures.
 
-    def begin(
+    def new_world(
         self, *, acquainted: bool = True, nodes: int | None = None, quality: Quality | None = None, **settings: Any
     ) -> World:
-        """A new world for this run; what was asked for on the command line goes over `quality`."""
+        """Create a new world for this run and return it. A loss rate from the command line overrides `quality`."""
         quality = quality or Quality()
         if self.settings.loss is not None:
             quality.loss = self.settings.loss
-        began, cpu = perf_counter(), process_time()
+        began = perf_counter()
+        cpu = process_time()
         self.world = real_world(
             self.settings.seed,
             self.nodes if nodes is None else nodes,
@@ -64,15 +65,19 @@ class Run:
         self.building_cpu_s += process_time() - cpu
         self.agreement = Agreement(self.world)
         self.clocks = ClockWatch(self.world)
-        self.clocks.begin()
+        self.clocks.schedule()
         return self.world
 
     def expect(self, holds: bool, otherwise: str) -> None:
+        """Record the problem `otherwise` unless `holds` is True."""
         if not holds:
             self.problems.append(otherwise)
 
     def agree(self, within_s: float, step_s: float = 0.05) -> float | None:
-        """Wait until everybody agrees who is alive; a problem if that takes too long. Seconds."""
+        """Run until all nodes agree on who is alive, and return the seconds taken.
+
+        After `within_s`, record a problem and return None.
+        """
         took = self.world.wait_for(self.agreement.holds, within_s, step_s)
         if took is None:
             self.problems.append(f"no agreement within {within_s:g} s")
@@ -81,13 +86,14 @@ class Run:
         return round(took, 3)
 
     def finish(self) -> Run:
-        """The checks that hold in every world."""
-        self.problems += false_failures(self.world, self.slow_ones_may_err)
-        self.problems += odd_events(self.world) + self.clocks.problems
+        """Apply the checks that must hold in every scenario, and return this run."""
+        self.problems += false_failures(self.world, self.excuse_faulty_observers)
+        self.problems += impossible_events(self.world) + self.clocks.problems
         return self
 
     @property
     def command_line(self) -> str:
+        """The command that repeats this run."""
         given = self.settings
         words = [
             "python",
@@ -109,10 +115,13 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
+    """A scenario's function, with its default cluster size and duration."""
+
     play: Callable[[Run], None]
     nodes: int
-    seconds: float  # virtual time that it takes, or at most takes
+    seconds: float  # The virtual duration of its main phase, or the limit on it.
 
     @property
-    def about(self) -> str:
+    def description(self) -> str:
+        """The first line of the docstring of the scenario's function."""
         return (self.play.__doc__ or "").strip().splitlines()[0]

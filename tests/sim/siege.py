@@ -1,10 +1,10 @@
-"""Random forgeries into a simulated cluster, which must be as before 75 virtual seconds later.
+"""Sends random forgeries to simulated clusters, and checks that each cluster has recovered 75 virtual seconds later.
 
-`python -m tests.sim.siege --trials 1000 --seed 7` prints each way in which a cluster was harmed, with the shortest
-forgeries that do it, as a command line that does it again. Exit status 1 if there is any.
+`python -m tests.sim.siege --trials 1000 --seed 7` prints each kind of lasting harm, with a command line that reproduces
+it using as few forgeries as possible. The exit status is 1 if there was any.
 
-A trial sends 1 to 8 messages that are well formed and lie: by datagram and stream, to one node or more, from a
-stranger's address or a member's. Members that the attacker invents are no harm: the protocol knows no identities.
+A trial sends 1 to 8 well-formed but false messages, by packet or stream, to one or more nodes, from a member's address
+or an outside one. Invented members do not count as harm, because the protocol does not authenticate identities.
 """
 
 from __future__ import annotations
@@ -25,24 +25,26 @@ from random import Random
 
 from gossipd.core.addresses import unpack_ip
 from gossipd.core.serf.tags import decode_tags
-from tests.sim.forgeries import Attacker, Forgery, draw, read
+from tests.sim.forgeries import Attacker, Forgery, draw, parse_forgery
 from tests.sim.poison import Siege
 from tests.sim.recorders import ask_and_wait
 
 NODES = 4
 NAMES = [f"n{number}" for number in range(NODES)]
 TAGS = {"role": "web"}
-HEALING_S = 75.0  # virtual: two rounds of push/pull, a suspicion and a reconnect
-JOINING_S = 6.0  # until the second push/pull of a join is over
+HEALING_S = 75.0  # The virtual time for two rounds of push/pull, a suspicion and a reconnect.
+JOINING_S = 6.0  # The virtual time until the second push/pull of a join has finished.
 NEWCOMER = "new"
 FORGERIES_MAX = 8
-COLLECT_EVERY = 50  # trials: worlds are frozen (see `acquaint`), so nothing else frees them
-PROGRESS_EVERY = 1000  # trials
+COLLECT_EVERY = 50  # Trials between garbage collections. `acquaint` freezes each world, so nothing else frees it.
+PROGRESS_EVERY = 1000  # Trials between progress lines.
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    seed: int  # of the simulated world
+    """A sequence of forgeries, and the seed of the world to which they are sent."""
+
+    seed: int
     forgeries: tuple[Forgery, ...]
 
     def __str__(self) -> str:
@@ -58,18 +60,23 @@ class Trial:
 
 
 def read_trial(text: str) -> Trial:
+    """Parse a trial from its text form."""
     seed, *lines = text.split(";")
-    return Trial(int(seed), tuple(map(read, lines)))
+    return Trial(int(seed), tuple(map(parse_forgery, lines)))
 
 
 def draw_trial(seed: int, number: int) -> Trial:
+    """Draw the trial with this number in the series of `seed`."""
     rng = Random(f"{seed}/{number}")
     victim = rng.choice(NAMES)
     return Trial(rng.randrange(1000), tuple(draw(rng, NAMES, victim) for _ in range(rng.randint(1, FORGERIES_MAX))))
 
 
 def harm(trial: Trial) -> list[str]:
-    """What is wrong after this trial, in few and always the same words. Nothing: the cluster has healed."""
+    """Run a trial, and return the symptoms of lasting harm, or [] if the cluster has recovered.
+
+    The symptoms are fixed phrases without names, so that equal failures can be grouped.
+    """
     siege = Siege(nodes=NODES, seed=trial.seed, tags=TAGS)
     attacker = Attacker(siege.world)
     try:
@@ -77,34 +84,36 @@ def harm(trial: Trial) -> list[str]:
             attacker.send(forgery)
             siege.world.run_for(forgery.pause_s)
         siege.world.run_for(HEALING_S)
-        return sorted({*_wrong_members(siege)}) or sorted({*_unheard(siege)})
-    except Exception as error:  # whatever it is: that is what we look for
+        return sorted({*_membership_symptoms(siege)}) or sorted({*_delivery_symptoms(siege)})
+    except Exception as error:  # Any exception is a finding.
         return [f"{type(error).__name__} in {_place(error)}"]
 
 
 def _place(error: Exception) -> str:
+    """Return the file and the function that raised `error`."""
     code = traceback.extract_tb(error.__traceback__)[-1]
     return f"{Path(code.filename).name} {code.name}"
 
 
-def _wrong_members(siege: Siege) -> Iterator[str]:
+def _membership_symptoms(siege: Siege) -> Iterator[str]:
+    """Yield a symptom for each node that has stopped or has a wrong record of a real member."""
     if len(siege.world.running()) < NODES:
         yield "a node gave up its name"
     for host in siege.world.running():
-        for about in siege.world.hosts.values():
-            member = host.core.member(about.name)
+        for subject in siege.world.hosts.values():
+            member = host.core.member(subject.name)
             if member is None:
                 yield "a member is unknown"
             elif member.status != "alive":
                 yield f"a member is {member.status}"
-            elif (unpack_ip(member.addr), member.port) != about.address:
+            elif (unpack_ip(member.addr), member.port) != subject.address:
                 yield "a member has a forged address"
             elif decode_tags(member.meta) != TAGS:
                 yield "a member has forged tags"
 
 
-def _unheard(siege: Siege) -> Iterator[str]:
-    """Somebody new joins; then an event and a query of every node reach every node."""
+def _delivery_symptoms(siege: Siege) -> Iterator[str]:
+    """Join a new node, send an event and a query from every node, and yield a symptom for each that fails."""
     world = siege.world
     world.add(NEWCOMER)
     id = world.join(NEWCOMER, "n0")
@@ -113,46 +122,52 @@ def _unheard(siege: Siege) -> Iterator[str]:
         yield "nobody can join"
         return
     for name in world.hosts:
-        siege.ears.send(name, f"still-{name}")
+        siege.recorder.send(name, f"still-{name}")
         asked, _ = ask_and_wait(world, name, early=True)
         world.run_for(1.0)
         if missed := world.hosts.keys() - asked.answers.keys():
-            yield f"a query does not reach {_whom(missed)}"
-        if missed := {other for other in world.hosts if siege.ears.count(other)[f"still-{name}"] != 1}:
-            yield f"an event does not reach {_whom(missed)}"
+            yield f"a query does not reach {_describe_hosts(missed)}"
+        if missed := {other for other in world.hosts if siege.recorder.count(other)[f"still-{name}"] != 1}:
+            yield f"an event does not reach {_describe_hosts(missed)}"
 
 
-def _whom(missed: set[str]) -> str:
+def _describe_hosts(missed: set[str]) -> str:
+    """Describe the hosts that missed a message, without their names."""
     return "a newcomer" if missed == {NEWCOMER} else "a member"
 
 
-# making it short
+# Minimizing a trial
 
 
 def shortened(trial: Trial, symptom: str) -> Trial:
-    """One forgery if it does the same alone, else some of which none can be left out."""
-    alone = (replace(trial, forgeries=(forgery,)) for forgery in trial.forgeries)
-    less = next((one for one in alone if symptom in harm(one)), None)
-    while less is None and len(trial.forgeries) > 2:
-        shorter = next((one for one in _without_one(trial) if symptom in harm(one)), None)
+    """Return a trial with the same symptom: a single forgery if one suffices, else a set from which none can go."""
+    for forgery in trial.forgeries:
+        single = replace(trial, forgeries=(forgery,))
+        if symptom in harm(single):
+            return single
+    while len(trial.forgeries) > 2:
+        shorter = next((candidate for candidate in _without_one(trial) if symptom in harm(candidate)), None)
         if shorter is None:
             break
         trial = shorter
-    return less or trial
+    return trial
 
 
 def _without_one(trial: Trial) -> Iterator[Trial]:
+    """Yield each trial that results from omitting one forgery."""
     for at in range(len(trial.forgeries)):
         yield replace(trial, forgeries=trial.forgeries[:at] + trial.forgeries[at + 1 :])
 
 
-# many of them
+# Running many trials
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
+    """A symptom of harm, and the minimized trial that causes it."""
+
     symptom: str
-    trial: Trial  # shortened
+    trial: Trial
 
     @property
     def kind(self) -> str:
@@ -160,7 +175,7 @@ class Failure:
 
 
 def attempt(seed: int, number: int) -> Failure | None:
-    """One trial, shortened if it did harm."""
+    """Draw and run one trial. Return its minimized failure, or None if it did no harm."""
     if number % COLLECT_EVERY == 0:
         gc.unfreeze()
         gc.collect()
@@ -170,7 +185,7 @@ def attempt(seed: int, number: int) -> Failure | None:
 
 
 def besiege(seed: int, trials: int, jobs: int) -> Counter[str]:
-    """Failures by kind. The first of each kind is printed."""
+    """Run trials in `jobs` processes, print the first failure of each kind, and return the count of each kind."""
     failures: Counter[str] = Counter()
     with Pool(jobs) as pool:
         for number, failure in enumerate(pool.imap(partial(attempt, seed), range(trials), chunksize=4), 1):
@@ -198,11 +213,11 @@ def main() -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m tests.sim.siege", description="Random forgeries into a cluster.")
+    parser = argparse.ArgumentParser(prog="python -m tests.sim.siege", description="Send forgeries to a cluster.")
     parser.add_argument("--trials", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(3), "big"), help="default: a new one")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes; default: one for each core")
-    parser.add_argument("--replay", metavar="TRIAL", help="one trial, as a failure prints it")
+    parser.add_argument("--replay", metavar="TRIAL", help="run one trial, given in the form that a failure prints")
     return parser
 
 

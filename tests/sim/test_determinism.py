@@ -1,8 +1,9 @@
-"""The same seed gives the same run: whatever the hash seed of the process, the Python, the msgpack."""
+"""Tests that a seed always gives the same trace, regardless of the hash seed and the versions of Python and msgpack."""
 
 from __future__ import annotations
 
 import os
+import resource
 import subprocess
 import sys
 from functools import cache
@@ -27,13 +28,19 @@ PYTHONS = (
     str(ROOT / ".venv/bin/python"),
 )
 VERSIONS = "import sys, msgpack; print(sys.version_info[:3], msgpack.version)"
+CPU_S_MAX = 60
+
+
+def _limit_cpu() -> None:
+    """End a child process that loops forever. Unlike a timeout, this limit does not depend on the machine's load."""
+    resource.setrlimit(resource.RLIMIT_CPU, (CPU_S_MAX, CPU_S_MAX))
 
 
 def digest_by(python: str, scenario: str, hash_seed: str = "random") -> str:
-    """The trace hash of a run in a process of its own."""
+    """Run a scenario in a new process of the interpreter `python`, and return its trace hash."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     done = subprocess.run(
-        [python, *ARGUMENTS, scenario], cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60
+        [python, *ARGUMENTS, scenario], cwd=ROOT, env=environment, capture_output=True, text=True, preexec_fn=_limit_cpu
     )
     words = [line.split() for line in done.stdout.splitlines()]
     digests = [line[1] for line in words if line[:1] == ["trace"]]
@@ -43,6 +50,7 @@ def digest_by(python: str, scenario: str, hash_seed: str = "random") -> str:
 
 @cache
 def digest_here(scenario: str) -> str:
+    """Return the reference hash of a scenario, from this interpreter with a fixed hash seed."""
     return digest_by(sys.executable, scenario, "0")
 
 
@@ -71,7 +79,7 @@ def test_a_run_can_be_repeated_within_a_process(name: str) -> None:
 
 @cache
 def _other_pythons() -> dict[str, str]:
-    """Programs that run Python 3.11 or later with a msgpack, by their versions, this one's left out."""
+    """Find other interpreters of Python 3.11 or later that have msgpack, and return them by their versions."""
     found: dict[str, str] = {}
     mine = _versions(sys.executable)
     for name in PYTHONS:
@@ -83,7 +91,8 @@ def _other_pythons() -> dict[str, str]:
 
 
 def _versions(program: str) -> str:
+    """Return the versions of Python and msgpack that `program` runs, or "" if it is missing or lacks msgpack."""
     if not Path(program).exists():
         return ""
-    done = subprocess.run([program, "-c", VERSIONS], capture_output=True, text=True, timeout=20)
+    done = subprocess.run([program, "-c", VERSIONS], capture_output=True, text=True, preexec_fn=_limit_cpu)
     return done.stdout.strip() if done.returncode == 0 else ""

@@ -1,4 +1,4 @@
-"""The trace of a run: a hash over everything that happened, and on request a line of text for each."""
+"""The trace of a run: a hash of everything that happened and, optionally, a line of text for each entry."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ from hashlib import blake2b
 from struct import Struct
 from typing import TextIO
 
-_HEAD = Struct("<dcIH")  # time, kind, length, host: fixed size, so that no two traces read the same
+# The header of an entry: time, kind, length and host. Its size is fixed, so that different traces differ in bytes.
+_HEAD = Struct("<dcIH")
 
 
 class Trace:
-    """Same seed, same hash: on any machine, with any Python and any msgpack."""
+    """Accumulates a run's entries. The same seed gives the same hash on any machine, Python and msgpack."""
 
     def __init__(self, lines_to: TextIO | None = None) -> None:
         self._hash = blake2b(digest_size=16)
@@ -18,10 +19,11 @@ class Trace:
         self.entries = 0
 
     def sent(self, now: float, host: int, data: bytes) -> None:
+        """Add an entry for a packet that the host with the index `host` has sent."""
         self.note(now, "datagram", host, data)
 
     def note(self, now: float, kind: str, host: int, data: bytes) -> None:
-        """Kinds differ in their first letter."""
+        """Add an entry. Only the first letter of `kind` is hashed, so kinds should differ in that letter."""
         self.entries += 1
         self._hash.update(_HEAD.pack(now, kind[0].encode(), len(data), host))
         self._hash.update(data)
@@ -32,4 +34,4 @@ class Trace:
         return self._hash.hexdigest()
 
 
-BINARY = frozenset({"datagram", "open", "served", "record"})
+BINARY = frozenset({"datagram", "open", "served", "record"})  # The kinds whose data is written in hexadecimal.
