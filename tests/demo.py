@@ -1,9 +1,11 @@
-"""`make demo`: three daemons form a cluster, run scripts for an event and respond to a query; one is killed and comes
-back; one leaves. About ten seconds.
+"""The demo that `make demo` runs, in about ten seconds.
 
-Everything runs on loopback addresses of its own and below one temporary directory, without root. Nothing is left at the
-end, also after Ctrl-C, a failure, or if this program is killed. Exit code 0 if every step worked, 1 if one did not, 130
-after Ctrl-C.
+Three daemons form a cluster, run scripts for an event, and respond to a query. Then one is killed and comes back, and
+one leaves.
+
+The demo uses its own loopback addresses and one temporary directory, and does not need root. No process is left behind,
+even after Ctrl-C, a failure, or if this program is killed. The exit status is 0 if every step worked, 1 if a step
+failed, and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -16,10 +18,12 @@ import time
 from pathlib import Path
 
 from gossipd.client.blocking import ClientError
-from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_see
+from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_see
 
-STEP_S = 10.0  # a step that takes longer has failed
-INTERRUPTED = 130
+# Each step waits for a condition, and this deadline only ends a step that hangs, so it allows for a busy machine. The
+# simulator checks how quickly the protocol reacts (tests/sim/test_scenarios.py).
+STEP_S = WAIT_S
+INTERRUPTED = 130  # The exit status by which shells report SIGINT.
 FIRST_CLUSTER = """\
 . .venv/bin/activate
 gossipd --node ana --bind 127.0.0.2 &
@@ -27,8 +31,13 @@ gossipd --node bea --bind 127.0.0.3 --join 127.0.0.2 --rpc-socket /tmp/bea.sock 
 sleep 2
 gossipctl members
 """
-BOLD, DIM, RED, GREEN, YELLOW = "1", "2", "31", "32", "33"
-WORDS = {"failed": RED, "left": YELLOW, "alive": GREEN}
+# ANSI color codes.
+BOLD = "1"
+DIM = "2"
+RED = "31"
+GREEN = "32"
+YELLOW = "33"
+STATUS_COLORS = {"failed": RED, "left": YELLOW, "alive": GREEN}
 COLORS = bool(os.environ.get("FORCE_COLOR")) or (
     sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 )
@@ -39,6 +48,7 @@ def colored(text: str, color: str) -> str:
 
 
 def say(text: str, color: str = "") -> None:
+    """Print an indented line, optionally in color."""
     print(f"  {colored(text, color) if color else text}", flush=True)
 
 
@@ -47,18 +57,19 @@ def headline(text: str) -> None:
 
 
 def gossipctl(agent: Gossipd, *words: str) -> None:
-    """Run the command and show it with its output."""
+    """Run gossipctl against `agent`, and print the command line and its output."""
     say("$ gossipctl " + " ".join(words), DIM)
     environment = {**os.environ, "GOSSIPCTL_RPC": str(agent.socket)}
     done = subprocess.run(
         [*GOSSIPCTL, *words], env=environment, cwd=ROOT, text=True, stdout=subprocess.PIPE, timeout=STEP_S
     )
     for line in done.stdout.splitlines():
-        say(line, next((color for word, color in WORDS.items() if word in line.split()), ""))
-    assert done.returncode == 0, f"gossipctl {' '.join(words)}: exit code {done.returncode}"
+        say(line, next((color for word, color in STATUS_COLORS.items() if word in line.split()), ""))
+    assert done.returncode == 0, f"gossipctl {' '.join(words)}: exit status {done.returncode}"
 
 
-def show(lab: Lab) -> None:
+def run_steps(lab: Lab) -> None:
+    """Run all steps of the demo. Raises AssertionError if one does not have the expected result."""
     started = time.monotonic()
     work = lab.directory / "work"
     handlers = [
@@ -86,7 +97,7 @@ def show(lab: Lab) -> None:
     headline("An event runs a script on every node")
     say("script for 'deploy': echo \"$SERF_SELF_NAME deploys $(cat)\"", DIM)
     gossipctl(ana, "event", "deploy", "v1.2")
-    for line in handlers_work(work, 3):
+    for line in wait_for_handler_output(work, 3):
         say(line, GREEN)
 
     headline("A query collects the output of a script from every node")
@@ -95,7 +106,7 @@ def show(lab: Lab) -> None:
 
     headline("cal crashes (kill -9), and the others detect it")
     killed = crash(cal)
-    notice_failure(cal, [ana, bea], killed)
+    show_failure_detection(cal, [ana, bea], killed)
     gossipctl(bea, "members")
 
     headline("cal starts again")
@@ -105,14 +116,14 @@ def show(lab: Lab) -> None:
 
     headline("bea leaves: its status is 'left', not 'failed'")
     gossipctl(bea, "leave")
-    assert bea.wait_for_end(STEP_S) == 0, "bea should have ended well"
+    assert bea.wait_for_end(STEP_S) == 0, "bea did not exit with status 0"
     wait_until_all_see([ana, cal], {**alive([ana, cal]), "bea": "left"}, STEP_S)
     gossipctl(ana, "members")
 
     headline("The others leave, too")
     for agent in (ana, cal):
         agent.signal(signal.SIGINT)
-    assert [agent.wait_for_end(STEP_S) for agent in (ana, cal)] == [0, 0], "both should have ended well"
+    assert [agent.wait_for_end(STEP_S) for agent in (ana, cal)] == [0, 0], "ana and cal did not both exit with status 0"
     say(f"done in {time.monotonic() - started:.0f} s, nothing is left running", GREEN)
 
     headline("Next: start two nodes yourself, in this directory")
@@ -121,21 +132,21 @@ def show(lab: Lab) -> None:
     say("Then try: gossipctl events, gossipctl --help, gossipctl leave", DIM)
 
 
-def handlers_work(path: Path, count: int) -> list[str]:
-    """The output of the handlers, as soon as it has `count` lines."""
+def wait_for_handler_output(path: Path, count: int) -> list[str]:
+    """Wait until the handlers have written `count` lines to `path`, and return the lines sorted."""
     wait_until(lambda: path.exists() and path.read_text().count("\n") == count, "the handlers have run", STEP_S)
     return sorted(path.read_text().splitlines())
 
 
 def crash(agent: Agent) -> float:
-    """Kill it. Returns the time: monotonic seconds."""
+    """Kill the agent, and return the time of the kill in monotonic seconds."""
     moment = time.monotonic()
     agent.kill()
     return moment
 
 
-def notice_failure(lost: Agent, others: list[Gossipd], killed: float) -> None:
-    """Show each step of the detection when it happens."""
+def show_failure_detection(lost: Agent, others: list[Gossipd], killed: float) -> None:
+    """Wait until all of `others` list `lost` as failed, and print each step of the detection with its delay."""
     waiting = list(others)
     suspected = False
     while waiting:
@@ -148,7 +159,7 @@ def notice_failure(lost: Agent, others: list[Gossipd], killed: float) -> None:
             if member.status == "failed":
                 waiting.remove(agent)
                 say(f"{agent.name} sees {lost.name} as failed {after}: {member.reason}", RED)
-        assert time.monotonic() < killed + 2 * STEP_S, f"{waiting} should have noticed"
+        assert time.monotonic() < killed + STEP_S, f"{waiting} did not detect the crash"
         time.sleep(0.02)
 
 
@@ -156,7 +167,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with Lab() as lab:
         try:
-            show(lab)
+            run_steps(lab)
             return 0
         except KeyboardInterrupt:
             print("\nstopped", file=sys.stderr)

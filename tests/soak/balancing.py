@@ -1,8 +1,9 @@
-"""Load balancers whose configuration follows the members, while requests come in: `python -m tests.soak.balancing`.
+"""Tests load balancers whose configuration follows the member list, under load: `python -m tests.soak.balancing`.
 
-HAProxy and nginx have a host each in one cluster, and balance the same HTTP servers. Servers die, leave, return, and
-are replaced; the balancers' own daemons restart; at last a firewall closes their gossip port. With gossipd, the recipes
-in packaging/render write the configuration; with Serf, a join script and a leave script edit it. Needs root.
+HAProxy and nginx each run on their own host in one cluster, and balance the same HTTP servers. Servers die, leave,
+return and are replaced. The balancers' own agents restart, and finally a firewall blocks their gossip port. With
+gossipd, the recipes in packaging/render write the configuration. With Serf, a join script and a leave script edit it.
+The test needs root.
 """
 
 from __future__ import annotations
@@ -20,7 +21,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
-from itertools import pairwise
 from statistics import median
 
 import pytest
@@ -30,24 +30,24 @@ from gossipd.config.handlers import INTERVAL_S
 from gossipd.ctl.commands.render.template import Template
 from tests.bench.__main__ import machine
 from tests.support.netns import Namespace, Network
-from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, Agent, Lab, spawn, wait_until
+from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, WAIT_S, Agent, Lab, spawn, wait_until
 from tests.support.require import need_iptables, need_program
 
 KINDS = ("serf", "gossipd")
 PROGRAMS = ("haproxy", "nginx")
 NAMES = {"haproxy": "HAProxy", "nginx": "nginx", "serf": "Serf", "gossipd": "gossipd"}
-WHAT = "load balancers that follow the members"
-RATE = 100  # requests a second to each balancer
-CLIENTS = 20  # for each balancer, so a few slow responses do not hold back the others
+WHAT = "load balancers that follow the members"  # Names these tests in the message for a missing requirement.
+RATE = 100  # Requests per second to each balancer.
+CLIENTS = 20  # Threads for each balancer, so that a few slow responses do not delay the other requests.
 REQUEST_TIMEOUT_S = 10.0
-SERVERS = 3  # at first
-STOP_S = 4.0  # from a server's leave to the end of its HTTP server
-READY_S = 30.0
-LATE_S = 1.0  # that a script may start late, on a busy machine
+SERVERS = 3  # The number of servers at the start.
+STOP_S = 4.0  # The time from a server's leave until its HTTP server is stopped.
+LATE_S = 1.0  # How long after the daemon began a run its script may record the time, unless the machine is busy.
+BUSY_S = LATE_S / 10  # The machine counts as busy if a client thread ever wakes up this much too late.
 RECIPES = ROOT / "packaging/render"
-FILES = {"haproxy": "haproxy.cfg", "nginx": "members.conf"}  # that follow the members
+FILES = {"haproxy": "haproxy.cfg", "nginx": "members.conf"}  # The files that are generated from the member list.
 CHECKS = {"haproxy": "-c -q -f {0}/haproxy.cfg", "nginx": "-t -q -c {0}/nginx.conf"}
-# lines of the template that need what HAProxy's package sets up, or that would put it into the background
+# The lines of the template that depend on HAProxy's package, or that would put HAProxy into the background.
 INSTALLED = re.compile(r"^ +(user|group|chroot|daemon|log|option httplog|stats socket|errorfile)\b.*\n", re.MULTILINE)
 STARTS = {"haproxy": "-W -f {0}/haproxy.cfg", "nginx": "-c {0}/nginx.conf"}
 RELOADS = {"haproxy": signal.SIGUSR2, "nginx": signal.SIGHUP}
@@ -57,7 +57,8 @@ uwsgi_temp_path {0}/temp; scgi_temp_path {0}/temp;"""
 BALANCER = NGINX + "\ninclude {0}/members.conf; server {{ listen 80; location / {{ proxy_pass http://web; }} }} }}\n"
 SERVER = "master_process off; " + NGINX + "\nserver {{ listen 80; return 200 {1}; }} }}\n"
 
-# Serf's way. The address marks a server's line, which may be there already: a restarted agent announces all members
+# The handlers for Serf. A server's line is identified by its address. The join script removes any existing line first,
+# because a restarted agent announces all members again.
 JOINED = """#!/bin/sh
 while read -r name addr role tags; do
     [ "$role" = web ] || continue
@@ -75,13 +76,16 @@ LINES = {"haproxy": ("balance roundrobin", "$name $addr:80 check"), "nginx": ("^
 
 
 class Load:
-    """Requests at a steady rate, each by a connection of its own."""
+    """Sends HTTP requests at a steady rate, each on a new connection, while it is used as a context manager."""
 
     def __init__(self, client: Namespace, host: str, rate: float = RATE) -> None:
-        self._client, self._host, self._pause_s = client, host, CLIENTS / rate
+        self._client = client
+        self._host = host
+        self._pause_s = CLIENTS / rate
         self._begun = time.monotonic()
-        self.responses: list[tuple[float, float, str]] = []  # monotonic time, seconds it took, server
-        self.failures: list[tuple[float, str]] = []  # seconds since the start of the load, reason
+        self.responses: list[tuple[float, float, str]] = []  # (monotonic time, duration in seconds, server name)
+        self.failures: list[tuple[float, str]] = []  # (seconds since the start of the load, reason)
+        self.machine_was_busy = False
         self._end = threading.Event()
         self._threads = [threading.Thread(target=self._run, args=(number / rate,)) for number in range(CLIENTS)]
 
@@ -96,10 +100,16 @@ class Load:
             thread.join()
 
     def _run(self, delay_s: float) -> None:
+        """Send one thread's share of the requests, starting after `delay_s`."""
         due = time.monotonic() + delay_s
         with self._client.inside():
-            while not self._end.wait(max(0.0, due - time.monotonic())):
+            while True:
+                wake_at = max(due, time.monotonic())
+                if self._end.wait(max(0.0, wake_at - time.monotonic())):
+                    return
                 begun = time.monotonic()
+                if begun - wake_at > BUSY_S:
+                    self.machine_was_busy = True
                 try:
                     server = request(self._host, REQUEST_TIMEOUT_S)
                     self.responses.append((time.monotonic(), time.monotonic() - begun, server))
@@ -109,7 +119,7 @@ class Load:
 
 
 def request(host: str, timeout_s: float) -> str:
-    """The name of the server that responds. Raises OSError or HTTPException."""
+    """Send one HTTP request, and return the name of the server that responds. Raises OSError or HTTPException."""
     connection = HTTPConnection(host, timeout=timeout_s)
     try:
         connection.request("GET", "/", headers={"Connection": "close"})
@@ -123,19 +133,32 @@ def request(host: str, timeout_s: float) -> str:
 
 @dataclass(slots=True)
 class Figures:
-    """Of one balancer and one part of a run."""
+    """The measurements for one balancer during one part of a run."""
 
     requests: int
-    failures: list[tuple[float, str]]  # after how many seconds, and why
+    failures: list[tuple[float, str]]  # (seconds since the start of the load, reason)
     slowest_s: float
     reloads: int
-    refused: int  # configurations that the program did not accept
-    shortest_s: float  # between the starts of two runs that reloaded, by one daemon
-    new_s: list[float]  # from the start of each new server's agent to its first response
+    refused: int  # The number of configurations that the balancer rejected.
+    shortest_s: float  # The shortest time between the starts of two reloading runs of the same daemon.
+    shortest_of_three_s: float  # The same from the first to the last of three consecutive runs.
+    machine_was_busy: bool
+    new_s: list[float]  # For each new server, the time from the start of its agent to its first response.
 
     def good(self) -> bool:
-        """No request failed, no configuration was refused, and there was one reload in `interval` at most."""
-        return not self.failures and not self.refused and self.shortest_s > INTERVAL_S - LATE_S
+        """Return True if no request failed, no configuration was rejected, and reloads kept to the interval."""
+        return not self.failures and not self.refused and self._kept_interval()
+
+    def _kept_interval(self) -> bool:
+        """Return True unless the recorded times show that the daemon began two runs less than INTERVAL_S apart.
+
+        A script that records its time late makes the following gap look too short, so single gaps are judged only if
+        the machine was not busy. Three consecutive runs must span the interval under any load: the first has recorded
+        its time before the second begins, and the third begins at least INTERVAL_S after the second.
+        """
+        if self.shortest_of_three_s < INTERVAL_S:
+            return False
+        return self.machine_was_busy or self.shortest_s > INTERVAL_S - LATE_S
 
     def __str__(self) -> str:
         text = f"{len(self.failures)} of {self.requests:,} requests failed"
@@ -151,15 +174,16 @@ class Figures:
 
 
 class Balancer:
-    """HAProxy or nginx, and the agent beside it."""
+    """HAProxy or nginx, together with the agent on its host. `kind` is "gossipd" or "serf"."""
 
     def __init__(self, lab: Lab, kind: str, program: str, host: Namespace) -> None:
-        self.program, self.host = program, host
+        self.program = program
+        self.host = host
         self.directory = lab.directory / program
         self.directory.mkdir()
         self._log = self.directory / "reloads"
         self._log.touch()
-        self.restarted = 0.0  # the agent: Unix time
+        self.restarted = 0.0  # The Unix time at which the agent was restarted.
         libraries = ":".join(map(str, (ROOT / ".venv/recipes/usr/lib").glob("*-linux-*")))
         self._script(program, f'LD_LIBRARY_PATH={libraries} exec {need_program(program, WHAT)} "$@"')
         self._script("gossipctl", f'cd {ROOT} && BEGUN=$(date +%s.%N) exec {shlex.join(GOSSIPCTL)} "$@"')
@@ -175,14 +199,16 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
         self.agent = self._gossipd(lab) if kind == "gossipd" else self._serf(lab)
 
     def _script(self, name: str, text: str) -> str:
+        """Write an executable shell script into the balancer's directory, and return its path."""
         path = self.directory / name
         path.write_text(text if text.startswith("#!") else f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
         return str(path)
 
     def _gossipd(self, lab: Lab) -> Agent:
-        """With the recipe as it is, but for paths and the command that reloads."""
-        here, program = self.directory, self.program
+        """Create a gossipd agent that uses the shipped recipe, with only its paths and its reload command replaced."""
+        here = self.directory
+        program = self.program
         recipe = (RECIPES / f"{program}.toml").read_text()
         for old, new in {
             "/etc/gossipd": here,
@@ -207,6 +233,7 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
         return agent
 
     def _serf(self, lab: Lab) -> Agent:
+        """Create a Serf agent whose handlers edit the balancer's configuration."""
         after, line = LINES[self.program]
         words = {
             "after": after,
@@ -230,13 +257,16 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
         )
 
     def configure(self, members: list[dict[str, object]]) -> None:
-        """By the recipe's template, without a reload."""
+        """Write the configuration for these members from the recipe's template, without reloading."""
         template = Template(f"{self.directory}/{self.program}.j2")
         (self.directory / FILES[self.program]).write_text(template.fill_in(members))
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """SIGTERM, also when we are killed: else nginx leaves its workers behind."""
+        """Run the balancer for the duration of the block.
+
+        It gets SIGTERM even if this process is killed, because nginx would otherwise leave its workers behind.
+        """
         command = f"{self.directory}/{self.program} {STARTS[self.program].format(self.directory)}"
         process = spawn(["setpriv", "--pdeathsig", "TERM", *command.split()], self.directory / "log", self.host.inside)
         (self.directory / "pid").write_text(str(process.pid))
@@ -245,14 +275,16 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
             assert process.poll() is None, f"{self.program} ended:\n{(self.directory / 'log').read_text()}"
         finally:
             process.terminate()
-            process.wait(READY_S)
+            process.wait(WAIT_S)
 
     def reloads(self) -> list[tuple[float, bool]]:
-        """When the script that reloads was started: Unix time; and whether the program accepted its configuration."""
+        """Return, for each reload, the Unix time at which its run started and whether the configuration was
+        accepted.
+        """
         return [(float(begun), status == "0") for begun, status in map(str.split, self._log.read_text().splitlines())]
 
     def wait_for(self, servers: Iterable[Server], client: Namespace) -> None:
-        """Until each of them has responded to `client`."""
+        """Send requests from `client` until each of `servers` has responded through this balancer."""
         missing = {server.name for server in servers}
 
         def found_all() -> bool:
@@ -260,17 +292,20 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
                 missing.discard(request(self.host.host, REQUEST_TIMEOUT_S))
             return not missing
 
-        wait_until(found_all, lambda: f"{self.program} sends requests to {missing}", READY_S)
+        wait_until(found_all, lambda: f"{self.program} sends requests to {missing}", WAIT_S)
 
 
 class Server:
-    """A small HTTP server, and the agent beside it."""
+    """A small HTTP server that responds with its name, together with the agent on its host."""
 
     def __init__(self, lab: Lab, kind: str, name: str, host: Namespace) -> None:
-        self.name, self._lab, self._host = name, lab, host
+        self.name = name
+        self._lab = lab
+        self._host = host
         self.agent = lab.agent(kind, name, host.host, host.inside, tags={"role": "web"})
 
     def serve(self) -> None:
+        """Start the HTTP server."""
         directory = self._lab.directory / f"http-{self.name}"
         directory.mkdir()
         (directory / "nginx.conf").write_text(SERVER.format(directory, self.name))
@@ -278,21 +313,24 @@ class Server:
             self._http = self._lab.spawn(directory.name, [need_program("nginx", WHAT), "-c", f"{directory}/nginx.conf"])
 
     def stop(self, number: int) -> None:
+        """Send the signal `number` to the HTTP server, and wait for it to exit."""
         self._http.send_signal(number)
-        self._http.wait(READY_S)
+        self._http.wait(WAIT_S)
 
 
 class Cluster:
+    """Both balancers and all servers of one run, with the changes that the run applies to them."""
+
     def __init__(self, lab: Lab, kind: str, network: Network, names: Iterable[str]) -> None:
         self.network = network
         self.balancers = [Balancer(lab, kind, program, network[program]) for program in PROGRAMS]
         self._seeds = [balancer.agent.gossip for balancer in self.balancers]
         self._later = [Server(lab, kind, name, network[name]) for name in names]
-        self.servers: list[Server] = []  # that take requests
-        self._begun: dict[str, float] = {}  # when each server's agent was started first: monotonic time
+        self.servers: list[Server] = []  # The servers that are in service, oldest first.
+        self._begun: dict[str, float] = {}  # The monotonic time at which each server's agent was first started.
 
     def add(self, count: int) -> None:
-        """At the same time."""
+        """Start `count` new servers at the same time."""
         new, self._later = self._later[:count], self._later[count:]
         for server in new:
             server.serve()
@@ -304,45 +342,47 @@ class Cluster:
         self.servers += new
 
     def kill(self) -> None:
-        """The oldest server, as if its machine had crashed."""
+        """Kill the oldest server and its agent, as if their machine had crashed."""
         server = self.servers.pop(0)
         server.agent.kill()
         server.stop(signal.SIGKILL)
 
     def drain(self, count: int) -> None:
-        """The oldest servers leave, and stop a little later."""
+        """Make the `count` oldest servers leave the cluster, and stop their HTTP servers STOP_S later."""
         old, self.servers = self.servers[:count], self.servers[count:]
         for server in old:
             server.agent.signal(signal.SIGINT)
         time.sleep(STOP_S)
         for server in old:
             server.stop(signal.SIGTERM)
-            server.agent.wait_for_end(READY_S)
+            server.agent.wait_for_end(WAIT_S)
 
     def flap(self, times: int) -> None:
-        """One member after the other leaves, and returns at once. They serve meanwhile."""
+        """Make one agent after another leave and rejoin immediately. Their HTTP servers keep running."""
         for number in range(times):
             agent = self.servers[number % len(self.servers)].agent
             agent.signal(signal.SIGINT)
-            agent.wait_for_end(READY_S)
+            agent.wait_for_end(WAIT_S)
             agent.launch(self._seeds)
-            self.servers[(number - 1) % len(self.servers)].agent.ready()  # never are all away
+            self.servers[(number - 1) % len(self.servers)].agent.ready()  # At least one agent is always a member.
         for server in self.servers:
             server.agent.ready()
 
     def restart(self) -> None:
-        """The balancers' agents."""
+        """Restart the agents of both balancers."""
         for balancer in self.balancers:
             balancer.restarted = time.time()
             balancer.agent.signal(signal.SIGTERM)
         for balancer in self.balancers:
-            balancer.agent.wait_for_end(READY_S)
+            balancer.agent.wait_for_end(WAIT_S)
             balancer.agent.launch(self._seeds)
         for balancer in self.balancers:
             balancer.agent.ready()
 
     def close_ports(self) -> None:
-        """All gossip to the balancers is lost, and all answers; sending works, as with a firewall on the way."""
+        """Drop all gossip traffic that arrives at the balancers. Sending still succeeds, as with an external
+        firewall.
+        """
         for balancer in self.balancers:
             for rule in ("udp --dport", "tcp --dport", "tcp --sport"):
                 balancer.host.run("iptables", "-A", "INPUT", "-p", *rule.split(), str(GOSSIP_PORT), "-j", "DROP")
@@ -352,7 +392,7 @@ class Cluster:
             balancer.host.run("iptables", "-F")
 
     def change(self, added: int, flaps: int) -> Iterator[None]:
-        """All that happens to the members; the caller waits after each event."""
+        """Apply the run's changes to the members, and yield after each so that the caller can pause."""
         yield self.kill()
         yield self.drain(1)
         yield self.add(added)
@@ -364,7 +404,7 @@ class Cluster:
 
     @contextmanager
     def measured(self, parts: list[dict[str, Figures]]) -> Iterator[None]:
-        """Under load meanwhile; adds the figures of each program to `parts`."""
+        """Put both balancers under load during the block, and then append their figures, by program, to `parts`."""
         begun, known = time.time(), list(self._begun)
         loads = [Load(self.network["client"], balancer.host.host) for balancer in self.balancers]
         with loads[0], loads[1]:
@@ -377,11 +417,17 @@ class Cluster:
         )
 
     def _figures(self, balancer: Balancer, load: Load, begun: float, known: list[str]) -> Figures:
-        """`begun`: Unix time from which on reloads count. `known`: servers that were not new then."""
+        """Compute a balancer's figures. Reloads count from the Unix time `begun`; servers in `known` are not new."""
         reloads = [(at, accepted) for at, accepted in balancer.reloads() if at > begun]
-        pauses = [
-            after - before for (before, _), (after, _) in pairwise(reloads) if not before < balancer.restarted < after
-        ]
+        starts = [at for at, _ in reloads]
+
+        def shortest_span_s(runs: int) -> float:
+            """Return the shortest time spanned by the starts of this many consecutive runs of the same daemon."""
+            spans = zip(starts, starts[runs - 1 :], strict=False)
+            return min(
+                (last - first for first, last in spans if not first < balancer.restarted < last), default=INTERVAL_S
+            )
+
         first = {server: at for at, _, server in reversed(load.responses)}
         return Figures(
             requests=len(load.responses) + len(load.failures),
@@ -389,16 +435,20 @@ class Cluster:
             slowest_s=max(took_s for _, took_s, _ in load.responses),
             reloads=len(reloads),
             refused=sum(not accepted for _, accepted in reloads),
-            shortest_s=min(pauses, default=INTERVAL_S),
+            shortest_s=shortest_span_s(2),
+            shortest_of_three_s=shortest_span_s(3),
+            machine_was_busy=load.machine_was_busy,
             new_s=[at - self._begun[server] for server, at in first.items() if server not in known],
         )
 
 
 def balance(kind: str, pause_s: float, added: int, flaps: int, closed_s: float = 0.0) -> list[dict[str, Figures]]:
-    """Figures by program: while members change, and while the gossip port is closed and open again.
+    """Run the test with agents of one kind, and return the figures of each part by program.
 
-    `pause_s`: after each event. `added`: servers that join at once; later half as many replace all others but one.
-    `flaps`: leaves and returns. `closed_s`: 0 for never.
+    In the first part the members change, with a pause of `pause_s` after each change. `added` servers join at once, and
+    later half as many replace all but one of the others. `flaps` is the number of times that a server leaves and
+    rejoins. In the second part the gossip port is blocked for `closed_s` and then opened again; the value 0 skips that
+    part.
     """
     names = [f"web{number}" for number in range(1, SERVERS + added + added // 2 + 1)]
     parts: list[dict[str, Figures]] = []
@@ -424,7 +474,7 @@ def balance(kind: str, pause_s: float, added: int, flaps: int, closed_s: float =
 
 
 def table(results: Mapping[str, list[dict[str, Figures]]]) -> str:
-    """In Markdown, as in docs/performance.md."""
+    """Format the results as the Markdown table of docs/performance.md."""
     columns = [(program, kind) for program in PROGRAMS for kind in results]
     changing, closed = ([results[kind][part][program] for program, kind in columns] for part in (0, 1))
 
@@ -435,13 +485,13 @@ def table(results: Mapping[str, list[dict[str, Figures]]]) -> str:
         ["", *(f"{NAMES[program]}, {NAMES[kind]}" for program, kind in columns)],
         ["---", *("--:" for _ in columns)],
         ["members change: failed requests", *map(failed, changing)],
-        ["members change: reloads", *(str(one.reloads) for one in changing)],
+        ["members change: reloads", *(str(figures.reloads) for figures in changing)],
         [
             "from a new server's start to its first request (median)",
-            *(f"{median(one.new_s):.1f} s" if one.new_s else "never" for one in changing),
+            *(f"{median(figures.new_s):.1f} s" if figures.new_s else "never" for figures in changing),
         ],
         ["gossip closed: failed requests", *map(failed, closed)],
-        ["gossip closed: reloads", *(str(one.reloads) for one in closed)],
+        ["gossip closed: reloads", *(str(figures.reloads) for figures in closed)],
     ]
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
@@ -468,7 +518,8 @@ def main() -> int:
             for program, figures in part.items():
                 print(f"{NAMES[kind]}, {NAMES[program]}, {what}: {figures}")
     print(f"\n{table(results)}")
-    return int(not all(one.good() for part in results.get("gossipd", []) for one in part.values()))
+    passed = all(figures.good() for part in results.get("gossipd", []) for figures in part.values())
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Two gossipd and two Serf agents under packet loss, for ten minutes: `make soak`, or `pytest tests/soak`."""
+"""Runs two gossipd and two Serf agents under packet loss for ten minutes: `make soak`, or `pytest tests/soak`."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from tests.support.netns import Network
 from tests.support.processes import wait_until_together
 from tests.support.require import need_iptables
 
-LOSSY_S, RECOVER_S = 600.0, 120.0
-LOSS = ("-m", "statistic", "--mode", "random", "--probability", "0.1")  # of what comes in, UDP and TCP
+LOSSY_S = 600.0
+RECOVER_S = 120.0
+# An iptables match for a tenth of all incoming packets, both UDP and TCP.
+LOSS = ("-m", "statistic", "--mode", "random", "--probability", "0.1")
 
 
-def test_nobody_is_declared_dead_by_either_kind_while_each_host_loses_a_tenth(lab):
+def test_no_member_is_declared_dead_while_each_host_loses_a_tenth_of_its_packets(lab):
     need_iptables("mixed clusters under packet loss")
     kinds = {"g1": "gossipd", "g2": "gossipd", "s1": "serf", "s2": "serf"}
     net = lab.keep(Network(kinds))

@@ -1,4 +1,4 @@
-"""Tests of shells in virtual time: the clock jumps ahead whenever every task waits."""
+"""Runs async tests under trio, either in virtual time or, where they need real sockets or threads, in real time."""
 
 from __future__ import annotations
 
@@ -9,23 +9,28 @@ from typing import Any
 import trio
 import trio.testing
 
-UNTIL_S = 10.0
+# These deadlines only end a test that hangs. They are long, so that a busy machine does not reach them.
+UNTIL_S = 60.0
+REAL_TIME_TEST_S = 120.0
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Wait for it in real time, for UNTIL_S at most."""
+    """Poll `condition` until it is true. Raises trio.TooSlowError after UNTIL_S."""
     with trio.fail_after(UNTIL_S):
         while not condition():
             await trio.sleep(0.002)
 
 
 async def at_once(work: Callable[..., Any], *arguments: Any) -> Any:
-    """In the place of `in_thread`: virtual time would run while a thread works."""
+    """Call `work` directly. Use this to replace `in_thread`, because virtual time would jump while a thread works."""
     return work(*arguments)
 
 
 def in_virtual_time(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """A pytest test of an async function. No real sockets in it: the clock would jump while a packet is in flight."""
+    """Turn an async function into a pytest test whose clock jumps ahead whenever all tasks are waiting.
+
+    The test must not use real sockets, because the clock would jump while a packet is in flight.
+    """
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -36,12 +41,15 @@ def in_virtual_time(test: Callable[..., Awaitable[None]]) -> Callable[..., None]
 
 
 def in_real_time(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """For real sockets on one machine: fast because nothing waits for time. A test that hangs fails after 20 s."""
+    """Turn an async function into a pytest test on the real clock, which fails if it takes more than REAL_TIME_TEST_S.
+
+    Use this for real sockets on one machine. The test should wait for conditions, and never for time to pass.
+    """
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
         async def bounded() -> None:
-            with trio.fail_after(20):
+            with trio.fail_after(REAL_TIME_TEST_S):
                 await test(*args, **kwargs)
 
         trio.run(bounded, strict_exception_groups=True)
