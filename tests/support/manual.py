@@ -23,62 +23,66 @@ SETTINGS_HEAD = r""".Dd November 23, 2026
 .Os
 .Sh NAME
 .Nm gossipd.toml
-.Nd settings of gossipd
+.Nd configuration file of gossipd
 .Sh DESCRIPTION
-Settings of
+The settings of
 .Xr gossipd 8
 are written in TOML.
-They are read from the files given with
-.Fl -config ,
-in this order; a directory stands for its
+The daemon reads the files given with
+.Fl -config
+in the order given.
+For a directory, it reads the
 .Pa *.toml
-files, sorted by name, without hidden ones.
-Later values override earlier ones, and flags override files; tags and handlers
-add up.
+files in it in order of name, and skips hidden files.
+Later values override earlier ones, and command-line flags override files.
+Tags and handlers from all sources are combined.
 The packaged service reads
 .Pa /etc/gossipd .
 .Pp
-Unknown keys, wrong types and values out of range are errors.
-All of them are reported at once, with file, line and key.
+Unknown keys, values of the wrong type and values out of range are errors.
+The daemon reports all errors at once, each with its file, line and key.
 .Pp
+To make a running daemon read the files again, run
 .Ql systemctl reload gossipd
 or
-.Ql gossipctl reload
-makes a running daemon read the files again.
-Changes take effect at once, except those of settings described here with
-.Dq needs a restart .
-If there is any error, nothing changes.
+.Ql gossipctl reload .
+Changes take effect immediately, except for the settings marked
+.Dq Needs a restart
+below.
+If the files contain any error, the daemon keeps all of its current settings.
 .Pp
-A duration is a string such as
+A duration is either a number of seconds, or a string such as
 .Ql 1.5s ,
 .Ql 200ms
 or
-.Ql 1h30m
-(units ns, us, ms, s, m, h), or a number of seconds.
-An address is a host name or an IP address, with or without a port: host,
-host:port, [v6]:port.
+.Ql 1h30m .
+The units are ns, us, ms, s, m and h.
+An address is a host name or an IP address with an optional port, written as
+host, host:port or [v6]:port.
 .Sh SETTINGS
-Each key is shown with its default.
+Each key is shown with its default value.
 """
 
 PROTOCOL_HEAD = r""".Sh PROTOCOL SETTINGS
-Timing and limits of the protocol.
-Their defaults fit nearly every cluster, and
-.Cm network.profile
-changes the timing as a whole.
+These settings control the timing and the limits of the protocol.
+The defaults suit nearly every cluster.
+To change the timing as a whole, set
+.Cm network.profile .
 """
 
 ABOUT_PROTOCOL = {
-    "swim": "Membership and failure detection. Some defaults depend on network.profile; shown are those of lan.",
-    "serf": "Serf's layer: events, queries, failed and left members.",
+    "swim": "These settings control membership and failure detection. "
+    "Some defaults depend on network.profile; the values shown are for the lan profile.",
+    "serf": "These settings control the Serf layer, which handles events, queries, and members that failed or left.",
 }
 
 SETTINGS_TAIL = r""".Sh FILES
 .Bl -tag -width Ds
 .It Pa /etc/gossipd/gossipd.toml
-The settings above
-.Sx PROTOCOL SETTINGS ,
-as comments.
+The packaged configuration file.
+It lists, as comments, the settings that precede
+.Sx PROTOCOL SETTINGS
+on this page.
 .El
 .Sh EXAMPLES
 .Bd -literal -offset indent
@@ -151,7 +155,7 @@ def settings_page() -> str:
             *(_section(name, kind.__doc__ or "", SETTINGS[name]) for name, kind in SECTIONS.items()),
             _section(f"[{HANDLER}]", ABOUT_HANDLERS, HANDLER_SETTINGS),
             PROTOCOL_HEAD,
-            *(_section(name, about, SETTINGS[name]) for name, about in ABOUT_PROTOCOL.items()),
+            *(_section(name, description, SETTINGS[name]) for name, description in ABOUT_PROTOCOL.items()),
             SETTINGS_TAIL,
         )
     )
@@ -223,14 +227,14 @@ def _sentence(text: str) -> str:
     return text[:1].upper() + text[1:] + ("" if text.endswith(".") else ".")
 
 
-def _section(name: str, about: str, settings: dict[str, Setting]) -> str:
-    """Return the subsection for option TOML table, with its description and all its settings."""
+def _section(name: str, description: str, settings: dict[str, Setting]) -> str:
+    """Return the subsection for a TOML table, with its description and all its settings."""
     items = "".join(_setting(key, setting, (name, key) in NEEDS_RESTART) for key, setting in settings.items())
-    return f".Ss [{name}]\\&\n{_text(' '.join(about.split()))}.Bl -tag -width Ds\n{items}.El\n"
+    return f".Ss [{name}]\\&\n{_text(' '.join(description.split()))}.Bl -tag -width Ds\n{items}.El\n"
 
 
 def _setting(key: str, setting: Setting, needs_restart: bool) -> str:
-    """Return the list item for option setting, with its default, help text and limits."""
+    """Return the list item for a setting, with its default, help text and limits."""
     words = [setting.help, setting.kind.limits, _by_profile(setting)]
     if needs_restart:
         words.append("Needs a restart.")

@@ -1,4 +1,4 @@
-"""Members for tests that have no node."""
+"""Builds `Member` records for tests that have no node."""
 
 from __future__ import annotations
 
@@ -23,21 +23,26 @@ def build_member(
     state: str = "",
     changed: float = 0.0,
     previous: dict[str, Any] | None = None,
-    **more: object,
+    **attributes: object,
 ) -> Member:
-    """`previous`: the status, address and tags that the last event showed, if they were others."""
+    """Return a member record. Further keyword arguments set the attributes with those names.
+
+    `previous` describes what the last event showed: any of "status", "address" and "tags" that differed from the
+    current values.
+    """
     member = Member(name, addr, port, _meta(tags or {}), versions, changed)
     member.status = Status(status)
     if state:
-        member.state, member.table = MemberState[state.upper()], MemberTable(Random(1))
+        member.state = MemberState[state.upper()]
+        member.table = MemberTable(Random(1))
     if previous is not None:
         meta = _meta(previous["tags"]) if "tags" in previous else member.meta
         member.shown = Status(previous.get("status", status)), previous.get("address", member.address), meta
-    for field, value in more.items():
+    for field, value in attributes.items():
         setattr(member, field, value)
     return member
 
 
 def _meta(tags: Mapping[str, str]) -> bytes:
-    """In this order, as peers may send them."""
+    """Encode tags as metadata without sorting them, because peers may send them in any order."""
     return b"\xff" + pack({to_bytes(key): to_bytes(value) for key, value in tags.items()})

@@ -1,4 +1,4 @@
-"""docs/web.png: the page of `gossipctl web` for a cluster of which a rack has just failed. Run by `make picture`."""
+"""Draws docs/web.png, the page of `gossipctl web` for a cluster in which a rack has failed. Run by `make picture`."""
 
 from __future__ import annotations
 
@@ -28,25 +28,35 @@ RTT_MS = {
     "lb1": 0.5,
     "lb2": 0.7,
 }
-LOST = ("web4", "db2", "cache2")
-WHY = "declared dead by web2: no response"
+FAILED = ("web4", "db2", "cache2")
+FAILURE_REASON = "declared dead by web2: no response"
 
 
 def draw(path: Path) -> None:
+    """Render the page for an invented cluster in a browser, and save a screenshot at `path`."""
     now = time.time()
     members = [
         a_member(name, number, tags={"rack": "b1"}, state="alive", changed=-3e5, incarnation=1, rtt_s=ms / 1000)
         for number, (name, ms) in enumerate(RTT_MS.items())
-        if name not in LOST
+        if name not in FAILED
     ]
     members += [
-        a_member(name, number, "failed", tags={"rack": "b3"}, state="dead", changed=-130.0, incarnation=1, reason=WHY)
-        for number, name in enumerate(LOST, 20)
+        a_member(
+            name,
+            number,
+            "failed",
+            tags={"rack": "b3"},
+            state="dead",
+            changed=-130.0,
+            incarnation=1,
+            reason=FAILURE_REASON,
+        )
+        for number, name in enumerate(FAILED, 20)
     ]
     troubles = [
         {
             "Cause": "split",
-            "Members": list(LOST),
+            "Members": list(FAILED),
             "Since": now - 130,
             "Reason": "stopped responding together",
             "Advice": "check what they share: a switch, a router, power",
@@ -61,11 +71,13 @@ def draw(path: Path) -> None:
     ]
     changes = [
         (now - 1500, {"event": "trouble", "member": "dr2", "reason": troubles[1]["Reason"]}),
-        *((now - 130, {"event": "member-failed", "member": name, "reason": WHY}) for name in LOST),
+        *((now - 130, {"event": "member-failed", "member": name, "reason": FAILURE_REASON}) for name in FAILED),
     ]
     web.past = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
     with tempfile.TemporaryDirectory() as directory, a_daemon(Path(directory) / "rpc.sock") as daemon:
-        daemon.backend.name, daemon.backend.member_list, daemon.backend.troubles = "web1", members, troubles
+        daemon.backend.name = "web1"
+        daemon.backend.member_list = members
+        daemon.backend.troubles = troubles
         daemon.backend.wall = lambda moment: now + moment  # type: ignore[method-assign]
         page = Path(directory) / "page.html"
         web.run(parse(["web", "--rpc-socket", daemon.path, "--write", str(page)]))

@@ -1,4 +1,6 @@
-"""`make picture`: docs/demo.svg, the first steps of the demo as a terminal shows them, in light or dark colors."""
+"""Draws docs/demo.svg, which shows the first steps of the demo as in a light or dark terminal. Run by `make
+picture`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PICTURE = ROOT / "docs/demo.svg"
-SHOWN = ("Three daemons start", "An event runs", "cal crashes")  # sections of the demo, by their headlines
+SHOWN = ("Three daemons start", "An event runs", "cal crashes")  # The headlines of the sections to draw.
 WIDTH, LINE_HEIGHT, MARGIN = 800, 19, 18  # pixels
 CLASSES = {"1": "bold", "2": "dim", "31": "red", "32": "green", "33": "yellow"}
 SVG = """\
@@ -33,18 +35,19 @@ SVG = """\
 
 
 def draw(output: str) -> str:
-    """The picture of what the demo printed in colors."""
+    """Return the SVG image of the demo's colored output."""
     sections = output.strip().split("\n\n")
     lines = "\n\n".join(part for part in sections if any(headline in part for headline in SHOWN)).splitlines()
     texts = [
-        f'<text x="{MARGIN}" y="{MARGIN + LINE_HEIGHT * number}" xml:space="preserve">{_in_colors(line)}</text>'
+        f'<text x="{MARGIN}" y="{MARGIN + LINE_HEIGHT * number}" xml:space="preserve">{_ansi_to_svg(line)}</text>'
         for number, line in enumerate(lines, 1)
         if line
     ]
     return SVG.format(width=WIDTH, height=2 * MARGIN + LINE_HEIGHT * (len(lines) + 1) - 5, lines="\n".join(texts))
 
 
-def _in_colors(line: str) -> str:
+def _ansi_to_svg(line: str) -> str:
+    """Escape a line for SVG, and convert its ANSI color sequences to `tspan` elements."""
     return re.sub(
         "\x1b\\[(\\d+)m(.*?)\x1b\\[0m",
         lambda part: f'<tspan class="{CLASSES[part[1]]}">{part[2]}</tspan>',
