@@ -107,7 +107,7 @@ def test_joining_only_the_own_address_fails_with_gossipd_but_not_with_serf(lab):
     itself = f"gossipctl: could not join: {two.host} is the address of this node itself"
     assert two.ctl("join", two.host) == (1, "", f"{itself}\n")
     assert two.ctl("join", two.host, "127.0.0.1:1")[0] == 1
-    alone = "gossipctl: no other member is alive yet: if this is the address of this machine, join another one\n"
+    alone = "gossipctl: no other member is alive yet: if you gave this machine's own address, join another machine\n"
     assert one.ctl("join", one.host) == (0, "joined\n", alone)
     by_serf = subprocess.check_output([one.program, "join", f"-rpc-addr={two.rpc}", two.host], timeout=SEEN_S)
     assert by_serf == b"Successfully joined cluster by contacting 1 nodes.\n"
@@ -127,7 +127,7 @@ def test_join_force_leave_and_leave_work_with_a_serf_agent(lab):
     three.wait_for_end(SEEN_S)
     wait_until_all_see([one, two], {"one": "alive", "two": "alive", "three": "left"})
     assert one.ctl("force-leave", "--prune", "three")[0] == 0
-    assert one.ctl("leave") == (0, "left the cluster for good\n", "")
+    assert one.ctl("leave") == (0, "left the cluster permanently\n", "")
     assert one.wait_for_end(SEEN_S) == 0
     wait_until_all_see([two], {"one": "left", "two": "alive"}, SEEN_S)
     code, output, errors = one.ctl("members")

@@ -21,7 +21,8 @@ def test_an_invitation_that_points_to_a_serf_agent_fails_and_changes_nothing(lab
     with machine.client() as client, pytest.raises(ClientError) as caught:
         client.accept(f"{agent.host}/{secret_text(bytes(15))}")
     assert str(caught.value) == (
-        f"{agent.gossip} does not know this line: was gossipd restarted there? Type gossipctl invite there again"
+        f"{agent.gossip} does not know this invitation, perhaps because its gossipd was restarted. "
+        "On that machine, run: gossipctl invite"
     )
     lines = wait_until(lambda: agent.complaints()[before:], "s1 logs the unknown message")
     assert len(lines) == 1 and "memberlist" in lines[0]

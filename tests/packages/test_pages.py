@@ -25,7 +25,7 @@ VARIES = {
     r"\d\d:\d\d:\d\d": "TIME",
     r"up .*load average.*": "LOAD",
     "declared dead by .*": "WHY",
-    "gossipctl: type this .*": "",
+    "gossipctl: run this on .*": "",
 }
 WITHIN_S = 15.0
 KILL_INTERVAL_S = 40.0

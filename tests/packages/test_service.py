@@ -145,4 +145,4 @@ def test_only_permitted_users_may_use_gossipctl(cluster):
     web1.run("gossipctl event one", user="admin")
     web1.run("gossipctl members", user="reader")
     assert "not allowed" in web1.output("gossipctl event one", user="reader")
-    assert 'put read = ["USER"] below [rpc]' in web1.output("gossipctl members", user="visitor")
+    assert 'add it to "read" under [rpc]' in web1.output("gossipctl members", user="visitor")

@@ -114,11 +114,11 @@ def test_a_rolling_deploy_stops_at_the_first_failure_and_says_how_to_resume(lab)
         "not asked": "web4, web5, web6",
     }
     assert err == (
-        f"gossipctl: stopped; to go on: gossipctl query --rpc-socket {web1.socket} --batch 1 --node=web3 "
-        "--node=web4 --node=web5 --node=web6 -- deploy 'it'\"'\"'s v2'\n"
+        f"gossipctl: stopped: web3 failed. To resume: gossipctl query --rpc-socket {web1.socket} --batch 1 "
+        "--node=web3 --node=web4 --node=web5 --node=web6 -- deploy 'it'\"'\"'s v2'\n"
     )
     broken.unlink()
-    code, out, err = web1.ctl(*shlex.split(err.partition("to go on: gossipctl ")[2]))
+    code, out, err = web1.ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
     assert (code, err, summary(out)["done"], summary(out)["answered"]) == (0, "", "web3", "web4, web5, web6")
 
 

@@ -54,14 +54,14 @@ def test_an_unwritable_disk_is_logged_once_and_used_again_after_the_repair(lab, 
         a, b = a_gossipd(lab, "a", path, recovery_interval="100ms"), lab.gossipd("b")
         spoil(disk)
         a.start()
-        wait_until(lambda: f"{why}; next attempts" in a.log_text(), "it says so")
+        wait_until(lambda: f"{why}; retrying every" in a.log_text(), "a logs the failure")
         b.start([a.gossip])
         wait_until(lambda: "b" in a.statuses(), "b has joined")
         assert a.stats()["gossipd"]["snapshot failures"] == "1"
         mend(disk)
-        wait_until(lambda: "can be written again" in a.log_text(), "it says so")
+        wait_until(lambda: "can be written again" in a.log_text(), "a logs the recovery")
         assert set(replay(path.read_bytes()).alive) == {"a", "b"}
-        assert a.log_text().count("next attempts") == 1
+        assert a.log_text().count("retrying every") == 1
 
 
 def test_a_cluster_that_died_node_by_node_recovers_from_the_last_snapshot(lab):

@@ -8,10 +8,11 @@ from gossipd.client.blocking import ClientError
 
 KEY, OTHER_KEY = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
 
-LABEL = "label mismatch"
-UNKNOWN_KEY = "it has another encryption key than this node, or none"
-PLAIN = "not encrypted, while this node encrypts"
-NO_KEY = "encrypted, while this node has no key"
+# Both hints about labels contain this text: that for a wrong label, and that for a connection that was just closed.
+LABEL = "encryption.label differs"
+UNKNOWN_KEY = "the peer's encryption key is missing or does not match this node's"
+PLAIN = "the peer does not use encryption, but this node does"
+NO_KEY = "the peer uses encryption, but this node has no key"
 
 
 @pytest.mark.parametrize(

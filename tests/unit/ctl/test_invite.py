@@ -189,8 +189,8 @@ def test_root_starts_and_enables_gossipd(ctl, stopped, daemon, words, out):
 def test_a_daemon_started_for_a_failed_accept_is_stopped_again(ctl, stopped, daemon):
     """The daemon would be alone and without a key, so any node could join it."""
     a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
-    daemon.backend.invitations.error = "the line is mistyped"
-    assert ctl("accept", LINE) == (1, "", "gossipctl: stopped gossipd again\ngossipctl: the line is mistyped\n")
+    daemon.backend.invitations.error = "the invitation is mistyped"
+    assert ctl("accept", LINE) == (1, "", "gossipctl: stopped gossipd again\ngossipctl: the invitation is mistyped\n")
     assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n"
 
 
