@@ -1,4 +1,8 @@
-"""What is wrong with the cluster, as this node sees it: a pure function of its evidence."""
+"""Diagnoses what is wrong with the cluster from this node's evidence, and words the result for `gossipctl status`.
+
+`find_troubles` is a pure function: it keeps no state between calls. The commands in its advice can be pasted into a
+shell.
+"""
 
 from __future__ import annotations
 
@@ -7,28 +11,29 @@ from dataclasses import dataclass
 from enum import StrEnum
 from itertools import chain
 from shlex import quote
+from typing import NamedTuple
 
-from gossipd.core.swim.probe_history import (
-    BLOCKED,
-    NO_RESPONSE,
-    OTHER_KEY,
-    OVERLOADED,
-    PORT_REFUSED,
-    STOPPED,
-    UDP_HERE,
-    UDP_THERE,
-    ProbeHistory,
-)
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause
+from gossipd.core.swim.probe_history import ProbeHistory
 from gossipd.core.swim.table import Member
 
-TOGETHER_S = 30.0  # members that fail within this time probably have one cause
-KEY_S = 60.0  # a message with another key that is so much older than a member's death is not its cause
-STALLS_S = 60.0  # two stalls of this process within this time are a trouble
-KEY_ADVICE = "type here: gossipctl invite; and on {0} the command that it prints"
-ALLOW_UDP = "let UDP port 7946 through the firewall of this machine"
+TOGETHER_S = 30.0
+"""Members that fall silent within this time of the first one probably have a common cause."""
+KEY_MISMATCH_AGE_MAX_S = 60.0
+"""A key mismatch that began this long or longer before a member failed is not the cause of the failure."""
+STALL_WINDOW_S = 60.0
+"""Two stalls of this process within this time are reported as a trouble."""
 
-FORGET = "if {0} is gone for good: gossipctl forget {0}"
-GONE = "gone since this node last ran"
+GONE = CAUSE_TEXT[Cause.MISSED_DEPARTURE]
+"""The `Member.reason` of a member that is in the snapshot but has not been seen since this node restarted."""
+
+# In advice, {0} stands for the member's name or the host.
+_INVITE_ADVICE = 'run "gossipctl invite" here, then run its output on {0}'
+_FORGET_ADVICE = "if {0} is gone for good, run: gossipctl forget {0}"
+_ALLOW_UDP_ADVICE = "allow UDP port 7946 in the firewall of this machine"
+
+_KEY_MISMATCH = "encryption key is missing or does not match this node's"
+_LOCAL_FIREWALL = "the local firewall drops gossipd's outgoing packets"
 
 
 class TroubleCause(StrEnum):
@@ -56,164 +61,242 @@ class TroubleCause(StrEnum):
     UNKNOWN = "unknown"
 
 
+class Explanation(NamedTuple):
+    """The way in which one `Cause` is reported. In `advice`, {0} stands for the member's name."""
+
+    cause: TroubleCause
+    reason: str
+    advice: str
+
+
 CAUSES = {
-    # how a reason begins: the cause in a word; for people; what to do. {0} is the member
-    OTHER_KEY: ("key", OTHER_KEY, KEY_ADVICE),
-    BLOCKED: ("own firewall", BLOCKED, ALLOW_UDP),
-    OVERLOADED: ("overload", OVERLOADED, "on {0}: uptime; systemctl restart gossipd"),
-    UDP_THERE: ("udp there", UDP_THERE, "let UDP port 7946 through the firewall of {0}"),
-    UDP_HERE: ("udp here", UDP_HERE, "let UDP port 7946 through the firewalls of this machine and of {0}"),
-    PORT_REFUSED: ("crash", "gossipd does not run there", "on {0}: journalctl -eu gossipd; systemctl start gossipd"),
-    STOPPED: ("crash", STOPPED, "on {0}: systemctl start gossipd"),
-    NO_RESPONSE: ("down", "its machine or its network is down", FORGET),
-    GONE: ("missing", "went while gossipd was not running here", FORGET),
+    Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, _KEY_MISMATCH, _INVITE_ADVICE),
+    Cause.LOCAL_FIREWALL: Explanation(TroubleCause.OWN_FIREWALL, _LOCAL_FIREWALL, _ALLOW_UDP_ADVICE),
+    Cause.OVERLOADED: Explanation(
+        TroubleCause.OVERLOAD,
+        "gossipd responds late or not at all, although its machine is reachable",
+        "on {0}, run: uptime; systemctl restart gossipd",
+    ),
+    Cause.OUTBOUND_UDP_LOST: Explanation(
+        TroubleCause.UDP_THERE,
+        "does not receive this node's UDP packets",
+        "allow UDP port 7946 in the firewall of {0}",
+    ),
+    Cause.INBOUND_UDP_LOST: Explanation(
+        TroubleCause.UDP_HERE,
+        "its UDP packets do not reach this node",
+        "allow UDP port 7946 in the firewalls of this machine and of {0}",
+    ),
+    Cause.PORT_REFUSED: Explanation(
+        TroubleCause.CRASH,
+        "gossipd is not running",
+        "on {0}, run: journalctl -eu gossipd; systemctl start gossipd",
+    ),
+    Cause.STOPPED: Explanation(TroubleCause.CRASH, "gossipd was stopped", "on {0}, run: systemctl start gossipd"),
+    Cause.NO_RESPONSE: Explanation(TroubleCause.DOWN, "its machine or its network is down", _FORGET_ADVICE),
+    Cause.MISSED_DEPARTURE: Explanation(TroubleCause.MISSING, "not seen since this node restarted", _FORGET_ADVICE),
 }
+"""The explanation of every cause except `Cause.UNKNOWN`, for which the member's own `reason` is shown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    cause: str  # a word for programs
-    members: tuple[str, ...]  # () for this machine
-    since: float  # seconds, monotonic
-    reason: str  # a sentence without its subject, the members
+    """One problem, with advice on how to fix it. The field names become keys in RPC replies."""
+
+    cause: TroubleCause
+    members: tuple[str, ...]  # The affected members, or () if the trouble is with this machine.
+    since: float  # The start of the trouble, in monotonic seconds.
+    reason: str  # A description that is displayed after the members' names.
     advice: str
 
 
-def explain(name: str, reason: str, since: float) -> Trouble:
-    """`reason` as in `Member.reason`: "declared dead by web1: port refused, seen by web1"."""
-    why = reason.partition(": ")[2] or NO_RESPONSE if reason.startswith("declared dead by ") else reason
-    unknown = "unknown", reason, ""
-    cause, text, advice = next((about for start, about in CAUSES.items() if why.startswith(start)), unknown)
-    return Trouble(cause, (name,), since, text, advice.format(as_word(name)))
+def explain(name: str, cause: Cause, since: float) -> Trouble:
+    """Return the trouble of the member `name`, with the wording and advice for `cause`, which must be in `CAUSES`."""
+    explanation = CAUSES[cause]
+    return Trouble(explanation.cause, (name,), since, explanation.reason, explanation.advice.format(_shell_word(name)))
 
 
-def as_word(name: str) -> str:
-    """For texts that people paste into a shell; no name becomes an option."""
-    return "-- " * name.startswith("-") + quote(name)
+def _shell_word(name: str) -> str:
+    """Quote a member's name for a shell command, with "--" before it if it would look like an option."""
+    if name.startswith("-"):
+        return f"-- {quote(name)}"
+    return quote(name)
 
 
 def find_troubles(
     others: Collection[Member],
     failed: Collection[Member],
-    outcomes: ProbeHistory,
-    known_keys: Mapping[str, tuple[float, bool]],
-    rivals: Mapping[str, tuple[str, float]],
+    history: ProbeHistory,
+    key_mismatches: Mapping[str, tuple[float, bool]],
+    name_conflicts: Mapping[str, tuple[str, float]],
     missing: Sequence[str],
     isolated_since: float | None,
     now: float,
 ) -> list[Trouble]:
-    """`others` are up. By host: `known_keys`, since when it has another key than ours, and whether we have dialled it;
-    `rivals`, the name that it shares with a member, and since when."""
-    found = []
-    gone = {member.address[0]: member for member in failed}
-    known_keys = {
-        host: key for host, key in known_keys.items() if host not in gone or key[0] > gone[host].changed - KEY_S
+    """Return the troubles that follow from this node's evidence. All times are in monotonic seconds.
+
+    If this node has the wrong key or is isolated, troubles with other members are left out, as mere symptoms.
+
+    Args:
+        others: The members that are up, without this node.
+        failed: The members that are listed as failed.
+        history: The results of this node's probes.
+        key_mismatches: For each host whose key differs from this node's, the time when that was first noticed, and
+            whether this node has dialled the host.
+        name_conflicts: For each host that claims a member's name, that name and the time when it was first claimed.
+        missing: The names of members that failed so long ago that they are no longer listed.
+        isolated_since: The time since which no member has responded, or None if this node is not isolated.
+        now: The current time.
+    """
+    failed_by_host = {member.address[0]: member for member in failed}
+    key_mismatches = {
+        host: (since, dialled)
+        for host, (since, dialled) in key_mismatches.items()
+        if host not in failed_by_host or since > failed_by_host[host].changed - KEY_MISMATCH_AGE_MAX_S
     }
-    if outcomes.stalls[0] > now - STALLS_S:
-        found.append(
-            Trouble(
-                "own overload",
-                (),
-                outcomes.stalls[0],
-                f"gossipd did not get to run for {outcomes.stalled_s:.1f} s",
-                "uptime; top",
-            )
-        )
-    dialled = [(host, since) for host, (since, dialled) in known_keys.items() if dialled]
-    if dialled and not others:  # who is dialled was there before
-        host, since = dialled[0]
-        return [
-            *found,
-            Trouble(
-                "own key",
-                (),
-                since,
-                f"has another encryption key than {host}, or none",
-                f"type on {host}: gossipctl invite; and here the command that it prints",
-            ),
-        ]
-    all_stopped = all(member.announced_stop for member in chain(others, failed))  # our network is not to blame
+    troubles = _stall_troubles(history, now)
+
+    if not others and (own_key := _own_key_trouble(key_mismatches)):
+        return [*troubles, own_key]
+    # If all members announced that they were stopping, this machine's network is not to blame for their silence.
+    all_stopped = all(member.announced_stop for member in chain(others, failed))
     if (isolated_since is not None and not all_stopped) or (missing and not others):
-        return [
-            *found,
-            Trouble("isolated", (), isolated_since or now, "no member responds", "ip addr; ip route; nft list ruleset"),
-        ]
+        advice = "run: ip addr; ip route; nft list ruleset"
+        return [*troubles, Trouble(TroubleCause.ISOLATED, (), isolated_since or now, "no member responds", advice)]
+
     if missing:
-        found.append(Trouble("missing", tuple(missing), now, "failed long ago", FORGET.format(as_word(missing[0]))))
-    up = {member.address[0] for member in others}  # of these, probes show it
-    keys = {gone[host].name: since for host, (since, _) in known_keys.items() if host in gone}
-    found += [explain(name, OTHER_KEY, since) for name, since in keys.items()]
-    found += [
-        Trouble("stranger", (host,), since, OTHER_KEY, KEY_ADVICE.format(host))
-        for host, (since, _) in known_keys.items()
-        if host not in gone and host not in up
+        advice = _FORGET_ADVICE.format(_shell_word(missing[0]))
+        reason = "failed long ago and has not returned"
+        troubles.append(Trouble(TroubleCause.MISSING, tuple(missing), now, reason, advice))
+
+    live_hosts = {member.address[0] for member in others}
+    locked_out = {
+        failed_by_host[host].name: since for host, (since, _) in key_mismatches.items() if host in failed_by_host
+    }
+    troubles += [explain(name, Cause.KEY_MISMATCH, since) for name, since in locked_out.items()]
+    # The hosts of live members are skipped here, because probes show whether their keys still differ.
+    troubles += [
+        Trouble(TroubleCause.STRANGER, (host,), since, _KEY_MISMATCH, _INVITE_ADVICE.format(host))
+        for host, (since, _) in key_mismatches.items()
+        if host not in failed_by_host and host not in live_hosts
     ]
-    lost = {member.name for member in failed}
-    found += [
-        Trouble(
-            "name",
-            (name,),
-            since,
-            f"another machine has this name: {host}",
-            f"if {host} replaces it: gossipctl forget {as_word(name)}"
-            if name in lost
-            else f"on {host}: hostnamectl set-hostname NAME; systemctl restart gossipd",
-        )
-        for host, (name, since) in rivals.items()
-        # else it has another name now, or the member is moving
-        if host not in up and (name in lost or name not in outcomes.recent)
+    troubles += _name_troubles(name_conflicts, live_hosts, failed, history)
+
+    live_name_at = {member.address: member.name for member in others}
+    troubles += [
+        _renamed_trouble(member, live_name_at[member.address]) for member in failed if member.address in live_name_at
     ]
-    now_there = {member.address: member.name for member in others}
-    found += [
-        Trouble(
-            "renamed",
-            (member.name,),
-            member.changed,
-            f"{now_there[member.address]} has its address now",
-            FORGET.format(as_word(member.name)),
-        )
-        for member in failed
-        if member.address in now_there
-    ]
-    found += _failed([member for member in failed if member.name not in keys and member.address not in now_there])
-    return found + _impaired(others, outcomes)
+    unexplained = [member for member in failed if member.name not in locked_out and member.address not in live_name_at]
+    return troubles + _failure_troubles(unexplained) + _impairment_troubles(others, history)
 
 
-def _failed(failed: list[Member]) -> list[Trouble]:
-    found, together = [], list[list[Trouble]]()
-    for one in sorted(
-        (explain(member.name, member.reason, member.changed) for member in failed), key=lambda one: one.since
-    ):
-        if one.cause != "down":
-            found.append(one)
-        elif together and one.since - together[-1][0].since < TOGETHER_S:
-            together[-1].append(one)
+def _stall_troubles(history: ProbeHistory, now: float) -> list[Trouble]:
+    """Return one trouble if this process stalled twice within `STALL_WINDOW_S`, and otherwise an empty list."""
+    earlier_stall = history.stall_ends[0]
+    if earlier_stall <= now - STALL_WINDOW_S:
+        return []
+    reason = f"gossipd was stalled for {history.last_stall_s:.1f} s"
+    return [Trouble(TroubleCause.OWN_OVERLOAD, (), earlier_stall, reason, "run: uptime; top")]
+
+
+def _own_key_trouble(key_mismatches: Mapping[str, tuple[float, bool]]) -> Trouble | None:
+    """Return a trouble that blames this node's key if it has dialled a host with a different one, and otherwise None.
+
+    The host that is dialled was there first, so its key is taken to be the cluster's.
+    """
+    for host, (since, dialled) in key_mismatches.items():
+        if dialled:
+            advice = f'run "gossipctl invite" on {host}, then run its output here'
+            return Trouble(TroubleCause.OWN_KEY, (), since, f"encryption key does not match that of {host}", advice)
+    return None
+
+
+def _name_troubles(
+    name_conflicts: Mapping[str, tuple[str, float]],
+    live_hosts: Collection[str],
+    failed: Collection[Member],
+    history: ProbeHistory,
+) -> list[Trouble]:
+    """Return a trouble for each host that still claims the name of a member on another machine."""
+    failed_names = {member.name for member in failed}
+    troubles = []
+    for host, (name, since) in name_conflicts.items():
+        if host in live_hosts:
+            continue  # The host has since joined under another name.
+        if name in failed_names:
+            advice = f"if {host} replaces it, run: gossipctl forget {_shell_word(name)}"
+        elif name in history.recent:
+            continue  # Probes of the old address fail, so the member is moving to this host.
         else:
-            together.append([one])
-    return found + [
-        same[0]
-        if len(same) == 1
-        else Trouble(
-            "split",
-            tuple(one.members[0] for one in same),
-            same[0].since,
-            "stopped responding together",
-            "check what they share: a switch, a router, power",
-        )
-        for same in together
-    ]
+            advice = f"on {host}, run: hostnamectl set-hostname NAME; systemctl restart gossipd"
+        troubles.append(Trouble(TroubleCause.NAME, (name,), since, f"another machine uses this name: {host}", advice))
+    return troubles
 
 
-def _impaired(others: Collection[Member], outcomes: ProbeHistory) -> list[Trouble]:
-    """Members that are up, but do not respond as they should."""
-    found = [
-        explain(member.name, reason, outcomes.recent[member.name].since)
-        for member in others
-        if member.name in outcomes.recent and (reason := outcomes.cause(member.name, dead=False))
-    ]
-    for cause, text in (("own firewall", BLOCKED), ("udp here", "no UDP arrives from most members")):
-        same = [one for one in found if one.cause == cause]
-        if len(same) > 1 and 2 * len(same) >= len(others):
-            found = [one for one in found if one.cause != cause]
-            found.append(Trouble(cause, (), same[0].since, text, ALLOW_UDP))
-    return found
+def _renamed_trouble(member: Member, new_name: str) -> Trouble:
+    """Return the trouble of a failed member whose address now belongs to the live member `new_name`."""
+    reason = f"its address now belongs to {new_name}"
+    advice = _FORGET_ADVICE.format(_shell_word(member.name))
+    return Trouble(TroubleCause.RENAMED, (member.name,), member.changed, reason, advice)
+
+
+def _failure_troubles(failed: list[Member]) -> list[Trouble]:
+    """Return the troubles of failed members: first those with a specific cause, then those that merely fell silent.
+
+    Members that fell silent within `TOGETHER_S` of the first of them share one trouble.
+    """
+    troubles = []
+    silent_groups: list[list[Trouble]] = []
+    for trouble in sorted(map(_explain_failure, failed), key=lambda trouble: trouble.since):
+        if trouble.cause is not TroubleCause.DOWN:
+            troubles.append(trouble)
+        elif silent_groups and trouble.since - silent_groups[-1][0].since < TOGETHER_S:
+            silent_groups[-1].append(trouble)
+        else:
+            silent_groups.append([trouble])
+    return troubles + [_combine_silent(group) for group in silent_groups]
+
+
+def _explain_failure(member: Member) -> Trouble:
+    """Return the trouble of one failed member. If its cause is unknown, show its `reason` and give no advice."""
+    cause = member.cause
+    if cause is None and member.incarnation == 0:
+        # The record was rebuilt from the snapshot, so no dead message has given it a cause.
+        cause = Cause.MISSED_DEPARTURE
+    if cause is None or cause is Cause.UNKNOWN:
+        return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason, advice="")
+    return explain(member.name, cause, member.changed)
+
+
+def _combine_silent(group: list[Trouble]) -> Trouble:
+    """Combine the troubles of members that fell silent together into one. A single trouble is returned unchanged."""
+    if len(group) == 1:
+        return group[0]
+    return Trouble(
+        TroubleCause.SPLIT,
+        tuple(trouble.members[0] for trouble in group),
+        group[0].since,
+        "stopped responding at about the same time",
+        "check what they have in common, such as a switch, a router or a power supply",
+    )
+
+
+def _impairment_troubles(others: Collection[Member], history: ProbeHistory) -> list[Trouble]:
+    """Return the troubles of members that are up but do not respond to probes normally.
+
+    A firewall problem that affects at least two members, and at least half of them, is attributed to this machine.
+    """
+    troubles = []
+    for member in others:
+        impairment = history.impairment(member.name)
+        if impairment is not None:
+            troubles.append(explain(member.name, impairment, history.recent[member.name].since))
+    for cause, reason in (
+        (TroubleCause.OWN_FIREWALL, _LOCAL_FIREWALL),
+        (TroubleCause.UDP_HERE, "UDP packets from most members do not arrive"),
+    ):
+        affected = [trouble for trouble in troubles if trouble.cause is cause]
+        if len(affected) > 1 and 2 * len(affected) >= len(others):
+            troubles = [trouble for trouble in troubles if trouble.cause is not cause]
+            troubles.append(Trouble(cause, (), affected[0].since, reason, _ALLOW_UDP_ADVICE))
+    return troubles

@@ -1,4 +1,4 @@
-"""Hand-made pieces of the membership layer for tests."""
+"""A test bench for the membership layer, and builders for its messages."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from gossipd.core.wire.codec import decode, pack
 from gossipd.core.wire.messages import USER, Alive, Message, PushPull, User
 from gossipd.core.wire.packet import Envelope
 
-STRANGER: Address = ("10.9.9.9", 7946)
+NON_MEMBER: Address = ("10.9.9.9", 7946)
 
 
-class RecordingUpper:
-    """A layer above that remembers what it was told."""
+class RecordingDelegate:
+    """A stand-in for the Serf layer that records the calls it receives."""
 
     def __init__(self) -> None:
         self.events: list[str] = []
@@ -68,49 +68,50 @@ class RecordingUpper:
 
 
 class Bench:
-    """One membership layer with a recording layer above; `out` collects its effects."""
+    """One started membership layer with a recording delegate. `out` collects its effects."""
 
     def __init__(self, seed: int = 1, now: float = 0.0, **settings: object) -> None:
         defaults: dict[str, object] = {"name": "me", "addr": bytes([127, 0, 47, 1])}
         self.config = SwimConfig(**{**defaults, **settings})  # type: ignore[arg-type]
-        self.upper = RecordingUpper()
+        self.delegate = RecordingDelegate()
         self.envelope = Envelope(None, self.config.label.encode(), self.config.compress, lambda n: bytes(n))
-        self.membership = Memberlist(self.config, self.envelope, Random(seed))
-        self.swim = self.membership.swim
-        self.prober = self.membership.prober
-        self.gossiper = self.membership.gossiper
+        self.memberlist = Memberlist(self.config, self.envelope, Random(seed))
+        self.states = self.memberlist.swim
+        self.prober = self.memberlist.prober
+        self.gossiper = self.memberlist.gossiper
         self.out: list[Effect] = []
-        self.users = self.membership.new_queue(lambda: retransmit_limit(4, len(self.swim.members)))
-        self.upper.own_queues.append(self.users)
-        self.membership.start(self.upper, now, self.out)
+        self.users = self.memberlist.new_queue(lambda: retransmit_limit(4, len(self.states.members)))
+        self.delegate.own_queues.append(self.users)
+        self.memberlist.start(self.delegate, now, self.out)
 
     def add(self, *names: str, now: float = 0.0) -> list[Member]:
-        """Members that are alive, with nothing about them queued any more."""
+        """Add live members, then discard all queued updates and effects, and return the new records."""
         for name in names:
-            self.swim.on_alive(alive(name), None, now, self.out)
-        self.forget_news()
+            self.states.on_alive(alive(name), None, now, self.out)
+        self.clear_broadcasts()
         return [self.member(name) for name in names]
 
     def member(self, name: str) -> Member:
-        member = self.swim.members.get(name)
+        member = self.states.members.get(name)
         assert member is not None
         return member
 
     def pull(self, state: PushPull, now: float) -> list[str]:
-        """Start a push/pull that is answered with `state` at once. Returns what `done` was told."""
+        """Run a push/pull whose reply is `state`. Return its results so far: "" for success, or the failure as text."""
         results: list[str] = []
-        self.membership.push_pulls.start(
-            STRANGER, state.join, lambda failure, now, out: results.append(str(failure or "")), now, self.out
+        self.memberlist.push_pulls.start(
+            NON_MEMBER, state.join, lambda failure, now, out: results.append(str(failure or "")), now, self.out
         )
-        self.membership.exchanges.finished(self.exchanges("sync")[-1].id, state, None, now, self.out)
+        self.memberlist.exchanges.finished(self.exchanges("sync")[-1].id, state, None, now, self.out)
         return results
 
-    def forget_news(self) -> None:
-        self.swim.queue.prune(0, 0.0)
+    def clear_broadcasts(self) -> None:
+        """Discard the queued updates about members, and the effects collected so far."""
+        self.states.queue.prune(0, 0.0)
         self.out.clear()
 
-    def run(self, until: float, step: float = 0.001) -> None:
-        """Advance prober and gossiper to `until` at the moments they ask for."""
+    def run(self, until: float) -> None:
+        """Advance the prober and the gossiper through each of their deadlines up to `until`."""
         machines = (self.prober, self.gossiper)
         for _ in range(1_000_000):
             now = max(0.0, min(m.next_deadline() for m in machines))
@@ -122,31 +123,32 @@ class Bench:
         raise AssertionError("the machines never rest")
 
     def sent(self, kind: type[Message], to: Address | None = None) -> list[Message]:
-        """Messages of this kind in all packets so far."""
+        """Return the messages of type `kind` that were sent so far, optionally only those to `to`."""
         return [m for _, m in self.packets(to) if isinstance(m, kind)]
 
     def packets(self, to: Address | None = None) -> list[tuple[Address, Message]]:
-        found = []
+        """Return (recipient, message) for every message in the packets sent so far, optionally only those to `to`."""
+        messages = []
         for effect in self.out:
             if isinstance(effect, SendDatagram) and (to is None or effect.to == to):
-                found += [(effect.to, message_of(part)) for part in self.envelope.open(effect.data)[0]]
-        return found
+                messages += [(effect.to, decode_part(part)) for part in self.envelope.open(effect.data)[0]]
+        return messages
 
     def exchanges(self, purpose: str) -> list[OpenExchange]:
         return [e for e in self.out if isinstance(e, OpenExchange) and e.purpose == purpose]
 
 
 def encode_stream_user(payload: bytes) -> bytes:
-    """A user message as streams carry it, its type byte first."""
+    """Encode a user message as a stream carries it, including its type byte."""
     return bytes([USER]) + pack({b"UserMsgLen": len(payload)}) + payload
 
 
-def message_of(part: bytes) -> Message:
+def decode_part(part: bytes) -> Message:
     return User(part[1:]) if part[0] == USER else decode(part)
 
 
-def address_number(name: str) -> bytes:
-    """An address of its own for each short name."""
+def addr_for(name: str) -> bytes:
+    """Return a packed IP address derived from `name`, which differs between short names."""
     number = sum(ord(c) * 131**i for i, c in enumerate(name)) % 65536
     return bytes([10, 0, number >> 8, number & 255])
 
@@ -160,7 +162,7 @@ def alive(
     vsn: bytes = VERSIONS,
     stopping: bool = False,
 ) -> Alive:
-    return Alive(incarnation, name, addr if addr is not None else address_number(name), port, meta, vsn, stopping)
+    return Alive(incarnation, name, addr if addr is not None else addr_for(name), port, meta, vsn, stopping)
 
 
 def names(members: Iterable[Member]) -> list[str]:

@@ -1,4 +1,4 @@
-"""The interface that the membership layer calls in the layer above: memberlist's delegate."""
+"""The interface through which the membership layer calls the layer above it, like memberlist's delegates."""
 
 from __future__ import annotations
 
@@ -12,38 +12,50 @@ from gossipd.core.wire.messages import Alive
 
 
 class Delegate(Protocol):
+    """The callbacks of the membership layer. The Serf layer implements them."""
+
     def node_meta(self) -> bytes:
-        """The local node's metadata, at most 512 bytes."""
+        """Return the local node's metadata, which must not exceed 512 bytes."""
 
     def local_state(self, join: bool) -> bytes:
-        """The user state of a push/pull."""
+        """Return the user state to send in a push/pull. `join` is True if the push/pull is part of a join."""
 
     def merge_remote_state(
         self, state: bytes, join: bool, now: float, out: list[Effect], dialled_by: Address | None = None
     ) -> None:
-        """A peer's user state, after its member list was merged. `dialled_by`: the peer, if it started the push/pull;
-        None if we did. Raises WireError if it is unusable."""
+        """Merge a peer's user state. The peer's member list has already been merged.
 
-    def on_join(self, member: Member, now: float, out: list[Effect]) -> None: ...
+        `dialled_by` is the peer's address if the peer started the push/pull, and None if this node did. Raises
+        WireError if the state is unusable.
+        """
+
+    def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Handle a member that is new, or that is alive again after it was dead or had left."""
 
     def on_leave(self, member: Member, now: float, out: list[Effect]) -> None:
-        """`member` is now dead or left, as its state says."""
+        """Handle a member that was declared dead or has left. `member.state` says which."""
 
-    def on_update(self, member: Member, now: float, out: list[Effect]) -> None: ...
+    def on_update(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Handle a change of a live member's metadata or address."""
 
-    def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None: ...
+    def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
+        """Handle the alive message `other`, which claims the name of the member `existing` for a different address."""
 
     def on_old_record(self, known: Alive, now: float, out: list[Effect]) -> bool:
-        """A member that we connected to knows this node at another address, dead or alive, or in another form of the
-        same. False if that is not a former address of ours."""
+        """Handle a peer's record of this node that has another address, or the same address in its other form.
+
+        The record comes from a push/pull that this node started, and the peer may consider it alive or dead. Return
+        False if the address is not a former one of this node; the record is then treated like any other claim.
+        """
 
     def on_isolation(self, isolated: bool, silent_s: float, now: float, out: list[Effect]) -> None:
-        """No member has responded to us for `silent_s`; or, with False, one has responded again after that time."""
+        """Handle the start of isolation or, if `isolated` is False, its end. No member has responded for `silent_s`."""
 
-    def ack_payload(self) -> bytes: ...
+    def ack_payload(self) -> bytes:
+        """Return the bytes to attach to the ack of a direct ping."""
 
     def on_ping_complete(self, member: Member, rtt_s: float, payload: bytes, now: float, out: list[Effect]) -> None:
-        """A direct ping was acknowledged in time."""
+        """Handle a direct ping that was acknowledged in time. `payload` is the member's `ack_payload`."""
 
     def queues(self) -> list[BroadcastQueue]:
-        """The delegate's own broadcast queues, in the order in which they are drained."""
+        """Return the delegate's broadcast queues, in the order in which they are drained."""

@@ -1,4 +1,4 @@
-"""TCP exchanges under way, each with the callback for its response."""
+"""Tracks the TCP exchanges that this node has started, and routes each result to its callback."""
 
 from __future__ import annotations
 
@@ -10,25 +10,28 @@ from gossipd.core.failures import ExchangeFailure
 from gossipd.core.wire.messages import Message
 
 ExchangeDone = Callable[[Message | None, ExchangeFailure | None, float, list[Effect]], None]
-"""(the peer's message or None, the failure or None, now, out)"""
+"""Called with (reply, failure, now, out) when an exchange ends. Either the reply or the failure is None."""
 
 
 class Exchanges:
+    """The open exchanges, by the id of their `OpenExchange` effect."""
+
     def __init__(self) -> None:
-        self._waiting: dict[int, ExchangeDone] = {}
-        self._last = 0
+        self._callbacks: dict[int, ExchangeDone] = {}
+        self._last_id = 0
 
     def open(
         self, to: Address, request: bytes, deadline: float, purpose: str, done: ExchangeDone, out: list[Effect]
     ) -> None:
-        self._last += 1
-        self._waiting[self._last] = done
-        out.append(OpenExchange(self._last, to, request, deadline, purpose))
+        """Emit the effect that sends `request` to `to` by TCP. `done` is called once, with the reply or the failure."""
+        self._last_id += 1
+        self._callbacks[self._last_id] = done
+        out.append(OpenExchange(self._last_id, to, request, deadline, purpose))
 
     def finished(
         self, id: int, message: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]
     ) -> None:
-        """Once for each; an unknown id is ignored."""
-        done = self._waiting.pop(id, None)
+        """Pass the result of the exchange `id` to its callback. An unknown or repeated id is ignored."""
+        done = self._callbacks.pop(id, None)
         if done is not None:
             done(message, failure, now, out)

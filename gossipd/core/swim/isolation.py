@@ -1,18 +1,19 @@
-"""Isolation: whether any member still responds to this node.
+"""Detects isolation: the state in which no member responds to this node.
 
-If nobody responds to a probe, neither its target nor the helpers, a few random members get pings, in several rounds. If
-none of them acknowledges one, the node is isolated. The first response of any member ends this. A refused port is none:
-our own firewall may refuse it.
+If neither the target of a probe nor its helpers respond, a search begins, which pings a few random members in each of
+several rounds. If none of them acknowledges, this node is isolated. The first response from any member ends the search
+or the isolation. A refused port does not count as a response, because the local firewall may be what refuses it.
 
-While members still ping us, there is no search. So if only the packets that we send are lost on their way, the others
-declare us dead first.
+No search begins while members are still pinging this node. So if only its outgoing packets are lost in the network, the
+other members declare it dead first.
 
-Other members are suspected and declared dead as always, since a cluster of two could not replace a lost machine
-otherwise; but isolation is known before the shortest suspicion timeout expires.
+An isolated node still suspects other members and declares them dead, because a cluster of two could otherwise never
+replace a lost machine. However, isolation is detected before the shortest suspicion timeout expires.
 """
 
 from __future__ import annotations
 
+from itertools import cycle, islice
 from math import inf
 
 from gossipd.core.effects import Effect
@@ -21,63 +22,77 @@ from gossipd.core.swim.pings import PingResult, Pings
 from gossipd.core.swim.state import MemberStates
 
 ROUNDS = 4
-"""Unanswered rounds, each as long as the probe timeout. The link may fail for as long without consequences."""
-PINGS_A_ROUND = 4
-"""To different members if there are so many. With the rounds, 16 pings: if 30 % of all packets are lost, all of them
-remain without an ack once in 50 000 times."""
+"""The number of unanswered rounds, each one probe timeout long, that mean isolation. A shorter outage has no effect."""
+PINGS_PER_ROUND = 4
+"""The pings in one round, to different members if there are enough. That makes 16 pings in all: with 30 % packet loss,
+all of them go unacknowledged once in 50,000 searches."""
 
 
 class Isolation:
-    def __init__(self, config: SwimConfig, swim: MemberStates, pings: Pings) -> None:
-        self._config, self._swim, self._pings = config, swim, pings
+    """The state machine that searches for a responding member, and reports isolation to the delegate."""
+
+    def __init__(self, config: SwimConfig, states: MemberStates, pings: Pings) -> None:
+        self._config = config
+        self._states = states
+        self._pings = pings
         self.isolated = False
-        self.since = 0.0  # when the first probe without a response began: seconds, monotonic
-        self._last_response = self._last_ping = -inf  # of any member
-        self._rounds = 0  # of pings, since the last response
-        self._next_round = inf
+        self.since = 0.0  # The start of the first probe that got no response, in monotonic seconds.
+        self._last_response = -inf
+        self._last_ping_received = -inf
+        self._rounds = 0  # The rounds of pings in the current search.
+        self._next_round = inf  # This is inf unless a search is in progress.
 
     def next_deadline(self) -> float:
+        """Return the time of the next round of pings, or inf if no search is in progress."""
         return self._next_round
 
-    def pinged(self, now: float) -> None:
-        """A member pinged us."""
-        self._last_ping = now
+    def on_ping_received(self, now: float) -> None:
+        """Record that a member pinged this node."""
+        self._last_ping_received = now
 
-    def responded(self, now: float, out: list[Effect]) -> None:
-        """A member responded to a ping or a request for an indirect ping."""
-        self._last_response, self._next_round = now, inf
+    def on_response(self, now: float, out: list[Effect]) -> None:
+        """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
+        self._last_response = now
+        self._next_round = inf
         if self.isolated:
             self.isolated = False
-            self._swim.delegate.on_isolation(False, now - self.since, now, out)
+            self._states.delegate.on_isolation(False, now - self.since, now, out)
 
-    def probe_failed(self, started: float, sent: bool, now: float) -> None:
-        """A probe that began at `started` ended without an ack. `sent`: our ping could leave this machine."""
-        if sent and self._last_ping >= started:
-            return  # probably we are overloaded, and responses wait: more pings would make that worse
+    def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:
+        """Begin a search if nothing was heard from any member since the failed probe `started`.
+
+        If the probe's ping could not leave this machine, pings from other members do not prevent the search.
+        """
+        if ping_was_sent and self._last_ping_received >= started:
+            # This node is probably overloaded and has not read the responses yet. More pings would make that worse.
+            return
         if self._last_response < started and self._next_round == inf:
-            self.since, self._rounds, self._next_round = started, 0, now
+            self.since = started
+            self._rounds = 0
+            self._next_round = now
 
     def advance(self, now: float, out: list[Effect]) -> None:
+        """Send the next round of pings if it is due, and report isolation once `ROUNDS` rounds have gone unanswered."""
         if now < self._next_round:
             return
         self._next_round = now + (self._config.probe_interval_s if self.isolated else self._config.probe_timeout_s)
         if self._rounds == ROUNDS and not self.isolated:
             self.isolated = True
-            self._swim.delegate.on_isolation(True, now - self.since, now, out)
+            self._states.delegate.on_isolation(True, now - self.since, now, out)
         self._rounds += 1
-        if not self._ping_some(now, out) and not self.isolated:
-            self._next_round = inf  # all were declared dead meanwhile: no response from nobody proves nothing
+        if not self._ping_random_members(now, out) and not self.isolated:
+            # No live member is left to ping, so silence is no evidence of isolation.
+            self._next_round = inf
 
-    def _ping_some(self, now: float, out: list[Effect]) -> bool:
-        """False if no other member is up."""
+    def _ping_random_members(self, now: float, out: list[Effect]) -> bool:
+        """Send one round of pings. Return False if no other member is up."""
 
-        def done(result: PingResult, now: float, out: list[Effect]) -> None:
+        def on_result(result: PingResult, now: float, out: list[Effect]) -> None:
             if result is PingResult.ACKED:
-                self.responded(now, out)
+                self.on_response(now, out)
 
-        local = self._swim.local
-        members = self._swim.members.pick(PINGS_A_ROUND, lambda member: member.is_up and member is not local)
-        for number in range(PINGS_A_ROUND if members else 0):
-            member = members[number % len(members)]
-            self._pings.send(member.name, member.address, self._config.probe_interval_s, done, now, out)
+        local = self._states.local
+        members = self._states.members.pick(PINGS_PER_ROUND, lambda member: member.is_up and member is not local)
+        for member in islice(cycle(members), PINGS_PER_ROUND):
+            self._pings.send(member.name, member.address, self._config.probe_interval_s, on_result, now, out)
         return bool(members)

@@ -1,4 +1,4 @@
-"""The membership layer: builds its parts, and is the interface for the layer above."""
+"""The facade of the membership layer: constructs and connects its parts, and offers them to the Serf layer."""
 
 from __future__ import annotations
 
@@ -27,59 +27,90 @@ from gossipd.core.wire.packet import Envelope
 
 _USER_TYPE = bytes([USER])
 PingDone = Callable[[bool, float, list[Effect]], None]
-"""(whether the node acknowledged, now, out)"""
+"""Called once with (acknowledged, now, out) when a ping ends."""
 EXTRA_COPIES = 1
+"""The copies of a user message beyond memberlist's limit, with which one in a hundred misses one of fifty members."""
 COPIES_MAX = 64
+"""The most members to which this node sends a message about itself directly, in addition to gossip."""
 STOP_COPIES = 2
-JOINS_AFTER_PINGS = 3  # one of them may belong to another cluster
-GOSSIP_BYTES_MIN = 1300  # what may be gossiped however small packets are set
+"""How often the announcement of a stop is sent. The process then ends, so it cannot retransmit later."""
+JOINS_AFTER_PINGS = 3
+"""The most addresses that `ping_and_join` joins. One is not enough, because it may belong to another cluster."""
+GOSSIP_BYTES_MIN = 1300
+"""A message of this size may always be broadcast, however small the configured packet size is."""
 
 
 class Memberlist:
+    """The membership layer of one node.
+
+    The layer above needs this object for its own construction, so it cannot be passed in here. `start` binds it, and
+    must be called before any input is handled.
+    """
+
     def __init__(self, config: SwimConfig, envelope: Envelope, rng: Random) -> None:
         self.config = config
-        self.swim = MemberStates(config, rng)
+        self.swim = MemberStates(
+            config, rng, on_suspected_by_other=self._verify_suspicion, on_last_chance=self._send_last_chance
+        )
         self.exchanges = Exchanges()
         self.outbox = Outbox(config, envelope, self.swim.members, [self.swim.queue])
         self.prober = Prober(config, self.swim, self.outbox, self.exchanges, rng)
-        self.claim_checks = ClaimChecks(config, self.swim, self.prober, rng)
+        self.claim_checks = ClaimChecks(config, self.swim, self.prober, rng, fetch_own_entry=self._fetch_own_entry)
         self.push_pulls = PushPulls(config, self.swim, self.claim_checks, self.outbox, self.exchanges)
-        self.claim_checks.check = self.push_pulls.check
         self.gossiper = Gossiper(config, self.swim, self.claim_checks, self.outbox, self.push_pulls, rng)
 
     def start(self, delegate: Delegate, now: float, out: list[Effect]) -> None:
-        self.outbox.queues += delegate.queues()
+        """Bind the layer above, create the local member, and start the timers."""
+        self.outbox.add_queues(delegate.queues())
         self.gossiper.start(now)
         self.swim.start(delegate, now, out)
         self.prober.start(now)
 
-    # for the layer above
+    # Calls from one part to another that is constructed after it
+
+    def _verify_suspicion(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Let the prober verify a suspicion that another node has raised."""
+        self.prober.verify_suspicion(member, now, out)
+
+    def _send_last_chance(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Let the prober send a member its suspicion once more, before the member is declared dead."""
+        self.prober.ping_with_suspicion(member, out)
+
+    def _fetch_own_entry(self, to: Address, now: float, out: list[Effect]) -> None:
+        """Start the push/pull with which a claim check asks the member at `to` for its entry about itself."""
+        self.push_pulls.fetch_own_entry(to, now, out)
+
+    # The interface for the layer above
 
     @property
     def members(self) -> MemberTable:
+        """The table of all member records, including this node's."""
         return self.swim.members
 
     @property
     def local(self) -> Member:
+        """This node's own record. It exists only after `start`."""
         return self.swim.local
 
     @property
     def gossip_bytes_max(self) -> int:
-        """The longest user message that may be broadcast."""
+        """The size of the longest user message that may be broadcast."""
         return max(self.outbox.packet_room - PART_BYTES, GOSSIP_BYTES_MIN) - len(_USER_TYPE)
 
     def new_queue(self, limit: Callable[[], int]) -> BroadcastQueue:
-        def raised() -> int:
-            """More copies than memberlist sends: with its limit one message in a hundred misses a member of fifty."""
+        """Return a new queue for user messages, which sends somewhat more copies than memberlist's `limit`."""
+
+        def raised_limit() -> int:
+            """Return the number of copies: enough for every member of a small cluster, and otherwise a few extra."""
             if self.gossiper.reaches_all_at_once:
                 return max(limit(), self.up_count() - 1)
             return limit() + EXTRA_COPIES
 
         def spread() -> int:
-            """Not all: the last ones would take many rounds to draw."""
+            """Return two thirds of the members. Drawing the last few at random would take many rounds."""
             return self.up_count() * 2 // 3
 
-        return BroadcastQueue(raised, self.config.eager_delays_s if self.config.eager else (), spread)
+        return BroadcastQueue(raised_limit, self.config.eager_delays_s if self.config.eager else (), spread)
 
     def queue_user(
         self,
@@ -91,99 +122,118 @@ class Memberlist:
         on_done: Done | None = None,
         delay_s: float = 0.0,
     ) -> None:
-        """Broadcast `message` (no memberlist type byte) after `delay_s`, but not back to its `source`."""
-        begins, reached = now + delay_s, () if source is None else (source,)
+        """Broadcast a user message after `delay_s`, but not back to its `source`.
+
+        `message` does not include memberlist's type byte.
+        """
+        not_before = now + delay_s
         if source is not None and self.gossiper.reaches_all_at_once:
-            begins = self.gossiper.round_after(begins)  # it reached the others too, unless packets were lost
-        queue.add(_USER_TYPE + message, now, message, reached=reached, on_done=on_done, begins=begins)
+            # Unless packets were lost, the origin has reached all other members too, so forwarding is not urgent.
+            not_before = self.gossiper.round_after(not_before)
+        reached = () if source is None else (source,)
+        queue.add(_USER_TYPE + message, now, name=message, reached=reached, on_done=on_done, not_before=not_before)
 
     def send_user(self, to: Address, message: bytes, out: list[Effect]) -> None:
+        """Send a user message directly to `to`, in a packet of its own."""
         self.outbox.send_alone([_USER_TYPE + message], to, None, out)
 
     def ping(self, name: str, to: Address, done: PingDone, now: float, out: list[Effect]) -> None:
-        """Ping the node `name` at `to`, member or not."""
+        """Ping the node `name` at `to`, which need not be a member, and tell `done` whether it acknowledged."""
 
-        def pinged(result: PingResult, now: float, out: list[Effect]) -> None:
+        def on_result(result: PingResult, now: float, out: list[Effect]) -> None:
             done(result is PingResult.ACKED, now, out)
 
-        self.prober.pings.send(name, to, self.config.probe_timeout_s, pinged, now, out)
+        self.prober.pings.send(name, to, self.config.probe_timeout_s, on_result, now, out)
 
     def join(self, addresses: list[Address], done: JoinDone, now: float, out: list[Effect]) -> None:
-        """Push/pull with all of these addresses."""
+        """Join by a push/pull with each of `addresses`. If any succeeds, schedule a second push/pull for soon after."""
 
-        def joined(contacted: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
+        def on_joined(contacted: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
             if contacted:
-                self.gossiper.joined(now)
+                self.gossiper.schedule_second_sync(now)
             done(contacted, failures, now, out)
 
-        self.push_pulls.join(addresses, joined, now, out)
+        self.push_pulls.join(addresses, on_joined, now, out)
 
     def ping_and_join(self, addresses: list[Address], done: JoinDone, now: float, out: list[Effect]) -> None:
-        """Ping all of these addresses, and push/pull with the first few that acknowledge.
+        """Ping all of `addresses`, and then join the first few that acknowledged.
 
-        Where nobody responds, a ping takes a probe timeout and a connection `tcp_timeout_s`.
+        This is quicker than `join` if some addresses are silent, because a ping fails after the probe timeout but a
+        connection only after `tcp_timeout_s`.
         """
         acked: list[Address] = []
-        waiting = len(addresses)
+        pending = len(addresses)
 
-        def pinged(to: Address, result: PingResult, now: float, out: list[Effect]) -> None:
-            nonlocal waiting
-            waiting -= 1
+        def on_result(to: Address, result: PingResult, now: float, out: list[Effect]) -> None:
+            nonlocal pending
+            pending -= 1
             if result is PingResult.ACKED:
                 acked.append(to)
-            if not waiting and acked:
+            if pending:
+                return
+            if acked:
                 self.join(acked[:JOINS_AFTER_PINGS], done, now, out)
-            elif not waiting:
+            else:
                 done(0, [JoinFailure(address, ExchangeFailure(FailureKind.NO_ACK)) for address in addresses], now, out)
 
         if not addresses:
             done(0, [], now, out)
         for to in addresses:
-            self.prober.pings.send("", to, self.config.probe_timeout_s, partial(pinged, to), now, out)
+            self.prober.pings.send("", to, self.config.probe_timeout_s, partial(on_result, to), now, out)
 
     def rename_cluster(self, name: str) -> None:
-        """The cluster has this name from now on, "" for none."""
+        """Use `name` as the cluster's name from now on. "" means no name."""
         self.config.cluster = name
-        self.outbox.name_cluster(name)
+        self.outbox.set_cluster_name(name)
 
     def leave(self, done: Done, now: float, out: list[Effect]) -> None:
-        """Broadcast our leave message; `done` when it was sent in full, and at once if no other member is up."""
+        """Broadcast this node's leave message.
+
+        `done` is called when all copies have been sent, and also at once if no other member is up.
+        """
         self.swim.leave(now, out, done)
         if not self.anyone_up():
             done(now)
 
     def update_meta(self, done: Done, now: float, out: list[Effect]) -> None:
-        """Broadcast the delegate's new metadata; `done` as in `leave`."""
+        """Broadcast the delegate's new metadata. `done` is called as for `leave`."""
         self.swim.announce(now, out, done)
         if not self.anyone_up():
             done(now)
 
     def announce(self, now: float, out: list[Effect]) -> None:
-        """Broadcast our record with a higher incarnation, as `broadcast_own`."""
+        """Broadcast this node's record with a higher incarnation, and send it directly to up to `COPIES_MAX`
+        members.
+        """
         self.swim.announce(now, out)
-        self._send_to_many(self.swim.own_alive(), out)
+        self._send_directly(self.swim.own_alive(), out)
 
     def stop(self, out: list[Effect]) -> None:
-        """Announce that we stop without leaving. Nothing follows, so there are two copies."""
+        """Tell up to `COPIES_MAX` members directly that this node is stopping without leaving the cluster."""
         alive = self.swim.stop()
         for _ in range(STOP_COPIES):
-            self._send_to_many(alive, out)
+            self._send_directly(alive, out)
 
     def handover_messages(self, known: Alive) -> tuple[Alive, Dead]:
+        """Return the alive and leave messages that retire `known`, the record of this node at a former address."""
         return self.swim.handover_messages(known)
 
     def broadcast_own(self, message: Alive | Dead, now: float, out: list[Effect]) -> None:
-        """Broadcast what we say about ourselves, without applying it. In clusters of up to COPIES_MAX all members
-        receive it at once."""
+        """Broadcast a message about this node without applying it, and send it directly to up to `COPIES_MAX`
+        members.
+        """
         self.swim.broadcast_own(message, now)
-        self._send_to_many(message, out)
+        self._send_directly(message, out)
 
-    def _send_to_many(self, message: Alive | Dead, out: list[Effect]) -> None:
-        for member in self.members.pick(COPIES_MAX, lambda m: m.is_up and m is not self.local):
+    def _send_directly(self, message: Alive | Dead, out: list[Effect]) -> None:
+        """Send `message` at once to up to `COPIES_MAX` random members that are up."""
+        for member in self.members.pick(COPIES_MAX, lambda member: member.is_up and member is not self.local):
             self.outbox.send_alone([encode(message)], member.address, member, out)
 
     def anyone_up(self) -> bool:
+        """Return True if any other member is alive or suspect."""
         return self.swim.anyone_up()
 
     def up_count(self) -> int:
+        """Return the number of members that are alive or suspect, including this node."""
         return self.swim.members.up_count()

@@ -1,6 +1,7 @@
-"""Why a member does not simply acknowledge our probes: how the last ones ended, and the cause that follows from it.
+"""The results of recent probes, and the diagnosis of why a member does not acknowledge them normally.
 
-Kept only for members of which a probe has failed, until RECENT probes in a row were acknowledged.
+A member's history starts with its first probe that is not acknowledged directly and in time. The history is discarded
+once `HISTORY_LENGTH` probes in a row have been acknowledged, so a healthy cluster has none.
 """
 
 from __future__ import annotations
@@ -10,99 +11,137 @@ from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
 
-RECENT = 6  # probes of a member
-SLOW_MIN = 2  # of those with a late ack or a silent TCP connection: the member is overloaded
-LOST_MIN = 3  # in a row, the last ones, without an ack by UDP, while others get one: UDP is blocked
-STALL_S = 0.5  # a timer of ours that is later means that this process did not get to run ...
-AFTER_STALL_S = 2.0  # ... and for so long, failed probes are our own fault
+from gossipd.core.swim.causes import Cause
+
+HISTORY_LENGTH = 6
+"""The number of probe results that are kept for one member."""
+SLOW_MIN = 2
+"""A member counts as overloaded if this many of its recent probes had a late ack or a silent TCP connection."""
+LOST_MIN = 3
+"""UDP counts as blocked if this many of the latest probes in a row succeeded only through a helper or by TCP."""
+STALL_S = 0.5
+"""A probe timer that fires later than this shows that this process was stalled."""
+AFTER_STALL_S = 2.0
+"""For this long after a stall, failed probes are blamed on this node and are not recorded."""
 
 
 class ProbeResult(Enum):
-    """How a probe ended."""
+    """The way in which a probe ended."""
 
     ACKED = "acked"
-    LATE = "late"  # acknowledged after the probe timeout
-    RELAYED = "relayed"  # another member's ping was acknowledged, ours was not
-    TCP = "tcp"  # only the TCP ping was acknowledged
-    STUCK = "stuck"  # the host accepted our TCP connection, the daemon did not respond
-    KEY = "key"  # the TCP ping met another key
-    REFUSED = "refused"  # the port was refused, but too few others saw the same to be sure at once
-    BLOCKED = "blocked"  # our ping could not leave this machine
-    NONE = "none"
+    """The member acknowledged the ping in time."""
+    LATE = "late"
+    """The member acknowledged the ping after the probe timeout."""
+    RELAYED = "relayed"
+    """The member acknowledged a helper's ping, but not this node's."""
+    TCP_ONLY = "tcp only"
+    """The member acknowledged only the TCP ping."""
+    STUCK = "stuck"
+    """The host accepted the TCP connection, but the daemon did not reply."""
+    KEY_MISMATCH = "key mismatch"
+    """The TCP ping failed because the encryption keys differ."""
+    REFUSED = "refused"
+    """The port was refused, but too few other nodes saw the same for an early suspicion."""
+    BLOCKED = "blocked"
+    """The local firewall did not let the ping leave this machine."""
+    NO_EVIDENCE = "no evidence"
+    """The probe failed, and has nothing to add to the diagnosis."""
 
 
-OTHER_KEY = "has another encryption key, or none"
-OVERLOADED = "gossipd there responds late or not at all, but its machine does"
-BLOCKED = "the firewall here drops what gossipd sends"
-UDP_THERE = "UDP from here does not arrive there"
-UDP_HERE = "UDP from there does not arrive here"
-PORT_REFUSED = "port refused"
-STOPPED = "gossipd there was stopped"
-NO_RESPONSE = "no response"
-SLOW = (ProbeResult.LATE, ProbeResult.STUCK)
-LOST = (ProbeResult.RELAYED, ProbeResult.TCP)
-SURE = {ProbeResult.KEY: OTHER_KEY, ProbeResult.BLOCKED: BLOCKED, ProbeResult.REFUSED: PORT_REFUSED}  # once is enough
+_SLOW = (ProbeResult.LATE, ProbeResult.STUCK)
+_UDP_LOST = (ProbeResult.RELAYED, ProbeResult.TCP_ONLY)
+# A single one of these results is enough for a diagnosis.
+_CONCLUSIVE = {
+    ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH,
+    ProbeResult.BLOCKED: Cause.LOCAL_FIREWALL,
+    ProbeResult.REFUSED: Cause.PORT_REFUSED,
+}
 
 
 @dataclass(slots=True)
 class RecentProbes:
-    """The last probes of one member."""
+    """The latest probe results of one member, oldest first."""
 
-    since: float  # seconds, monotonic
-    outcomes: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=RECENT))
-    pings_us: bool = False  # it has pinged us since the first of them failed
+    since: float  # The end of the probe that started this history, in monotonic seconds.
+    results: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
+    pings_us: bool = False  # True if the member has pinged this node since then.
+
+    def impairment(self) -> Cause | None:
+        """Return the reason why a member that is up responds badly, or None if no reason is evident.
+
+        A single late or lost ack is not evidence, because any network loses some packets.
+        """
+        results = list(self.results)
+        if results[-1] in _CONCLUSIVE:
+            return _CONCLUSIVE[results[-1]]
+        if sum(map(results.count, _SLOW)) >= SLOW_MIN:
+            return Cause.OVERLOADED
+        if len(results) >= LOST_MIN and all(result in _UDP_LOST for result in results[-LOST_MIN:]):
+            return Cause.OUTBOUND_UDP_LOST if self.pings_us else Cause.INBOUND_UDP_LOST
+        return None
+
+    def cause_of_death(self) -> Cause | None:
+        """Return the cause to report for a member that is declared dead, or None if the last probe shows none.
+
+        All other nodes receive this cause, so it must hold for them too, which rules out the local firewall. Blocked
+        UDP is never reported either: the TCP ping would have succeeded.
+        """
+        last = self.results[-1]
+        if last in _SLOW:
+            return Cause.OVERLOADED
+        if last is ProbeResult.BLOCKED:
+            return None
+        return _CONCLUSIVE.get(last)
 
 
 class ProbeHistory:
+    """The recent probes of all members that do not respond normally, and the last stalls of this process."""
+
     def __init__(self) -> None:
-        self.recent: dict[str, RecentProbes] = {}  # by name
-        self.stalls: deque[float] = deque((-inf, -inf), maxlen=2)  # when they ended: seconds, monotonic
-        self.stalled_s = 0.0  # how long the last one lasted
+        self.recent: dict[str, RecentProbes] = {}  # The key is the member's name.
+        # The times at which the last two stalls ended, oldest first, in monotonic seconds.
+        self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
+        self.last_stall_s = 0.0
 
-    def woke(self, late_s: float, now: float) -> None:
-        """A timer was late."""
+    def note_timer_delay(self, late_s: float, now: float) -> None:
+        """Record a stall of this process if a timer that fired `late_s` seconds late indicates one."""
         if late_s > STALL_S:
-            self.stalls.append(now)
-            self.stalled_s = late_s
+            self.stall_ends.append(now)
+            self.last_stall_s = late_s
 
-    def add(self, name: str, outcome: ProbeResult, now: float) -> None:
+    def add(self, name: str, result: ProbeResult, now: float) -> None:
+        """Record the result of a probe of the member `name`. Failures shortly after a stall are ignored."""
         recent = self.recent.get(name)
-        if outcome is not ProbeResult.ACKED and now < self.stalls[-1] + AFTER_STALL_S:
+        if result is not ProbeResult.ACKED and now < self.stall_ends[-1] + AFTER_STALL_S:
             return
         if recent is None:
-            if outcome is ProbeResult.ACKED:
-                return  # the usual case
+            if result is ProbeResult.ACKED:
+                return  # This is the usual case.
             recent = self.recent[name] = RecentProbes(now)
-        recent.outcomes.append(outcome)
-        if recent.outcomes.count(ProbeResult.ACKED) == RECENT:
+        recent.results.append(result)
+        if recent.results.count(ProbeResult.ACKED) == HISTORY_LENGTH:
             del self.recent[name]
 
-    def pinged(self, name: str) -> None:
-        """This member pinged us."""
+    def note_ping_from(self, name: str) -> None:
+        """Record that the member `name` pinged this node, which shows that its UDP packets arrive."""
         if name in self.recent:
             self.recent[name].pings_us = True
 
-    def refuted(self, name: str) -> None:
-        """This member runs: if its port was refused, that was before it restarted."""
-        if name in self.recent and self.recent[name].outcomes[-1] is ProbeResult.REFUSED:
+    def note_refutation(self, name: str) -> None:
+        """Discard a member's history if it ends with a refused port: the refutation shows that it has restarted."""
+        if name in self.recent and self.recent[name].results[-1] is ProbeResult.REFUSED:
             del self.recent[name]
 
-    def cause(self, name: str, dead: bool = True) -> str:
-        """Why `name` does not respond as it should, "" if that is unknown. `dead`: so it was declared."""
+    def forget(self, name: str) -> None:
+        """Discard the history of the member `name`, if there is one."""
+        self.recent.pop(name, None)
+
+    def impairment(self, name: str) -> Cause | None:
+        """Return the reason why the live member `name` responds badly, or None if no reason is evident."""
         recent = self.recent.get(name)
-        return cause(list(recent.outcomes), recent.pings_us, dead) if recent is not None else ""
+        return None if recent is None else recent.impairment()
 
-
-def cause(outcomes: list[ProbeResult], pings_us: bool, dead: bool) -> str:
-    """Of a member that is up, single failed probes mean nothing: packets get lost. Of a dead one only the last probe
-    counts, and only what is true for all others, who get it as the reason: nobody dies of blocked UDP."""
-    last = outcomes[-1]
-    if dead:
-        return OVERLOADED if last in SLOW else SURE[last] if last in SURE and last is not ProbeResult.BLOCKED else ""
-    if last in SURE:
-        return SURE[last]
-    if sum(map(SLOW.count, outcomes)) >= SLOW_MIN:
-        return OVERLOADED
-    if sum(map(LOST.count, outcomes[-LOST_MIN:])) == LOST_MIN:
-        return UDP_THERE if pings_us else UDP_HERE
-    return ""
+    def cause_of_death(self, name: str) -> Cause | None:
+        """Return the cause of death that the last probe of the member `name` indicates, or None."""
+        recent = self.recent.get(name)
+        return None if recent is None else recent.cause_of_death()

@@ -1,4 +1,6 @@
-"""The state of each member, and the messages that change it (SWIM §4.2).
+"""The state of each member, and the rules by which messages change it (SWIM §4.2).
+
+The table shows the new state for each current state and input. An empty cell means that the input is ignored.
 
 | state   | alive | suspect                  | dead, from another | dead, from the member | suspicion timeout |
 |---------|-------|--------------------------|--------------------|-----------------------|-------------------|
@@ -8,17 +10,19 @@
 | DEAD    | ALIVE |                          |                    |                       |                   |
 | LEFT    | ALIVE |                          |                    |                       |                   |
 
-An alive message counts only with a higher incarnation than the known one; suspect and dead also with the same.
-Each change is broadcast. What others say about the local node is refuted with a higher incarnation.
+An alive message needs a higher incarnation than the known one, whereas suspect and dead messages also apply at the same
+incarnation. Every change is broadcast. The local node refutes claims about itself with a higher incarnation.
 
-A member becomes suspect when a probe of ours fails (`prober.py`) or another node suspects it. How long it then has to
-refute is in `suspicion.py`. Messages come here through `claim_checks.py`, which checks the unlikely ones first.
+A member becomes suspect when this node's probe of it fails (prober.py), or when another node suspects it. suspicion.py
+computes how long it then has to refute. Messages from peers arrive through claim_checks.py, which verifies the risky
+ones first.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import islice
 from random import Random
 
@@ -26,48 +30,85 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, INFO, WARNING, Effect, Notice
 from gossipd.core.guard import Guard
 from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause, classify
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
-from gossipd.core.swim.probe_history import NO_RESPONSE, STOPPED, ProbeHistory
+from gossipd.core.swim.probe_history import ProbeHistory
 from gossipd.core.swim.protocol_versions import VERSION_BYTES, usable_versions
-from gossipd.core.swim.suspicion import Suspicion, suspicion_for
+from gossipd.core.swim.suspicion import Suspicion, new_suspicion
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberTable, address_of
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Alive, Dead, Suspect
 
-INCARNATION_MAX = 2**32 - 1  # on the wire
-WITNESSES_MAX = 8  # nodes that saw a port refused, in one message
-WITNESS_NAMES_MAX = 600  # characters of their names together: longer ones are not forwarded
-RESTART_S = 6.0  # a member that announced its stop has this long to return: Serf's agents take 5 to 8 s
-WITHOUT_EVIDENCE_S = 0.2  # later than others declares a node dead what it has not probed: they can say why
-WHY_MAX = 200  # characters that say why a member was declared dead
+INCARNATION_MAX = 2**32 - 1
+"""The highest incarnation that the wire format can carry."""
+WITNESSES_MAX = 8
+"""The most witnesses of a refused port that are read from one suspect message."""
+WITNESS_NAMES_MAX = 600
+"""The witnesses are not forwarded if their names together have more characters, so that the message fits a packet."""
+RESTART_S = 6.0
+"""A member that announced a stop has this long to return. Serf's agents take 5 to 8 s to declare it dead."""
+WITHOUT_EVIDENCE_S = 0.2
+"""The extra delay before this node declares dead a member that it has no evidence against, so that a node that knows
+the cause does it first."""
+WHY_MAX = 200
+"""The most characters in the text that says why a member was declared dead."""
+
+MemberCallback = Callable[[Member, float, list[Effect]], None]
+"""Called with (member, now, out)."""
+
+
+@dataclass(frozen=True, slots=True)
+class SuspicionTimer:
+    """The timer that gives the suspect member `name` its last chance to refute, or declares it dead."""
+
+    name: str
 
 
 class MemberStates:
-    """Applies alive, suspect and dead messages, and refutes those about the local node."""
+    """Applies alive, suspect and dead messages to the member table, and refutes those about the local node.
 
-    def __init__(self, config: SwimConfig, rng: Random) -> None:
+    `on_suspected_by_other` is called when another node's message makes a member suspect. `on_last_chance` is called one
+    probe timeout before this node declares dead a member that it suspects itself.
+
+    The delegate is constructed after this object, so `start` binds it and creates the local member. Until then, using
+    `delegate` or `local` raises an exception.
+    """
+
+    local: Member
+
+    def __init__(
+        self, config: SwimConfig, rng: Random, *, on_suspected_by_other: MemberCallback, on_last_chance: MemberCallback
+    ) -> None:
         self.config = config
-        self.guard = Guard()  # around all work caused by input from peers
+        self.on_suspected_by_other = on_suspected_by_other
+        self.on_last_chance = on_last_chance
+        self.guard = Guard()  # This surrounds all work that input from peers causes.
         self.members = MemberTable(rng)
         self.queue = BroadcastQueue(self._retransmit_limit, config.eager_delays_s if config.eager else ())
-        self.health = 0  # Lifeguard's local health score: 0 is healthy
-        self.outcomes = ProbeHistory()  # of our probes
+        self.health = 0  # Lifeguard's local health score. 0 is healthy, and higher is worse.
+        self.outcomes = ProbeHistory()
         self.suspicions: dict[str, Suspicion] = {}
-        self.timeouts: TimerQueue[str] = TimerQueue()  # of suspicions, by name
-        self.incarnation = 0  # our own counter
+        self.incarnation = 0  # The local node's incarnation.
         self.leaving = False
-        self.version = 0  # goes up with every change to the table
-        self.on_suspected_by_other: Callable[[Member, float, list[Effect]], None] = lambda member, now, out: None
-        self.on_last_chance: Callable[[Member, float, list[Effect]], None] = lambda member, now, out: None
-        self.delegate: Delegate
-        self.local: Member
+        self.version = 0  # This increases with every change to the table.
+        self._timers: TimerQueue[SuspicionTimer] = TimerQueue()
+        self._delegate: Delegate | None = None
 
-    # our own record
+    @property
+    def delegate(self) -> Delegate:
+        """The layer above. Raises RuntimeError if `start` has not been called."""
+        if self._delegate is None:
+            raise RuntimeError("the membership layer has no delegate: start() has not been called")
+        return self._delegate
+
+    # The local node's record
 
     def start(self, delegate: Delegate, now: float, out: list[Effect]) -> None:
-        config, self.delegate = self.config, delegate
+        """Bind the delegate, create the local member, and broadcast that it is alive."""
+        self._delegate = delegate
+        config = self.config
         self.local = Member(config.name, config.addr, config.port, b"", config.versions, now)
         self.local.reason = "starting"
         self.members.insert(self.local)
@@ -75,56 +116,67 @@ class MemberStates:
         self._apply_alive(self.local, self.own_alive(delegate.node_meta()), now, out)
 
     def announce(self, now: float, out: list[Effect], done: Done | None = None) -> None:
-        """Broadcast our current metadata with a higher incarnation."""
+        """Broadcast the local node's current metadata with a higher incarnation."""
         self.incarnation = _next_incarnation(self.incarnation)
         self._apply_alive(self.local, self.own_alive(self.delegate.node_meta()), now, out, done=done)
 
     def leave(self, now: float, out: list[Effect], done: Done | None = None) -> None:
-        """Broadcast our leave message. There is no way back."""
+        """Mark the local node as left, and broadcast its leave message. This cannot be undone."""
         self.leaving = True
         local = self.local
         self._apply_dead(local, Dead(local.incarnation, local.name, local.name), now, out, done=done)
 
     def stop(self) -> Alive:
-        """Our last message if we stop without leaving. Peers accept it as its incarnation is new, and drop late copies
-        once we have refuted it after the restart."""
+        """Raise the incarnation, and return the alive message which announces that this node stops without leaving.
+
+        Peers accept the message because its incarnation is new. They drop late copies of it once this node has refuted
+        it after a restart.
+        """
         self.incarnation = self.local.incarnation = _next_incarnation(self.incarnation)
         alive = self.own_alive()
         alive.stopping = True
         return alive
 
     def handover_messages(self, known: Alive) -> tuple[Alive, Dead]:
-        """An alive message that replaces the record `known` that peers have of us, and a leave message that ends it. It
-        says that we stop there, so that gossipd does not announce a member that is back at its former address.
-        Claims about that record are no longer refuted."""
-        local, last = self.local, _next_incarnation(max(self.incarnation, known.incarnation))
-        self.incarnation = local.incarnation = _next_incarnation(last)
-        alive = Alive(last, local.name, known.addr, known.port, local.meta, local.vsn, stopping=True)
-        return alive, Dead(last, local.name, local.name)
+        """Return an alive message that replaces `known`, the peers' old record of this node, and a leave that ends it.
+
+        The alive message announces a stop, so that gossipd peers do not report the member as back at its former
+        address. The local incarnation is raised above both messages, so claims about that record are no longer refuted.
+        """
+        local = self.local
+        final_incarnation = _next_incarnation(max(self.incarnation, known.incarnation))
+        self.incarnation = local.incarnation = _next_incarnation(final_incarnation)
+        alive = Alive(final_incarnation, local.name, known.addr, known.port, local.meta, local.vsn, stopping=True)
+        return alive, Dead(final_incarnation, local.name, local.name)
 
     def broadcast_own(self, message: Alive | Dead, now: float) -> None:
-        """Broadcast what we say about ourselves, without applying it."""
-        self._broadcast(self.local, encode(message), now, None)
+        """Broadcast a message about the local node without applying it."""
+        self._broadcast(self.local, encode(message), now, source=None)
 
-    def change_health(self, by: int) -> None:
-        """Every point stretches the probe interval by one more interval."""
-        self.health = min(max(0, self.health + by), self.config.awareness_max - 1)
+    def change_health(self, delta: int) -> None:
+        """Add `delta` to the health score, within its limits. Each point lengthens a probe by one probe interval."""
+        self.health = min(max(0, self.health + delta), self.config.awareness_max - 1)
 
     def anyone_up(self) -> bool:
-        return any(m is not self.local for m in self.members.up)
+        """Return True if any other member is alive or suspect."""
+        return any(member is not self.local for member in self.members.up)
 
-    # alive (memberlist state.go aliveNode)
+    # Alive messages (memberlist state.go aliveNode)
 
     def on_alive(self, alive: Alive, source: Address | None, now: float, out: list[Effect]) -> None:
-        """`source` is None for an entry of a list that we asked for: what others know is broadcast without haste."""
+        """Handle an alive message: add or update the member, report a name conflict, or refute it.
+
+        `source` is None for an entry of a list that this node requested. Other members already know such an entry, so
+        it is not broadcast eagerly.
+        """
         member = self.members.get(alive.node)
-        mine = member is self.local
-        if member is not None and not mine and member.knows(alive.incarnation, alive.addr, alive.port):
-            return  # the usual case
-        if (mine and self.leaving) or not usable(alive):
+        is_local = member is self.local
+        if member is not None and not is_local and member.knows(alive.incarnation, alive.addr, alive.port):
+            return  # This is the usual case.
+        if (is_local and self.leaving) or not is_usable(alive):
             return
-        alive = self._complete(alive)
-        replace = False
+        alive = self._normalize(alive)
+        takes_over_name = False
         if member is None:
             if len(self.members) >= self.config.members_max:
                 return
@@ -134,19 +186,19 @@ class MemberStates:
             self.members.insert(member)
             self.version += 1
         elif not member.is_at(alive.addr, alive.port):
-            replace = self.may_take_over_name(member, now)
-            if not replace:
+            takes_over_name = self.may_take_over_name(member, now)
+            if not takes_over_name:
                 self.delegate.on_conflict(member, alive, now, out)
                 return
-        if mine:
-            our_own = (alive.incarnation, alive.meta, alive.vsn) == (member.incarnation, member.meta, member.vsn)
-            if alive.incarnation >= member.incarnation and not our_own:
-                self._refute(alive.incarnation, "alive", now, out)
-        elif replace or alive.incarnation > member.incarnation:
+        if is_local:
+            is_echo = (alive.incarnation, alive.meta, alive.vsn) == (member.incarnation, member.meta, member.vsn)
+            if alive.incarnation >= member.incarnation and not is_echo:
+                self._refute(alive, now, out)
+        elif takes_over_name or alive.incarnation > member.incarnation:
             self._apply_alive(member, alive, now, out, source)
 
-    def _complete(self, alive: Alive) -> Alive:
-        """Replace port 0 by the default, and cut off what follows the versions."""
+    def _normalize(self, alive: Alive) -> Alive:
+        """Return `alive` with port 0 replaced by `bind_port`, and with any surplus version bytes removed."""
         if alive.port and len(alive.vsn) == VERSION_BYTES:
             return alive
         return Alive(
@@ -160,13 +212,13 @@ class MemberStates:
         )
 
     def may_take_over_name(self, member: Member, now: float) -> bool:
-        """Whether a node at another address may take over this name."""
+        """Return True if a node at another address may take the name, because `member` left or has long been dead."""
         reclaim_s = self.config.dead_node_reclaim_s
         return member.state == LEFT or (member.state == DEAD and 0 < reclaim_s < now - member.changed)
 
     def apply_own_alive(self, member: Member, alive: Alive, now: float, out: list[Effect]) -> None:
-        """Apply what the member itself sent, whatever its address and incarnation are now."""
-        alive = self._complete(alive)
+        """Apply an alive message that came from the member itself, whatever its address and incarnation are."""
+        alive = self._normalize(alive)
         self._apply_alive(member, alive, now, out, address_of(alive.addr, alive.port))
 
     def _apply_alive(
@@ -178,34 +230,44 @@ class MemberStates:
         source: Address | None = None,
         done: Done | None = None,
     ) -> None:
+        """Update `member` from an accepted alive message, broadcast it, and tell the delegate of a join or update."""
         eager = source is not None or member is self.local
-        if alive.stopping and member.state >= DEAD:  # it is not back
-            member.incarnation, member.back_by = alive.incarnation, now + RESTART_S
+        was_gone = member.state >= DEAD
+        if alive.stopping and was_gone:
+            # The announcement of a stop does not bring a departed member back.
+            member.incarnation = alive.incarnation
+            member.back_by = now + RESTART_S
             self._broadcast(member, encode(alive), now, source, eager, done)
             return
         self._end_suspicion(member)
-        was_gone = member.state >= DEAD
         changed = member.meta != alive.meta or not member.is_at(alive.addr, alive.port)
         if member.addr != alive.addr or member.port != alive.port:
             member.move(alive.addr, alive.port)
-        member.meta, member.vsn, member.incarnation = alive.meta, alive.vsn, alive.incarnation
+        member.meta = alive.meta
+        member.vsn = alive.vsn
+        member.incarnation = alive.incarnation
         member.back_by = now + RESTART_S if alive.stopping else -math.inf
-        if member.state != ALIVE:
-            member.set_state(ALIVE, now, "joined" if was_gone else "refuted the suspicion")
-            if not was_gone:
-                self.outcomes.refuted(member.name)
-                out.append(Notice(INFO, f"member no longer suspected name={member.name!r}", member.name))
+        if was_gone:
+            member.set_state(ALIVE, now, "joined")
+        elif member.state == SUSPECT:
+            member.set_state(ALIVE, now, "refuted the suspicion")
+            self.outcomes.note_refutation(member.name)
+            out.append(Notice(INFO, f"member no longer suspected name={member.name!r}", member.name))
         self._broadcast(member, encode(alive), now, source, eager, done)
         if was_gone:
             self.delegate.on_join(member, now, out)
         elif changed:
             self.delegate.on_update(member, now, out)
 
-    # suspect (memberlist state.go suspectNode)
+    # Suspect messages (memberlist state.go suspectNode)
 
     def on_suspect(
         self, suspect: Suspect, source: Address | None, now: float, out: list[Effect], reason: str = ""
     ) -> None:
+        """Handle a suspect message: start a suspicion, add evidence to an existing one, or refute it.
+
+        `source` is None if the message was made by this node. `reason` is displayed instead of "suspected by NAME".
+        """
         member = self.members.get(suspect.node)
         if member is None or suspect.incarnation < member.incarnation:
             return
@@ -218,18 +280,19 @@ class MemberStates:
         elif member.state >= DEAD:
             pass
         elif member is self.local:
-            self._refute(suspect.incarnation, f"suspect from {suspect.source}", now, out)
+            self._refute(suspect, now, out)
         else:
-            self._suspect(member, suspect, source, now, out, reason)
+            self._start_suspicion(member, suspect, source, now, out, reason)
 
-    def _suspect(
+    def _start_suspicion(
         self, member: Member, suspect: Suspect, source: Address | None, now: float, out: list[Effect], reason: str
     ) -> None:
+        """Mark a live member as suspect, start its suspicion timer, and broadcast the suspect message."""
         member.incarnation = suspect.incarnation
         reason = reason or f"suspected by {suspect.source}"
         member.set_state(SUSPECT, now, reason)
         out.append(Notice(INFO, f"member suspected name={member.name!r} why={reason!r}", member.name))
-        suspicion = suspicion_for(self.config, len(self.members), now, suspect.source)
+        suspicion = new_suspicion(self.config, len(self.members), now, suspect.source)
         self._note_refused_port(suspicion, suspect, source, now)
         self.suspicions[member.name] = suspicion
         self._set_suspicion_timer(member, suspicion)
@@ -238,52 +301,63 @@ class MemberStates:
             self.on_suspected_by_other(member, now, out)
 
     def witnesses_needed(self, member: Member) -> int:
-        """How many nodes must see the port of `member` refused before it counts as crashed: three, or all others."""
+        """Return how many nodes must see the port of `member` refused before it counts as crashed.
+
+        That is `refusal_witnesses`, or all the other live members if there are fewer.
+        """
         others = (other for other in self.members.up if other.state == ALIVE and other is not member)
         return len(list(islice(others, self.config.refusal_witnesses)))
 
     def _note_refused_port(self, suspicion: Suspicion, suspect: Suspect, source: Address | None, now: float) -> bool:
-        """Whether `suspect` is the first to name enough nodes that saw the port refused: then only the grace period is
-        left to refute. `source` is None if the evidence is our own."""
+        """Start the grace period if `suspect` is the first message with enough witnesses of a refused port.
+
+        Return True if it was started. `source` is None if the evidence is this node's own.
+        """
         if suspicion.refused_by or not suspect.refused or self.config.refusal_witnesses < 1:
             return False
         if suspicion.acked and source is not None:
-            return False  # others may have seen the port refused before the member acknowledged our probe
-        member = self.members.get(suspect.node)
-        known = tuple(
-            dict.fromkeys(
-                n for n in suspect.refused[:WITNESSES_MAX] if n != suspect.node and self.members.get(n) is not None
-            )
-        )
-        if member is None or not known or len(known) < self.witnesses_needed(member):
+            # The witnesses may have seen the port refused before the member acknowledged this node's probe.
             return False
-        suspicion.refused_by, suspicion.refused_at = known, now
+        member = self.members.get(suspect.node)
+        witnesses = tuple(
+            name
+            for name in dict.fromkeys(suspect.refused[:WITNESSES_MAX])
+            if name != suspect.node and self.members.get(name) is not None
+        )
+        if member is None or not witnesses or len(witnesses) < self.witnesses_needed(member):
+            return False
+        suspicion.refused_by = witnesses
+        suspicion.refused_at = now
         return True
 
     def on_ack(self, member: Member) -> None:
-        """`member` acknowledged a probe, so its port is open again: Lifeguard's timeout replaces the grace period."""
+        """Record that `member` acknowledged a probe. If it is suspect, Lifeguard's timeout replaces a grace period."""
         suspicion = self.suspicions.get(member.name)
         if suspicion is None:
             return
         suspicion.acked = True
         if suspicion.refused_by:
-            suspicion.refused_by, suspicion.refused_at = (), math.inf
+            suspicion.refused_by = ()
+            suspicion.refused_at = math.inf
             self._set_suspicion_timer(member, suspicion)
 
     def _set_suspicion_timer(self, member: Member, suspicion: Suspicion) -> None:
-        end = max(suspicion.deadline(self.config.refusal_grace_s), member.back_by)
+        """Set a suspect member's timer to its last chance if it is owed one, and otherwise to the time of its death."""
+        deadline = max(suspicion.deadline(self.config.refusal_grace_s), member.back_by)
         if self._owes_last_chance(suspicion):
-            end -= self.config.probe_timeout_s
+            deadline -= self.config.probe_timeout_s
         else:
-            end = max(end, suspicion.last_chance_at + self.config.probe_timeout_s)
+            deadline = max(deadline, suspicion.last_chance_at + self.config.probe_timeout_s)
         if self.config.name not in suspicion.accusers and not suspicion.refused_by:
-            end += WITHOUT_EVIDENCE_S
-        self.timeouts.set(member.name, end)
+            deadline += WITHOUT_EVIDENCE_S
+        self._timers.set(SuspicionTimer(member.name), deadline)
         self.version += 1
 
     def _owes_last_chance(self, suspicion: Suspicion) -> bool:
-        """Whether to send the member our suspicion once more before it is declared dead: if we were cut off, it may
-        never have received one."""
+        """Return True if this node must send the member its suspicion once more before declaring it dead.
+
+        If this node was cut off from the network, the member may never have received the suspicion.
+        """
         return (
             suspicion.last_chance_at == -math.inf
             and not suspicion.refused_by
@@ -291,13 +365,19 @@ class MemberStates:
         )
 
     def _end_suspicion(self, member: Member) -> None:
+        """Discard the member's suspicion and its timer, if it has one."""
         if self.suspicions.pop(member.name, None) is not None:
-            self.timeouts.cancel(member.name)
+            self._timers.cancel(SuspicionTimer(member.name))
+
+    def next_deadline(self) -> float:
+        """Return the time at which the next suspicion timer fires, or inf if no member is suspect."""
+        return self._timers.next_deadline()
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Declare members dead whose suspicion timeout has expired."""
-        while (name := self.timeouts.pop_due(now)) is not None:
-            member, suspicion = self.members.get(name), self.suspicions.get(name)
+        """Give each suspect member whose timer is due its last chance, or declare it dead."""
+        while (timer := self._timers.pop_due(now)) is not None:
+            member = self.members.get(timer.name)
+            suspicion = self.suspicions.get(timer.name)
             if member is None or suspicion is None or member.state != SUSPECT:
                 continue
             if self._owes_last_chance(suspicion):
@@ -305,21 +385,24 @@ class MemberStates:
                 self._set_suspicion_timer(member, suspicion)
                 self.on_last_chance(member, now, out)
             else:
-                self._end_suspicion(member)  # first: should this raise, the next failed probe begins another
-                dead = Dead(member.incarnation, name, self.config.name, why=self._why(member, suspicion, now))
-                self._apply_dead(member, dead, now, out)
+                # End the suspicion first: if the rest raises, the next failed probe can then start a new one.
+                self._end_suspicion(member)
+                _, why = self._explain_suspicion(member, suspicion, now)
+                self._apply_dead(member, Dead(member.incarnation, member.name, self.config.name, why=why), now, out)
 
-    # dead (memberlist state.go deadNode)
+    # Dead messages (memberlist state.go deadNode)
 
     def on_dead(self, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
+        """Handle a dead message: mark the member as dead, or as left if it sent the message itself, or refute it."""
         member = self.members.get(dead.node)
         if member is None or dead.incarnation < member.incarnation:
             return
-        lets_go = member.state == DEAD and now < member.back_by and dead.source == dead.node  # of its former address
-        if member.state >= DEAD and not lets_go:
+        # A member that has moved gives up its former address with a stop and then a leave (`handover_messages`).
+        is_handover = member.state == DEAD and now < member.back_by and dead.source == dead.node
+        if member.state >= DEAD and not is_handover:
             return
         if member is self.local and not self.leaving:
-            self._refute(dead.incarnation, f"dead from {dead.source}", now, out)
+            self._refute(dead, now, out)
             return
         self._apply_dead(member, dead, now, out, source)
 
@@ -332,52 +415,89 @@ class MemberStates:
         source: Address | None = None,
         done: Done | None = None,
     ) -> None:
-        suspicion = self.suspicions.get(member.name)
-        why = dead.why or ("" if suspicion is None else self._why(member, suspicion, now))  # Serf's agents send none
-        if (not why or why.startswith(NO_RESPONSE)) and (cause := self._cause(member)):
-            why = f"{cause}; {why}"[:WHY_MAX] if why else cause
-        self.outcomes.recent.pop(member.name, None)
+        """Mark `member` as dead or left, broadcast the accepted message unchanged, and tell the delegate."""
+        cause, why = self._explain_death(member, dead, now)
+        self.outcomes.forget(member.name)
         self._end_suspicion(member)
         self._broadcast(member, encode(dead), now, source, done=done)
         member.incarnation = dead.incarnation
         if dead.source == dead.node:
             member.set_state(LEFT, now, "left")
         else:
-            member.set_state(DEAD, now, f"declared dead by {dead.source}" + (f": {why}" if why else ""))
+            declared = f"declared dead by {dead.source}"
+            member.set_state(DEAD, now, f"{declared}: {why}" if why else declared, cause)
         self.delegate.on_leave(member, now, out)
 
-    def _why(self, member: Member, suspicion: Suspicion, now: float) -> str:
-        """Why the member was declared dead, short enough for a packet."""
+    def _explain_death(self, member: Member, dead: Dead, now: float) -> tuple[Cause, str]:
+        """Return the cause of a member's death and a description, which may be "".
+
+        This node's own evidence is used if the message gives no reason, as with Serf's agents, or only "no response".
+        """
+        suspicion = self.suspicions.get(member.name)
+        if not dead.why and suspicion is not None:
+            return self._explain_suspicion(member, suspicion, now)
+        reported = classify(dead.why)
+        observed = self._observed_cause(member)
+        if reported is Cause.NO_RESPONSE and observed is not None:
+            return observed, _join_evidence(CAUSE_TEXT[observed], dead.why)
+        return reported, dead.why
+
+    def _explain_suspicion(self, member: Member, suspicion: Suspicion, now: float) -> tuple[Cause, str]:
+        """Return the cause of death that this node's evidence shows, and the text for `Dead.why`."""
         if suspicion.refused_by:
-            return f"port refused, seen by {', '.join(suspicion.refused_by)}"[:WHY_MAX]
-        why = f"{NO_RESPONSE} for {now - suspicion.started:.1f} s, suspected by {', '.join(suspicion.accusers)}"
-        return "; ".join(filter(None, (self._cause(member), why, suspicion.others)))[:WHY_MAX]
+            return Cause.PORT_REFUSED, describe_refusal(suspicion.refused_by)[:WHY_MAX]
+        accusers = ", ".join(suspicion.accusers)
+        silence = f"{CAUSE_TEXT[Cause.NO_RESPONSE]} for {now - suspicion.started:.1f} s, suspected by {accusers}"
+        observed = self._observed_cause(member)
+        if observed is None:
+            return Cause.NO_RESPONSE, _join_evidence(silence, suspicion.helper_report)
+        return observed, _join_evidence(CAUSE_TEXT[observed], silence, suspicion.helper_report)
 
-    def _cause(self, member: Member) -> str:
-        """Why it does not respond, or "". After its announced stop, failed probes show nothing at first."""
-        return self.outcomes.cause(member.name) or (STOPPED if member.announced_stop else "")
+    def _observed_cause(self, member: Member) -> Cause | None:
+        """Return the cause of death that this node's probes or the member's announced stop indicate, or None."""
+        cause = self.outcomes.cause_of_death(member.name)
+        if cause is None and member.announced_stop:
+            # Probes are not recorded during the time that the member has for its restart.
+            return Cause.STOPPED
+        return cause
 
-    # refuting and broadcasting
+    # Refuting and broadcasting
 
-    def _refute(self, incarnation: int, claim: str, now: float, out: list[Effect]) -> None:
-        """Broadcast an alive message with a higher incarnation than the claim."""
-        self.incarnation = _next_incarnation(max(self.incarnation, incarnation))
-        local = self.local
-        local.incarnation = self.incarnation
+    def _refute(self, claim: Alive | Suspect | Dead, now: float, out: list[Effect]) -> None:
+        """Refute a claim about the local node by broadcasting an alive message with a higher incarnation.
+
+        This also worsens the health score by one point, and logs the claim.
+        """
+        self.incarnation = _next_incarnation(max(self.incarnation, claim.incarnation))
+        self.local.incarnation = self.incarnation
         self.change_health(+1)
-        ordinary = not claim.startswith(("suspect", "dead")) or claim == f"dead from {local.name}"  # it had left
-        text = f"refuting claim={claim!r} incarnation={self.incarnation}"
-        out.append(
-            Notice(DEBUG, text) if ordinary else Notice(WARNING, f"another node could not reach this one, {text}")
-        )
-        self._broadcast(local, encode(self.own_alive()), now, None)
+        out.append(self._refutation_notice(claim))
+        self._broadcast(self.local, encode(self.own_alive()), now, source=None)
+
+    def _refutation_notice(self, claim: Alive | Suspect | Dead) -> Notice:
+        """Return the log line for a refuted claim. It is a warning if another node failed to reach this one."""
+        match claim:
+            case Alive():
+                description = "alive"
+                was_unreachable = False
+            case Suspect():
+                description = f"suspect from {claim.source}"
+                was_unreachable = True
+            case Dead():
+                description = f"dead from {claim.source}"
+                # This node's own leave message only shows that it had left earlier.
+                was_unreachable = claim.source != self.local.name
+        text = f"refuting claim={description!r} incarnation={self.incarnation}"
+        if was_unreachable:
+            return Notice(WARNING, f"another node could not reach this one, {text}")
+        return Notice(DEBUG, text)
 
     def own_alive(self, meta: bytes | None = None) -> Alive:
-        """Our record, perhaps with new metadata."""
+        """Return an alive message for the local node, with `meta` in place of its metadata if that is given."""
         local = self.local
-        return Alive(
-            self.incarnation, local.name, local.addr, local.port, local.meta if meta is None else meta, local.vsn
-        )
+        if meta is None:
+            meta = local.meta
+        return Alive(self.incarnation, local.name, local.addr, local.port, meta, local.vsn)
 
     def _broadcast(
         self,
@@ -388,26 +508,43 @@ class MemberStates:
         eager: bool = True,
         done: Done | None = None,
     ) -> None:
-        """`source` needs no copy. The member that it is about gets one, so that it can refute."""
+        """Queue an update about `member` in place of any earlier one, and increase the table's version.
+
+        `source` gets no copy. The member itself may get one, so that it can refute the update.
+        """
         self.version += 1
         self.queue.add(message, now, member.name, reached=[source] if source else [], on_done=done, eager=eager)
 
     def _retransmit_limit(self) -> int:
+        """Return how often each update is sent at the cluster's current size."""
         return retransmit_limit(self.config.retransmit_mult, len(self.members))
 
 
-def usable(alive: Alive) -> bool:
-    """Whether this record may be kept and forwarded."""
+def is_usable(alive: Alive) -> bool:
+    """Return True if `alive` has a name, a valid address and compatible versions, so it may be kept and forwarded."""
     return bool(alive.node) and len(alive.addr) in (4, 16) and usable_versions(alive.vsn)
 
 
+def describe_refusal(witnesses: tuple[str, ...]) -> str:
+    """Return the reason text for a member whose port the nodes `witnesses` saw refused."""
+    return f"{CAUSE_TEXT[Cause.PORT_REFUSED]}, seen by {', '.join(witnesses)}"
+
+
+def _join_evidence(*parts: str) -> str:
+    """Join the non-empty `parts` with semicolons, and cut the result to `WHY_MAX` characters."""
+    return "; ".join(part for part in parts if part)[:WHY_MAX]
+
+
 def _next_incarnation(incarnation: int) -> int:
-    """After INCARNATION_MAX it restarts at 1; peers accept that only from the node itself (claim_checks.py)."""
+    """Return the incarnation that follows `incarnation`.
+
+    It wraps to 1 after `INCARNATION_MAX`. Peers accept such a jump only from the node itself (claim_checks.py).
+    """
     return incarnation + 1 if incarnation < INCARNATION_MAX else 1
 
 
 def _encode_suspect(suspect: Suspect) -> bytes:
-    """Without the names of witnesses if they would not fit a packet."""
+    """Encode a suspect message, leaving out the witnesses if their names might not fit into a packet."""
     if sum(map(len, suspect.refused)) > WITNESS_NAMES_MAX:
         suspect = Suspect(suspect.incarnation, suspect.node, suspect.source)
     return encode(suspect)

@@ -1,4 +1,4 @@
-"""The member table: the record of each member, and random picks."""
+"""The member table: one record for each member, the order of probes, and the choice of random members."""
 
 from __future__ import annotations
 
@@ -10,18 +10,20 @@ from functools import lru_cache
 from random import Random
 
 from gossipd.core.addresses import Address, plain_ip, unpack_ip
+from gossipd.core.swim.causes import Cause
 
 ADDRESS_CACHE = 16384
+"""The number of results that `address_of` caches."""
 INCARNATION_LEAP = 1000
-"""An incarnation grows by one with each refutation, so a larger difference is unlikely (claim_checks.py)."""
+"""The largest plausible difference between incarnations, which grow by one with each refutation (claim_checks.py)."""
 NAMES_AT_ADDRESS_MAX = 8
-"""Members that are up with the same address and port: more than one, as a node may be renamed and restarted."""
-DIED_MAX = 128
-"""The last members that died still get gossip, so that they can refute."""
+"""The most members that may be up at one address and port. A node that restarts under a new name needs more than 1."""
+RECENTLY_DEAD_MAX = 128
+"""This many of the members that died last can still be picked for gossip, so that they can refute their death."""
 
 
 class MemberState(IntEnum):
-    """The numbers of a push/pull entry's `State`."""
+    """A member's state in the SWIM protocol. The values are those of `State` in a push/pull entry."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -33,7 +35,7 @@ ALIVE, SUSPECT, DEAD, LEFT = MemberState
 
 
 class Status(StrEnum):
-    """What Serf calls a member. In a conflict response it is a number, counted from 0."""
+    """A member's status in the Serf layer. A conflict response encodes it as its position in this list, from 0."""
 
     NONE = "none"
     ALIVE = "alive"
@@ -44,20 +46,25 @@ class Status(StrEnum):
 
 @lru_cache(maxsize=ADDRESS_CACHE)
 def address_of(raw: bytes, port: int) -> Address:
-    """As socket calls take it. Raises WireError unless `raw` has 4 or 16 bytes."""
+    """Return the socket address for a packed IP address and a port. Raises WireError unless `raw` has 4 or 16 bytes."""
     return unpack_ip(raw), port
 
 
 def far_apart(incarnation: int, other: int) -> bool:
+    """Return True if two incarnations differ by more than refutations can plausibly explain."""
     return abs(incarnation - other) > INCARNATION_LEAP
 
 
 class Member:
-    """One node's record. `addr` is kept byte for byte; `address` is what socket calls take. Text may hold surrogates
-    (`surrogateescape`): names and tags are bytes by nature.
+    """The record of one node, shared by the membership layer and the Serf layer.
 
-    The Serf layer lists it for longer than the membership layer, which makes a new one if the node returns after that.
-    Events hold copies, as it was at that moment. A simulator holds a million of these.
+    `addr` holds the IP address exactly as it was received, and `address` is the form that socket calls take. Names and
+    tags are bytes on the wire, so their text may contain surrogates (`surrogateescape`). All points in time are in
+    monotonic seconds.
+
+    The Serf layer keeps a departed member's record for longer than the membership layer, which creates a new record if
+    the node returns after that. Events hold copies that show the member as it was at the time. The class has slots
+    because a simulation may hold a million records.
     """
 
     __slots__ = (
@@ -71,6 +78,7 @@ class Member:
         "state",
         "changed",
         "reason",
+        "cause",
         "back_by",
         "table",
         "place",
@@ -88,97 +96,115 @@ class Member:
         self.name = name
         self.addr = addr
         self.port = port
-        self.meta = meta  # its tags (serf/tags.py)
-        self.vsn = vsn  # memberlist min, max, current; Serf min, max, current
+        self.meta = meta  # The encoded tags (serf/tags.py).
+        self.vsn = vsn  # The protocol versions: memberlist's minimum, maximum and current, then Serf's.
         self.address: Address = address_of(addr, port)
         self.incarnation = 0
-        self.state = DEAD  # until its first alive is applied
-        self.changed = now  # when the state last changed: seconds, monotonic
-        self.reason = ""  # why the state is what it is, for people
-        self.back_by = -math.inf  # until then it may restart, as it announced that it stops: seconds, monotonic
-        self.table: MemberTable | None = None  # that holds it
-        self.place = 0  # in the table's list of members that are up
-        self.round = 0  # of probes: the last in which it has a turn
-        # of the Serf layer
+        self.state = DEAD  # A record counts as dead until its first alive message is applied.
+        self.changed = now  # The time of the last change of `state`.
+        self.reason = ""  # The reason for the current state, as text for display.
+        self.cause: Cause | None = None  # The cause of the failure, if the member was declared dead.
+        self.back_by = -math.inf  # If the member announced a stop, the time by which it should have restarted.
+        self.table: MemberTable | None = None  # The table that holds this record.
+        self.place = 0  # The index in `table.up`.
+        self.round = 0  # The latest round of probes that includes this member.
+
+        # The remaining attributes belong to the Serf layer.
         self.status = Status.NONE
-        self.ltime = 0  # of the last intent applied
-        self.since = now  # when the status last changed: seconds, monotonic
-        self.returned = -math.inf  # when it came back after it had left or failed
-        self.last_event = ""  # kind of the last event delivered about it
-        self.shown: tuple[Status, Address, bytes] | None = None  # what that showed: status, address and metadata
-        self.rtt_s: float | None = None  # median of the last round trips to it
+        self.ltime = 0  # The Lamport time of the last intent that was applied.
+        self.since = now  # The time of the last change of `status`.
+        self.returned = -math.inf  # The time at which the member last came back after leaving or failing.
+        self.last_event = ""  # The kind of the last event that was delivered about this member.
+        self.shown: tuple[Status, Address, bytes] | None = None  # The status, address and metadata in that event.
+        self.rtt_s: float | None = None  # The median of the latest round-trip times.
 
     def move(self, addr: bytes, port: int) -> None:
-        listed = self.table if self.is_up else None
-        if listed is not None:
-            listed.now_down(self)
-        self.addr, self.port = addr, port
+        """Change the member's address, and update the table's index of addresses."""
+        table = self.table if self.is_up else None
+        if table is not None:
+            table.mark_down(self)
+        self.addr = addr
+        self.port = port
         self.address = address_of(addr, port)
-        if listed is not None:
-            listed.now_up(self)
+        if table is not None:
+            table.mark_up(self)
 
     def is_at(self, addr: bytes, port: int) -> bool:
-        """Whether this is its address, perhaps in the other form: Serf sends IPv4 addresses in 4 or 16 bytes."""
+        """Return True if the member has this address and port. The 4-byte and 16-byte forms of IPv4 are equal."""
         return port == self.port and (addr == self.addr or plain_ip(addr) == plain_ip(self.addr))
 
     def knows(self, incarnation: int, addr: bytes, port: int) -> bool:
-        """Whether an alive message with these fields changes nothing."""
+        """Return True if an alive message with these fields is old news: same address, and the same or a recent
+        incarnation.
+        """
         return 0 <= self.incarnation - incarnation <= INCARNATION_LEAP and addr == self.addr and port == self.port
 
-    def set_state(self, state: MemberState, now: float, reason: str) -> None:
+    def set_state(self, state: MemberState, now: float, reason: str, cause: Cause | None = None) -> None:
+        """Change the member's SWIM state, and update the table's list of members that are up."""
         was_up = self.is_up
-        self.state, self.changed, self.reason = state, now, reason
-        if self.table is not None and self.is_up != was_up:
-            (self.table.now_down if was_up else self.table.now_up)(self)
+        self.state = state
+        self.changed = now
+        self.reason = reason
+        self.cause = cause
+        if self.table is None or self.is_up == was_up:
+            return
+        if was_up:
+            self.table.mark_down(self)
+        else:
+            self.table.mark_up(self)
 
     def set_status(self, status: Status, now: float) -> None:
-        self.status, self.since = status, now
+        """Change the member's status in the Serf layer, and record the time of the change."""
+        self.status = status
+        self.since = now
 
     @property
     def announced_stop(self) -> bool:
-        """Whether it announced that it stops, and has not come back since."""
+        """True if the member announced that it was stopping and has not come back since."""
         return self.back_by > -math.inf
 
     @property
     def is_up(self) -> bool:
-        """Alive or suspect, which are both alive to Serf."""
+        """True if the member is alive or suspect. Serf shows both states as alive."""
         return self.state <= SUSPECT
 
     @property
     def protocol_max(self) -> int:
-        """The highest memberlist protocol that it understands."""
+        """The highest version of memberlist's protocol that the member understands."""
         return self.vsn[1]
 
     def __copy__(self) -> Member:
-        """For events. What `copy` does by itself takes three times as long."""
-        twin = Member.__new__(Member)
+        """Return a shallow copy for an event, three times as fast as the default of `copy.copy`."""
+        duplicate = Member.__new__(Member)
         for slot in Member.__slots__:
-            setattr(twin, slot, getattr(self, slot))
-        return twin
+            setattr(duplicate, slot, getattr(self, slot))
+        return duplicate
 
     def __repr__(self) -> str:
         return f"Member({self.name!r}, {self.address}, {self.state.name}, {self.incarnation})"
 
 
 class MemberTable:
-    """Records by name. Members that are up are also in a list to pick from, and in the order of the probes.
+    """The member records by name. Records of dead and left members stay until they are pruned.
 
-    Dead and left ones count until they are pruned.
+    The members that are up are also kept in `up`, for random picks, and in `probe_order`.
     """
 
-    __slots__ = ("_by_name", "up", "_names_at", "_died", "order", "_round", "_rng")
+    __slots__ = ("_by_name", "up", "_up_count_at", "_recently_dead", "probe_order", "_round", "_rng")
 
     def __init__(self, rng: Random) -> None:
         self._by_name: dict[str, Member] = {}
-        self.up: list[Member] = []  # alive or suspect, self included
-        self._names_at: Counter[Address] = Counter()  # of those
-        self._died: deque[Member] = deque(maxlen=DIED_MAX)
-        self.order: list[Member] = []  # of this round of probes
+        self.up: list[Member] = []  # The members that are alive or suspect, including this node.
+        self._up_count_at: Counter[Address] = Counter()
+        self._recently_dead: deque[Member] = deque(maxlen=RECENTLY_DEAD_MAX)
+        self.probe_order: list[Member] = []  # The order of the current round of probes.
         self._round = 1
         self._rng = rng
 
     def __len__(self) -> int:
-        """The `n` of every formula: self, suspect, dead and left records included."""
+        """Return the number of records in any state, including this node's. This is the cluster size in all
+        formulas.
+        """
         return len(self._by_name)
 
     def __iter__(self) -> Iterator[Member]:
@@ -188,81 +214,89 @@ class MemberTable:
         return self._by_name.get(name)
 
     def is_full_at(self, address: Address) -> bool:
-        """Whether no further member may be up at this address and port."""
-        return self._names_at[address] >= NAMES_AT_ADDRESS_MAX
+        """Return True if no further member may be up at this address and port."""
+        return self._up_count_at[address] >= NAMES_AT_ADDRESS_MAX
 
     def is_up_at(self, address: Address) -> bool:
-        """Whether a member is up at this address and port."""
-        return address in self._names_at
+        """Return True if a member is up at this address and port."""
+        return address in self._up_count_at
 
     def insert(self, member: Member) -> None:
+        """Add a new record to the table."""
         self._by_name[member.name] = member
         member.table = self
         if member.is_up:
-            self.now_up(member)
+            self.mark_up(member)
 
-    def now_up(self, member: Member) -> None:
-        """Account for a member that is now up."""
+    def mark_up(self, member: Member) -> None:
+        """Add a member to the list of those that are up, and to the current round of probes if it is not yet in it."""
         member.place = len(self.up)
         self.up.append(member)
-        self._names_at[member.address] += 1
-        if member in self._died:
-            self._died.remove(member)
+        self._up_count_at[member.address] += 1
+        if member in self._recently_dead:
+            self._recently_dead.remove(member)
         if member.round != self._round:
             self._add_to_round(member)
 
     def _add_to_round(self, member: Member) -> None:
-        """At a random place: append, then swap."""
+        """Insert a member at a random position in the current round of probes."""
         member.round = self._round
-        self.order.append(member)
-        at = self._rng.randrange(len(self.order))
-        self.order[at], self.order[-1] = self.order[-1], self.order[at]
+        order = self.probe_order
+        order.append(member)
+        index = self._rng.randrange(len(order))
+        order[index], order[-1] = order[-1], order[index]
 
-    def now_down(self, member: Member) -> None:
-        """Account for a member that is no longer up: the last one of the list takes its place."""
-        self._names_at[member.address] -= 1
-        if not self._names_at[member.address]:
-            del self._names_at[member.address]
+    def mark_down(self, member: Member) -> None:
+        """Remove a member from the list of those that are up. If it is dead, remember it among the recently dead."""
+        self._up_count_at[member.address] -= 1
+        if not self._up_count_at[member.address]:
+            del self._up_count_at[member.address]
         last = self.up.pop()
         if last is not member:
             self.up[member.place] = last
             last.place = member.place
         if member.state == DEAD:
-            self._died.append(member)
+            self._recently_dead.append(member)
 
     def prune(self, now: float, keep_s: float) -> int:
-        """Remove dead and left records whose state is older than `keep_s`. Returns how many."""
-        gone = [m for m in self._by_name.values() if m.state >= DEAD and now - m.changed > keep_s]
-        for member in gone:
+        """Remove the members that have been dead or left for more than `keep_s` seconds, and return their number."""
+        expired = [member for member in self if member.state >= DEAD and now - member.changed > keep_s]
+        for member in expired:
             del self._by_name[member.name]
             member.table = None
-        return len(gone)
+        return len(expired)
 
     def shuffle(self) -> None:
-        """Begin a round of probes."""
+        """Begin a new round of probes, with all members that are up in random order."""
         self._round += 1
-        self.order = self.up.copy()
-        for member in self.order:
+        self.probe_order = self.up.copy()
+        for member in self.probe_order:
             member.round = self._round
-        self._rng.shuffle(self.order)
+        self._rng.shuffle(self.probe_order)
 
     def up_count(self) -> int:
-        """Members alive or suspect, self included."""
+        """Return the number of members that are alive or suspect, including this node."""
         return len(self.up)
 
     def pick(self, count: int, wanted: Callable[[Member], bool]) -> list[Member]:
-        """Up to `count` different random members that are `wanted`, of those that are up or died last."""
-        up, died = self.up, self._died
-        size = len(up) + min(len(up), len(died))  # at least half of the picks are up, however many died
+        """Return up to `count` distinct random members for which `wanted` is true.
+
+        The candidates are the members that are up and those that died most recently.
+        """
         if count < 1:
             return []
+        up = self.up
+        dead = self._recently_dead
+        # At least half of the candidates are up, however many members have died.
+        size = len(up) + min(len(up), len(dead))
         if size < 3 * count:
-            everyone = [*up, *reversed(died)][:size]
-            return [m for m in self._rng.sample(everyone, size) if wanted(m)][:count]
+            candidates = [*up, *reversed(dead)][:size]
+            return [member for member in self._rng.sample(candidates, size) if wanted(member)][:count]
         picked: list[Member] = []
         for _ in range(3 * size):
-            at = int(self._rng.random() * size)
-            member = up[at] if at < len(up) else died[len(up) - 1 - at]
+            index = int(self._rng.random() * size)
+            # Indexes beyond `up` count backward from the latest death.
+            member = up[index] if index < len(up) else dead[len(up) - 1 - index]
             if wanted(member) and member not in picked:
                 picked.append(member)
                 if len(picked) == count:

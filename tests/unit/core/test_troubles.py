@@ -1,4 +1,4 @@
-"""From what a node knows to what is wrong, in whose words, and what to type."""
+"""The diagnosis of troubles from a node's evidence, with their wording and advice."""
 
 from __future__ import annotations
 
@@ -10,22 +10,36 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import pack_ip
+from gossipd.core.swim.causes import Cause, classify
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.probe_history import BLOCKED, LOST_MIN, ProbeHistory, ProbeResult
-from gossipd.core.swim.table import Member
-from gossipd.core.troubles import CAUSES, GONE, KEY_S, STALLS_S, TOGETHER_S, Trouble, explain, find_troubles
+from gossipd.core.swim.probe_history import LOST_MIN, ProbeHistory, ProbeResult
+from gossipd.core.swim.table import DEAD, Member
+from gossipd.core.troubles import (
+    CAUSES,
+    GONE,
+    KEY_MISMATCH_AGE_MAX_S,
+    STALL_WINDOW_S,
+    TOGETHER_S,
+    Trouble,
+    explain,
+    find_troubles,
+)
+from gossipd.core.wire.messages import Dead
+from tests.support.swim import Bench
 
 NOW = 1000.0
 HOSTS = {name: f"192.0.2.{number}" for number, name in enumerate(("ann", "bea", "cal", "dan"), 1)}
-STRANGER = "192.0.2.99"
-SILENT = "declared dead by ann: no response for 4.0 s, suspected by ann"
-LOST = [ProbeResult.TCP] * LOST_MIN
+OTHER_HOST = "192.0.2.99"
+SILENT = "no response for 4.0 s, suspected by ann"
+LOST = [ProbeResult.TCP_ONLY] * LOST_MIN
 
 
-def member(name: str, reason: str = "", changed: float = 900.0) -> Member:
-    one = Member(name, pack_ip(HOSTS.get(name, "192.0.2.50")), 7946, b"", VERSIONS, changed)
-    one.reason = reason
-    return one
+def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
+    """Return a member's record. If `why` is given, the member was declared dead with that text at `changed`."""
+    record = Member(name, pack_ip(HOSTS.get(name, "192.0.2.50")), 7946, b"", VERSIONS, changed)
+    if why is not None:
+        record.set_state(DEAD, changed, f"declared dead by ann: {why}", classify(why))
+    return record
 
 
 def troubles(
@@ -34,44 +48,62 @@ def troubles(
     probes: Mapping[str, list[ProbeResult]] = {},
     pings_us: Iterable[str] = (),
     stalls: Iterable[float] = (),
+    key_mismatches: Mapping[str, float] = {},
     dialled: bool = True,
     **evidence: Any,
 ) -> list[Trouble]:
-    outcomes = ProbeHistory()
-    for name, ended in probes.items():
-        for outcome in ended:
-            outcomes.add(name, outcome, 900.0)
+    """Return the troubles for this evidence. Further keyword arguments are passed to `find_troubles`."""
+    history = ProbeHistory()
+    for name, results in probes.items():
+        for result in results:
+            history.add(name, result, 900.0)
     for name in pings_us:
-        outcomes.pinged(name)
+        history.note_ping_from(name)
     for moment in stalls:
-        outcomes.woke(1.6, moment)
-    known = {"rivals": {}, "missing": [], "isolated_since": None, "now": NOW, **evidence}
-    known["known_keys"] = {host: (since, dialled) for host, since in known.pop("foreign", {}).items()}
-    return find_troubles([member(name) for name in up], list(failed), outcomes, **known)
+        history.note_timer_delay(1.6, moment)
+    mismatches = {host: (since, dialled) for host, since in key_mismatches.items()}
+    arguments = {"name_conflicts": {}, "missing": [], "isolated_since": None, "now": NOW, **evidence}
+    return find_troubles([member(name) for name in up], list(failed), history, mismatches, **arguments)
 
 
-def found(*arguments: Any, **evidence: Any) -> list[tuple[str, str]]:
-    return [(one.cause, " ".join(one.members)) for one in troubles(*arguments, **evidence)]
+def causes(*arguments: Any, **evidence: Any) -> list[tuple[str, str]]:
+    """Return the cause and the space-separated members of each trouble."""
+    return [(trouble.cause, " ".join(trouble.members)) for trouble in troubles(*arguments, **evidence)]
 
 
 @pytest.mark.parametrize(
-    ("reason", "cause"),
+    ("why", "cause"),
     [
-        ("declared dead by ann: port refused, seen by ann, bea", "crash"),
-        (
-            "declared dead by ann: gossipd there responds late or not at all, but its machine does; no response for 4.0 s",
-            "overload",
-        ),
-        ("declared dead by ann: has another encryption key, or none; no response for 4.0 s", "key"),
-        ("declared dead by ann: gossipd there was stopped; no response for 6.0 s", "crash"),
+        ("port refused, seen by ann, bea", "crash"),
+        ("gossipd there responds late or not at all, but its machine does; no response for 4.0 s", "overload"),
+        ("has another encryption key, or none; no response for 4.0 s", "key"),
+        ("gossipd there was stopped; no response for 6.0 s", "crash"),
         (SILENT, "down"),
-        ("declared dead by serf", "down"),  # Serf's agents do not say why
-        (GONE, "missing"),
-        ("declared dead by ann: its dog ate it", "unknown"),  # by another version
+        ("", "down"),  # Serf's agents give no reason.
+        ("its dog ate it", "unknown"),  # Another version may send other reasons.
     ],
 )
-def test_the_first_words_of_why_a_member_is_dead_are_its_cause(reason, cause):
-    assert found(failed=[member("cal", reason)]) == [(cause, "cal")]
+def test_the_first_words_of_a_dead_messages_reason_decide_the_cause(why, cause):
+    bench = Bench()
+    (cal,) = bench.add("cal")
+    bench.states.on_dead(Dead(1, "cal", "ann", why), None, 900.0, bench.out)
+    assert causes(failed=[cal]) == [(cause, "cal")]
+
+
+def test_an_unknown_cause_is_shown_in_the_words_of_the_node_that_reported_it():
+    (trouble,) = troubles(failed=[member("cal", "its dog ate it")])
+    assert (trouble.reason, trouble.advice) == ("declared dead by ann: its dog ate it", "")
+
+
+def test_a_record_from_the_snapshot_is_reported_as_missing():
+    record = member("cal")
+    record.reason = GONE
+    (trouble,) = troubles(failed=[record])
+    assert (trouble.cause, trouble.reason) == ("missing", "not seen since this node restarted")
+
+
+def test_every_known_cause_has_an_explanation():
+    assert set(CAUSES) == set(Cause) - {Cause.UNKNOWN}
 
 
 @pytest.mark.parametrize(
@@ -82,7 +114,7 @@ def test_the_first_words_of_why_a_member_is_dead_are_its_cause(reason, cause):
         ({"probes": {"ann": LOST}, "pings_us": ["ann"], "up": ["ann", "bea"]}, [("udp there", "ann")]),
         ({"probes": {"ann": LOST}, "up": ["ann", "bea"]}, [("udp here", "ann")]),
         ({"probes": {"ann": [ProbeResult.STUCK, ProbeResult.LATE]}}, [("overload", "ann")]),
-        ({"probes": {"ann": [ProbeResult.KEY]}}, [("key", "ann")]),
+        ({"probes": {"ann": [ProbeResult.KEY_MISMATCH]}}, [("key", "ann")]),
         ({"probes": {"ann": [ProbeResult.REFUSED]}}, [("crash", "ann")]),
         ({"probes": {"ann": [ProbeResult.BLOCKED]}, "up": ["ann", "bea", "cal"]}, [("own firewall", "ann")]),
         # the same of at least half of them, and of two: this machine
@@ -96,70 +128,123 @@ def test_the_first_words_of_why_a_member_is_dead_are_its_cause(reason, cause):
             [("own firewall", "")],
         ),
         # keys
-        ({"foreign": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)]}, [("key", "cal")]),
+        ({"key_mismatches": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)]}, [("key", "cal")]),
         # that of another node at the same address, as the member was up meanwhile
-        ({"foreign": {HOSTS["cal"]: 900.0 - KEY_S}, "failed": [member("cal", SILENT)]}, [("down", "cal")]),
-        ({"foreign": {HOSTS["cal"]: 900.0 - KEY_S}, "failed": [member("cal", SILENT)], "up": []}, [("down", "cal")]),
-        ({"foreign": {STRANGER: 990.0}}, [("stranger", STRANGER)]),
-        ({"foreign": {HOSTS["ann"]: 990.0}}, []),  # it is up, so it has our key by now
-        ({"foreign": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)], "up": []}, [("own key", "")]),
-        ({"foreign": {STRANGER: 990.0}, "up": [], "dialled": False}, [("stranger", STRANGER)]),  # it came to us
+        (
+            {"key_mismatches": {HOSTS["cal"]: 900.0 - KEY_MISMATCH_AGE_MAX_S}, "failed": [member("cal", SILENT)]},
+            [("down", "cal")],
+        ),
+        (
+            {
+                "key_mismatches": {HOSTS["cal"]: 900.0 - KEY_MISMATCH_AGE_MAX_S},
+                "failed": [member("cal", SILENT)],
+                "up": [],
+            },
+            [("down", "cal")],
+        ),
+        ({"key_mismatches": {OTHER_HOST: 990.0}}, [("stranger", OTHER_HOST)]),
+        ({"key_mismatches": {HOSTS["ann"]: 990.0}}, []),  # it is up, so it has our key by now
+        ({"key_mismatches": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)], "up": []}, [("own key", "")]),
+        (
+            {"key_mismatches": {OTHER_HOST: 990.0}, "up": [], "dialled": False},
+            [("stranger", OTHER_HOST)],
+        ),  # it came to us
         # names
-        ({"rivals": {STRANGER: ("ann", 990.0)}}, [("name", "ann")]),
-        ({"rivals": {HOSTS["bea"]: ("ann", 990.0)}, "up": ["ann", "bea"]}, []),  # it has another name by now
-        ({"rivals": {STRANGER: ("ann", 990.0)}, "probes": {"ann": [ProbeResult.NONE]}}, []),  # it is moving there
+        ({"name_conflicts": {OTHER_HOST: ("ann", 990.0)}}, [("name", "ann")]),
+        ({"name_conflicts": {HOSTS["bea"]: ("ann", 990.0)}, "up": ["ann", "bea"]}, []),  # it has another name by now
+        (
+            {"name_conflicts": {OTHER_HOST: ("ann", 990.0)}, "probes": {"ann": [ProbeResult.NO_EVIDENCE]}},
+            [],
+        ),  # it is moving there
         ({"up": ["eve"], "failed": [member("dora", SILENT)]}, [("renamed", "dora")]),  # both at one address
-        ({"rivals": {STRANGER: ("cal", 990.0)}, "failed": [member("cal", SILENT)]}, [("name", "cal"), ("down", "cal")]),
+        (
+            {"name_conflicts": {OTHER_HOST: ("cal", 990.0)}, "failed": [member("cal", SILENT)]},
+            [("name", "cal"), ("down", "cal")],
+        ),
         # members that are gone
         ({"missing": ["cal", "dan"]}, [("missing", "cal dan")]),
         ({"missing": ["cal"], "up": []}, [("isolated", "")]),
         ({"isolated_since": 990.0, "failed": [member("cal", SILENT)], "probes": {"ann": LOST}}, [("isolated", "")]),
         # this process
-        ({"stalls": [NOW - STALLS_S + 1, NOW]}, [("own overload", "")]),
-        ({"stalls": [NOW - STALLS_S, NOW]}, []),
+        ({"stalls": [NOW - STALL_WINDOW_S + 1, NOW]}, [("own overload", "")]),
+        ({"stalls": [NOW - STALL_WINDOW_S, NOW]}, []),
     ],
 )
 def test_evidence_leads_to_a_cause(evidence, expected):
-    assert found(**evidence) == expected
+    assert causes(**evidence) == expected
 
 
 def test_members_that_fall_silent_within_half_a_minute_have_one_trouble():
-    """One that has been down since yesterday does not hide this."""
+    """A member that has been down for much longer does not prevent the grouping."""
     times = {"bea": 100.0, "cal": 900.0, "dan": 900.0 + TOGETHER_S - 0.1}
-    assert found(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
+    assert causes(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
         ("down", "bea"),
         ("split", "cal dan"),
     ]
     times["dan"] += 0.1
-    assert found(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
+    assert causes(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
         ("down", "bea"),
         ("down", "cal"),
         ("down", "dan"),
     ]
 
 
+def test_a_group_of_silent_members_is_measured_from_its_first_failure():
+    """Failures that are each 20 s apart must not form one endless group."""
+    times = {"dan": 840.0, "bea": 800.0, "eve": 860.0, "cal": 820.0}
+    groups = troubles(failed=[member(name, SILENT, changed) for name, changed in times.items()])
+    assert [(group.cause, group.members, group.since) for group in groups] == [
+        ("split", ("bea", "cal"), 800.0),
+        ("split", ("dan", "eve"), 840.0),
+    ]
+
+
+def test_a_member_with_a_specific_cause_neither_joins_nor_divides_a_group_of_silent_ones():
+    failed = [member("bea", SILENT, 900.0), member("cal", "port refused", 901.0), member("dan", SILENT, 902.0)]
+    assert causes(failed=failed) == [("crash", "cal"), ("split", "bea dan")]
+
+
+@pytest.mark.parametrize(("stopped", "expected"), [(2, [("crash", "bea"), ("crash", "cal")]), (1, [("isolated", "")])])
+def test_this_node_is_not_reported_isolated_if_all_other_members_announced_a_stop(stopped, expected):
+    failed = [member(name, "gossipd there was stopped") for name in ("bea", "cal")]
+    for record in failed[:stopped]:
+        record.back_by = 900.0
+    assert causes(up=[], failed=failed, isolated_since=890.0) == expected
+
+
+def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
+    (own_key,) = troubles(up=[], key_mismatches={OTHER_HOST: 990.0})
+    assert own_key.reason == f"encryption key does not match that of {OTHER_HOST}"
+    assert own_key.advice == f'run "gossipctl invite" on {OTHER_HOST}, then run its output here'
+    (other_key,) = troubles(probes={"ann": [ProbeResult.KEY_MISMATCH]})
+    assert other_key.advice == 'run "gossipctl invite" here, then run its output on ann'
+
+
 def test_a_machine_that_replaces_a_failed_one_is_not_asked_to_change_its_name():
-    first, _ = troubles(rivals={STRANGER: ("cal", 990.0)}, failed=[member("cal", SILENT)])
-    assert first.advice == f"if {STRANGER} replaces it: gossipctl forget cal"
+    first, _ = troubles(name_conflicts={OTHER_HOST: ("cal", 990.0)}, failed=[member("cal", SILENT)])
+    assert first.advice == f"if {OTHER_HOST} replaces it, run: gossipctl forget cal"
 
 
 def test_the_failure_of_half_a_large_cluster_does_not_stop_this_node():
-    """It looks for troubles each second."""
+    """The daemon looks for troubles once a second, so the search must be quick."""
     failed = [member(f"web{number}", SILENT) for number in range(5000)]
     began = process_time()
-    found(failed=failed)
+    causes(failed=failed)
     assert process_time() - began < 0.5
 
 
 @pytest.mark.parametrize("name", ["web 2", "$(reboot)", "{0}", "a;b", "it's", "--rpc-addr=x"])
-@pytest.mark.parametrize("of", [lambda name: explain(name, SILENT, 1.0), lambda name: troubles(missing=[name])[0]])
-def test_a_name_is_quoted_in_what_people_should_type(name, of):
-    trouble = of(name)
+@pytest.mark.parametrize(
+    "trouble_for", [lambda name: explain(name, Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing=[name])[0]]
+)
+def test_a_name_is_quoted_in_commands(name, trouble_for):
+    trouble = trouble_for(name)
     assert trouble.members == (name,)
     command = shlex.split(trouble.advice.partition(": ")[2])
-    assert command == ["gossipctl", "forget", *["--"] * name.startswith("-"), name]
+    separator = ["--"] if name.startswith("-") else []
+    assert command == ["gossipctl", "forget", *separator, name]
 
 
-@pytest.mark.parametrize("reason", sorted(CAUSES.keys() - {BLOCKED}))
-def test_a_name_is_quoted_also_where_people_should_only_know_the_machine(reason):
-    assert "'$(reboot) {0}'" in explain("$(reboot) {0}", reason, 1.0).advice
+@pytest.mark.parametrize("cause", [cause for cause in CAUSES if cause is not Cause.LOCAL_FIREWALL])
+def test_a_name_is_also_quoted_where_it_only_identifies_the_machine(cause):
+    assert "'$(reboot) {0}'" in explain("$(reboot) {0}", cause, 1.0).advice

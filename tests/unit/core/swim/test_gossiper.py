@@ -1,4 +1,4 @@
-"""Spreading: eager copies, the transmit limit, rounds, packets that fill, push/pull."""
+"""The gossiper: eager copies, the retransmit limit, gossip rounds, the filling of packets, and push/pulls."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Rejected, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
-from gossipd.core.swim.gossiper import BACKLOG_PACKETS, BYTES_AT_ONCE, PACE_MAX_S, QUIET_S
+from gossipd.core.swim.gossiper import BYTES_AT_ONCE
+from gossipd.core.swim.pacing import BACKLOG_PACKETS, PACE_MAX_S, QUIET_S
 from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import (
@@ -30,7 +31,7 @@ from gossipd.core.wire.messages import (
 )
 from gossipd.core.wire.packet import COMPOUND_PARTS_MAX
 from gossipd.core.wire.stream import StreamDecoder
-from tests.support.swim import STRANGER, Bench, address_number, alive, message_of, names
+from tests.support.swim import NON_MEMBER, Bench, addr_for, alive, decode_part, names
 
 MANY = [f"m{i:02}" for i in range(30)]
 
@@ -39,10 +40,10 @@ def gossip_only(**settings: object) -> Bench:
     return Bench(**{"seed": 6, "probe_interval_s": 1000, "push_pull_interval_s": 0, **settings})
 
 
-def test_news_leaves_at_once_to_three_and_then_to_others_until_the_limit() -> None:
+def test_an_update_goes_to_three_members_at_once_and_then_to_others_up_to_the_limit() -> None:
     bench = gossip_only()
     bench.add(*MANY)
-    bench.swim.on_alive(alive("new"), STRANGER, 10.0, bench.out)
+    bench.states.on_alive(alive("new"), NON_MEMBER, 10.0, bench.out)
     times: dict[float, list[str]] = {}
     while (now := bench.gossiper.next_deadline()) < 10.15:
         bench.out.clear()
@@ -58,15 +59,15 @@ def test_news_leaves_at_once_to_three_and_then_to_others_until_the_limit() -> No
 def test_in_a_small_cluster_the_origin_sends_to_all_at_once_and_others_forward_in_gossip_rounds() -> None:
     bench = gossip_only()
     members = bench.add(*MANY[:8])
-    bench.membership.queue_user(bench.users, b"ours", 10.0)
-    bench.membership.queue_user(bench.users, b"theirs", 10.0, source=members[0].address)
-    bench.membership.queue_user(bench.users, b"also theirs", 10.05, source=members[1].address)
+    bench.memberlist.queue_user(bench.users, b"ours", 10.0)
+    bench.memberlist.queue_user(bench.users, b"theirs", 10.0, source=members[0].address)
+    bench.memberlist.queue_user(bench.users, b"also theirs", 10.05, source=members[1].address)
     bench.run(10.0)
     assert Counter(to for to, _ in bench.packets()) == Counter(m.address for m in members)
-    assert {m for _, m in map(repr_of, bench.packets())} == {"ours"}
+    assert {m for _, m in map(recipient_and_text, bench.packets())} == {"ours"}
     bench.out.clear()
     bench.run(10.25)
-    assert {(to, m) for to, m in map(repr_of, bench.packets())} == {
+    assert {(to, m) for to, m in map(recipient_and_text, bench.packets())} == {
         (m.address, text)
         for text, source in (("theirs", 0), ("also theirs", 1))
         for number, m in enumerate(members)
@@ -75,47 +76,47 @@ def test_in_a_small_cluster_the_origin_sends_to_all_at_once_and_others_forward_i
     assert len([e for e in bench.out if isinstance(e, SendDatagram)]) == 8, "one packet for each member"
 
 
-def repr_of(packet: tuple[Address, Message]) -> tuple[Address, str]:
+def recipient_and_text(packet: tuple[Address, Message]) -> tuple[Address, str]:
     to, message = packet
     assert isinstance(message, User)
     return to, message.payload.decode()
 
 
-def test_news_does_not_go_back_to_its_sender_but_to_the_member_that_may_refute_it() -> None:
+def test_an_update_goes_to_the_member_that_it_is_about_but_not_back_to_its_sender() -> None:
     bench = gossip_only()
     bea, new = bench.add("bea", "new")
-    bench.swim.on_alive(alive("new", 2), bea.address, 10.0, bench.out)
+    bench.states.on_alive(alive("new", 2), bea.address, 10.0, bench.out)
     bench.run(10.1)
     assert [to for to, _ in bench.packets()] == [new.address]
     bench.run(12.0)
     assert {to for to, _ in bench.packets()} == {new.address}
 
 
-def test_news_about_members_does_not_wait_for_user_messages_that_keep_coming() -> None:
+def test_updates_about_members_do_not_wait_for_sustained_user_messages() -> None:
     bench = gossip_only()
     bench.add(*MANY)
     for number in range(50):
-        bench.membership.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
         bench.run(10.02 + 0.02 * number)
     before = len(bench.sent(Alive))
-    bench.swim.on_alive(alive("new"), STRANGER, 11.0, bench.out)
+    bench.states.on_alive(alive("new"), NON_MEMBER, 11.0, bench.out)
     bench.run(11.031)
     assert len(bench.sent(Alive)) - before == retransmit_limit(4, 32)
 
 
 @pytest.mark.parametrize(
-    "sizes, most", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)], ids=["alike", "mixed"]
+    "sizes, depth_max", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)], ids=["alike", "mixed"]
 )
-def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: tuple[int, int], most: int) -> None:
-    """A packet takes 18 of those that are alike."""
+def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: tuple[int, int], depth_max: int) -> None:
+    """A packet holds 18 of the equally long messages."""
     bench, rng, depths = gossip_only(), Random(2), []
     bench.add(*MANY)
     for number in range(1000):
-        bench.membership.queue_user(bench.users, b"%04d" % number + bytes(rng.randint(*sizes)), 10.0 + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, b"%04d" % number + bytes(rng.randint(*sizes)), 10.0 + 0.02 * number)
         bench.run(10.02 + 0.02 * number)
         depths.append(len(bench.users))
     lengths = [len(effect.data) for effect in bench.out if isinstance(effect, SendDatagram)]
-    assert mean(lengths[50:]) > 0.75 * bench.config.packet_bytes and max(depths) < most
+    assert mean(lengths[50:]) > 0.75 * bench.config.packet_bytes and max(depths) < depth_max
 
 
 @pytest.mark.parametrize("earlier", [0, 50], ids=["first", "after steady ones"])
@@ -124,12 +125,12 @@ def test_no_copy_of_one_or_two_user_messages_waits_for_a_round(earlier: int, cou
     bench = gossip_only()
     bench.add(*MANY)
     for number in range(earlier):
-        bench.membership.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
         bench.run(10.02 + 0.02 * number)
     quiet = 11.0 + PACE_MAX_S + QUIET_S
     for number in range(count):
         bench.run(quiet + 0.02 * number)
-        bench.membership.queue_user(bench.users, b"late %d" % number, quiet + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, b"late %d" % number, quiet + 0.02 * number)
     bench.run(quiet + within_s)
     assert sum(message.payload.startswith(b"late") for message in bench.sent(User)) == count * bench.users.limit()
 
@@ -139,7 +140,7 @@ def test_a_long_user_message_does_not_wait_for_the_end_of_short_ones() -> None:
     bench.add(*MANY)
     for number in range(90):
         message = bytes(1200) if number == 50 else b"%40d" % number
-        bench.membership.queue_user(bench.users, message, 10.0 + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, message, 10.0 + 0.02 * number)
         bench.run(10.02 + 0.02 * number)
     assert sum(len(message.payload) == 1200 for message in bench.sent(User)) == bench.users.limit()
 
@@ -147,12 +148,12 @@ def test_a_long_user_message_does_not_wait_for_the_end_of_short_ones() -> None:
 def test_a_message_that_is_left_out_takes_no_room_in_the_packet() -> None:
     queue = BroadcastQueue(lambda: 1)
     queue.add(b"old", 0.0)
-    queue.add(b"new", 0.0, reached=[STRANGER])
-    assert queue.select(2, 5, 0.0, count_max=1, to=STRANGER) == [b"old"]
+    queue.add(b"new", 0.0, reached=[NON_MEMBER])
+    assert queue.select(2, 5, 0.0, count_max=1, to=NON_MEMBER) == [b"old"]
     assert len(queue) == 0
 
 
-def test_nobody_gets_a_second_copy_before_enough_members_have_one() -> None:
+def test_no_member_gets_a_second_copy_before_enough_members_have_one() -> None:
     queue = BroadcastQueue(lambda: 3, spread=lambda: 2)
     queue.add(b"x", 0.0)
     got = [queue.select(2, 100, 0.0, to=("127.0.0.1", port)) for port in (1, 1, 1, 2, 1, 2)]
@@ -163,36 +164,36 @@ def test_all_copies_of_user_messages_that_keep_coming_go_to_different_members() 
     bench = gossip_only()
     bench.add(*MANY[:19])
     for number in range(200):
-        bench.membership.queue_user(bench.users, b"%70d" % number, 10.0 + 0.02 * number)
+        bench.memberlist.queue_user(bench.users, b"%70d" % number, 10.0 + 0.02 * number)
         bench.run(10.02 + 0.02 * number)
     bench.run(20.0)
-    copies = list(map(repr_of, bench.packets()))
+    copies = list(map(recipient_and_text, bench.packets()))
     assert len(copies) == len(set(copies)) == 200 * bench.users.limit()
 
 
 def test_copies_of_a_message_go_to_different_members() -> None:
     bench = gossip_only(eager=False)
     bench.add(*MANY)
-    bench.membership.queue_user(bench.users, b"x", 10.0)
+    bench.memberlist.queue_user(bench.users, b"x", 10.0)
     bench.run(12.0)
     to = [to for to, _ in bench.packets()]
     assert len(to) == len(set(to)) == bench.users.limit() == 9
 
 
-def test_who_sends_a_message_that_is_queued_gets_no_copy_and_is_remembered_once() -> None:
+def test_the_sender_of_a_queued_message_gets_no_copy_and_is_remembered_once() -> None:
     queue = BroadcastQueue(lambda: 4)
     queue.add(b"x", 0.0)
-    assert not queue.note_duplicate(b"y", STRANGER)
+    assert not queue.note_duplicate(b"y", NON_MEMBER)
     for port in (1, 1, *range(1, 1000)):
         assert queue.note_duplicate(b"x", ("10.0.0.1", port))
     assert queue.select(2, 100, 0.0, to=("10.0.0.1", 1)) == []
     assert queue.select(2, 100, 0.0, to=("10.0.0.1", SENDERS_MAX + 1)) == [b"x"]
 
 
-def test_an_accusation_reaches_the_accused() -> None:
+def test_a_suspect_message_reaches_the_suspect() -> None:
     bench = gossip_only(verify_suspicions=False)
     (bea,) = bench.add("bea")
-    bench.swim.on_suspect(Suspect(1, "bea", "x"), STRANGER, 10.0, bench.out)
+    bench.states.on_suspect(Suspect(1, "bea", "x"), NON_MEMBER, 10.0, bench.out)
     bench.run(10.01)
     assert [to for to, m in bench.packets() if isinstance(m, Suspect)] == [bea.address]
 
@@ -201,7 +202,7 @@ def test_what_eager_copies_leave_over_goes_out_in_gossip_rounds_and_the_total_is
     for eager in (True, False):
         bench = gossip_only(eager=eager)
         bench.add("bea", "cal")
-        bench.swim.on_alive(alive("new"), None, 10.0, bench.out)
+        bench.states.on_alive(alive("new"), None, 10.0, bench.out)
         bench.run(20.0)
         assert len(bench.sent(Alive)) == retransmit_limit(4, 4) == 4
 
@@ -209,7 +210,7 @@ def test_what_eager_copies_leave_over_goes_out_in_gossip_rounds_and_the_total_is
 def test_without_eager_sending_everything_waits_for_a_round() -> None:
     bench = gossip_only(eager=False)
     bench.add(*MANY)
-    bench.swim.on_alive(alive("new"), None, 10.0, bench.out)
+    bench.states.on_alive(alive("new"), None, 10.0, bench.out)
     assert 10.0 < bench.gossiper.next_deadline() <= 10.2 + 1e-9
 
 
@@ -218,28 +219,28 @@ def test_each_packet_begins_with_the_name_of_the_cluster_and_is_no_longer_for_it
     bench = gossip_only(cluster="c" * 64)
     bench.add(*MANY)
     for _ in range(300):
-        bench.membership.queue_user(bench.users, text, 10.0)
+        bench.memberlist.queue_user(bench.users, text, 10.0)
     bench.run(10.5)
     packets = [effect.data for effect in bench.out if isinstance(effect, SendDatagram)]
     parts = [bench.envelope.open(data)[0] for data in packets]
-    assert all(message_of(first) == Nack(0, cluster="c" * 64) for first, *_ in parts)
+    assert all(decode_part(first) == Nack(0, cluster="c" * 64) for first, *_ in parts)
     assert max(map(len, parts)) <= COMPOUND_PARTS_MAX and max(map(len, packets)) <= bench.config.packet_bytes + 5
 
 
-def test_news_about_members_that_keeps_coming_shares_packets() -> None:
+def test_sustained_updates_about_members_share_packets() -> None:
     bench = gossip_only()
     bench.add(*MANY)
     for number in range(30):
-        bench.swim.on_alive(alive(f"new{number}"), STRANGER, 10.0 + 0.005 * number, bench.out)
+        bench.states.on_alive(alive(f"new{number}"), NON_MEMBER, 10.0 + 0.005 * number, bench.out)
         bench.run(10.005 + 0.005 * number)
     assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == 3 * 6  # after 0, 10, 40 ... 130 ms
 
 
-def test_a_burst_of_news_fills_packets() -> None:
+def test_a_burst_of_updates_fills_packets() -> None:
     bench = gossip_only()
     bench.add("bea")
     for i in range(200):
-        bench.swim.on_alive(alive(f"new{i:03}"), STRANGER, 10.0, bench.out)
+        bench.states.on_alive(alive(f"new{i:03}"), NON_MEMBER, 10.0, bench.out)
     bench.gossiper.advance(10.0, bench.out)
     packets = [e for e in bench.out if isinstance(e, SendDatagram)]
     sizes: Counter[Address] = Counter()
@@ -255,13 +256,13 @@ def test_an_idle_node_has_no_gossip_deadline() -> None:
     assert bench.gossiper.next_deadline() == float("inf")
 
 
-def test_the_recently_dead_still_hear_gossip_and_the_left_do_not() -> None:
+def test_recently_dead_members_still_get_gossip_and_left_members_do_not() -> None:
     bench = gossip_only()
     bea, cal, dan = bench.add("bea", "cal", "dan")
     bea.set_state(DEAD, 9.0, "")
     cal.set_state(LEFT, 9.0, "")
     dan.set_state(DEAD, -30.0, "")
-    bench.swim.on_alive(alive("new", addr=bytes([10, 7, 7, 7])), None, 10.0, bench.out)
+    bench.states.on_alive(alive("new", addr=bytes([10, 7, 7, 7])), None, 10.0, bench.out)
     bench.run(12.0)
     assert {to for to, _ in bench.packets()} == {bea.address, ("10.7.7.7", 7946)}
 
@@ -269,8 +270,8 @@ def test_the_recently_dead_still_hear_gossip_and_the_left_do_not() -> None:
 def test_a_replaced_update_is_never_sent_again() -> None:
     bench = gossip_only()
     bench.add(*MANY)
-    bench.swim.on_alive(alive("new", 1), STRANGER, 10.0, bench.out)
-    bench.swim.on_alive(alive("new", 2), STRANGER, 10.0, bench.out)
+    bench.states.on_alive(alive("new", 1), NON_MEMBER, 10.0, bench.out)
+    bench.states.on_alive(alive("new", 2), NON_MEMBER, 10.0, bench.out)
     bench.run(20.0)
     assert {m.incarnation for m in bench.sent(Alive)} == {2}
 
@@ -279,59 +280,59 @@ def test_a_replaced_update_is_never_sent_again() -> None:
 
 
 def entry(name: str, state: int = ALIVE, incarnation: int = 1) -> PushPullEntry:
-    return PushPullEntry(name, address_number(name), 7946, b"", incarnation, state, bytes([1, 5, 2, 2, 5, 5]))
+    return PushPullEntry(name, addr_for(name), 7946, b"", incarnation, state, bytes([1, 5, 2, 2, 5, 5]))
 
 
 def test_a_remote_death_is_only_a_suspicion_and_a_remote_leave_is_real() -> None:
     bench = gossip_only()
     bea, cal = bench.add("bea", "cal")
     state = PushPull(False, [entry("bea", DEAD), entry("cal", LEFT), entry("ghost", DEAD)], b"upper")
-    bench.membership.push_pulls.respond(state, STRANGER, 1.0, bench.out)
+    bench.memberlist.push_pulls.respond(state, NON_MEMBER, 1.0, bench.out)
     bench.run(2.0)
     assert (bea.state, cal.state) == (SUSPECT, LEFT)
-    assert bench.swim.members.get("ghost") is None
-    assert bench.upper.states == [(b"upper", False)]
+    assert bench.states.members.get("ghost") is None
+    assert bench.delegate.states == [(b"upper", False)]
 
 
 def test_a_long_list_is_merged_in_slices_and_the_user_state_comes_last() -> None:
     bench = gossip_only()
     names = [f"x{i}" for i in range(3 * MERGE_SLICE)]
     bench.pull(PushPull(True, [entry(n) for n in names], b"upper"), 1.0)
-    assert len(bench.swim.members) == 1 + MERGE_SLICE and bench.upper.states == []
+    assert len(bench.states.members) == 1 + MERGE_SLICE and bench.delegate.states == []
     assert bench.gossiper.next_deadline() <= 1.0
     for _ in range(2):
-        bench.membership.push_pulls.advance(1.0, bench.out)
-    assert len(bench.swim.members) == 1 + len(names) and bench.upper.states == [(b"upper", True)]
+        bench.memberlist.push_pulls.advance(1.0, bench.out)
+    assert len(bench.states.members) == 1 + len(names) and bench.delegate.states == [(b"upper", True)]
 
 
-def test_a_join_says_how_many_answered_and_why_others_did_not() -> None:
+def test_a_join_reports_how_many_replied_and_why_the_others_did_not() -> None:
     bench = gossip_only()
     results: list[tuple[int, list[str]]] = []
-    bench.membership.join(
+    bench.memberlist.join(
         [("10.0.0.1", 1), ("10.0.0.2", 2)],
         lambda n, failed, now, out: results.append((n, [failure.serf_text for failure in failed])),
         0.0,
         bench.out,
     )
     first, second = bench.exchanges("sync")
-    bench.membership.exchanges.finished(first.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
-    bench.membership.exchanges.finished(second.id, None, ExchangeFailure.parse("refused"), 0.2, bench.out)
+    bench.memberlist.exchanges.finished(first.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    bench.memberlist.exchanges.finished(second.id, None, ExchangeFailure.parse("refused"), 0.2, bench.out)
     assert results == [(1, ["Failed to join 10.0.0.2: dial tcp 10.0.0.2:2: connect: connection refused"])]
 
 
-def test_a_join_tells_failures_in_the_order_given_and_an_address_given_twice_counts_twice() -> None:
+def test_a_join_reports_failures_in_the_order_given_and_counts_a_repeated_address_twice() -> None:
     bench = gossip_only()
     results: list[tuple[int, list[str]]] = []
     one, two, bea = ("10.0.0.1", 1), ("10.0.0.2", 2), ("10.0.0.3", 3)
     for addresses in ([one, two, one], [bea, one, bea]):
-        bench.membership.join(
+        bench.memberlist.join(
             addresses,
             lambda n, failed, now, out: results.append((n, [failure.serf_text for failure in failed])),
             0.0,
             bench.out,
         )
     first, second, third, fourth = bench.exchanges("sync")
-    finished = bench.membership.exchanges.finished
+    finished = bench.memberlist.exchanges.finished
     finished(second.id, None, ExchangeFailure.parse("connect: no route to host"), 0.1, bench.out)
     finished(first.id, None, ExchangeFailure.parse("timeout"), 0.1, bench.out)
     finished(third.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
@@ -343,9 +344,9 @@ def test_a_join_tells_failures_in_the_order_given_and_an_address_given_twice_cou
 
 def test_a_node_that_joined_syncs_once_more_soon_after() -> None:
     bench = gossip_only()
-    bench.membership.join([("10.0.0.1", 1)], lambda *_: None, 0.0, bench.out)
+    bench.memberlist.join([("10.0.0.1", 1)], lambda *_: None, 0.0, bench.out)
     (exchange,) = bench.exchanges("sync")
-    bench.membership.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    bench.memberlist.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
     bench.run(1.9)
     assert len(bench.exchanges("sync")) == 1
     bench.run(5.2)
@@ -358,7 +359,7 @@ def test_push_pull_happens_at_its_interval() -> None:
     for _ in range(4):
         bench.run(bench.gossiper.next_deadline())
         exchange = bench.exchanges("sync")[-1]
-        bench.membership.exchanges.finished(
+        bench.memberlist.exchanges.finished(
             exchange.id, PushPull(False, [entry("bea")]), "", exchange.deadline - 10.0, bench.out
         )
     started = [e.deadline - 10.0 for e in bench.exchanges("sync")]
@@ -372,16 +373,16 @@ def test_incompatible_records_are_left_out_of_a_push_pull_and_the_rest_is_merged
     speaks_5.vsn, understands_2.vsn, forgotten.vsn = bytes([1, 5, 5, 2, 5, 5]), bytes([1, 2, 2, 2, 5, 5]), b""
     received = PushPull(False, [speaks_5, understands_2, forgotten, entry("bea")], b"upper")
     assert bench.pull(received, 1.0) == [""]
-    assert names(bench.swim.members) == ["bea", "me", "understands"] and bench.upper.states == [(b"upper", False)]
+    assert names(bench.states.members) == ["bea", "me", "understands"] and bench.delegate.states == [(b"upper", False)]
 
 
 def test_our_list_is_never_longer_than_peers_read_and_keeps_those_known_for_longest() -> None:
     bench = gossip_only()
     for number in range(20_000):
         name = f"{number:05}".ljust(512, "x")
-        bench.swim.on_alive(alive(name, meta=bytes(512), addr=bytes(4), port=number + 1), STRANGER, 1.0, bench.out)
+        bench.states.on_alive(alive(name, meta=bytes(512), addr=bytes(4), port=number + 1), NON_MEMBER, 1.0, bench.out)
     decoder = StreamDecoder(bench.envelope, dialled=False)
-    decoder.feed(bench.membership.push_pulls.local_state(False))
+    decoder.feed(bench.memberlist.push_pulls.local_state(False))
     while decoder.advance():
         pass
     assert isinstance(decoder.message, PushPull)
@@ -401,32 +402,32 @@ def test_a_push_pull_with_a_cluster_of_another_kind_or_version_fails(vsn: list[i
     other = entry("other")
     other.vsn = bytes(vsn)
     assert bench.pull(PushPull(True, [other, entry("gone", LEFT)], b"upper"), 1.0) == [failure]
-    assert bench.upper.states == []
+    assert bench.delegate.states == []
 
 
-def test_a_goodbye_is_done_when_it_was_sent_in_full() -> None:
+def test_a_leave_is_done_when_all_its_copies_are_sent() -> None:
     bench = gossip_only()
     bench.add(*MANY)
     done: list[float] = []
-    bench.membership.leave(done.append, 10.0, bench.out)
+    bench.memberlist.leave(done.append, 10.0, bench.out)
     assert bench.member("me").state == LEFT
     bench.run(11.0)
     assert done and 10.03 <= done[0] <= 10.1
     assert len(bench.sent(Dead)) == retransmit_limit(4, 31)
 
 
-def test_a_goodbye_alone_is_done_at_once() -> None:
+def test_a_leave_without_other_members_is_done_at_once() -> None:
     bench = gossip_only()
     done: list[float] = []
-    bench.membership.leave(done.append, 10.0, bench.out)
+    bench.memberlist.leave(done.append, 10.0, bench.out)
     assert done == [10.0]
 
 
-def test_our_news_for_a_peer_does_not_wait_because_its_own_leave_in_the_same_burst() -> None:
+def test_a_peer_gets_our_broadcast_in_a_burst_that_also_forwards_its_own() -> None:
     bench = gossip_only()
     (bea,) = bench.add("bea")
-    bench.swim.queue.add(b"\x08from bea", 10.0, reached=[bea.address])
-    bench.swim.queue.add(b"\x08ours", 10.0)
+    bench.states.queue.add(b"\x08from bea", 10.0, reached=[bea.address])
+    bench.states.queue.add(b"\x08ours", 10.0)
     bench.gossiper.advance(10.0, bench.out)
     assert [m for _, m in bench.packets()] == [User(b"ours")]
 
@@ -435,7 +436,7 @@ def test_push_pulls_that_wait_to_be_applied_are_limited() -> None:
     bench = gossip_only()
     entries = [entry(f"x{i}") for i in range(PENDING_ENTRIES_MAX // 2)]
     for _ in range(5):
-        bench.membership.push_pulls.respond(PushPull(False, list(entries), b"upper"), STRANGER, 1.0, bench.out)
+        bench.memberlist.push_pulls.respond(PushPull(False, list(entries), b"upper"), NON_MEMBER, 1.0, bench.out)
     assert [e.reason for e in bench.out if isinstance(e, Rejected)] == ["too many push/pulls"] * 2
 
 
@@ -443,14 +444,14 @@ def test_a_periodic_push_pull_is_compressed_and_a_join_is_not() -> None:
     for join, kind in ((True, PUSH_PULL), (False, COMPRESS)):
         bench = gossip_only()
         bench.add(*MANY)
-        bench.membership.push_pulls.start(STRANGER, join, lambda failure, now, out: None, 1.0, bench.out)
+        bench.memberlist.push_pulls.start(NON_MEMBER, join, lambda failure, now, out: None, 1.0, bench.out)
         assert bench.exchanges("sync")[0].request[0] == kind
 
 
-def test_what_is_not_urgent_begins_later_and_then_goes_the_same_way() -> None:
+def test_a_delayed_broadcast_starts_later_and_is_then_sent_eagerly() -> None:
     bench = gossip_only()
     bench.add(*MANY)
-    bench.membership.queue_user(bench.swim.queue, b"slow", 10.0, source=bench.member("m00").address, delay_s=0.25)
+    bench.memberlist.queue_user(bench.states.queue, b"slow", 10.0, source=bench.member("m00").address, delay_s=0.25)
     assert bench.gossiper.next_deadline() == 10.25
     bench.run(10.4)
     reached = [to for to, m in bench.packets() if isinstance(m, User)]
@@ -463,7 +464,7 @@ TEXTS = [bytes([65 + number]) * length for number, length in enumerate((300, 40,
 
 
 def as_memberlist_handles_them(bench: Bench) -> list[bytes]:
-    """User messages to one peer: packets as they come, of each the last message first."""
+    """Return the user messages sent, in the order in which memberlist handles them: the last of each packet first."""
     handled = []
     for effect in bench.out:
         if isinstance(effect, SendDatagram):
@@ -474,14 +475,14 @@ def as_memberlist_handles_them(bench: Bench) -> list[bytes]:
 @pytest.mark.parametrize("eager", [True, False])
 @pytest.mark.parametrize("count", [3, len(TEXTS)])
 def test_a_peer_that_handles_the_last_of_a_packet_first_gets_messages_of_any_length_in_order(count, eager) -> None:
-    """Eager or in gossip rounds. What does not fit the first packet of a round is left over, as in memberlist."""
+    """This holds for bursts and rounds. As in memberlist, what does not fit a round's first packet is left over."""
     bench = gossip_only(eager=eager)
     bench.add("bea")
-    users = bench.membership.new_queue(lambda: 1)
-    bench.membership.outbox.queues.append(users)
+    users = bench.memberlist.new_queue(lambda: 1)
+    bench.memberlist.outbox.queues.append(users)
     texts = TEXTS[:count] if eager else TEXTS[:4]
     for text in texts:
-        bench.membership.queue_user(users, text, 10.0)
+        bench.memberlist.queue_user(users, text, 10.0)
     bench.run(10.5)
     assert as_memberlist_handles_them(bench) == texts
 
@@ -499,5 +500,5 @@ def test_messages_that_continue_in_a_second_packet_are_in_order_there_too() -> N
     bench = gossip_only()
     (bea,) = bench.add("bea")
     groups = [[b"\x08other"], [b"\x08" + text for text in TEXTS]]
-    bench.membership.outbox.send_many(groups, bea, bench.out)
+    bench.memberlist.outbox.send_many(groups, bea, bench.out)
     assert len(bench.out) == 2 and [text for text in as_memberlist_handles_them(bench) if text != b"other"] == TEXTS

@@ -1,4 +1,4 @@
-"""Isolation: found when nobody responds, ended by the first response."""
+"""Isolation is detected when no member responds, and ends with the first response."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from math import inf
 
 import pytest
 
-from gossipd.core.swim.isolation import PINGS_A_ROUND, ROUNDS
+from gossipd.core.swim.isolation import PINGS_PER_ROUND, ROUNDS
 from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping
-from tests.support.swim import STRANGER, Bench
+from tests.support.swim import NON_MEMBER, Bench
 
 
-def news(bench: Bench) -> list[str]:
-    return [event for event in bench.upper.events if event.startswith(("isolated", "reconnected"))]
+def isolation_events(bench: Bench) -> list[str]:
+    return [event for event in bench.delegate.events if event.startswith(("isolated", "reconnected"))]
 
 
 @pytest.mark.parametrize("others", ["b", "bc", "bcdefghijkl"])
-def test_a_node_that_nobody_responds_to_is_isolated_before_it_declares_anybody_dead(others: str) -> None:
+def test_a_node_without_responses_is_isolated_before_it_declares_any_member_dead(others: str) -> None:
     bench = Bench()
     bench.add(*others)
     bench.run(4.0)
-    assert news(bench) == ["isolated 3.0"]
+    assert isolation_events(bench) == ["isolated 3.0"]
     bench.run(60.0)
-    events = [event.split()[0] for event in bench.upper.events if not event.startswith("join")]
+    events = [event.split()[0] for event in bench.delegate.events if not event.startswith("join")]
     assert events[0] == "isolated" and set(events[1:]) == {"leave"}
 
 
@@ -31,8 +31,8 @@ def test_each_round_pings_several_members() -> None:
     bench.add(*"bcdefghijkl")
     bench.run(4.0)
     searching = [m for _, m in bench.packets() if isinstance(m, Ping)]
-    assert len(searching) >= ROUNDS * PINGS_A_ROUND
-    assert len({ping.node for ping in searching}) > PINGS_A_ROUND
+    assert len(searching) >= ROUNDS * PINGS_PER_ROUND
+    assert len({ping.node for ping in searching}) > PINGS_PER_ROUND
 
 
 @pytest.mark.parametrize("isolated", [False, True])
@@ -43,8 +43,8 @@ def test_one_ack_is_enough(isolated: bool) -> None:
     bench.run(end)
     ping = bench.sent(Ping)[-1]
     assert isinstance(ping, Ping)
-    bench.prober.on_ack(Ack(ping.seq), STRANGER, end, bench.out)
-    assert [event.split()[0] for event in news(bench)] == (["isolated", "reconnected"] if isolated else [])
+    bench.prober.on_ack(Ack(ping.seq), NON_MEMBER, end, bench.out)
+    assert [event.split()[0] for event in isolation_events(bench)] == (["isolated", "reconnected"] if isolated else [])
     assert bench.prober.isolation.next_deadline() == inf, "nobody is searched any more"
 
 
@@ -57,7 +57,7 @@ def test_a_nack_is_a_response_too() -> None:
             if isinstance(request, IndirectPing):
                 bench.prober.on_nack(Nack(request.seq), helper, at / 1000, bench.out)
         bench.out.clear()
-    assert news(bench) == []
+    assert isolation_events(bench) == []
 
 
 def test_a_refused_port_is_no_response_as_our_own_firewall_may_refuse_it() -> None:
@@ -68,7 +68,7 @@ def test_a_refused_port_is_no_response_as_our_own_firewall_may_refuse_it() -> No
         for to in {to for to, _ in bench.packets()}:
             bench.prober.on_port_refused(to, at / 1000, bench.out)
         bench.out.clear()
-    assert len(news(bench)) == 1
+    assert len(isolation_events(bench)) == 1
 
 
 @pytest.mark.parametrize("can_send", [True, False])
@@ -81,7 +81,7 @@ def test_a_node_that_is_pinged_is_overloaded_rather_than_isolated_unless_it_cann
         for to in () if can_send else {to for to, _ in bench.packets()}:
             bench.prober.on_send_failed(to, "ENETUNREACH", at / 1000, bench.out)
         bench.out.clear()
-    assert len(news(bench)) == (0 if can_send else 1)
+    assert len(isolation_events(bench)) == (0 if can_send else 1)
 
 
 def test_a_search_ends_when_no_other_member_is_up() -> None:
@@ -89,6 +89,6 @@ def test_a_search_ends_when_no_other_member_is_up() -> None:
     bench.add("b")
     bench.run(2.2)
     assert bench.prober.isolation.next_deadline() < 3.0, "there is a search"
-    bench.swim.on_dead(Dead(1, "b", "c"), None, 2.2, bench.out)
+    bench.states.on_dead(Dead(1, "b", "c"), None, 2.2, bench.out)
     bench.run(20.0)
-    assert news(bench) == []
+    assert isolation_events(bench) == []

@@ -1,83 +1,96 @@
-"""From the outcomes of probes to a cause."""
+"""The diagnosis of a cause from the results of recent probes."""
 
 from __future__ import annotations
 
 import pytest
 
-from gossipd.core.swim.probe_history import (
-    AFTER_STALL_S,
-    BLOCKED,
-    OTHER_KEY,
-    OVERLOADED,
-    PORT_REFUSED,
-    RECENT,
-    UDP_HERE,
-    UDP_THERE,
-    ProbeHistory,
-    ProbeResult,
-    cause,
-)
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause
+from gossipd.core.swim.probe_history import AFTER_STALL_S, HISTORY_LENGTH, STALL_S, ProbeHistory, ProbeResult
 from gossipd.core.wire.messages import Dead
-from tests.support.swim import STRANGER, Bench
+from tests.support.swim import NON_MEMBER, Bench
 
 LETTERS = {
     ".": ProbeResult.ACKED,
     "l": ProbeResult.LATE,
     "r": ProbeResult.RELAYED,
-    "t": ProbeResult.TCP,
+    "t": ProbeResult.TCP_ONLY,
     "s": ProbeResult.STUCK,
-    "k": ProbeResult.KEY,
+    "k": ProbeResult.KEY_MISMATCH,
     "p": ProbeResult.REFUSED,
     "b": ProbeResult.BLOCKED,
-    "n": ProbeResult.NONE,
+    "n": ProbeResult.NO_EVIDENCE,
 }
 
 
 @pytest.mark.parametrize(
-    ("probes", "pings_us", "up", "dead"),
+    ("probes", "pings_us", "impairment", "cause_of_death"),
     [
-        ("r", True, "", ""),  # one lost packet
-        ("rr.", True, "", ""),
-        ("rtr", True, UDP_THERE, ""),  # not why it died
-        ("rtr", False, UDP_HERE, ""),
-        ("l.s", False, OVERLOADED, OVERLOADED),
-        ("..s", False, "", OVERLOADED),
-        ("l.n", False, "", ""),  # it was slow once, and now its machine is down
-        ("nnn", False, "", ""),  # its machine or its network is down
-        ("nk", False, OTHER_KEY, OTHER_KEY),
-        ("nb", False, BLOCKED, ""),  # others would take it for their own firewall
-        ("np", False, PORT_REFUSED, PORT_REFUSED),
+        ("r", True, None, None),  # One packet was lost.
+        ("rr", True, None, None),
+        ("rr.", True, None, None),
+        ("rr.r", True, None, None),
+        ("rtr", True, Cause.OUTBOUND_UDP_LOST, None),  # Blocked UDP is never a cause of death.
+        ("rtr", False, Cause.INBOUND_UDP_LOST, None),
+        ("l.s", False, Cause.OVERLOADED, Cause.OVERLOADED),
+        ("..s", False, None, Cause.OVERLOADED),
+        ("l.n", False, None, None),  # The member was slow once, and now its machine is down.
+        ("nnn", False, None, None),  # Its machine or its network is down.
+        ("nk", False, Cause.KEY_MISMATCH, Cause.KEY_MISMATCH),
+        ("nb", False, Cause.LOCAL_FIREWALL, None),  # Other nodes would blame their own firewall.
+        ("np", False, Cause.PORT_REFUSED, Cause.PORT_REFUSED),
     ],
 )
-def test_a_cause_follows_from_the_last_probes(probes: str, pings_us: bool, up: str, dead: str) -> None:
-    outcomes = [LETTERS[letter] for letter in probes]
-    assert (cause(outcomes, pings_us, dead=False), cause(outcomes, pings_us, dead=True)) == (up, dead)
+def test_a_cause_follows_from_the_last_probes(
+    probes: str, pings_us: bool, impairment: Cause | None, cause_of_death: Cause | None
+) -> None:
+    history = ProbeHistory()
+    for letter in probes:
+        history.add("bea", LETTERS[letter], 1.0)
+    if pings_us:
+        history.note_ping_from("bea")
+    assert (history.impairment("bea"), history.cause_of_death("bea")) == (impairment, cause_of_death)
 
 
 def test_only_members_with_a_failed_probe_are_kept_until_they_respond_again() -> None:
-    outcomes = ProbeHistory()
-    outcomes.add("bea", ProbeResult.ACKED, 1.0)
-    assert not outcomes.recent
-    outcomes.add("bea", ProbeResult.RELAYED, 2.0)
-    for second in range(RECENT):
-        assert "bea" in outcomes.recent
-        outcomes.add("bea", ProbeResult.ACKED, 3.0 + second)
-    assert not outcomes.recent
+    history = ProbeHistory()
+    history.add("bea", ProbeResult.ACKED, 1.0)
+    assert not history.recent
+    history.add("bea", ProbeResult.RELAYED, 2.0)
+    for second in range(HISTORY_LENGTH):
+        assert "bea" in history.recent
+        history.add("bea", ProbeResult.ACKED, 3.0 + second)
+    assert not history.recent
 
 
-def test_after_a_stall_of_this_process_nobody_else_is_blamed() -> None:
-    outcomes = ProbeHistory()
-    outcomes.woke(1.2, 10.0)
-    outcomes.add("bea", ProbeResult.LATE, 10.1)
-    assert not outcomes.recent
-    outcomes.add("bea", ProbeResult.LATE, 10.1 + AFTER_STALL_S)
-    assert outcomes.recent
+def test_failed_probes_shortly_after_a_stall_of_this_process_are_not_recorded() -> None:
+    history = ProbeHistory()
+    history.note_timer_delay(1.2, 10.0)
+    history.add("bea", ProbeResult.LATE, 10.1)
+    assert not history.recent
+    history.add("bea", ProbeResult.LATE, 10.1 + AFTER_STALL_S)
+    assert history.recent
+
+
+def test_a_slightly_late_timer_is_not_a_stall() -> None:
+    history = ProbeHistory()
+    history.note_timer_delay(STALL_S, 10.0)
+    history.add("bea", ProbeResult.LATE, 10.1)
+    assert history.recent
+
+
+def test_a_refutation_discards_only_a_history_that_ends_with_a_refused_port() -> None:
+    history = ProbeHistory()
+    for name, result in (("bea", ProbeResult.REFUSED), ("cal", ProbeResult.STUCK)):
+        history.add(name, result, 1.0)
+        history.note_refutation(name)
+    assert list(history.recent) == ["cal"]
 
 
 def test_a_death_that_another_node_reports_without_a_reason_gets_what_our_probes_found() -> None:
-    """Serf's agents send none, and the message may come before any suspicion."""
+    """Serf's agents send no reason, and their message may arrive before any suspicion."""
     bench = Bench(verify_suspicions=False)
     (bea,) = bench.add("bea")
-    bench.swim.outcomes.add("bea", ProbeResult.STUCK, 4.0)
-    bench.swim.on_dead(Dead(1, "bea", "dan"), STRANGER, 5.0, bench.out)
-    assert bea.reason == f"declared dead by dan: {OVERLOADED}"
+    bench.states.outcomes.add("bea", ProbeResult.STUCK, 4.0)
+    bench.states.on_dead(Dead(1, "bea", "dan"), NON_MEMBER, 5.0, bench.out)
+    assert (bea.cause, bea.reason) == (Cause.OVERLOADED, f"declared dead by dan: {CAUSE_TEXT[Cause.OVERLOADED]}")
+    assert "bea" not in bench.states.outcomes.recent

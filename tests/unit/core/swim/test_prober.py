@@ -1,4 +1,4 @@
-"""Failure detection: who is asked what and when, and what follows from the answers or their absence."""
+"""The prober: which pings are sent when, and what follows from the responses or their absence."""
 
 from __future__ import annotations
 
@@ -7,15 +7,16 @@ import pytest
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Notice, Rejected
 from gossipd.core.failures import ExchangeFailure
+from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.pings import PINGS_MAX
-from gossipd.core.swim.probe_history import PORT_REFUSED
+from gossipd.core.swim.prober import TICK, ProberTimer
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping, Suspect
-from tests.support.swim import STRANGER, Bench, alive
+from tests.support.swim import NON_MEMBER, Bench, alive
 
 
 def probe_of(bench: Bench, name: str) -> tuple[Ping, float]:
-    """Run until `name` is pinged: the ping and when it was sent."""
+    """Run until the member `name` is pinged, and return the ping and the time when it was sent."""
     target = bench.member(name)
     for _ in range(1000):
         now = bench.prober.next_deadline()
@@ -25,19 +26,19 @@ def probe_of(bench: Bench, name: str) -> tuple[Ping, float]:
             return ping, now  # type: ignore[return-value]
         for _, ping in bench.packets():
             if isinstance(ping, Ping):
-                bench.prober.on_ack(Ack(ping.seq), STRANGER, now, bench.out)
+                bench.prober.on_ack(Ack(ping.seq), NON_MEMBER, now, bench.out)
     raise AssertionError(f"{name} was never probed")
 
 
 def probing(*others: str, **settings: object) -> tuple[Bench, Member, Ping, float]:
-    """A bench that has just pinged its member bea: the ping, and when it was sent."""
+    """Return a bench that has just pinged its member bea, with that member, the ping, and the time of the ping."""
     bench = Bench(**settings)  # type: ignore[arg-type]
     bea, *_ = bench.add("bea", *others)
     return bench, bea, *probe_of(bench, "bea")
 
 
-def at(bench: Bench, now: float) -> None:
-    """Let everything up to `now` happen."""
+def advance_to(bench: Bench, now: float) -> None:
+    """Advance the prober through each of its deadlines up to `now`."""
     while bench.prober.next_deadline() <= now:
         bench.prober.advance(bench.prober.next_deadline(), bench.out)
 
@@ -54,115 +55,115 @@ def test_a_ping_names_its_target_and_where_to_answer() -> None:
 def test_an_ack_in_time_ends_the_probe_and_reports_the_round_trip() -> None:
     bench, bea, ping, sent = probing()
     bench.prober.on_ack(Ack(ping.seq, b"coordinate"), bea.address, sent + 0.02, bench.out)
-    assert bench.upper.pings == [("bea", pytest.approx(0.02), b"coordinate")]
-    at(bench, sent + 0.9)
+    assert bench.delegate.pings == [("bea", pytest.approx(0.02), b"coordinate")]
+    advance_to(bench, sent + 0.9)
     assert bench.sent(IndirectPing) == [] and bench.exchanges("ping") == []
 
 
-def test_who_saw_one_ping_cannot_acknowledge_the_next() -> None:
+def test_the_sequence_number_of_one_ping_does_not_reveal_the_next() -> None:
     bench, bea, seen, sent = probing()
     bench.prober.on_ack(Ack(seen.seq), bea.address, sent, bench.out)
     _, sent = probe_of(bench, "bea")
     for ahead in range(1, 100):
-        bench.prober.on_ack(Ack((seen.seq + ahead) % 2**32), STRANGER, sent, bench.out)
-    at(bench, sent + 1.1)
+        bench.prober.on_ack(Ack((seen.seq + ahead) % 2**32), NON_MEMBER, sent, bench.out)
+    advance_to(bench, sent + 1.1)
     assert bea.state == SUSPECT
 
 
 def test_a_late_ping_is_relayed_by_three_others_and_tried_by_tcp() -> None:
     bench, _, ping, sent = probing("cal", "dan", "eve", "fay")
-    at(bench, sent + 0.5)
+    advance_to(bench, sent + 0.5)
     asked = bench.sent(IndirectPing)
     assert len(set(helpers_of(bench))) == 3 and {m.seq for m in asked} == {ping.seq}
     assert all(m.nack and m.node == "bea" for m in asked)
     assert [e.to for e in bench.exchanges("ping")] == [bench.member("bea").address]
 
 
-def test_a_relayed_ack_saves_the_target_but_tells_no_round_trip() -> None:
+def test_a_relayed_ack_keeps_the_target_alive_but_reports_no_round_trip() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve")
-    at(bench, sent + 0.5)
+    advance_to(bench, sent + 0.5)
     bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.7, bench.out)
-    at(bench, sent + 1.0)
-    assert bea.state == ALIVE and "bea" not in [name for name, _, _ in bench.upper.pings]
+    advance_to(bench, sent + 1.0)
+    assert bea.state == ALIVE and "bea" not in [name for name, _, _ in bench.delegate.pings]
 
 
 def test_silence_makes_a_suspect_and_then_a_dead_member() -> None:
     bench, bea, _, sent = probing("cal")
-    at(bench, sent + 1.0)
+    advance_to(bench, sent + 1.0)
     assert bea.state == SUSPECT and "no ack" in bea.reason
-    at(bench, sent + 5.0)  # three nodes: the shortest countdown, 4 s
+    advance_to(bench, sent + 5.0)  # three nodes: the shortest countdown, 4 s
     assert bea.state == DEAD and "no response for 4.0 s, suspected by me" in bea.reason
-    assert bench.upper.events[-1] == "leave bea"
+    assert bench.delegate.events[-1] == "leave bea"
 
 
 def test_a_probe_that_ends_after_the_death_of_its_target_is_not_kept_for_its_return() -> None:
     bench, bea, _, sent = probing("cal")
-    bench.swim.on_dead(Dead(bea.incarnation, "bea", "cal"), bench.member("cal").address, sent + 0.1, bench.out)
-    at(bench, sent + 1.0)
-    assert bea.state == DEAD and "bea" not in bench.swim.outcomes.recent
+    bench.states.on_dead(Dead(bea.incarnation, "bea", "cal"), bench.member("cal").address, sent + 0.1, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert bea.state == DEAD and "bea" not in bench.states.outcomes.recent
 
 
 def test_a_member_that_crashed_and_runs_again_is_in_no_trouble() -> None:
     bench, bea, _, sent = probing("cal", "dan", "eve")
     bench.prober.on_port_refused(bea.address, sent + 0.01, bench.out)
-    at(bench, sent + 1.0)
-    assert bench.swim.outcomes.cause("bea", dead=False) == PORT_REFUSED
+    advance_to(bench, sent + 1.0)
+    assert bench.states.outcomes.impairment("bea") is Cause.PORT_REFUSED
     restarted = alive("bea", bea.incarnation + 1, addr=bea.addr)
-    bench.swim.on_alive(restarted, bea.address, sent + 1.5, bench.out)
-    assert bea.state == ALIVE and bench.swim.outcomes.cause("bea", dead=False) == ""
+    bench.states.on_alive(restarted, bea.address, sent + 1.5, bench.out)
+    assert bea.state == ALIVE and bench.states.outcomes.impairment("bea") is None
 
 
-def test_a_tcp_answer_of_a_node_that_is_refused_saves_nobody() -> None:
+def test_a_tcp_ack_from_another_cluster_does_not_prevent_the_suspicion() -> None:
     for cluster, state in ("shop", ALIVE), ("", SUSPECT), ("bakery", SUSPECT):
         bench, bea, ping, sent = probing("cal", cluster="shop", admit_unnamed=False)
-        at(bench, sent + 0.5)
+        advance_to(bench, sent + 0.5)
         exchange = bench.exchanges("ping")[0]
-        bench.membership.exchanges.finished(exchange.id, Ack(ping.seq, cluster=cluster), None, sent + 0.6, bench.out)
-        at(bench, sent + 1.0)
+        bench.memberlist.exchanges.finished(exchange.id, Ack(ping.seq, cluster=cluster), None, sent + 0.6, bench.out)
+        advance_to(bench, sent + 1.0)
         assert bea.state == state
 
 
 def test_missing_nacks_lower_our_own_health_and_full_ones_do_not() -> None:
     for answered, score in ((0, 3), (3, 0)):
         bench, _, ping, sent = probing("cal", "dan", "eve", "fay")
-        at(bench, sent + 0.5)
+        advance_to(bench, sent + 0.5)
         for helper in helpers_of(bench)[:answered]:
             bench.prober.on_nack(Nack(ping.seq), helper, sent + 0.9, bench.out)
-        at(bench, sent + 1.0)
-        assert bench.swim.health == score
+        advance_to(bench, sent + 1.0)
+        assert bench.states.health == score
 
 
 def test_the_reason_of_a_failure_counts_who_replied_and_names_who_did_not() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve")
-    at(bench, sent + 0.5)
+    advance_to(bench, sent + 0.5)
     *replied, silent = helpers_of(bench)
     for helper in replied:
         bench.prober.on_nack(Nack(ping.seq), helper, sent + 0.9, bench.out)
-    at(bench, sent + 1.0)
-    name = next(member.name for member in bench.swim.members if member.address == silent)
+    advance_to(bench, sent + 1.0)
+    name = next(member.name for member in bench.states.members if member.address == silent)
     others = f"2 of 3 other members got no ack either, {name} did not respond"
     assert bea.reason == f"no ack for our ping, {others}"
-    at(bench, sent + 30.0)
+    advance_to(bench, sent + 30.0)
     assert bea.state == DEAD and bea.reason.endswith(f"; {others}")
 
 
-def test_nobody_is_called_silent_who_may_have_replied_from_another_address() -> None:
+def test_no_helper_is_reported_silent_if_it_may_have_responded_from_another_address() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve")
-    at(bench, sent + 0.5)
-    bench.prober.on_nack(Nack(ping.seq), STRANGER, sent + 0.9, bench.out)
-    at(bench, sent + 1.0)
+    advance_to(bench, sent + 0.5)
+    bench.prober.on_nack(Nack(ping.seq), NON_MEMBER, sent + 0.9, bench.out)
+    advance_to(bench, sent + 1.0)
     assert bea.reason == "no ack for our ping, 1 of 3 other members got no ack either"
 
 
 def test_an_unhealthy_node_waits_longer_before_it_accuses() -> None:
     bench = Bench()
     bea, *_ = bench.add("bea", "cal")
-    bench.swim.change_health(+2)
+    bench.states.change_health(+2)
     _, sent = probe_of(bench, "bea")
-    health = bench.swim.health
-    at(bench, sent + health + 0.9)
+    health = bench.states.health
+    advance_to(bench, sent + health + 0.9)
     assert bea.state == ALIVE
-    at(bench, sent + health + 1.0)
+    advance_to(bench, sent + health + 1.0)
     assert bea.state == SUSPECT
 
 
@@ -176,14 +177,14 @@ def test_every_member_is_probed_once_a_round() -> None:
         bench.prober.advance(now, bench.out)
         for ping in bench.sent(Ping):
             probed.append(ping.node)
-            bench.prober.on_ack(Ack(ping.seq), STRANGER, now, bench.out)
+            bench.prober.on_ack(Ack(ping.seq), NON_MEMBER, now, bench.out)
     assert sorted(probed[:8]) == sorted(m.name for m in members) == sorted(probed[8:])
 
 
 def test_the_probe_of_a_suspect_carries_the_accusation_so_that_it_can_refute() -> None:
     bench = Bench(verify_suspicions=False)
     bea, *_ = bench.add("bea", "cal")
-    bench.swim.on_suspect(Suspect(1, "bea", "cal"), STRANGER, 0.0, bench.out)
+    bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, 0.0, bench.out)
     _, _ = probe_of(bench, "bea")
     kinds = [type(m) for _, m in bench.packets(bea.address)]
     assert kinds == [Ping, Suspect]
@@ -202,30 +203,30 @@ def test_a_ping_for_us_is_acked_to_the_address_it_names() -> None:
 
 def test_a_ping_for_another_is_dropped() -> None:
     bench = Bench()
-    bench.prober.on_ping(Ping(7, "somebody"), STRANGER, 1.0, bench.out)
+    bench.prober.on_ping(Ping(7, "somebody"), NON_MEMBER, 1.0, bench.out)
     assert bench.packets() == [] and isinstance(bench.out[-1], Rejected)
 
 
 def test_a_ping_that_comes_back_to_its_sender_is_not_answered() -> None:
     bench, results = Bench(), []
-    bench.membership.ping("me", ("10.8.8.8", 7946), lambda answered, now, out: results.append(answered), 1.0, bench.out)
+    bench.memberlist.ping("me", ("10.8.8.8", 7946), lambda answered, now, out: results.append(answered), 1.0, bench.out)
     (ping,) = bench.sent(Ping)
     assert isinstance(ping, Ping)
     bench.out.clear()
-    bench.prober.on_ping(ping, bench.swim.local.address, 1.0, bench.out)
-    at(bench, 2.0)
+    bench.prober.on_ping(ping, bench.states.local.address, 1.0, bench.out)
+    advance_to(bench, 2.0)
     assert bench.sent(Ack) == [] and results == [False], "a namesake would have answered"
 
 
-def test_an_ack_is_not_sent_to_a_stranger_that_the_ping_names() -> None:
+def test_an_ack_is_not_sent_to_a_third_party_that_the_ping_names() -> None:
     bench = Bench()
-    bench.prober.on_ping(Ping(7, "me", bytes([192, 0, 2, 1]), 53, "nobody"), STRANGER, 1.0, bench.out)
-    assert [to for to, _ in bench.packets()] == [STRANGER]
+    bench.prober.on_ping(Ping(7, "me", bytes([192, 0, 2, 1]), 53, "nobody"), NON_MEMBER, 1.0, bench.out)
+    assert [to for to, _ in bench.packets()] == [NON_MEMBER]
 
 
 def indirect(bench: Bench, target: Member, seq: int = 9) -> None:
     request = IndirectPing(seq, target.addr, target.port, target.name, nack=True)
-    bench.prober.on_indirect_ping(request, STRANGER, 1.0, bench.out)
+    bench.prober.on_indirect_ping(request, NON_MEMBER, 1.0, bench.out)
 
 
 def test_a_relayed_ping_is_answered_by_ack_or_by_nack() -> None:
@@ -235,30 +236,30 @@ def test_a_relayed_ping_is_answered_by_ack_or_by_nack() -> None:
     (ping,) = bench.sent(Ping, bea.address)
     bench.prober.on_ack(Ack(ping.seq), bea.address, 1.1, bench.out)
     indirect(bench, bea)  # at 1.0: with the defaults the requester's probe ends half a second later
-    at(bench, 1.45)
-    assert [m for to, m in bench.packets(STRANGER)] == [Ack(9), Nack(9)]
+    advance_to(bench, 1.45)
+    assert [m for to, m in bench.packets(NON_MEMBER)] == [Ack(9), Nack(9)]
 
 
-def test_nobody_is_pinged_for_a_peer_unless_it_is_a_member_at_its_address() -> None:
+def test_an_indirect_ping_goes_only_to_a_member_at_its_known_address() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     request = IndirectPing(9, bytes([192, 0, 2, 1]), 53, "bea", nack=True)
-    bench.prober.on_indirect_ping(request, STRANGER, 1.0, bench.out)
-    bench.prober.on_indirect_ping(IndirectPing(10, bea.addr, bea.port, "nobody", nack=True), STRANGER, 1.0, bench.out)
-    bench.prober.on_indirect_ping(IndirectPing(11, bea.addr, bea.port, "nobody"), STRANGER, 1.0, bench.out)
+    bench.prober.on_indirect_ping(request, NON_MEMBER, 1.0, bench.out)
+    bench.prober.on_indirect_ping(IndirectPing(10, bea.addr, bea.port, "nobody", nack=True), NON_MEMBER, 1.0, bench.out)
+    bench.prober.on_indirect_ping(IndirectPing(11, bea.addr, bea.port, "nobody"), NON_MEMBER, 1.0, bench.out)
     assert bench.sent(Ping) == []
-    assert [m for _, m in bench.packets(STRANGER)] == [Nack(9), Nack(10)], "without one, their own health gets worse"
+    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9), Nack(10)], "without one, their own health gets worse"
 
 
-def test_pings_under_way_are_limited() -> None:
+def test_pings_in_progress_are_limited() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     for seq in range(PINGS_MAX + 5):
         indirect(bench, bea, seq)
-    assert [m.seq for _, m in bench.packets(STRANGER)] == list(range(5)), "the oldest end with a nack"
+    assert [m.seq for _, m in bench.packets(NON_MEMBER)] == list(range(5)), "the oldest end with a nack"
 
 
-def test_one_that_is_back_hears_with_its_ack_that_it_was_given_up_and_can_refute() -> None:
+def test_a_returning_member_gets_its_dead_or_leave_message_with_the_ack() -> None:
     for state, accuser in ((DEAD, "me"), (LEFT, "bea")):
         bench = Bench()
         bea, *_ = bench.add("bea", "cal")
@@ -268,18 +269,18 @@ def test_one_that_is_back_hears_with_its_ack_that_it_was_given_up_and_can_refute
         assert [m for _, m in bench.packets(bea.address)] == [Ack(7, b"payload"), Dead(9, "bea", accuser)]
 
 
-def test_before_we_declare_a_death_that_we_suspected_the_suspect_hears_it_from_us_once_more() -> None:
+def test_our_own_suspect_is_sent_the_suspicion_once_more_before_it_is_declared_dead() -> None:
     bench = Bench(probe_interval_s=1000)
     bea, *_ = bench.add("bea", "cal")
-    bench.swim.on_suspect(Suspect(1, "bea", "me"), None, 0.0, bench.out)
-    bench.forget_news()
+    bench.states.on_suspect(Suspect(1, "bea", "me"), None, 0.0, bench.out)
+    bench.clear_broadcasts()
     end = 4000.0
-    bench.prober._timers.cancel(("tick", 0))  # nothing but the countdown is to run
-    at(bench, end - 0.501)
+    bench.prober._timers.cancel(ProberTimer(TICK))  # Only the suspicion timer is to run.
+    advance_to(bench, end - 0.501)
     assert bench.packets(bea.address) == []
-    at(bench, end - 0.5)
+    advance_to(bench, end - 0.5)
     assert [type(m) for _, m in bench.packets(bea.address)] == [Ping, Suspect] and bea.state == SUSPECT
-    at(bench, end)
+    advance_to(bench, end)
     assert bea.state == DEAD
 
 
@@ -297,9 +298,9 @@ def test_a_refused_port_seen_by_three_nodes_means_dead_after_the_grace() -> None
     assert len(helpers_of(bench)) == 3, "the others are asked at once"
     refuse_by(bench, ping, 2, sent + 0.002)
     assert bea.state == SUSPECT and bea.reason.startswith("port refused, seen by me, ")
-    at(bench, sent + 1.001)
+    advance_to(bench, sent + 1.001)
     assert bea.state == SUSPECT
-    at(bench, sent + 1.003)
+    advance_to(bench, sent + 1.003)
     assert bea.state == DEAD
     bench.run(sent + 1.1)
     dead, *_ = bench.sent(Dead)
@@ -318,7 +319,7 @@ def test_two_witnesses_are_not_enough_among_many() -> None:
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
     refuse_by(bench, ping, 1, sent + 0.002)
     refuse_by(bench, ping, 1, sent + 0.003)  # the same one again does not count
-    at(bench, sent + 2.5)
+    advance_to(bench, sent + 2.5)
     assert bea.state == SUSPECT, "Lifeguard's full path"
 
 
@@ -330,57 +331,57 @@ def test_a_forged_witness_does_not_count() -> None:
     assert bea.state == ALIVE
 
 
-def test_one_firewall_that_rejects_us_condemns_nobody() -> None:
+def test_a_port_that_is_refused_only_to_this_node_causes_no_suspicion() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
     bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.002, bench.out)  # others reach it
-    at(bench, sent + 1.0)
-    assert bea.state == ALIVE and bench.swim.suspicions == {}
+    advance_to(bench, sent + 1.0)
+    assert bea.state == ALIVE and bench.states.suspicions == {}
 
 
 def test_in_a_pair_the_only_other_node_is_witness_enough() -> None:
     bench, bea, _, sent = probing()
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
-    at(bench, sent + 1.002)
+    advance_to(bench, sent + 1.002)
     assert bea.state == DEAD
 
 
 def test_a_refused_tcp_connection_is_evidence_too_but_never_the_only_one() -> None:
     for others, state in (((), SUSPECT), (("cal",), DEAD)):
         bench, bea, ping, sent = probing(*others)
-        at(bench, sent + 0.5)
-        bench.membership.exchanges.finished(
+        advance_to(bench, sent + 0.5)
+        bench.memberlist.exchanges.finished(
             bench.exchanges("ping")[0].id, None, ExchangeFailure.parse("refused"), sent + 0.5, bench.out
         )
         refuse_by(bench, ping, 1, sent + 0.51)
-        at(bench, sent + 2.0)
+        advance_to(bench, sent + 2.0)
         assert bea.state == state
 
 
-def test_a_restart_within_the_grace_is_seen_by_nobody() -> None:
+def test_a_restart_within_the_grace_period_causes_no_event() -> None:
     bench, bea, _, sent = probing()
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
-    bench.swim.on_alive(alive("bea", 2), None, sent + 0.9, bench.out)
-    at(bench, sent + 3.0)
-    assert bench.upper.events == ["join me", "join bea"]
+    bench.states.on_alive(alive("bea", 2), None, sent + 0.9, bench.out)
+    advance_to(bench, sent + 3.0)
+    assert bench.delegate.events == ["join me", "join bea"]
 
 
 def test_with_the_setting_at_zero_refusals_are_ignored() -> None:
     bench, bea, _, sent = probing(refusal_witnesses=0)
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
-    at(bench, sent + 0.9)
+    advance_to(bench, sent + 0.9)
     assert bea.state == ALIVE
 
 
-def test_a_relay_tells_at_once_that_the_port_was_refused() -> None:
+def test_a_helper_reports_a_refused_port_at_once() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     indirect(bench, bea)
     bench.prober.on_port_refused(bea.address, 1.01, bench.out)
-    assert [m for _, m in bench.packets(STRANGER)] == [Nack(9, refused=True)]
+    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9, refused=True)]
 
 
-def test_a_refused_gossip_packet_starts_a_probe_out_of_turn() -> None:
+def test_a_refused_gossip_packet_starts_a_probe_outside_the_schedule() -> None:
     bench = Bench()
     bea, *_ = bench.add("bea", "cal")
     bench.prober.on_port_refused(bea.address, 0.0, bench.out)
@@ -397,18 +398,18 @@ def test_if_our_ping_cannot_leave_others_are_asked_at_once_and_decide(acked: boo
     assert len(helpers_of(bench)) == 3
     if acked:
         bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.01, bench.out)
-    at(bench, sent + 1.0)
+    advance_to(bench, sent + 1.0)
     assert bea.state == state
 
 
-def test_a_probe_of_which_nothing_can_leave_suspects_nobody_and_says_why() -> None:
+def test_a_probe_whose_packets_cannot_be_sent_warns_instead_of_suspecting() -> None:
     bench, bea, _, sent = probing("cal", "dan", "eve", "fay")
     for now in (sent, sent + 0.5):  # the ping and what is sent for want of it, then those asked later
-        at(bench, now)
-        for member in bench.swim.members:
+        advance_to(bench, now)
+        for member in bench.states.members:
             bench.prober.on_send_failed(member.address, "EPERM", now, bench.out)
-    at(bench, sent + 1.0)
-    assert bea.state == ALIVE and bench.swim.health == 0
+    advance_to(bench, sent + 1.0)
+    assert bea.state == ALIVE and bench.states.health == 0
     assert [e.text for e in bench.out if isinstance(e, Notice)] == [
         "cannot send probes by UDP, no member is suspected error=EPERM"
     ]
@@ -430,14 +431,14 @@ def test_probes_of_each_others_helpers_that_cannot_leave_come_to_an_end() -> Non
 @pytest.mark.parametrize("replied_first", [True, False])
 def test_gossip_that_cannot_leave_to_a_helper_does_not_miscount_replies(replied_first: bool) -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve")
-    at(bench, sent + 0.5)
+    advance_to(bench, sent + 0.5)
     first, *others = helpers = helpers_of(bench)
     if replied_first:
         bench.prober.on_nack(Nack(ping.seq), first, sent + 0.6, bench.out)
     bench.prober.on_send_failed(first, "send buffer full", sent + 0.7, bench.out)
     for helper in others if replied_first else helpers:
         bench.prober.on_nack(Nack(ping.seq), helper, sent + 0.8, bench.out)
-    at(bench, sent + 1.0)
+    advance_to(bench, sent + 1.0)
     count = len(helpers) if replied_first else len(others)
     assert f"{count} of {count} other members got no ack either" in bea.reason
 
@@ -445,21 +446,21 @@ def test_gossip_that_cannot_leave_to_a_helper_does_not_miscount_replies(replied_
 # verifying
 
 
-def test_a_suspicion_is_verified_by_exactly_k_nodes_wherever_it_is_heard() -> None:
+def test_all_nodes_agree_on_the_two_that_verify_a_suspicion() -> None:
     everybody = [f"n{i}" for i in range(12)]
     verifiers = []
     for name in everybody[1:]:
         bench = Bench(name=name, addr=bytes([10, 1, 1, 1]))
         bench.add(*[n for n in everybody if n != name])
-        bench.swim.on_suspect(Suspect(1, "n0", "n5"), STRANGER, 0.0, bench.out)
-        verifiers += [name] * len(bench.sent(Ping))
+        bench.states.on_suspect(Suspect(1, "n0", "n5"), NON_MEMBER, 0.0, bench.out)
+        verifiers += [name for _ in bench.sent(Ping)]
     assert len(verifiers) == len(set(verifiers)) == 2
 
 
 def test_a_nack_that_the_network_doubles_counts_once() -> None:
     bench, _, ping, sent = probing("cal", "dan", "eve", "fay")
-    at(bench, sent + 0.5)
+    advance_to(bench, sent + 0.5)
     for _ in range(5):
         bench.prober.on_nack(Nack(ping.seq), helpers_of(bench)[0], sent + 0.6, bench.out)
-    at(bench, sent + 1.0)
-    assert bench.swim.health == 2
+    advance_to(bench, sent + 1.0)
+    assert bench.states.health == 2

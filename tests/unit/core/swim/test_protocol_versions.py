@@ -21,7 +21,7 @@ def accepted_by_serf(records: list[tuple[bytes, bool]]) -> bool:
     return True
 
 
-def test_the_rule_used_here_is_the_one_of_the_reference() -> None:
+def test_the_model_of_the_version_check_matches_memberlists_vectors() -> None:
     steps = [step for vector in MACHINE if vector["name"] == "verify" for step in vector["steps"]]
     before_p = [step for step in steps if step["op"] == "verify" and len(step["expect"]["nodes"]) == 1]
     assert len(before_p) > 10

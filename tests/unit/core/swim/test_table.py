@@ -1,11 +1,11 @@
-"""The member table: living members can be picked and probed whatever else it holds."""
+"""The member table: live members can be picked and probed, however many departed ones it holds."""
 
 from __future__ import annotations
 
 from random import Random
 
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.table import ALIVE, DEAD, DIED_MAX, LEFT, SUSPECT, Member, MemberState, MemberTable
+from gossipd.core.swim.table import ALIVE, DEAD, LEFT, RECENTLY_DEAD_MAX, SUSPECT, Member, MemberState, MemberTable
 from tests.support.swim import names
 
 KEEP_S = 30.0
@@ -26,7 +26,7 @@ def add(table: MemberTable, name: str, state: MemberState) -> Member:
     return member
 
 
-def test_the_living_are_known_through_all_changes() -> None:
+def test_the_list_of_members_that_are_up_follows_every_change_of_state() -> None:
     table, random = MemberTable(Random(1)), Random(2)
     members = [add(table, str(number), ALIVE) for number in range(50)]
     for _ in range(2000):
@@ -35,7 +35,7 @@ def test_the_living_are_known_through_all_changes() -> None:
         assert [m.place for m in table.up] == list(range(len(table.up)))
 
 
-def test_picking_does_not_look_at_the_many_that_are_gone() -> None:
+def test_picking_does_not_scan_departed_members() -> None:
     table = table_of(a=ALIVE, b=ALIVE, c=SUSPECT)
     for number in range(5000):
         add(table, f"x{number}", (DEAD, LEFT)[number % 2])
@@ -48,27 +48,27 @@ def test_picking_does_not_look_at_the_many_that_are_gone() -> None:
     assert names(table.pick(3, wanted)) == ["a", "b", "c"] and len(looked_at) <= 6
 
 
-def test_those_who_died_lately_can_be_picked_but_never_crowd_out_the_living() -> None:
+def test_recently_dead_members_can_be_picked_but_never_crowd_out_live_ones() -> None:
     table = table_of(**{f"n{number}": ALIVE for number in range(20)})
-    for number in range(2 * DIED_MAX):
+    for number in range(2 * RECENTLY_DEAD_MAX):
         add(table, f"x{number}", DEAD)
     picked = [table.pick(1, lambda m: True)[0].state for _ in range(1000)]
     assert 400 < picked.count(ALIVE) < 600
 
 
-def test_who_comes_back_during_a_round_of_probes_has_one_turn_in_it() -> None:
+def test_a_member_that_returns_during_a_round_of_probes_is_in_it_once() -> None:
     table = table_of(a=ALIVE, b=SUSPECT, c=DEAD, d=LEFT)
     table.shuffle()
-    assert names(table.order) == ["a", "b"]
+    assert names(table.probe_order) == ["a", "b"]
     for name in ("b", "c", "d"):
         member = table.get(name)
         assert member is not None
         for state in (LEFT, ALIVE, DEAD, ALIVE):
             member.set_state(state, 0.0, "")
-    assert names(table.order) == ["a", "b", "c", "d"]
+    assert names(table.probe_order) == ["a", "b", "c", "d"]
 
 
-def test_who_is_gone_for_long_is_pruned() -> None:
+def test_members_that_departed_long_ago_are_pruned() -> None:
     table = table_of(a=ALIVE, b=SUSPECT, c=DEAD, d=LEFT)
     assert table.prune(KEEP_S, KEEP_S) == 0 and table.prune(KEEP_S + 1.0, KEEP_S) == 2
     assert names(table) == ["a", "b"] and len(table) == table.up_count() == 2

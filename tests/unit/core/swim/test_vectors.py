@@ -1,4 +1,4 @@
-"""State machine, queue and formulas against what the reference computes (tests/vectors/memberlist)."""
+"""Compares the state machine, the queue and the formulas with memberlist's results (tests/vectors/memberlist)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossipd.core.swim.suspicion import Suspicion, min_timeout_s
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import Alive, Dead, PushPull, PushPullEntry, Suspect
 from tests.support.paths import ROOT
-from tests.support.swim import STRANGER, Bench, alive
+from tests.support.swim import NON_MEMBER, Bench, alive
 
 VECTORS = ROOT / "tests/vectors" / "memberlist"
 STATES = {"alive": ALIVE, "suspect": SUSPECT, "dead": DEAD, "left": LEFT}
@@ -39,8 +39,8 @@ def test_push_pull_interval(case: dict[str, int]) -> None:
 
 @pytest.mark.parametrize("case", FORMULAS["suspicion_min_timeout"])
 def test_suspicion_min_timeout(case: dict[str, int]) -> None:
-    found = min_timeout_s(case["mult"], case["n"], case["probe_interval_ms"] / 1000)
-    assert round(found * 1e6) == case["min_timeout_us"]
+    timeout_s = min_timeout_s(case["mult"], case["n"], case["probe_interval_ms"] / 1000)
+    assert round(timeout_s * 1e6) == case["min_timeout_us"]
 
 
 @pytest.mark.parametrize("case", FORMULAS["suspicion_remaining"])
@@ -91,7 +91,7 @@ DIFFERENT = [
 
 
 class Replay:
-    """Runs the steps of a scenario; time stands still but for `age`."""
+    """Runs the steps of one vector. Time stands still, except in the step `age`."""
 
     def __init__(self, vector: dict[str, Any]) -> None:
         self.vector = vector
@@ -105,12 +105,12 @@ class Replay:
             dead_node_reclaim_s=vector["dead_node_reclaim_s"],
             eager=False,
         )
-        self.swim = self.bench.swim
-        self.bench.membership.push_pulls._claim_checks = SimpleNamespace(  # type: ignore[assignment]  # noqa: SLF001
-            on_alive=lambda alive, source, now, out, *_: self.swim.on_alive(alive, source, now, out),
-            accept=self.swim.on_alive,
-            on_dead=self.swim.on_dead,
-            on_suspect=self.swim.on_suspect,
+        self.states = self.bench.states
+        self.bench.memberlist.push_pulls._claim_checks = SimpleNamespace(  # type: ignore[assignment]  # noqa: SLF001
+            on_alive=lambda alive, source, now, out, *_: self.states.on_alive(alive, source, now, out),
+            accept=self.states.on_alive,
+            on_dead=self.states.on_dead,
+            on_suspect=self.states.on_suspect,
         )
         # the rules of the reference alone, without the checks that it does not have
 
@@ -118,25 +118,25 @@ class Replay:
         out, now = self.bench.out, self.now
         match step["op"]:
             case "alive" if step.get("bootstrap"):
-                self.swim._apply_alive(self.swim.local, self.alive(step), now, out)  # noqa: SLF001
+                self.states._apply_alive(self.states.local, self.alive(step), now, out)  # noqa: SLF001
             case "alive":
-                self.swim.on_alive(self.alive(step), STRANGER, now, out)
+                self.states.on_alive(self.alive(step), NON_MEMBER, now, out)
             case "suspect":
-                self.swim.on_suspect(Suspect(step["incarnation"], step["node"], step["from"]), STRANGER, now, out)
+                self.states.on_suspect(Suspect(step["incarnation"], step["node"], step["from"]), NON_MEMBER, now, out)
             case "dead":
-                self.swim.on_dead(Dead(step["incarnation"], step["node"], step["from"]), STRANGER, now, out)
+                self.states.on_dead(Dead(step["incarnation"], step["node"], step["from"]), NON_MEMBER, now, out)
             case "leave":
-                self.swim.leave(now, out)
+                self.states.leave(now, out)
             case "age":
                 self.bench.member(step["node"]).changed -= step["seconds"]
             case "prune":
-                self.swim.members.prune(now, self.bench.config.gossip_to_the_dead_s)
+                self.states.members.prune(now, self.bench.config.gossip_to_the_dead_s)
             case "merge" | "push_pull":
                 return self.merge(step)
         return None
 
     def merge(self, step: dict[str, Any]) -> str:
-        """Every entry applied, after the version check for a whole push/pull."""
+        """Merge the step's entries as a push/pull, and return "accept" or "reject"."""
         (failure,) = self.bench.pull(PushPull(False, self.entries(step)), self.now)
         return "reject" if failure else "accept"
 
@@ -167,7 +167,7 @@ class Replay:
         ]
 
     def state(self) -> dict[str, Any]:
-        members = sorted(self.swim.members, key=lambda m: m.name)
+        members = sorted(self.states.members, key=lambda m: m.name)
         return {
             "nodes": [
                 {
@@ -181,17 +181,17 @@ class Replay:
                 }
                 for m in members
             ],
-            "suspicion_timers": sorted(self.swim.suspicions),
-            "events": list(self.bench.upper.events),
+            "suspicion_timers": sorted(self.states.suspicions),
+            "events": list(self.bench.delegate.events),
             "broadcasts": sorted(m.hex() for m in self.drain()),
-            "health": self.swim.health,
-            "local_incarnation": self.swim.incarnation,
+            "health": self.states.health,
+            "local_incarnation": self.states.incarnation,
         }
 
     def drain(self) -> list[bytes]:
-        self.bench.upper.events.clear()
-        sent = self.swim.queue.select(0, 1 << 20, self.now)
-        self.swim.queue.prune(0, self.now)
+        self.bench.delegate.events.clear()
+        sent = self.states.queue.select(0, 1 << 20, self.now)
+        self.states.queue.prune(0, self.now)
         return sent
 
 
@@ -226,5 +226,5 @@ def test_both_forms_of_an_ipv4_address_are_the_same_address() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     mapped = bytes(10) + b"\xff\xff" + bea.addr
-    bench.swim.on_alive(alive("bea", bea.incarnation + 1, addr=mapped), None, 10.0, bench.out)
+    bench.states.on_alive(alive("bea", bea.incarnation + 1, addr=mapped), None, 10.0, bench.out)
     assert bea.addr == mapped and bea.is_up

@@ -1,0 +1,63 @@
+"""The causes of a member's failure, and the sentences that stand for them on the wire.
+
+Code decides by `Cause`. A dead message carries its cause as the first words of `Dead.why`, and other nodes, including
+those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are therefore part of
+the protocol and must not change. The wording that `gossipctl status` displays is in core/troubles.py.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+
+class Cause(Enum):
+    """The reason why a member failed, or why it does not respond to probes as it should."""
+
+    KEY_MISMATCH = auto()
+    """The member has a different encryption key, or only one of the two nodes has a key."""
+    OVERLOADED = auto()
+    """The member's daemon responds late or not at all, although its machine is reachable."""
+    PORT_REFUSED = auto()
+    """No process listens on the member's port."""
+    STOPPED = auto()
+    """The member announced that it was stopping, and has not returned."""
+    NO_RESPONSE = auto()
+    """The member is silent, and nothing more specific is known."""
+    LOCAL_FIREWALL = auto()
+    """This machine's firewall does not let pings out."""
+    OUTBOUND_UDP_LOST = auto()
+    """This node's UDP packets do not reach the member."""
+    INBOUND_UDP_LOST = auto()
+    """The member's UDP packets do not reach this node."""
+    MISSED_DEPARTURE = auto()
+    """The member is in the snapshot, but has not been seen since this node restarted."""
+    UNKNOWN = auto()
+    """Another node gave a reason that this version does not recognize."""
+
+
+CAUSE_TEXT = {
+    Cause.KEY_MISMATCH: "has another encryption key, or none",
+    Cause.OVERLOADED: "gossipd there responds late or not at all, but its machine does",
+    Cause.PORT_REFUSED: "port refused",
+    Cause.STOPPED: "gossipd there was stopped",
+    Cause.NO_RESPONSE: "no response",
+    # The remaining causes hold only for the node that observes them, so gossipd recognizes but never sends them.
+    Cause.LOCAL_FIREWALL: "the firewall here drops what gossipd sends",
+    Cause.OUTBOUND_UDP_LOST: "UDP from here does not arrive there",
+    Cause.INBOUND_UDP_LOST: "UDP from there does not arrive here",
+    Cause.MISSED_DEPARTURE: "gone since this node last ran",
+}
+"""The words with which `Dead.why` begins for each cause."""
+
+
+def classify(why: str) -> Cause:
+    """Return the cause that the `why` text of a dead message names.
+
+    An empty text, which is what Serf's agents send, means `Cause.NO_RESPONSE`.
+    """
+    if not why:
+        return Cause.NO_RESPONSE
+    for cause, text in CAUSE_TEXT.items():
+        if why.startswith(text):
+            return cause
+    return Cause.UNKNOWN

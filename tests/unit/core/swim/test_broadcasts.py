@@ -1,0 +1,77 @@
+"""The broadcast queue: which eager copies are sent, which of them count, and when a broadcast is finished."""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipd.core.swim.broadcasts import BroadcastQueue
+from gossipd.core.swim.table import DEAD
+from gossipd.core.wire.messages import User
+from tests.support.swim import Bench
+
+ANN, BEA, CAL, DAN = [(f"192.0.2.{number}", 7946) for number in range(1, 5)]
+DELAYS_S = (0.0, 1.0, 3.0)
+
+
+def test_copies_to_dead_members_do_not_count_toward_the_limit() -> None:
+    queue = BroadcastQueue(lambda: 2, DELAYS_S)
+    queue.add(b"x", 0.0)
+    due = queue.take_eager(0.0, 100)
+    assert queue.eager_copies(due, ANN, is_up=False) == [b"x"]
+    assert queue.eager_copies(due, ANN, is_up=False) == [], "a dead member gets only one copy too"
+    assert [queue.eager_copies(due, to, is_up=True) for to in (BEA, CAL, DAN)] == [[b"x"], [b"x"], []]
+
+
+def test_the_first_burst_reaches_all_live_members_of_a_small_cluster_in_which_half_have_failed() -> None:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=0)
+    members = bench.add(*"abcdefgh")
+    for member in members[4:]:
+        member.set_state(DEAD, 9.0, "")
+    for number in range(20):
+        bench.out.clear()
+        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + number)
+        bench.run(10.0 + number)
+        reached = {to for to, message in bench.packets() if message == User(b"%d" % number)}
+        assert reached >= {member.address for member in members[:4]}
+
+
+def test_the_source_and_other_senders_get_no_eager_copy() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(b"x", 0.0, reached=[ANN])
+    queue.note_duplicate(b"x", BEA)
+    due = queue.take_eager(0.0, 100)
+    assert [queue.eager_copies(due, to) for to in (ANN, BEA, CAL)] == [[], [], [b"x"]]
+
+
+def test_a_broadcast_is_due_after_each_eager_delay_and_then_waits_for_rounds() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(b"x", 5.0, not_before=10.0)
+    for now in (10.0, 11.0, 13.0):
+        assert (queue.eager_deadline(), queue.waiting_since) == (now, inf)
+        queue.requeue(queue.take_eager(now, 100), now)
+    assert (queue.eager_deadline(), queue.waiting_since) == (inf, 13.0)
+
+
+def test_eager_delays_that_end_before_the_next_burst_are_skipped() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(b"x", 10.0)
+    queue.requeue(queue.take_eager(10.0, 100), 10.0, next_burst=13.0)
+    assert queue.eager_deadline() == 13.0
+
+
+def test_a_burst_takes_broadcasts_until_its_budget_is_spent() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    for message in (b"aa", b"bb", b"cc"):
+        queue.add(message, 0.0)
+    assert [entry.message for entry in queue.take_eager(0.0, 4)] == [b"aa", b"bb"]
+
+
+def test_an_eager_broadcast_is_finished_once_when_it_is_replaced_or_reaches_the_limit() -> None:
+    finished: list[tuple[str, float]] = []
+    queue = BroadcastQueue(lambda: 1, DELAYS_S)
+    queue.add(b"old", 1.0, "bea", on_done=lambda now: finished.append(("old", now)))
+    queue.add(b"new", 2.0, "bea", on_done=lambda now: finished.append(("new", now)))
+    due = queue.take_eager(3.0, 100)
+    assert queue.eager_copies(due, ANN) == [b"new"]
+    queue.requeue(due, 3.0)
+    assert finished == [("old", 2.0), ("new", 3.0)] and len(queue) == 0
