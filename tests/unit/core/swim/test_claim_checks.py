@@ -367,3 +367,32 @@ def test_only_a_limited_number_of_reported_members_are_accepted_without_a_ping()
         bench.memberlist.claim_checks.on_alive(alive("x%d" % number), bea.address, 1.0, bench.out)
     assert len(bench.states.members) == 2 + TRUSTED_AT_ONCE
     assert len(pings(bench)) == TRUSTED_AT_ONCE
+
+
+def test_a_member_without_the_clusters_name_cannot_introduce_new_members_without_a_ping() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    bench.memberlist.claim_checks.on_alive(alive("cal"), bea.address, 1.0, bench.out, vouched=False)
+    assert bench.states.members.get("cal") is None and [ping.node for ping in pings(bench)] == ["cal"]
+
+
+@pytest.mark.parametrize(("vouched", "state"), [(True, ALIVE), (False, LEFT)])
+def test_a_member_that_returns_at_its_address_needs_a_ping_only_if_the_sender_lacks_the_clusters_name(
+    vouched: bool, state: MemberState
+) -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    bench.claim_checks.on_alive(alive("bea", 2), NON_MEMBER, 10.0, bench.out, vouched=vouched)
+    assert bench.bea.state == state
+
+
+def test_repeated_claims_cause_only_one_check() -> None:
+    bench = ClaimBench()
+    for _ in range(3):
+        bench.receive(Dead(1, "bea", "bea"))
+    assert len(bench.sent(Dead, bench.bea.address)) == 1
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    for _ in range(3):
+        bench.receive(alive("bea", 1, addr=ELSEWHERE))
+    assert len(bench.sent(Ping, bench.bea.address)) == 1

@@ -12,7 +12,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Rejected, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
-from gossipd.core.swim.gossiper import BYTES_AT_ONCE
+from gossipd.core.swim.gossiper import BYTES_AT_ONCE, NO_PEERS_PAUSE_S
 from gossipd.core.swim.pacing import BACKLOG_PACKETS, PACE_MAX_S, QUIET_S
 from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
@@ -502,3 +502,23 @@ def test_messages_that_continue_in_a_second_packet_are_in_order_there_too() -> N
     groups = [[b"\x08other"], [b"\x08" + text for text in TEXTS]]
     bench.memberlist.outbox.send_many(groups, bea, bench.out)
     assert len(bench.out) == 2 and [text for text in as_memberlist_handles_them(bench) if text != b"other"] == TEXTS
+
+
+# Schedules
+
+
+def test_the_second_sync_does_not_move_the_periodic_push_pull() -> None:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=30.0)
+    bench.clear_broadcasts()
+    periodic = bench.gossiper.next_deadline()
+    assert periodic > 35.0, "one interval after the second sync would be earlier"
+    bench.gossiper.schedule_second_sync(0.0)
+    bench.run(5.0)
+    assert bench.gossiper.next_deadline() == periodic
+
+
+def test_gossip_rounds_slow_down_while_there_is_no_peer() -> None:
+    bench = gossip_only(eager=False)
+    first_round = bench.gossiper.next_deadline()
+    bench.gossiper.advance(first_round, bench.out)
+    assert bench.gossiper.next_deadline() == first_round + NO_PEERS_PAUSE_S

@@ -6,12 +6,14 @@ import pytest
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Notice, Rejected
-from gossipd.core.failures import ExchangeFailure
+from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.pings import PINGS_MAX
-from gossipd.core.swim.prober import TICK, ProberTimer
+from gossipd.core.swim.probe_history import LOST_MIN, ProbeResult
+from gossipd.core.swim.prober import STRAY_REFUSAL_GAP_S, TICK, VERIFICATIONS_MAX, ProberTimer
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
-from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping, Suspect
+from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
+from gossipd.core.wire.reasons import DECRYPT_FAILED
 from tests.support.swim import NON_MEMBER, Bench, alive
 
 
@@ -464,3 +466,92 @@ def test_a_nack_that_the_network_doubles_counts_once() -> None:
         bench.prober.on_nack(Nack(ping.seq), helpers_of(bench)[0], sent + 0.6, bench.out)
     advance_to(bench, sent + 1.0)
     assert bench.states.health == 2
+
+
+def test_probes_outside_the_schedule_are_limited_and_never_doubled() -> None:
+    bench = Bench()
+    members = bench.add(*[f"n{number}" for number in range(VERIFICATIONS_MAX + 1)])
+    for member in (members[0], *members):
+        bench.prober.verify(member, 0.0, bench.out)
+    assert [ping.node for ping in bench.sent(Ping)] == [member.name for member in members[:VERIFICATIONS_MAX]]
+
+
+def test_a_ping_is_not_repeated_for_every_refused_gossip_packet() -> None:
+    bench = Bench()
+    bea, cal, dan = bench.add("bea", "cal", "dan")
+    for member, now in ((bea, 0.0), (cal, STRAY_REFUSAL_GAP_S / 2), (dan, STRAY_REFUSAL_GAP_S)):
+        bench.prober.on_port_refused(member.address, now, bench.out)
+    assert [ping.node for ping in bench.sent(Ping)] == ["bea", "dan"]
+
+
+# The results of probes
+
+
+def results_of(bench: Bench, name: str) -> list[ProbeResult]:
+    return list(bench.states.outcomes.recent[name].results)
+
+
+def test_an_ack_improves_the_health_score_by_one() -> None:
+    bench, bea, ping, sent = probing()
+    bench.states.change_health(+2)
+    bench.prober.on_ack(Ack(ping.seq), bea.address, sent + 0.01, bench.out)
+    assert bench.states.health == 1
+
+
+def test_a_direct_ack_after_the_probe_timeout_is_late_and_reports_no_round_trip() -> None:
+    bench, bea, ping, sent = probing()
+    advance_to(bench, sent + 0.6)
+    bench.prober.on_ack(Ack(ping.seq), bea.address, sent + 0.6, bench.out)
+    assert results_of(bench, "bea") == [ProbeResult.LATE] and bench.delegate.pings == []
+
+
+@pytest.mark.parametrize(
+    ("reply", "failure", "result"),
+    [
+        (None, ExchangeFailure(FailureKind.READ_TIMEOUT), ProbeResult.STUCK),
+        (None, ExchangeFailure(FailureKind.CONNECT_TIMEOUT), ProbeResult.NO_EVIDENCE),
+        (None, ExchangeFailure(FailureKind.BAD_REPLY, reason=DECRYPT_FAILED), ProbeResult.KEY_MISMATCH),
+        (Err("cannot decrypt"), None, ProbeResult.KEY_MISMATCH),
+    ],
+)
+def test_the_failure_of_the_tcp_ping_becomes_the_result_of_the_probe(
+    reply: Err | None, failure: ExchangeFailure | None, result: ProbeResult
+) -> None:
+    bench, bea, _, sent = probing()
+    advance_to(bench, sent + 0.5)
+    bench.memberlist.exchanges.finished(bench.exchanges("ping")[0].id, reply, failure, sent + 0.9, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert results_of(bench, "bea") == [result] and bea.state == SUSPECT
+
+
+def test_a_member_that_only_helpers_reach_is_probed_again_until_the_cause_is_known() -> None:
+    bench = Bench(probe_interval_s=1000)
+    bea, cal = bench.add("bea", "cal")
+    bench.prober.verify(bea, 0.0, bench.out)
+    for number in range(1, LOST_MIN + 1):
+        advance_to(bench, 0.5 * number)
+        bench.prober.on_ack(Ack(bench.sent(Ping, bea.address)[-1].seq), cal.address, 0.5 * number, bench.out)
+    assert len(bench.sent(Ping, bea.address)) == LOST_MIN
+    assert bench.states.outcomes.impairment("bea") is Cause.INBOUND_UDP_LOST
+    bench.prober.on_ping(Ping(7, "me", bea.addr, bea.port, "bea"), bea.address, 2.0, bench.out)
+    assert bench.states.outcomes.impairment("bea") is Cause.OUTBOUND_UDP_LOST
+
+
+def test_a_tcp_ack_improves_the_health_score_and_starts_another_probe() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    ping, sent = probe_of(bench, "bea")
+    bench.states.change_health(+2)
+    advance_to(bench, sent + 0.5)
+    bench.memberlist.exchanges.finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert results_of(bench, "bea") == [ProbeResult.TCP_ONLY] and bench.states.health == 1
+    assert len(bench.sent(Ping, bea.address)) > 1
+
+
+@pytest.mark.parametrize(("error", "result"), [("EPERM", ProbeResult.BLOCKED), ("ENOBUFS", ProbeResult.NO_EVIDENCE)])
+def test_only_a_permission_error_blames_the_local_firewall(error: str, result: ProbeResult) -> None:
+    bench, bea, _, sent = probing()
+    bench.prober.on_send_failed(bea.address, error, sent, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert results_of(bench, "bea") == [result]

@@ -10,7 +10,7 @@ import pytest
 from gossipd.core.effects import DEBUG, INFO, WARNING, Notice
 from gossipd.core.swim.memberlist import STOP_COPIES, Memberlist
 from gossipd.core.swim.state import INCARNATION_MAX, RESTART_S, WHY_MAX, WITNESS_NAMES_MAX, WITNESSES_MAX
-from gossipd.core.swim.table import ALIVE, DEAD, NAMES_AT_ADDRESS_MAX, SUSPECT
+from gossipd.core.swim.table import ALIVE, DEAD, LEFT, NAMES_AT_ADDRESS_MAX, SUSPECT
 from gossipd.core.wire.messages import Alive, Dead, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive
 
@@ -268,3 +268,39 @@ def test_input_before_the_start_fails_loudly() -> None:
     unstarted = Memberlist(bench.config, bench.envelope, Random(1))
     with pytest.raises(RuntimeError, match="start"):
         unstarted.prober.on_ping(Ping(1, "me"), NON_MEMBER, 1.0, [])
+
+
+def test_a_node_without_evidence_of_its_own_declares_a_death_slightly_later() -> None:
+    bench = Bench(verify_suspicions=False)
+    bench.add("bea", "cal")
+    bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, 1.0, bench.out)
+    assert bench.states.next_deadline() == pytest.approx(1.0 + 4.0 + 0.2)
+
+
+@pytest.mark.parametrize(("delay_s", "state"), [(RESTART_S - 0.1, LEFT), (RESTART_S, DEAD)])
+def test_a_dead_member_can_give_up_its_address_by_a_stop_and_a_prompt_leave(delay_s, state) -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bench.states.on_dead(Dead(1, "bea", "cal"), NON_MEMBER, 1.0, bench.out)
+    bench.states.on_alive(alive("bea", 2, stopping=True), NON_MEMBER, 2.0, bench.out)
+    assert bea.state == DEAD
+    bench.states.on_dead(Dead(2, "bea", "bea"), NON_MEMBER, 2.0 + delay_s, bench.out)
+    assert bea.state == state
+
+
+def test_the_handover_replaces_the_old_record_and_leaves_this_node_above_it() -> None:
+    bench = Bench()
+    old_record = alive("me", 7, addr=bytes([192, 0, 2, 1]), port=7000)
+    assert bench.states.handover_messages(old_record) == (
+        replace(old_record, incarnation=8, stopping=True),
+        Dead(8, "me", "me"),
+    )
+    assert bench.states.own_alive().incarnation == bench.states.local.incarnation == 9
+
+
+def test_the_health_score_stays_within_its_limits() -> None:
+    bench = Bench(awareness_max=3)
+    bench.states.change_health(+10)
+    assert bench.states.health == 2
+    bench.states.change_health(-10)
+    assert bench.states.health == 0
