@@ -11,6 +11,7 @@ from gossipd.core.events import Event
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.handlers.launcher import Launcher
 from gossipd.daemon.handlers.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.service_launcher import ServiceLauncher
 from gossipd.daemon.lifecycle import Lifecycle
@@ -60,7 +61,7 @@ class Frontend:
         """Start to join the cluster. This is called once all subsystems are running."""
         daemon.tasks.start_loop(daemon.seeds.run)
 
-    def launcher(self, rpc_address: str) -> LocalLauncher:
+    def launcher(self, rpc_address: str) -> Launcher:
         """Return the launcher for handlers: the handler service if the unit names its socket, otherwise this process.
 
         Handlers receive `rpc_address` in their environment, so that they can run gossipctl.

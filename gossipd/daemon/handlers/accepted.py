@@ -1,7 +1,8 @@
-"""The handlers that were in root's files when the daemon last accepted its settings.
+"""Remembers the handlers that were in root's settings files when the daemon last accepted its settings.
 
-They stay in force while the files have a mistake: the daemon then refuses to reload, and goes on asking for them. The
-service reads them from the files itself, so the daemon cannot add one.
+While the files contain an error, the daemon refuses to reload and keeps requesting its previous handlers, so the
+handler service must keep allowing them. The service reads the handlers from the files itself, so the daemon cannot add
+one.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from dataclasses import asdict
 from gossipd.config.handlers import Handler
 from gossipd.config.loader import config_files, load
 from gossipd.config.source import MissingFile, read_json
-from gossipd.daemon.handlers.lookup import check_owner, choose, find_handler, read_handlers
+from gossipd.daemon.handlers.lookup import check_owner, choose_handler, find_handler, read_handlers
 from gossipd.daemon.handlers.protocol import Request
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.state.files import replace_file
@@ -27,40 +28,54 @@ log = logging.getLogger("gossipd.handlers")
 
 
 class AcceptedHandlers:
-    def __init__(self, paths: Sequence[str], record: str) -> None:
-        """`paths`: the settings. `record`: the file that keeps the handlers, as the service ends when it is idle."""
-        self._paths, self._record = paths, record
+    """Finds the handler for a request in the settings files or, while those are invalid, among the last accepted
+    handlers.
+    """
+
+    def __init__(self, paths: Sequence[str], record_path: str) -> None:
+        """`paths` are the settings files and directories.
+
+        The accepted handlers are stored in the file `record_path`, because the service exits when it is idle.
+        """
+        self._paths = paths
+        self._record_path = record_path
         self._handlers = self._read_record()
 
     def accept(self) -> None:
-        """The daemon has accepted the settings files as they are now."""
+        """Record the handlers that are in the settings files now, because the daemon has accepted those files."""
         handlers, skipped = read_handlers(self._paths)
         if skipped and self._handlers and self._reload_would_fail(os.getuid()):
-            return  # they have got a mistake since
+            return  # The files have become invalid since the daemon read them.
         self._handlers = handlers
         text = json.dumps([asdict(handler) for handler in self._handlers], ensure_ascii=False)
         try:
-            replace_file(self._record, text.encode(), 0o600, keep_mode=False)
+            replace_file(self._record_path, text.encode(), 0o600, keep_mode=False)
         except OSError as error:
             log.warning(
-                "cannot write %s: %s; a mistake in a settings file would disable its handlers",
-                self._record,
+                "cannot write %s: %s; if a settings file becomes invalid, its handlers will stop running",
+                self._record_path,
                 error.strerror,
             )
 
     def find(self, request: Request, uid: int) -> Handler:
-        """The handler for a request of the daemon with this user. Raises HandlerError if there is none."""
-        accepted = choose(self._handlers, request)
+        """Return the handler for a request from a daemon that runs as `uid`. Raises HandlerError if there is none."""
+        accepted = choose_handler(self._handlers, request)
         try:
             current = find_handler(self._paths, request)
         except HandlerError:
             if accepted and self._reload_would_fail(uid):
                 return accepted
             raise
-        return accepted if accepted and accepted != current and self._reload_would_fail(uid) else current
+        if accepted and accepted != current and self._reload_would_fail(uid):
+            return accepted
+        return current
 
     def _reload_would_fail(self, uid: int) -> bool:
-        """The service finds this out itself: a daemon that was taken over must not keep a handler that root removed."""
+        """Return True if the settings files are invalid, or unreadable for a daemon that runs as `uid`.
+
+        The service does not ask the daemon, because a compromised daemon could then keep a handler that root has
+        removed.
+        """
         try:
             config = load(self._paths)
             validate(config)
@@ -71,11 +86,14 @@ class AcceptedHandlers:
             return True
 
     def _read_record(self) -> list[Handler]:
+        """Return the stored handlers, or none if their file is missing, invalid or writable by users other than
+        root.
+        """
         try:
             with suppress(MissingFile):
-                records = read_json(self._record)
-                check_owner(self._record)
+                records = read_json(self._record_path)
+                check_owner(self._record_path)
                 return [Handler(**{**fields, "filters": tuple(map(tuple, fields["filters"]))}) for fields in records]
         except (ConfigError, LookupError, TypeError) as error:
-            log.warning("the last accepted handlers are not used error=%r", str(error))
+            log.warning("ignoring the record of the last accepted handlers error=%r", str(error))
         return []

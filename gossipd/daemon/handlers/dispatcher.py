@@ -1,6 +1,8 @@
-"""Event handlers: which events run which scripts, and who gets their results.
+"""Matches events to handlers, queues their runs, and turns the results into responses to queries.
 
-A run may last as long as `timeout` of its [[handler]] says; the default is in config/handlers.py.
+This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
+and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
+The settings of a handler, including its default timeout, are in config/handlers.py.
 """
 
 from __future__ import annotations
@@ -8,7 +10,8 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 import trio
@@ -19,280 +22,344 @@ from gossipd.core.event_filters import ANY, QUERY
 from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import has_safe_name
-from gossipd.daemon.handlers.executor import Executor, SaveSnapshot, about
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.executor import Executor, SaveSnapshot
+from gossipd.daemon.handlers.launcher import Launcher
+from gossipd.daemon.handlers.log_text import abbreviate, describe_run
+from gossipd.daemon.handlers.ordering import Ticket
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.handlers.reconciler import Reconciler
-from gossipd.daemon.handlers.results import responses_in, result_of
+from gossipd.daemon.handlers.results import candidate_responses, decisive_result
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError
 
-EVENTS_MAX = 2048  # that wait for one script; further ones are dropped, counted and warned of
-STOP_GRACE_S = 2.0  # for the scripts that still run, and what waits for them, when the daemon ends
-PATIENCE = 0.75  # of a query's time limit; then a script that still runs does not hold back the response
-UNSAFE_NAMES_LOGGED = 5  # of one event
-LOGGED_NAME_MAX = 200  # characters
+# At most this many events wait for one script. Further events are dropped, counted and logged.
+EVENTS_MAX = 2048
+# When the daemon stops, running and queued scripts have this long to finish.
+STOP_GRACE_S = 2.0
+# After this fraction of a query's time limit, a running script no longer holds back the response of a later handler.
+ORDERED_WAIT_FRACTION = 0.75
+# The warning about unsafe member names shows at most this many names, and this many characters of each.
+UNSAFE_NAMES_LOGGED = 5
+LOGGED_NAME_MAX = 200
 
-ENDS = (MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP)
-Turn = AbstractAsyncContextManager[None]
+DEPARTURES = (MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP)
 
 log = logging.getLogger("gossipd.handlers")
 
 
+@dataclass(slots=True)
+class _QueryRun:
+    """The run of one handler for a query."""
+
+    handler: Handler
+    ticket: Ticket
+    result: ProcessResult | None = None  # This stays None until the script has finished.
+
+
 class Dispatcher:
-    """All handlers. Turns has the order in which their scripts run."""
+    """Receives the engine's events and starts a task for each run of a matching handler."""
 
     def __init__(
         self,
         engine: Engine,
-        launcher: LocalLauncher,
+        launcher: Launcher,
         readiness: ViewReadiness,
         save_snapshot: SaveSnapshot,
         tasks: Tasks,
     ) -> None:
-        """`tasks`: for scripts that wait or run."""
+        """All runs are started in `tasks`, which `close` cancels after a grace period."""
+        self._engine = engine
+        self._launcher = launcher
         self._readiness = readiness
+        self._tasks = tasks
+        self._executor = Executor(engine, launcher, save_snapshot)
         self._handlers: tuple[Handler, ...] = ()
-        self._confirmed: tuple[Handler, ...] = ()
-        self._engine, self._launcher, self._tasks = engine, launcher, tasks
-        self._scripts = Executor(engine, launcher, save_snapshot)
-        self._waiting: Counter[str] = Counter()  # runs that are not over, by script
-        self._followers: dict[Handler, Reconciler] = {}
-        self._drops, self._unsafe_names = Throttle(), Throttle()
-        self.stopped, self.idle = trio.Event(), trio.Event()
+        self._confirmed: tuple[Handler, ...] = ()  # These were the handlers at the last successful `confirm`.
+        self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
+        self._reconcilers: dict[Handler, Reconciler] = {}
+        self._drop_warnings = Throttle()
+        self._unsafe_name_warnings = Throttle()
+        self._closing = trio.Event()
+        self._closed = trio.Event()
         engine.add_listener(self.on_event)
         engine.add_responder(self.may_respond)
 
     def begin(self, handlers: Sequence[Handler]) -> None:
-        """With these handlers. Scripts run from the next checkpoint on."""
+        """Install the initial handlers, and resume the queries that a previous daemon left unreported.
+
+        No script runs before the caller's next checkpoint.
+        """
         self.replace(handlers)
         if any(kind in (ANY, QUERY) for handler in handlers for kind, _ in handler.filters):
-            self._tasks.start(self._launcher.take_over, self._report, self._engine.guard)
+            self._tasks.start(self._launcher.resume_queries, self._report, self._engine.guard)
 
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Use these handlers from the next event on. Queued events still run the previous ones."""
         self._handlers = tuple(handlers)
-        self._scripts.check(handlers)
-        self._follow()
+        self._executor.check(handlers)
+        self._update_reconcilers()
 
     async def confirm(self) -> None:
-        """Make the launcher keep the present handlers if the settings files get a mistake. Raises HandlerError."""
+        """Tell the launcher to keep the current handlers even if the settings files become invalid.
+
+        Raises HandlerError if the handler service cannot be reached.
+        """
         if self._handlers or self._confirmed:
             await self._launcher.accept_settings()
             self._confirmed = self._handlers
 
-    def _follow(self) -> None:
-        """Begin with new handlers for `members`, and end those that are gone."""
-        handlers = [
-            handler for handler in self._handlers if (MEMBERS, "") in handler.filters and not self.stopped.is_set()
-        ]
-        for handler in [handler for handler in self._followers if handler not in handlers]:
-            self._followers.pop(handler).stop()
-        for handler in handlers:
-            if handler not in self._followers:
-                self._followers[handler] = Reconciler(self._engine, handler, self._scripts, self._readiness)
-                self._tasks.start(self._followers[handler].run)
+    def _update_reconcilers(self) -> None:
+        """Start a reconciler for each new `members` handler, and stop those of removed ones. When closing, stop all."""
+        wanted = []
+        if not self._closing.is_set():
+            wanted = [handler for handler in self._handlers if (MEMBERS, "") in handler.filters]
+        for handler in [*self._reconcilers]:
+            if handler not in wanted:
+                self._reconcilers.pop(handler).stop()
+        for handler in wanted:
+            if handler not in self._reconcilers:
+                self._reconcilers[handler] = Reconciler(self._engine, handler, self._executor, self._readiness)
+                self._tasks.start(self._reconcilers[handler].run)
 
     def run_for_members(self) -> None:
-        """All handlers for `members`, as their templates may have changed."""
-        for follower in self._followers.values():
-            follower.run_again()
+        """Request a run of every `members` handler, because the members or a template may have changed."""
+        for reconciler in self._reconcilers.values():
+            reconciler.request_run()
+
+    # Events
 
     def on_event(self, event: Event) -> None:
-        if self.stopped.is_set():
+        """Queue a run of each handler that matches `event`. Events that arrive after `close` are ignored."""
+        if self._closing.is_set():
             return
         if isinstance(event, MemberEvent):
             self.run_for_members()
-        wanting = [handler for handler in self._handlers if handler.wants(event)]
+        matching = [handler for handler in self._handlers if handler.wants(event)]
         if isinstance(event, QueryEvent):
-            self._on_query(event, wanting)
-        elif wanting and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
-            self._add_with_unsafe_names(event, wanting)
+            self._on_query(event, matching)
+        elif matching and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
+            self._enqueue_with_unsafe_names(event, matching)
         else:
-            for handler in wanting:
-                self._add(handler, event)
+            for handler in matching:
+                self._enqueue(handler, event)
 
-    def _add(self, handler: Handler, event: Event) -> None:
-        if not self._has_room(handler):
+    def _enqueue(self, handler: Handler, event: Event) -> None:
+        """Queue one run for an event other than a query, unless the script's backlog is full."""
+        if not self._admit(handler):
             return
         members = event.members if isinstance(event, MemberEvent) else []
-        turn, begins = self._scripts.turns.enqueue(handler, [member.name for member in members]), lambda: None
-        if isinstance(event, MemberEvent) and event.kind in ENDS:
+        ticket = self._executor.enqueue(handler, [member.name for member in members])
+        on_start = None
+        if isinstance(event, MemberEvent) and event.kind in DEPARTURES:
+            # The members stay in the snapshot until the script starts. If this daemon exits before that, the next one
+            # reports their departure.
             self._engine.node.pin_departed(members)
-            begins = partial(self._engine.node.unpin_departed, members)
-        self._tasks.start(self._run, handler, event, turn, begins)
+            on_start = partial(self._engine.node.unpin_departed, members)
+        self._tasks.start(self._run, handler, event, ticket, on_start)
 
     async def _run(
-        self, handler: Handler, event: Event, turn: Turn, begins: Callable[[], None] = lambda: None
+        self, handler: Handler, event: Event, ticket: Ticket, on_start: Callable[[], None] | None = None
     ) -> ProcessResult | None:
+        """Pass an admitted run to `Executor.run`, and remove it from the script's backlog afterwards."""
         try:
-            return await self._scripts.run(handler, event, turn, begins)
+            return await self._executor.run(handler, event, ticket, on_start)
         finally:
-            self._waiting[handler.script] -= 1
+            self._unfinished[handler.script] -= 1
 
-    def _has_room(self, handler: Handler) -> bool:
-        """Else the event is dropped."""
-        if self._waiting[handler.script] <= EVENTS_MAX:  # one of them runs
-            self._waiting[handler.script] += 1
+    def _admit(self, handler: Handler) -> bool:
+        """Add a run to the script's backlog and return True, or count a dropped event and return False if it is
+        full.
+        """
+        if self._unfinished[handler.script] <= EVENTS_MAX:  # One of them is running, not waiting.
+            self._unfinished[handler.script] += 1
             return True
         self._engine.count("handler events dropped")
-        held = self._drops.admit(handler.script, self._engine.clock())
-        if held is not None:
+        suppressed = self._drop_warnings.admit(handler.script, self._engine.clock())
+        if suppressed is not None:
             log.warning(
-                "handler too slow, events dropped script=%r dropped=%d waiting=%d", handler.script, held + 1, EVENTS_MAX
+                "handler too slow, events dropped script=%r dropped=%d waiting=%d",
+                abbreviate(handler.script),
+                suppressed + 1,
+                EVENTS_MAX,
             )
         return False
 
-    def _add_with_unsafe_names(self, event: MemberEvent, wanting: list[Handler]) -> None:
-        """A joining node chooses its name: only handlers with `unsafe_names` get names that a shell could execute."""
-        safe = MemberEvent(event.kind, [member for member in event.members if has_safe_name(member)])
-        unsafe = [member.name for member in event.members if not has_safe_name(member)]
-        for handler in wanting:
+    def _enqueue_with_unsafe_names(self, event: MemberEvent, handlers: list[Handler]) -> None:
+        """Queue the runs for an event that contains member names that a shell could execute, and log a warning.
+
+        A joining node chooses its own name, so only handlers with `unsafe_names` receive such members.
+        """
+        safe_event = MemberEvent(event.kind, [member for member in event.members if has_safe_name(member)])
+        unsafe_names = [member.name for member in event.members if not has_safe_name(member)]
+        for handler in handlers:
             if handler.unsafe_names:
-                self._add(handler, event)
-            elif safe.members:
-                self._add(handler, safe)
-        held = self._unsafe_names.admit(unsafe[0], self._engine.clock())
-        if held is not None:
-            passed = sum(handler.unsafe_names for handler in wanting)
+                self._enqueue(handler, event)
+            elif safe_event.members:
+                self._enqueue(handler, safe_event)
+        suppressed = self._unsafe_name_warnings.admit(unsafe_names[0], self._engine.clock())
+        if suppressed is not None:
+            permissive = [handler for handler in handlers if handler.unsafe_names]
             log.warning(
                 "member names unsafe in scripts event=%s members=%d names=%s handlers_run=%d handlers_skipped=%d%s",
                 event.kind,
-                len(unsafe),
-                ascii([name[:LOGGED_NAME_MAX] for name in unsafe[:UNSAFE_NAMES_LOGGED]]),
-                passed,
-                len(wanting) - passed,
-                suppressed_suffix(held),
+                len(unsafe_names),
+                ascii([name[:LOGGED_NAME_MAX] for name in unsafe_names[:UNSAFE_NAMES_LOGGED]]),
+                len(permissive),
+                len(handlers) - len(permissive),
+                suppressed_suffix(suppressed),
             )
 
-    # queries
+    # Queries
 
     def may_respond(self, query: QueryEvent) -> bool:
-        return not self.stopped.is_set() and any(handler.wants(query) for handler in self._handlers)
+        """Return True if a handler matches the query and the dispatcher is not closing."""
+        return not self._closing.is_set() and any(handler.wants(query) for handler in self._handlers)
 
-    def _on_query(self, query: QueryEvent, wanting: list[Handler]) -> None:
-        handlers = [handler for handler in wanting if self._has_room(handler)]
-        if handlers:
-            turns = [self._scripts.turns.enqueue(handler, None) for handler in handlers]
-            self._tasks.start(self._report_to if query.token else self._answer, query, handlers, turns)
-        elif wanting:
+    def _on_query(self, query: QueryEvent, matching: list[Handler]) -> None:
+        """Queue a run of each matching handler, or decline the query if all of their backlogs are full."""
+        runs = [
+            _QueryRun(handler, self._executor.enqueue(handler, members=None))
+            for handler in matching
+            if self._admit(handler)
+        ]
+        if runs:
+            # A query has a token if its sender wants the scripts' results rather than a response in Serf's manner.
+            self._tasks.start(self._run_and_report if query.token else self._run_and_respond, query, runs)
+        elif matching:
             self._engine.decline(query, self.may_respond)
 
-    async def _answer(self, query: QueryEvent, handlers: list[Handler], turns: list[Turn]) -> None:
-        """Run these scripts, and respond as soon as it is clear with what."""
-        responded, patient = False, len(handlers) > 1
+    async def _run_and_respond(self, query: QueryEvent, runs: list[_QueryRun]) -> None:
+        """Run the scripts, and send the first usable output as the response. Decline the query if there is none.
+
+        "First" refers to the order of the settings. When the deadline is near, unfinished scripts are passed over.
+        """
+        responded = False
+        in_order = len(runs) > 1
         tried: set[int] = set()
 
-        def respond() -> None:
+        def respond_if_possible() -> None:
             nonlocal responded
-            for index, output in responses_in(outcomes, patient):
+            for index, output in candidate_responses([run.result for run in runs], in_order):
                 if not responded and index not in tried:
                     tried.add(index)
-                    responded = self._respond(handlers[index], query, output)
+                    responded = self._respond(runs[index].handler, query, output)
 
-        async def lose_patience() -> None:
-            nonlocal patient
-            await trio.sleep(PATIENCE * max(query.deadline - self._engine.clock(), 0.0))
-            patient = False
-            respond()
+        async def respond_out_of_order() -> None:
+            nonlocal in_order
+            await trio.sleep(ORDERED_WAIT_FRACTION * max(query.deadline - self._engine.clock(), 0.0))
+            in_order = False
+            respond_if_possible()
 
-        outcomes: list[ProcessResult | None] = [None] * len(handlers)
         async with open_tasks(self._engine.guard) as tasks:
-            if patient:
-                tasks.start(lose_patience)
-            await self._run_all(query, handlers, turns, outcomes, respond)
+            if in_order:
+                tasks.start(respond_out_of_order)
+            await self._run_concurrently(query, runs, on_result=respond_if_possible)
             tasks.cancel_scope.cancel()
         if not responded:
             self._engine.decline(query, self.may_respond)
 
-    async def _report_to(self, query: QueryEvent, handlers: list[Handler], turns: list[Turn]) -> None:
-        """Run these scripts, and have the sender of the query know how they are doing."""
+    async def _run_and_report(self, query: QueryEvent, runs: list[_QueryRun]) -> None:
+        """Tell the query's sender that the scripts are running, run them, and report their combined result."""
         self._report(query.token)
-        outcomes: list[ProcessResult | None] = [None] * len(handlers)
-        await self._run_all(query, handlers, turns, outcomes, lambda: None)
-        ended = [outcome for outcome in outcomes if outcome is not None]
-        cut_short = self.stopped.is_set() and any(outcome.timed_out for outcome in ended)
-        if len(ended) == len(handlers) and not cut_short:  # else nobody knows here how they would have ended
-            result = result_of(ended)
-            others = [
-                one.output
-                for one in ended
-                if result.succeeded and one is not result and one.output and not one.left_out
+        await self._run_concurrently(query, runs)
+        results = [run.result for run in runs if run.result is not None]
+        cut_short = self._closing.is_set() and any(result.timed_out for result in results)
+        if len(results) < len(runs) or cut_short:
+            return  # This daemon is stopping, and does not know how the scripts end or would have ended.
+        decisive = decisive_result(results)
+        other_outputs = []
+        if decisive.succeeded:
+            other_outputs = [
+                result.output for result in results if result is not decisive and result.output and not result.left_out
             ]
-            self._report(query.token, result, self._engine.is_only_responder(query, self.may_respond), others)
-            await self._launcher.reported(query.token)
+        is_last = self._engine.is_only_responder(query, self.may_respond)
+        self._report(query.token, decisive, is_last, other_outputs)
+        await self._launcher.discard_result(query.token)
 
-    async def _run_all(
-        self,
-        query: QueryEvent,
-        handlers: list[Handler],
-        turns: list[Turn],
-        outcomes: list[ProcessResult | None],
-        ended: Callable[[], None],
+    async def _run_concurrently(
+        self, query: QueryEvent, runs: list[_QueryRun], on_result: Callable[[], None] | None = None
     ) -> None:
-        """At the same time. `ended` is called whenever there is one more of the `outcomes`."""
+        """Execute all runs and store each result in its run. `on_result` is called whenever one has finished."""
 
-        async def run(index: int) -> None:
-            outcomes[index] = await self._run(handlers[index], query, turns[index])
-            ended()
+        async def execute(run: _QueryRun) -> None:
+            run.result = await self._run(run.handler, query, run.ticket)
+            if on_result:
+                on_result()
 
         async with open_tasks(self._engine.guard) as tasks:
-            for index in range(len(handlers)):
-                tasks.start(run, index)
+            for run in runs:
+                tasks.start(execute, run)
 
     def _report(
-        self, token: bytes, outcome: ProcessResult | None = None, last: bool = True, other_outputs: Sequence[bytes] = ()
+        self,
+        token: bytes,
+        result: ProcessResult | None = None,
+        is_last: bool = True,
+        other_outputs: Sequence[bytes] = (),
     ) -> None:
-        """`outcome`: None while scripts run."""
-        result = (
-            None
-            if outcome is None
-            else ScriptResult(outcome.status, outcome.duration_s, outcome.timed_out, outcome.left_out)
-        )
+        """Send `result` to the sender of the query `token`, or, if it is None, a note that scripts are running.
+
+        `is_last` is False if another subsystem may still respond. `other_outputs` come from the query's other scripts.
+        """
+        summary = None
+        output = b""
+        if result is not None:
+            summary = ScriptResult(result.status, result.duration_s, result.timed_out, result.left_out)
+            output = result.output
         with suppress(CommandError):
-            self._engine.submit(
-                Report(token, result, outcome.output if outcome else b"", last, [*other_outputs]),
-                lambda result, error: None,
-            )
+            self._engine.submit(Report(token, summary, output, is_last, [*other_outputs]), lambda reply, error: None)
 
     def _respond(self, handler: Handler, query: QueryEvent, output: bytes) -> bool:
-        """Return False if the response was refused, for example because it is too large."""
+        """Send `output` as the response. Return False if the core rejects it, for example because it is too large."""
 
-        def done(result: object, error: str) -> None:
+        def log_error(result: object, error: str) -> None:
             if error:
-                log.warning("handler response not sent %s error=%r", about(handler, query), error)
+                log.warning("handler response not sent %s error=%r", describe_run(handler, query), error)
 
         try:
-            self._engine.submit(Respond(query.id, output), done)
+            self._engine.submit(Respond(query.id, output), log_error)
         except CommandError as error:
-            done(None, str(error))
+            log_error(None, str(error))
             return False
         return True
 
-    # the end
+    # Stopping
 
     async def close(self) -> None:
-        """No more events. Scripts that run or wait get STOP_GRACE_S, then TERM, then KILL."""
-        self.stopped.set()
-        self._follow()
-        self._scripts.stop()
+        """Stop accepting events, and wait for the running and queued scripts.
+
+        After STOP_GRACE_S, queued runs are dropped and child processes receive SIGTERM, then SIGKILL. Scripts in the
+        handler service are neither awaited nor killed.
+        """
+        self._closing.set()
+        self._update_reconcilers()
+        self._executor.stop()
         self._tasks.cancel_scope.deadline = trio.current_time() + STOP_GRACE_S
-        await self.idle.wait()
+        await self._closed.wait()
+
+    async def wait_until_closing(self) -> None:
+        """Wait until `close` is called."""
+        await self._closing.wait()
+
+    def mark_closed(self) -> None:
+        """Log what the stop did to the unfinished runs, and let `close` return. All tasks must have ended."""
+        self._executor.log_stop_summary()
+        self._closed.set()
 
 
 async def run_handlers(
     engine: Engine,
-    launcher: LocalLauncher,
+    launcher: Launcher,
     readiness: ViewReadiness,
     save_snapshot: SaveSnapshot,
     *,
     task_status: trio.TaskStatus[Dispatcher] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Run scripts until closed."""
+    """Run the handler subsystem: pass a new `Dispatcher` to `task_status`, and host its tasks until it is closed."""
     async with open_tasks(engine.guard) as tasks:
-        handlers = Dispatcher(engine, launcher, readiness, save_snapshot, tasks)
-        task_status.started(handlers)
-        await handlers.stopped.wait()
-    handlers.idle.set()
+        dispatcher = Dispatcher(engine, launcher, readiness, save_snapshot, tasks)
+        task_status.started(dispatcher)
+        await dispatcher.wait_until_closing()
+    dispatcher.mark_closed()

@@ -1,27 +1,35 @@
-"""Runs the script of a handler when it is its turn, and logs how it ended."""
+"""Runs a handler's script once the runs ahead of it have finished, and logs and counts the result.
+
+A warning means that something needs attention: a script has failed or timed out, is close to its timeout, or has kept
+another run waiting for a long time. Every failure is logged, whereas the last two warnings are rate-limited. A run that
+is cut short because the daemon or the handler service is stopping is logged at info level, and is not a failure.
+"""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 
 import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
-from gossipd.core.events import Event, MemberEvent, QueryEvent
+from gossipd.core.events import Event, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import standard_input, variables
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.ordering import RunOrder
-from gossipd.daemon.handlers.process import SLOW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.launcher import Finish, Launcher
+from gossipd.daemon.handlers.log_text import abbreviate, describe_run, output_tail
+from gossipd.daemon.handlers.ordering import LONG_WAIT_S, RunOrder, Ticket
+from gossipd.daemon.handlers.process import STOP_SIGNAL_SKEW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.protocol import ServiceStopped
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
-CHILDREN_MAX = 64  # at once, of all scripts together
-WAITS_LOG_INTERVAL_S = 60.0  # for each script that others wait for
-LOGGED_BYTES_MAX = 1000  # of a failed script's output, its last
+# At most this many scripts run at the same time, across all handlers.
+CHILDREN_MAX = 64
+# Each kind of warning about a slow script is logged at most once in this time for that script.
+SLOW_WARNING_INTERVAL_S = 600.0
 
 log = logging.getLogger("gossipd.handlers")
 
@@ -30,114 +38,183 @@ SaveSnapshot = Callable[[], Awaitable[None]]
 
 
 class Executor:
-    def __init__(self, engine: Engine, launcher: LocalLauncher, save_snapshot: SaveSnapshot) -> None:
+    """Runs scripts through a launcher, in the order in which they were enqueued."""
+
+    def __init__(self, engine: Engine, launcher: Launcher, save_snapshot: SaveSnapshot) -> None:
+        self._engine = engine
+        self._launcher = launcher
         self._save_snapshot = save_snapshot
-        self._engine, self._launcher = engine, launcher
-        self._room = trio.Semaphore(CHILDREN_MAX)
-        self.turns = RunOrder(self._log_wait)  # for `run`
-        self._waits = Throttle(WAITS_LOG_INTERVAL_S)
-        self._released = False  # scripts run on without the daemon, which ends
-        self._awaited: set[trio.CancelScope] = set()  # one for each script that runs
+        self._slots = trio.Semaphore(CHILDREN_MAX)
+        self._order = RunOrder(self._warn_of_long_wait)
+        self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
+        self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
+        self._result_scopes: set[trio.CancelScope] = set()  # Each started script is awaited in one of these.
+        self._stopping = False
+        # These two count the runs that the stop affects, for `log_stop_summary`.
+        self._never_started = 0
+        self._left_to_service = 0
 
     def check(self, handlers: Sequence[Handler]) -> None:
+        """Log an error for each handler that the launcher can never run."""
         for handler in handlers:
             try:
                 self._launcher.check(handler)
             except HandlerError as error:
-                log.error("handler cannot run script=%r error=%r", handler.script, str(error))
+                log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), str(error))
 
-    def stop(self) -> None:
-        """From now on, do not wait for scripts that run on without the daemon."""
-        self._released = self._launcher.outlives_daemon
-        for patience in self._awaited if self._released else ():
-            patience.cancel()
-
-    def _log_wait(self, script: str, slow: str) -> None:
-        held = self._waits.admit(slow, self._engine.clock()) if script != slow else None  # else it is logged as slow
-        if held is not None:
-            log.warning(
-                "handler waits for another one script=%r slow=%r%s; if that one is stuck, kill it, or set its timeout",
-                script,
-                slow,
-                suppressed_suffix(held),
-            )
+    def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
+        """Reserve a place for a run, as `RunOrder.enqueue` does. The ticket must be passed to `run`."""
+        return self._order.enqueue(handler, members)
 
     async def run(
-        self,
-        handler: Handler,
-        event: Event,
-        turn: AbstractAsyncContextManager[None],
-        begins: Callable[[], None] = lambda: None,
+        self, handler: Handler, event: Event, ticket: Ticket, on_start: Callable[[], None] | None = None
     ) -> ProcessResult | None:
-        """None if the daemon ends first. `begins` is called when it is the script's turn."""
-        outcome: ProcessResult | None = not_run("internal error")
-        async with turn, self._room:
-            begins()
-            with self._engine.guard:
-                outcome = await self._run(handler, event)
-        return outcome
+        """Wait for the runs ahead of `ticket`, call `on_start`, run the script for `event` and return its result.
 
-    async def _run(self, handler: Handler, event: Event) -> ProcessResult | None:
+        The result is None if the daemon is stopping and has left the script to the handler service.
+        """
+        result: ProcessResult | None = not_run("internal error")  # This remains if the guard catches an exception.
+        has_waited = False
+        try:
+            async with ticket, self._slots:
+                has_waited = True
+                if on_start:
+                    on_start()
+                with self._engine.guard:
+                    result = await self._run_now(handler, event)
+        except trio.Cancelled:
+            if self._stopping and not has_waited:
+                self._never_started += 1
+            raise
+        return result
+
+    async def _run_now(self, handler: Handler, event: Event) -> ProcessResult | None:
+        """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
         self._engine.count("handler runs")
         environment = variables(event, self._engine.node.name, self._engine.tags)
-        phase, outcome = "not started", None
-        await self._save_snapshot()  # else a script that ends this machine would run again after each start
+        token = event.token if isinstance(event, QueryEvent) else b""
         try:
-            token = event.token if isinstance(event, QueryEvent) else b""
+            # Without this, a script that reboots the machine would run again for the same event after every boot.
+            await self._save_snapshot()
             finish = await self._launcher.start(handler, environment, standard_input(event), token)
-            phase = "failed"
-            with trio.CancelScope() as patience:
-                self._awaited.add(patience)
-                if self._released:
-                    patience.cancel()
-                try:
-                    outcome = await finish(
-                        handler.timeout_s, lambda: log.warning("handler slow %s", about(handler, event))
-                    )
-                finally:
-                    self._awaited.discard(patience)
         except HandlerError as error:
-            self._engine.count("handler failures")
-            log.warning("handler %s %s error=%r", phase, about(handler, event), str(error))
-            return not_run(str(error))
+            return self._report_error("not started", handler, event, error)
         except trio.Cancelled:
-            log.warning("handler killed, as the daemon stops %s", about(handler, event))
+            self._never_started += 1
             raise
-        if outcome is not None:
-            self._conclude(handler, event, outcome)
-        return outcome
 
-    def _conclude(self, handler: Handler, event: Event, outcome: ProcessResult) -> None:
-        facts = {"script": handler.script, "event": kind_and_name(event)[0], "outcome": outcome}
-        if not outcome.succeeded:
-            self._engine.count("handler timeouts" if outcome.timed_out else "handler failures")
+        try:
+            result = await self._wait_for_result(finish, handler, event)
+            if result is None:
+                self._left_to_service += 1
+            elif await self._was_killed_by_stop(result):
+                _log_stopped(handler, event, "gossipd")
+            else:
+                self._conclude(handler, event, result)
+        except ServiceStopped as error:
+            _log_stopped(handler, event, "gossipd-handlers.service")
+            return not_run(str(error))
+        except HandlerError as error:
+            return self._report_error("failed", handler, event, error)
+        except trio.Cancelled:
+            _log_stopped(handler, event, "gossipd")
+            raise
+        return result
+
+    async def _wait_for_result(self, finish: Finish, handler: Handler, event: Event) -> ProcessResult | None:
+        """Return the result of a started script, or None if the daemon is stopping and the script outlives it."""
+        with trio.CancelScope() as scope:
+            self._result_scopes.add(scope)
+            if self._stopping and self._launcher.outlives_daemon:
+                scope.cancel()
+            try:
+                return await finish(handler.timeout_s, partial(self._warn_of_near_timeout, handler, event))
+            finally:
+                self._result_scopes.discard(scope)
+        return None
+
+    async def _was_killed_by_stop(self, result: ProcessResult) -> bool:
+        """Return True if the script died of a stop signal that was sent to the daemon and its children together."""
+        if not result.killed_by_stop_signal:
+            return False
+        end_requested = self._engine.life.end_requested
+        with trio.move_on_after(STOP_SIGNAL_SKEW_S):
+            await end_requested.wait()
+        return end_requested.is_set()
+
+    # Stopping
+
+    def stop(self) -> None:
+        """Note that the daemon is stopping. From now on, scripts that outlive it are started but not awaited."""
+        self._stopping = True
+        if self._launcher.outlives_daemon:
+            for scope in self._result_scopes:
+                scope.cancel()
+
+    def log_stop_summary(self) -> None:
+        """Log how many runs the stop has dropped or left to the handler service. Call this after the last run."""
+        if self._left_to_service:
+            log.info("handler runs continue in gossipd-handlers.service count=%d", self._left_to_service)
+        if self._never_started:
+            log.info("handler runs skipped because gossipd is stopping count=%d", self._never_started)
+
+    # Logging
+
+    def _conclude(self, handler: Handler, event: Event, result: ProcessResult) -> None:
+        """Log a script's result, and count it if it is a failure or a timeout."""
+        # `serf agent` builds Serf's log lines from these fields.
+        extra = {"script": handler.script, "event": kind_and_name(event)[0], "outcome": result}
+        if not result.succeeded:
+            self._engine.count("handler timeouts" if result.timed_out else "handler failures")
             log.warning(
                 "handler %s %s %s after_s=%.3f output=%r",
-                "timed out" if outcome.timed_out else "failed",
-                about(handler, event),
-                outcome.describe(),
-                outcome.duration_s,
-                output_tail(outcome.output),
-                extra=facts,
+                "timed out" if result.timed_out else "failed",
+                describe_run(handler, event),
+                result.describe(),
+                result.duration_s,
+                output_tail(result.output),
+                extra=extra,
             )
-        elif log.isEnabledFor(level := logging.INFO if outcome.duration_s > SLOW_S else logging.DEBUG):
-            log.log(
-                level,
+        elif log.isEnabledFor(logging.DEBUG):
+            log.debug(
                 "handler done %s after_s=%.3f output=%r",
-                about(handler, event),
-                outcome.duration_s,
-                output_tail(outcome.output),
-                extra=facts if level == logging.DEBUG else None,
+                describe_run(handler, event),
+                result.duration_s,
+                output_tail(result.output),
+                extra=extra,
+            )
+
+    def _report_error(self, summary: str, handler: Handler, event: Event, error: HandlerError) -> ProcessResult:
+        """Count and log a run that has no exit status, and return a failed result that stands in for it."""
+        self._engine.count("handler failures")
+        log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
+        return not_run(str(error))
+
+    def _warn_of_near_timeout(self, handler: Handler, event: Event) -> None:
+        """Warn that a running script has used most of its timeout, unless that was logged for it recently."""
+        suppressed = self._near_timeout_warnings.admit(handler.script, self._engine.clock())
+        if suppressed is not None:
+            log.warning(
+                "handler close to its timeout %s timeout_s=%g%s; if the script needs more time, raise its timeout",
+                describe_run(handler, event),
+                handler.timeout_s,
+                suppressed_suffix(suppressed),
+            )
+
+    def _warn_of_long_wait(self, waiting_script: str, running_script: str) -> None:
+        """Warn that `running_script` is holding up another run, unless that was logged for it recently."""
+        suppressed = self._long_wait_warnings.admit(running_script, self._engine.clock())
+        if suppressed is not None:
+            log.warning(
+                "handler holds up others script=%r waiting=%r waited_s=%g%s; "
+                "if the script is stuck, kill it or lower its timeout",
+                abbreviate(running_script),
+                abbreviate(waiting_script),
+                LONG_WAIT_S,
+                suppressed_suffix(suppressed),
             )
 
 
-def about(handler: Handler, event: Event) -> str:
-    """A run in a log line: `script='x.sh' event=user:deploy ltime=7`."""
-    kind, name = kind_and_name(event)
-    if isinstance(event, MemberEvent):
-        return f"script={handler.script!r} event={kind} members={len(event.members)}"
-    return f"script={handler.script!r} event={kind}:{name} ltime={event.ltime}"
-
-
-def output_tail(output: bytes) -> str:
-    return output[-LOGGED_BYTES_MAX:].decode("utf-8", "backslashreplace").rstrip()
+def _log_stopped(handler: Handler, event: Event, program: str) -> None:
+    """Log that a run was cut short by an ordinary stop of `program`."""
+    log.info("handler cancelled because %s is stopping %s", program, describe_run(handler, event))

@@ -1,51 +1,55 @@
-"""Runs handlers as children of this process."""
+"""Runs scripts as children of this process."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
-from gossipd.daemon.handlers.environment import RPC, inherited
-from gossipd.daemon.handlers.process import Child, ProcessResult
+from gossipd.daemon.handlers.environment import RPC_VARIABLE, inherited
+from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult
+from gossipd.daemon.handlers.process import Child
 from gossipd.daemon.handlers.user import HandlerError, User
 
-Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
-"""Waits until a run has ended, see `Child.finish`. Raises HandlerError."""
 
+class LocalLauncher(Launcher):
+    """A launcher whose scripts share this process's sandbox and environment.
 
-class LocalLauncher:
-    """In the sandbox and with the environment of this process. `Remote` does it in another way."""
+    The handler service uses it, and so does a daemon that runs without the service.
+    """
 
     outlives_daemon = False
-    """Do scripts run on after the daemon's end?"""
 
-    def __init__(self, rpc: str = "") -> None:
-        """`rpc`: the daemon's address for gossipctl."""
-        self._environment = inherited(os.environb) | ({RPC: os.fsencode(rpc)} if rpc else {})
+    def __init__(self, rpc_address: str = "") -> None:
+        """Scripts receive `rpc_address`, unless it is empty, as the address at which gossipctl reaches the daemon."""
+        self._environment = inherited(os.environb)
+        if rpc_address:
+            self._environment[RPC_VARIABLE] = os.fsencode(rpc_address)
 
     def check(self, handler: Handler) -> None:
-        """Raises HandlerError if its script can never run."""
+        """Raise HandlerError if the handler's user does not exist, or if this process may not switch to that user."""
         if handler.user:
-            User(handler.user).launcher()
+            User(handler.user).command_prefix()
 
     async def accept_settings(self) -> None:
-        """The daemon has accepted its settings files as they are now. Raises HandlerError."""
+        """Do nothing, because this launcher does not read the settings files."""
 
     async def start(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
     ) -> Finish:
-        """`token`: of the query whose sender wants the result. Raises HandlerError."""
+        """Start the script as a child process, and return a function that waits for it. Raises HandlerError."""
         user = User(handler.user) if handler.user else None
-        environment = {**self._environment, **(user.variables if user else {}), **variables}
+        user_variables = user.variables if user else {}
+        environment = {**self._environment, **user_variables, **variables}
         try:
             return Child(handler.script, environment, stdin, user=user).finish
-        except (OSError, ValueError) as error:  # no memory, no descriptors, too large, a NUL in a name
+        except (OSError, ValueError) as error:
+            # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from None
 
-    async def reported(self, token: bytes) -> None:
-        """The result for this query was sent."""
+    async def discard_result(self, token: bytes) -> None:
+        """Do nothing, because this launcher keeps no results."""
 
-    async def take_over(self, report: Callable[[bytes, ProcessResult | None], None], guard: Guard) -> None:
-        """Queries whose scripts a former daemon began: `report(token, outcome)`, with None while these run."""
+    async def resume_queries(self, report: ReportResult, guard: Guard) -> None:
+        """Do nothing, because the scripts of a previous daemon ended with it."""

@@ -1,4 +1,26 @@
-"""The order of scripts: what may run now. Both the daemon and gossipd-handlers.service ask here."""
+"""Decides which runs of scripts must wait for each other.
+
+Theory of operation
+-------------------
+
+Runs that could interfere with each other execute one at a time, in the order of their events. All others execute
+concurrently, so that one slow script does not hold up the rest. Two runs can interfere if they share a key:
+
+* Every run has its script as a key, so a script never runs twice at the same time.
+* A run for an event also has its handler's `queue` as a key, if the handler names one.
+* Otherwise, a run for a member event has a key for each member. The script for a member's departure therefore cannot
+  overtake the script for its join.
+
+A run for a query has only the first key, because its sender is waiting for the response.
+
+Each key has a first-in, first-out queue. `enqueue` appends a run to the queues of all of its keys in one step, and the
+run starts when it is at the head of all of them. Any two runs have the same order in every queue that they share, so
+there is no deadlock. A run that finishes or is cancelled removes only itself. Cancelling a waiting run therefore never
+lets its successors overtake the runs ahead of it.
+
+The daemon and the handler service each have a `RunOrder`. The service's preserves the order across a restart of the
+daemon.
+"""
 
 from __future__ import annotations
 
@@ -9,78 +31,87 @@ from dataclasses import dataclass, field
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.daemon.handlers.process import SLOW_S
+
+# A run that has waited this long is reported. Shorter waits are normal: a script may well take several seconds.
+LONG_WAIT_S = 30.0
+
+Ticket = AbstractAsyncContextManager[None]
+"""A run's place in the order. Entering it waits for the runs ahead, and leaving it releases the runs behind."""
 
 
 @dataclass(slots=True, eq=False)
-class _Turn:
-    """A run that waits or runs."""
+class _Run:
+    """A run that is waiting or executing."""
 
     script: str
     keys: list[Hashable]
-    blocked: int = 0  # in how many of its queues another run is ahead of it
-    ready: trio.Event = field(default_factory=trio.Event)
+    blocked_queues: int = 0  # Another run is ahead of this one in this many queues.
+    ready: trio.Event = field(default_factory=trio.Event)  # This is set when `blocked_queues` falls to zero.
 
 
 class RunOrder:
-    """Runs with something in common follow each other in the order of `take`. All others run at the same time.
+    """Serializes runs that share a key, first in, first out."""
 
-    That is the script; for events also the queue of their handlers, or without one the member that they are about.
-    Each of these keys has a queue, and a run starts when it is the first in all of its queues. So a run that is
-    cancelled while it waits lets nobody overtake the runs ahead of it.
-    """
+    def __init__(self, on_long_wait: Callable[[str, str], None]) -> None:
+        """`on_long_wait(waiting_script, running_script)` is called once for a run that has waited for LONG_WAIT_S."""
+        self._queues: dict[Hashable, list[_Run]] = {}
+        self._on_long_wait = on_long_wait
 
-    def __init__(self, waits: Callable[[str, str], None] = lambda script, slow: None) -> None:
-        """`waits(script, slow)` is called when a run has waited for SLOW_S; the script `slow` runs."""
-        self._queues: dict[Hashable, list[_Turn]] = {}  # by key
-        self._waits = waits
+    def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
+        """Place a run behind all earlier runs that share a key with it, and return its ticket.
 
-    def enqueue(self, handler: Handler, members: Iterable[str] | None) -> AbstractAsyncContextManager[None]:
-        """A place behind earlier runs; enter it, and run the script inside.
-
-        `members`: the names in a member event; None for a query.
+        `members` has the names in a member event. It is empty for other events, and None for a query. The caller must
+        enter the ticket and run the script inside it, or later runs wait forever.
         """
-        turn = _Turn(handler.script, [*dict.fromkeys(_keys(handler, members))])
-        for key in turn.keys:
+        run = _Run(handler.script, _keys(handler, members))
+        for key in run.keys:
             queue = self._queues.setdefault(key, [])
             if queue:
-                turn.blocked += 1
-            queue.append(turn)
-        return self._hold(turn)
+                run.blocked_queues += 1
+            queue.append(run)
+        return self._ticket(run)
 
     @asynccontextmanager
-    async def _hold(self, turn: _Turn) -> AsyncIterator[None]:
+    async def _ticket(self, run: _Run) -> AsyncIterator[None]:
+        """Wait until `run` is at the head of all of its queues, and remove it from them when the block ends."""
         try:
-            if turn.blocked:
-                with trio.move_on_after(SLOW_S):
-                    await turn.ready.wait()
-            if turn.blocked:
-                self._waits(turn.script, self._running_ahead_of(turn).script)
-                await turn.ready.wait()
+            if run.blocked_queues:
+                with trio.move_on_after(LONG_WAIT_S):
+                    await run.ready.wait()
+            if run.blocked_queues:
+                self._on_long_wait(run.script, self._blocker_of(run).script)
+                await run.ready.wait()
             yield
         finally:
-            self._remove(turn)
+            self._remove(run)
 
-    def _remove(self, turn: _Turn) -> None:
-        for key in turn.keys:
+    def _remove(self, run: _Run) -> None:
+        """Take `run` out of its queues, and wake each run that is now at the head of all of its own."""
+        for key in run.keys:
             queue = self._queues[key]
-            was_first = queue[0] is turn
-            queue.remove(turn)
+            was_first = queue[0] is run
+            queue.remove(run)
             if not queue:
                 del self._queues[key]
             elif was_first:
-                queue[0].blocked -= 1
-                if not queue[0].blocked:
-                    queue[0].ready.set()
+                successor = queue[0]
+                successor.blocked_queues -= 1
+                if not successor.blocked_queues:
+                    successor.ready.set()
 
-    def _running_ahead_of(self, turn: _Turn) -> _Turn:
-        while turn.blocked:
-            turn = next(first for key in turn.keys if (first := self._queues[key][0]) is not turn)
-        return turn
+    def _blocker_of(self, run: _Run) -> _Run:
+        """Return an executing run that `run` is waiting for, directly or through other waiting runs."""
+        while run.blocked_queues:
+            heads = [self._queues[key][0] for key in run.keys]
+            run = next(head for head in heads if head is not run)
+        return run
 
 
 def _keys(handler: Handler, members: Iterable[str] | None) -> list[Hashable]:
-    keys: list[Hashable] = [("script", handler.script)]
-    if members is not None:
-        keys += [("queue", handler.queue)] if handler.queue else [("member", name) for name in members]
-    return keys
+    """Return the keys of a run, without duplicates. The arguments are those of `RunOrder.enqueue`."""
+    script_key = ("script", handler.script)
+    if members is None:
+        return [script_key]
+    if handler.queue:
+        return [script_key, ("queue", handler.queue)]
+    return [script_key, *(("member", name) for name in dict.fromkeys(members))]

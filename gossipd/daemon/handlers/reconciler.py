@@ -1,4 +1,21 @@
-"""Handlers for `members`: a script that gets the whole list, so that a file can follow the cluster."""
+"""Runs a `members` handler, whose script receives the whole member list and brings something, such as a file, in line.
+
+Theory of operation
+-------------------
+
+Other handlers run once for each event. A `members` handler is level-triggered instead: a change only sets a flag, and
+the next run covers all changes so far. A `Reconciler` repeats these steps:
+
+1. Wait for the flag, which is set at the start, by every member event and by a reload. After a failed run, wait at most
+   for the retry pause. That pause starts at the handler's `interval` and doubles with each failure, up to RETRY_MAX_S.
+2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more.
+3. Clear the flag, and only then read the list, so that a change during the run causes another run.
+4. Run the script, after any earlier runs of the same script or queue.
+5. Wait until `interval` has passed since step 3. A burst of changes thus causes one run at once and one afterwards.
+
+No run starts once the daemon has begun to leave or stop. It accepts no RPC clients by then, so a script that runs
+`gossipctl render` could only fail. The first run after the next start catches up.
+"""
 
 from __future__ import annotations
 
@@ -13,78 +30,95 @@ from gossipd.core.events import MEMBERS, MemberEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import has_safe_name
 from gossipd.daemon.handlers.executor import Executor
+from gossipd.daemon.handlers.log_text import abbreviate
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import open_tasks
 from gossipd.panic_threshold import Failure, serving_members
 
-LOOK_S = 0.5  # between looks whether the list is certain
-SETTLE_S = 2.0  # from then on, in which further members are found
-RETRY_MAX_S = 600.0  # between attempts of a script that fails, from its interval on, doubling
+POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
+SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.
+RETRY_MAX_S = 600.0  # The pause before a failed script is retried doubles up to this limit.
 
 log = logging.getLogger("gossipd.handlers")
 
 
 class Reconciler:
-    """Runs one script when the cluster is found, and after changes: one run at a time, which covers all changes before
-    it. None while the list is a guess."""
+    """Runs the script of one `members` handler at the start and after changes, one run at a time."""
 
-    def __init__(self, engine: Engine, handler: Handler, scripts: Executor, readiness: ViewReadiness) -> None:
+    def __init__(self, engine: Engine, handler: Handler, executor: Executor, readiness: ViewReadiness) -> None:
+        self._engine = engine
+        self._handler = handler
+        self._executor = executor
         self._readiness = readiness
-        self._engine, self._handler, self._scripts = engine, handler, scripts
         self._changed = trio.Event()
-        self._failures: dict[str, Failure] = {}
+        self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()
-        self._script_runs = self._stopped = False
+        self._script_is_running = False
+        self._stopped = False
 
-    def run_again(self) -> None:
-        """Soon, whether anything has changed or not."""
+    def request_run(self) -> None:
+        """Run the script as soon as its interval allows, even if the member list has not changed."""
         self._changed.set()
 
     def stop(self) -> None:
         """Start no further run. A script that is running may finish."""
         self._stopped = True
-        if not self._script_runs:
+        if not self._script_is_running:
             self._scope.cancel()
 
     async def run(self) -> None:
-        """Until `stop`."""
+        """Run the script whenever it is due, until `stop` is called or the daemon begins to stop."""
         with self._scope:
             async with open_tasks(self._engine.guard) as tasks:
-                tasks.start_loop(self._follow)
+                tasks.start_loop(self._reconcile)
 
-    async def _follow(self) -> None:
-        self.run_again()  # the first run needs no change
-        retry_s = 0.0
+    async def _reconcile(self) -> None:
+        """Repeat the steps in the module's docstring until the daemon begins to stop."""
+        self.request_run()
+        retry_s = 0.0  # Zero means that no retry is pending.
         while True:
             with trio.move_on_after(retry_s or inf):
                 await self._changed.wait()
-            await self._wait_for_certainty()
+            await self._wait_until_ready()
+            if self._engine.life.end_requested.is_set():
+                return
             self._changed = trio.Event()
-            begun = trio.current_time()
-            listed = self._engine.node.members()
-            chosen, self._failures = serving_members(listed, listed, self._failures, self._engine.clock())
-            members = [copy(member) for member in chosen if self._handler.unsafe_names or has_safe_name(member)]
-            outcome = await self._run_script(MemberEvent(MEMBERS, members))
-            succeeded = outcome is not None and outcome.succeeded
-            retry_s = 0.0 if succeeded else min(2 * retry_s or self._handler.interval_s, RETRY_MAX_S)
-            await trio.sleep_until(begun + self._handler.interval_s)
+            started_at = trio.current_time()
+            result = await self._run_script(self._members_event())
+            if result is not None and result.succeeded:
+                retry_s = 0.0
+            else:
+                retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
+            await trio.sleep_until(started_at + self._handler.interval_s)
+
+    def _members_event(self) -> MemberEvent:
+        """Return an event with copies of the members that the script should see now."""
+        members = self._engine.node.members()
+        serving, self._failures = serving_members(members, members, self._failures, self._engine.clock())
+        allowed = [copy(member) for member in serving if self._handler.unsafe_names or has_safe_name(member)]
+        return MemberEvent(MEMBERS, allowed)
 
     async def _run_script(self, event: MemberEvent) -> ProcessResult | None:
-        def begins() -> None:
-            self._script_runs = True
+        """Run the script through the executor. If `stop` is called while it runs, stop as soon as it has finished."""
 
+        def on_start() -> None:
+            self._script_is_running = True
+
+        ticket = self._executor.enqueue(self._handler, members=[])
         try:
-            return await self._scripts.run(self._handler, event, self._scripts.turns.enqueue(self._handler, []), begins)
+            return await self._executor.run(self._handler, event, ticket, on_start)
         finally:
-            self._script_runs = False
+            self._script_is_running = False
             if self._stopped:
                 self._scope.cancel()
 
-    async def _wait_for_certainty(self) -> None:
-        if not (until := self._readiness.not_ready_reason()):
+    async def _wait_until_ready(self) -> None:
+        """Return at once if the member list is ready. Otherwise log why not, and wait until it is and has settled."""
+        reason = self._readiness.not_ready_reason()
+        if not reason:
             return
-        log.info("files wait until %s script=%r", until, self._handler.script)
+        log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
         while self._readiness.not_ready_reason():
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_INTERVAL_S)
         await trio.sleep(SETTLE_S)

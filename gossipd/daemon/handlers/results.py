@@ -1,4 +1,4 @@
-"""What the scripts for one query come to."""
+"""Combines the results of all handlers that ran for one query."""
 
 from __future__ import annotations
 
@@ -9,49 +9,60 @@ import trio
 
 from gossipd.daemon.handlers.process import ProcessResult
 
-KEPT_MAX = 256  # queries; then the oldest is dropped
-LOOK_S = 0.1  # between looks whether all scripts of a query have ended
+KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
+POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
 
 
-def responses_in(outcomes: Sequence[ProcessResult | None], patient: bool = True) -> Iterator[tuple[int, bytes]]:
-    """Index and output of the scripts that succeeded and printed something, in the order of the configuration, as in
-    Serf. If we are `patient`, only of those before the first script that still runs (None)."""
-    for index, outcome in enumerate(outcomes):
-        if outcome is None and patient:
+def candidate_responses(results: Sequence[ProcessResult | None], in_order: bool) -> Iterator[tuple[int, bytes]]:
+    """Yield the index and output of each script that succeeded and printed something.
+
+    `results` is in the order of the settings, which decides in Serf too, and has None for a script that is still
+    running. If `in_order` is True, nothing after the first such script is yielded.
+    """
+    for index, result in enumerate(results):
+        if result is None and in_order:
             return
-        if outcome is not None and outcome.succeeded and outcome.output:
-            yield index, outcome.output
+        if result is not None and result.succeeded and result.output:
+            yield index, result.output
 
 
-def result_of(outcomes: Sequence[ProcessResult]) -> ProcessResult:
-    """The first that failed, else the first that printed something."""
-    return min(outcomes, key=lambda outcome: (outcome.succeeded, not outcome.output))
+def decisive_result(results: Sequence[ProcessResult]) -> ProcessResult:
+    """Return the result that represents the whole query: a failure if there is one, otherwise a success.
+
+    Within each of these groups, the first result with output is preferred, and then the first result.
+    """
+    return min(results, key=lambda result: (result.succeeded, not result.output))
 
 
 class KeptResults:
-    """Results of queries, by token, until a daemon has reported them: a script may restart or upgrade the daemon."""
+    """The handler service's store of query results, by token, that no daemon has reported yet.
+
+    A script may restart or upgrade the daemon. The new daemon then fetches the result from here.
+    """
 
     def __init__(self) -> None:
-        self._queries: dict[bytes, list[ProcessResult | None]] = {}  # None: still runs
+        self._queries: dict[bytes, list[ProcessResult | None]] = {}  # None stands for a script that has not finished.
 
     @property
     def tokens(self) -> list[bytes]:
+        """The tokens of the stored queries, oldest first."""
         return [*self._queries]
 
-    def begin(self, token: bytes) -> Callable[[ProcessResult], None]:
-        """A script for this query runs. Call the function with its outcome."""
-        if len(self._queries) >= KEPT_MAX and token not in self._queries:
+    def add_run(self, token: bytes) -> Callable[[ProcessResult], None]:
+        """Register one more script for the query `token`, and return the function that stores its result."""
+        if len(self._queries) >= KEPT_QUERIES_MAX and token not in self._queries:
             del self._queries[next(iter(self._queries))]
-        outcomes = self._queries.setdefault(token, [])
-        outcomes.append(None)
-        return partial(outcomes.__setitem__, len(outcomes) - 1)
+        results = self._queries.setdefault(token, [])
+        results.append(None)
+        return partial(results.__setitem__, len(results) - 1)
 
     async def wait(self, token: bytes) -> ProcessResult | None:
-        """When all its scripts have ended. None if there is no such query."""
-        outcomes = self._queries.get(token, [])
-        while None in outcomes:
-            await trio.sleep(LOOK_S)
-        return result_of([outcome for outcome in outcomes if outcome]) if outcomes else None
+        """Wait for all scripts of the query `token` and return the decisive result, or None if the query is unknown."""
+        results = self._queries.get(token, [])
+        while None in results:
+            await trio.sleep(POLL_INTERVAL_S)
+        return decisive_result([result for result in results if result]) if results else None
 
     def drop(self, token: bytes) -> None:
+        """Forget the query `token`, if it is stored."""
         self._queries.pop(token, None)

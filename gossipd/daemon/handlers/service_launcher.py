@@ -1,4 +1,4 @@
-"""Has handlers run by the service gossipd-handlers, outside of the daemon's sandbox."""
+"""Asks the handler service (service.py) to run scripts, so that they run outside the daemon's sandbox."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
-from gossipd.daemon.handlers.environment import RPC
-from gossipd.daemon.handlers.local_launcher import Finish, LocalLauncher
-from gossipd.daemon.handlers.process import SLOW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.environment import RPC_VARIABLE
+from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult
+from gossipd.daemon.handlers.process import NEAR_TIMEOUT_FRACTION, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import (
     ACCEPT,
     REPLY_BYTES_MAX,
@@ -23,106 +23,122 @@ from gossipd.daemon.handlers.protocol import (
     Request,
     decode_reply,
     decode_tokens,
-    receive,
+    receive_message,
 )
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.tasks import open_tasks
 
-SEND_TIMEOUT_S = 30.0  # of a request; the service may have to start first
-ACCEPT_TIMEOUT_S = 10.0  # a start or reload of the daemon waits this long for the service
-LEFT_OVER_S = 3600.0  # for runs that a former daemon has left to the service, which come first
-LOST = "gossipd-handlers.service did not start, or ended before the script did: journalctl -u gossipd-handlers"
+# Sending a request may take this long, because systemd may have to start the service first.
+SEND_TIMEOUT_S = 30.0
+# A start or reload of the daemon waits this long for the service to record the handlers.
+ACCEPT_TIMEOUT_S = 10.0
+# The daemon waits this much longer than a script's timeout, because runs left by a previous daemon come first.
+BACKLOG_ALLOWANCE_S = 3600.0
+
+_LOG_ADVICE = "For its log, run: journalctl -u gossipd-handlers"
+CONNECTION_LOST = f"gossipd-handlers.service did not start, or exited before it replied. {_LOG_ADVICE}"
+NO_REPLY = f"gossipd-handlers.service did not reply in time. {_LOG_ADVICE}"
 
 
-class ServiceLauncher(LocalLauncher):
-    """By the service that listens on the unix socket `path`."""
+class ServiceLauncher(Launcher):
+    """A launcher that sends each run to the handler service, on a connection of its own."""
 
     outlives_daemon = True
 
-    def __init__(self, path: str, rpc: str) -> None:
-        """`rpc`: the daemon's address for gossipctl."""
-        self._path, self._environment = path, {RPC: os.fsencode(rpc)}
+    def __init__(self, socket_path: str, rpc_address: str) -> None:
+        """The service listens on `socket_path`. Scripts receive `rpc_address`, so that they can run gossipctl."""
+        self._socket_path = socket_path
+        self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
 
     def check(self, handler: Handler) -> None:
+        """Raise HandlerError if the handler's user does not exist. The service can switch to any user."""
         if handler.user:
             User(handler.user)
 
     async def accept_settings(self) -> None:
+        """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
         with trio.move_on_after(ACCEPT_TIMEOUT_S):
             stream = await self._send(Request(kind=ACCEPT))
             with stream.socket:
-                if not await receive(stream, REPLY_BYTES_MAX):
-                    raise HandlerError(LOST)
+                if not await receive_message(stream, REPLY_BYTES_MAX):
+                    raise HandlerError(CONNECTION_LOST)
             return
-        raise HandlerError("gossipd-handlers.service does not respond")
+        raise HandlerError(NO_REPLY)
 
     async def start(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
     ) -> Finish:
-        """The script runs to its end whether anybody waits for the reply or not."""
+        """Send a request to run the script, and return a function that waits for the reply. Raises HandlerError.
+
+        The script runs to completion even if the daemon stops waiting.
+        """
         request = Request(handler.script, handler.user, {**self._environment, **variables}, stdin, token)
         return partial(_finish, await self._send(request))
 
-    async def reported(self, token: bytes) -> None:
+    async def discard_result(self, token: bytes) -> None:
+        """Tell the service that it need not keep the result of the query `token`. Errors are ignored."""
         with suppress(HandlerError):
             stream = await self._send(Request(token=token, kind=REPORTED))
             stream.socket.close()
 
-    async def take_over(self, report: Callable[[bytes, ProcessResult | None], None], guard: Guard) -> None:
-        async def finish(token: bytes) -> None:
-            report(token, None)
-            try:
-                stream = await self._send(Request(token=token, kind=RESULT))
-                with stream.socket:
-                    report(token, await _reply(stream))
-            except HandlerError as error:
-                report(token, not_run(str(error)))
-            await self.reported(token)
-
+    async def resume_queries(self, report: ReportResult, guard: Guard) -> None:
+        """Ask the service for the queries that a previous daemon left unreported, and report each of them."""
         with suppress(HandlerError):
             stream = await self._send(Request(kind=TOKENS))
             with stream.socket:
-                tokens = decode_tokens(await receive(stream, REPLY_BYTES_MAX))
+                tokens = decode_tokens(await receive_message(stream, REPLY_BYTES_MAX))
             async with open_tasks(guard) as tasks:
                 for token in tokens:
-                    tasks.start(finish, token)
+                    tasks.start(self._resume_query, token, report)
+
+    async def _resume_query(self, token: bytes, report: ReportResult) -> None:
+        """Report that the query's scripts are running, wait for their result, and report that too."""
+        report(token, None)
+        try:
+            stream = await self._send(Request(token=token, kind=RESULT))
+            with stream.socket:
+                report(token, await _receive_result(stream))
+        except HandlerError as error:
+            report(token, not_run(str(error)))
+        await self.discard_result(token)
 
     async def _send(self, request: Request) -> trio.SocketStream:
-        """Raises HandlerError."""
+        """Connect to the service, send the request, and return the open connection. Raises HandlerError."""
         data = request.encode()
         try:
-            stream = await trio.open_unix_socket(self._path)
+            stream = await trio.open_unix_socket(self._socket_path)
         except OSError as error:
             raise HandlerError(
-                f"cannot connect to {self._path}: {error.strerror}; try: systemctl start gossipd-handlers.socket"
+                f"cannot connect to {self._socket_path}: {error.strerror}; run: systemctl start gossipd-handlers.socket"
             ) from None
         try:
             with trio.fail_after(SEND_TIMEOUT_S):
                 await stream.send_all(data)
         except trio.BrokenResourceError:
-            pass  # there may be a reply that says why
+            pass  # The service may have sent a reply that gives the reason.
         except trio.TooSlowError:
             stream.socket.close()
-            raise HandlerError("gossipd-handlers.service does not respond") from None
+            raise HandlerError(NO_REPLY) from None
         except BaseException:
             stream.socket.close()
             raise
         return stream
 
 
-async def _finish(stream: trio.SocketStream, timeout_s: float, slow: Callable[[], None]) -> ProcessResult:
-    with stream.socket:
-        with trio.move_on_after(SLOW_S) as patience:
+async def _finish(stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
+    """Wait for the reply to a run and close the connection, as `Finish` describes. The service enforces the timeout."""
+    with stream.socket, trio.move_on_after(BACKLOG_ALLOWANCE_S + timeout_s):
+        with trio.move_on_after(NEAR_TIMEOUT_FRACTION * timeout_s) as scope:
             await trio.lowlevel.wait_readable(stream.socket.fileno())
-        if patience.cancelled_caught and timeout_s > SLOW_S:
-            slow()
-        with trio.move_on_after(LEFT_OVER_S + timeout_s):
-            return await _reply(stream)
-        raise HandlerError("gossipd-handlers.service does not respond")
+        if scope.cancelled_caught:
+            on_near_timeout()
+        return await _receive_result(stream)
+    raise HandlerError(NO_REPLY)
 
 
-async def _reply(stream: trio.SocketStream) -> ProcessResult:
-    reply = await receive(stream, REPLY_BYTES_MAX)
+async def _receive_result(stream: trio.SocketStream) -> ProcessResult:
+    """Read a script's result from the service. Raises HandlerError if it replies with an error, or not at all."""
+    reply = await receive_message(stream, REPLY_BYTES_MAX)
     if not reply:
-        raise HandlerError(LOST)
+        raise HandlerError(CONNECTION_LOST)
     return decode_reply(reply)

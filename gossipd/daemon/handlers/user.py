@@ -1,4 +1,4 @@
-"""The user that a script runs as."""
+"""Looks up the user that a script runs as, and builds the command that switches to that user."""
 
 from __future__ import annotations
 
@@ -8,40 +8,45 @@ import stat
 
 from gossipd.errors import GossipdError
 
-ROOT = 0
-SETPRIV = "/usr/bin/setpriv"  # of util-linux
-SHELL = b"/bin/sh"  # runs the scripts; system users have none that works
+ROOT_UID = 0
+SETPRIV = "/usr/bin/setpriv"  # This program from util-linux runs a command as another user.
+SHELL = b"/bin/sh"  # Scripts get this as $SHELL, because system users have no working login shell.
 
 
 class HandlerError(GossipdError):
-    """A script did not run, or nobody knows how it ended."""
+    """A script did not run, or its result is unknown."""
 
 
 class User:
-    """A user that exists."""
+    """An existing user account. `variables` has the environment variables that describe it to a script."""
 
-    def __init__(self, who: str | int) -> None:
-        """`who`: name or number. Raises HandlerError if there is none."""
+    def __init__(self, name_or_uid: str | int) -> None:
+        """Look up the account. Raises HandlerError if it does not exist."""
         try:
-            found = pwd.getpwnam(who) if isinstance(who, str) else pwd.getpwuid(who)
+            entry = pwd.getpwnam(name_or_uid) if isinstance(name_or_uid, str) else pwd.getpwuid(name_or_uid)
         except KeyError:
-            raise HandlerError(f"there is no user {who}") from None
-        self.name, self.uid, self._gid = found.pw_name, found.pw_uid, found.pw_gid
-        name, home = map(os.fsencode, (found.pw_name, found.pw_dir))
-        self.variables = {b"USER": name, b"LOGNAME": name, b"HOME": home, b"SHELL": SHELL}
+            raise HandlerError(f"there is no user {name_or_uid}") from None
+        self.name = entry.pw_name
+        self.uid = entry.pw_uid
+        self._gid = entry.pw_gid
+        name = os.fsencode(entry.pw_name)
+        self.variables = {b"USER": name, b"LOGNAME": name, b"HOME": os.fsencode(entry.pw_dir), b"SHELL": SHELL}
 
     def may_read(self, file: os.stat_result) -> bool:
-        """Whether the mode of the file lets this user read it."""
-        if file.st_uid == self.uid or self.uid == ROOT:
+        """Return True if this user is root or owns the file, or if the file's mode lets the user read it."""
+        if self.uid in (file.st_uid, ROOT_UID):
             return True
         in_group = file.st_gid in os.getgrouplist(self.name, self._gid)
         return bool(file.st_mode & (stat.S_IRGRP if in_group else stat.S_IROTH))
 
-    def launcher(self) -> tuple[str, ...]:
-        """A command that runs another one as this user; empty if that is us. Raises HandlerError if we must not."""
-        own = os.getuid()
-        if own == self.uid:
+    def command_prefix(self) -> tuple[str, ...]:
+        """Return the arguments that, placed before a command, run it as this user.
+
+        The result is empty if this process already runs as the user. Raises HandlerError if it may not switch.
+        """
+        own_uid = os.getuid()
+        if own_uid == self.uid:
             return ()
-        if own != ROOT:
-            raise HandlerError(f"only root can run scripts as {self.name}, and this process belongs to user {own}")
+        if own_uid != ROOT_UID:
+            raise HandlerError(f"only root can run scripts as {self.name}, but this process runs as user {own_uid}")
         return SETPRIV, f"--reuid={self.uid}", f"--regid={self._gid}", "--init-groups"

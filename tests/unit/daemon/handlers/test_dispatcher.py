@@ -1,468 +1,107 @@
-"""Handlers with real children, in real time: the scripts are short and the limits made small."""
+"""The dispatcher and the executor. Most tests use a fake launcher in virtual time; the last ones run real scripts."""
 
 from __future__ import annotations
 
-import os
+import logging
 import signal
-import sys
-import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from dataclasses import replace
-from pathlib import Path
+from math import inf
 from typing import Any
 
 import pytest
 import trio
 import trio.testing
 
-from gossipd.config.handlers import Handler, parse_spec
 from gossipd.core.commands import Command, Decline, Report, Respond
-from gossipd.core.effects import Emit, Reply
-from gossipd.core.events import MEMBER_JOIN, MEMBER_LEAVE, Event, MemberEvent, QueryEvent, UserEvent
-from gossipd.daemon.engine import Engine
+from gossipd.core.effects import Reply
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MemberEvent
 from gossipd.daemon.handlers import dispatcher as dispatcher_module
-from gossipd.daemon.handlers import executor as scripts
-from gossipd.daemon.handlers import process as children
-from gossipd.daemon.handlers.dispatcher import EVENTS_MAX, Dispatcher, run_handlers
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.process import EOF_GRACE_S, OUTPUT_BYTES_MAX, Child, ProcessResult
-from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.handlers import process
+from gossipd.daemon.handlers.dispatcher import EVENTS_MAX, STOP_GRACE_S
+from gossipd.daemon.handlers.executor import CHILDREN_MAX
+from gossipd.daemon.handlers.log_text import SCRIPT_CHARACTERS_MAX, abbreviate
+from gossipd.daemon.handlers.protocol import ServiceStopped
+from gossipd.daemon.handlers.user import HandlerError
 from gossipd.errors import CommandError
-from tests.support.fakenode import FakeNode
 from tests.support.members import build_member
-from tests.support.memory import MemoryNetwork
-from tests.support.subsystems import AlwaysReady
-from tests.support.virtual import in_real_time, until
-
-ENVIRONMENT = dict(os.environb)
-QUICK_S = 0.2  # what must not wait for a hung script takes less; hung scripts take 30 s
-
-
-@pytest.fixture
-def short_graces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(children, "TERM_GRACE_S", 0.1)
-    monkeypatch.setattr(children, "EOF_GRACE_S", 0.1)
-    monkeypatch.setattr(dispatcher_module, "STOP_GRACE_S", 0.1)
-
-
-def user(name: str, ltime: int = 1, payload: bytes = b"") -> UserEvent:
-    return UserEvent(name, payload, ltime, False)
-
-
-def query(id: int, name: str = "load") -> QueryEvent:
-    return QueryEvent(id, name, None, 1, "bea", 1e9)
-
-
-def an_engine(on_command: Callable[[Command, int], list[Any]] = lambda command, id: [Reply(id)]) -> Any:
-    node = FakeNode()
-    node.on_command = on_command
-    port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
-    return Engine(node, port, Lifecycle(), trio.current_time, time.time)  # type: ignore[arg-type]
-
-
-def recording(asked: list[Command]) -> Callable[[Command, int], list[Any]]:
-    def record(command: Command, id: int) -> list[Any]:
-        asked.append(command)
-        return [Reply(id)]
-
-    return record
-
-
-def emit(engine: Any, *events: Event) -> None:
-    engine.node.on_datagram = lambda data: [Emit(event) for event in events]
-    engine.receive(b"x", ("127.0.0.2", 7946))
-
-
-def table(script: str, *filters: tuple[str, str]) -> Handler:
-    """A [[handler]] table: unlike those in Serf's notation, it does not wait for others."""
-    return Handler(filters or (("*", ""),), script)
-
-
-@asynccontextmanager
-async def running(
-    engine: Any,
-    *specs: str | Handler,
-    launcher: LocalLauncher | None = None,
-    readiness: Any = None,
-    save: Any = trio.lowlevel.checkpoint,
-) -> AsyncIterator[Dispatcher]:
-    handlers = [handler for spec in specs for handler in ([spec] if isinstance(spec, Handler) else parse_spec(spec))]
-    async with trio.open_nursery() as nursery:
-        dispatcher = await nursery.start(
-            run_handlers, engine, launcher or LocalLauncher(), readiness or AlwaysReady(), save
-        )
-        dispatcher.begin(handlers)
-        yield dispatcher
-        await dispatcher.close()
-
-
-async def lines(path: Path, count: int) -> list[str]:
-    """The file's lines once there are that many."""
-    await until(lambda: path.exists() and path.read_text().count("\n") >= count)
-    return path.read_text().splitlines()
-
-
-async def run(script: str, stdin: bytes = b"", timeout_s: float = 10.0) -> ProcessResult:
-    return await Child(script, ENVIRONMENT, stdin).finish(timeout_s, lambda: None)
-
-
-def alive(pid: int) -> bool:
-    try:
-        with open(f"/proc/{pid}/stat") as file:
-            return file.read().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
-
-
-# --- one child
-
-
-@in_real_time
-async def test_output_is_both_streams_in_their_order_and_the_exit_status_is_the_scripts():
-    outcome = await run("echo out; echo err >&2; cat; exit 3", b"in\n")
-    assert (outcome.status, outcome.output, outcome.timed_out) == (3, b"out\nerr\nin\n", False)
-    assert outcome.describe() == "status=3"
-
-
-@in_real_time
-async def test_a_script_is_a_process_group_of_its_own_with_the_usual_signals():
-    outcome = await run("cut -d' ' -f1,5 /proc/$$/stat; kill -PIPE $$; echo survived")
-    pid, group = outcome.output.split()
-    assert pid == group and outcome.describe() == "signal=SIGPIPE"
-
-
-@pytest.mark.parametrize(
-    ("content", "mode", "status", "output"),
-    [
-        ("#!/bin/sh\necho $0; exit 4\n", 0o755, 4, "{path}\n"),
-        ("echo $0; exit 5\n", 0o755, 5, "{path}\n"),
-        ("#!/bin/sh\n", 0o644, 126, "/bin/sh: 1: {path}: Permission denied\n"),
-        ("#!/no/such/program\n", 0o755, 127, "/bin/sh: 1: {path}: not found\n"),
-        (None, 0, 127, "/bin/sh: 1: {path}: not found\n"),
-    ],
+from tests.support.virtual import in_real_time, in_virtual_time, until
+from tests.unit.daemon.handlers.support import (
+    FakeLauncher,
+    Script,
+    alive,
+    an_engine,
+    emit,
+    lines,
+    logged,
+    query,
+    recording,
+    running,
+    table,
+    user,
 )
-@in_real_time
-async def test_a_path_without_a_shell_behaves_as_with_one(tmp_path, content, mode, status, output):
-    path = tmp_path / "script.sh"
-    if content is not None:
-        path.write_text(content)
-        path.chmod(mode)
-    plain, by_shell = await run(str(path)), await run(f" {path}")
-    assert (plain.status, plain.output) == (by_shell.status, by_shell.output)
-    assert plain.status == status
-    if os.path.realpath("/bin/sh").endswith("dash"):
-        assert plain.output.decode() == output.format(path=path)
+
+HUNG = Script(duration_s=inf)
+
+# --- events
 
 
-@in_real_time
-async def test_a_path_runs_without_a_shell_and_the_working_directory_is_in_the_environment_in_any_case(
-    tmp_path, monkeypatch
-):
-    path = tmp_path / "script.py"
-    path.write_text(f"#!{sys.executable} -S\nimport os; print(os.environ['PWD'], os.getppid())\n")
-    path.chmod(0o755)
-    monkeypatch.chdir(tmp_path)
-    for script in (f" {path}", str(path)):
-        child = Child(script, {b"PWD": b"/usr"}, b"")
-        directory, parent = (await child.finish(10.0, lambda: None)).output.split()
-        assert directory.decode() == str(tmp_path)
-    assert int(parent) == os.getpid()
-
-
-@in_real_time
-async def test_a_script_gets_exactly_this_environment_and_no_files_of_ours():
-    with open("/dev/null") as ours:
-        outcome = await run(f"ls -l /proc/self/fd/{ours.fileno()}; true")
-        assert b"/dev/null" not in outcome.output
-    environment = await Child("exec env", {b"X": b"\xff\t\n"}, b"").finish(10.0, lambda: None)
-    assert environment.output.replace(b"PWD=" + os.getcwdb() + b"\n", b"") == b"X=\xff\t\n\n"
-
-
-@pytest.mark.parametrize("script", ["exit 0", "exec <&-; sleep 0.05", "head -c 10"])
-@in_real_time
-async def test_input_that_nobody_reads_does_no_harm(script):
-    assert (await run(script, b"x" * 1_000_000)).status == 0
-
-
-@in_real_time
-async def test_a_large_input_arrives_whole_while_output_flows():
-    outcome = await run("tee /dev/stderr | wc -c", b"y" * 3_000_000)
-    assert outcome.output.endswith(b"y3000000\n")
-
-
-@in_real_time
-async def test_the_end_of_the_output_is_kept():
-    outcome = await run("seq 1 100000")
-    assert len(outcome.output) == OUTPUT_BYTES_MAX and outcome.output.endswith(b"\n99999\n100000\n")
-    exact = await run(f"head -c {OUTPUT_BYTES_MAX} /dev/zero")
-    assert exact.output == bytes(OUTPUT_BYTES_MAX)
-
-
-@in_real_time
-async def test_a_background_process_that_holds_the_output_open_is_not_waited_for(short_graces):
-    outcome = await run("sleep 30 & echo $!")
-    os.kill(int(outcome.output), signal.SIGKILL)  # it lives: nobody asked for its end
-    assert outcome.status == 0 and 0.1 <= outcome.duration_s < 1.0 and EOF_GRACE_S < 1.0
-
-
-@in_real_time
-async def test_a_script_that_closes_its_output_early_is_waited_for():
-    outcome = await run("exec >&- 2>&-; sleep 0.1; exit 4")
-    assert outcome.status == 4 and outcome.duration_s >= 0.1
-
-
-@in_real_time
-async def test_a_timeout_ends_the_whole_group_gently_then_by_force(short_graces, tmp_path):
-    script = f"trap 'echo term >{tmp_path}/term' TERM; (trap '' TERM; sleep 30; true) & echo $!; wait; wait"
-    outcome = await run(script, timeout_s=0.2)
-    assert outcome.timed_out and outcome.duration_s < 2.0
-    assert (tmp_path / "term").read_text() == "term\n"
-    await until(lambda: not alive(int(outcome.output)))
-
-
-@in_real_time
-async def test_a_script_that_ends_by_term_needs_no_force():
-    outcome = await run("trap 'echo bye; exit 5' TERM; sleep 30 & wait", timeout_s=0.1)
-    assert (outcome.timed_out, outcome.status, outcome.output) == (True, 5, b"bye\n")
-    assert outcome.duration_s < children.TERM_GRACE_S
-
-
-@in_real_time
-@pytest.mark.parametrize("missing", ["in the kernel", "in Python"])
-async def test_without_pidfds_a_child_ends_too(monkeypatch, missing):
-    def old_kernel(pid: int) -> int:
-        raise OSError(38, "Function not implemented")
-
-    if missing == "in Python":
-        monkeypatch.delattr(os, "pidfd_open", raising=False)
-    else:
-        monkeypatch.setattr(os, "pidfd_open", old_kernel, raising=False)
-    assert (await run("sleep 0.05; echo x; exit 2")).status == 2
-    assert (await run("exec sleep 30", timeout_s=0.05)).describe() == "signal=SIGTERM"
-
-
-@in_real_time
-async def test_nothing_stays_open_after_children_that_ended_or_could_not_start():
-    before = sorted(os.listdir("/proc/self/fd"))
-    await run("true", b"x" * 100_000)
-    await run("exec sleep 30", b"x" * 100_000, timeout_s=0.05)
-    for environment in ({b"A": b"\0"}, {b"A": b"x" * 10_000_000}):
-        with pytest.raises((ValueError, OSError)):
-            Child("true", environment, b"x" * 100_000)
-    assert sorted(os.listdir("/proc/self/fd")) == before
-    with pytest.raises(ChildProcessError):
-        os.waitpid(-1, os.WNOHANG)
-
-
-@in_real_time
-async def test_a_flood_of_output_takes_little_of_our_time():
-    began = time.process_time()
-    outcome = await run("exec yes", timeout_s=0.5)
-    assert outcome.output == b"y\n" * (OUTPUT_BYTES_MAX // 2)
-    assert time.process_time() - began < 0.15
-
-
-# --- handlers of events
-
-
-@in_real_time
-async def test_a_script_hears_of_what_its_filter_names(tmp_path):
-    engine, out = an_engine(), tmp_path / "out"
-    script = f"(echo $SERF_EVENT $SERF_SELF_NAME $SERF_TAG_ROLE; cat) >>{out}"
-    async with running(engine, f"user:deploy,member-join={script}"):
-        emit(engine, user("other"), user("deploy", payload=b"v2"), MemberEvent(MEMBER_JOIN, engine.node.members()))
-        assert await lines(out, 4) == ["user ann web", "v2", "member-join ann web", "ann\t127.0.0.1\tweb\trole=web"]
-    assert engine.counters == {"handler runs": 2}
-
-
-@in_real_time
-async def test_events_of_one_script_run_in_order_and_one_at_a_time_whatever_filter_let_them_in(tmp_path):
-    engine, out = an_engine(), tmp_path / "out"
-    script = f"n=$SERF_USER_LTIME; echo begin $n >>{out}; [ $n = 1 ] && sleep 0.1; echo end $n >>{out}"
-    async with running(engine, f"user:a={script}", f"user:b={script}", Handler((("user", "c"),), script, 5.0)):
+@in_virtual_time
+async def test_runs_of_one_script_keep_their_order_whichever_handler_matched():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, "user:a=x", "user:b=x", table("x", ("user", "c")), launcher=launcher):
         emit(engine, user("a", 1), user("b", 2), user("c", 3), user("a", 4))
-        assert await lines(out, 8) == [f"{what} {n}" for n in (1, 2, 3, 4) for what in ("begin", "end")]
+        await trio.sleep(10)
+    assert [run.variables[b"SERF_USER_LTIME"] for run in launcher.runs] == [b"1", b"2", b"3", b"4"]
+    assert launcher.starts() == [0, 1, 2, 3]
 
 
-@in_real_time
-async def test_in_serfs_notation_handlers_run_one_after_the_other_as_in_serf(tmp_path):
-    engine, out = an_engine(), tmp_path / "out"
-    async with running(engine, f"user:deploy=sleep 0.1; echo deployed >>{out}", f"user:restart=echo restarted >>{out}"):
+@in_virtual_time
+async def test_handlers_in_serfs_notation_run_one_after_the_other():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, "user:deploy=deploy", "user:restart=restart", launcher=launcher):
         emit(engine, user("deploy"), user("restart"))
-        assert await lines(out, 2) == ["deployed", "restarted"]
+        await trio.sleep(10)
+    assert launcher.timeline() == [("deploy", 0, 1), ("restart", 1, 2)]
 
 
 @pytest.mark.parametrize(
     ("queue", "expected"),
-    [("", ["left bea", "joined ann", "left ann"]), ("backends", ["joined ann", "left bea", "left ann"])],
+    [
+        ("", {("join", b"ann", 0), ("leave", b"bea", 0), ("leave", b"ann", 5)}),
+        ("backends", {("join", b"ann", 0), ("leave", b"bea", 5), ("leave", b"ann", 6)}),
+    ],
 )
-@in_real_time
-async def test_a_member_leaves_only_after_the_script_for_its_join(tmp_path, queue, expected):
-    engine, out = an_engine(), tmp_path / "out"
-    joined = Handler(((MEMBER_JOIN, ""),), f"sleep 0.2; echo joined $(cut -f1) >>{out}", queue=queue)
-    left = Handler(((MEMBER_LEAVE, ""),), f"echo left $(cut -f1) >>{out}", queue=queue)
-    ann = engine.node.members()
-    bea = [build_member("bea", bytes(4))]
-    async with running(engine, joined, left):
+@in_virtual_time
+async def test_the_script_for_a_leave_waits_for_the_script_for_that_members_join(queue, expected):
+    engine, launcher = an_engine(), FakeLauncher(join=Script(5))
+    ann, bea = engine.node.members(), [build_member("bea", bytes(4))]
+    handlers = table("join", (MEMBER_JOIN, ""), queue=queue), table("leave", (MEMBER_LEAVE, ""), queue=queue)
+    async with running(engine, *handlers, launcher=launcher):
         emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(MEMBER_LEAVE, bea), MemberEvent(MEMBER_LEAVE, ann))
-        assert await lines(out, 3) == expected
+        await trio.sleep(10)
+    assert {(run.script, run.stdin[:3], run.start) for run in launcher.runs} == expected
 
 
-@pytest.mark.parametrize(
-    ("first", "expected"),
-    [("sleep 0.1; echo first", b"first\n"), ("true", b"second\n"), ("echo no; exit 1", b"second\n")],
-)
-@in_real_time
-async def test_the_first_handler_in_the_configuration_that_prints_something_answers(first, expected):
-    asked: list[Command] = []
-    engine = an_engine(recording(asked))
-    async with running(engine, f"query={first}", "query=echo second"):
-        emit(engine, query(1))
-        await until(lambda: asked)
-    assert asked == [Respond(1, expected)]
-
-
-@in_real_time
-async def test_a_slow_first_handler_holds_back_the_response_of_another_only_for_a_while():
-    asked: list[Command] = []
-    engine = an_engine(recording(asked))
-    async with running(engine, "query=sleep 30", "query=sleep 0.5; echo second"):
-        emit(engine, replace(query(1), deadline=engine.clock() + 0.4))
-        await until(lambda: asked)
-        assert asked == [Respond(1, b"second\n")]
-
-
-@in_real_time
-async def test_a_member_whose_end_no_script_has_got_is_reported_after_the_next_start(tmp_path):
-    engine = an_engine()
+@pytest.mark.parametrize("kind", [MEMBER_LEAVE, MEMBER_FAILED, MEMBER_REAP])
+@pytest.mark.parametrize(("stop_at", "pinned"), [(1, ["ann"]), (10.5, [])])
+@in_virtual_time
+async def test_a_departed_member_stays_in_the_snapshot_until_its_script_starts(kind, stop_at, pinned):
+    engine, launcher = an_engine(), FakeLauncher(join=Script(10), depart=HUNG)
     ann = engine.node.members()
-    joined = Handler(((MEMBER_JOIN, ""),), "sleep 30")
-    left = Handler(((MEMBER_LEAVE, ""),), f"echo >>{tmp_path}/left")
-    async with running(engine, joined, left):
-        emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(MEMBER_LEAVE, ann))
-        await trio.sleep(0.1)
-        assert engine.node.held == ["ann"]
+    async with running(engine, table("join", (MEMBER_JOIN, "")), table("depart", (kind, "")), launcher=launcher):
+        emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(kind, ann))
+        await trio.sleep(stop_at)
+    assert engine.node.held == pinned
 
 
-@in_real_time
-async def test_who_wants_results_gets_the_first_failure_or_else_the_first_output():
-    asked: list[Command] = []
-    engine = an_engine(recording(asked))
-    async with running(engine, "query:a=echo one; exit 3", "query=echo two", "query=true"):
-        emit(engine, replace(query(1, "a"), token=b"a"))
-        await until(lambda: len(asked) == 2)
-        emit(engine, replace(query(2, "b"), token=b"b"))
-        await until(lambda: len(asked) == 4)
-    running_a, end_a, running_b, end_b = asked
-    assert (running_a, running_b) == (Report(b"a"), Report(b"b"))
-    assert [(end.token, end.result.status, end.output, end.last) for end in (end_a, end_b)] == [
-        (b"a", 3, b"one\n", True),
-        (b"b", 0, b"two\n", True),
-    ]
-
-
-@in_real_time
-async def test_a_hung_handler_delays_neither_another_nor_an_answer_nor_the_daemon(short_graces, tmp_path):
-    answers: list[tuple[Respond, float]] = []
-
-    def answered(command: Command, id: int) -> list[Any]:
-        assert isinstance(command, Respond)
-        answers.append((command, trio.current_time()))
-        return [Reply(id)]
-
-    engine, out, worst = an_engine(answered), tmp_path / "out", 0.0
-    async with running(
-        engine,
-        table(f"cat >>{out}", ("user", "")),
-        table("echo 0.5", ("query", "load")),
-        table("sleep 30"),
-        table("exec sleep 31"),
-    ):
-        for number in range(5):
-            began = trio.current_time()
-            emit(engine, user("deploy", number, b"v"), query(number), user("other"))
-            worst = max(worst, trio.current_time() - began)
-            await lines(out, number + 1)
-            await until(lambda: len(answers) == number + 1)  # noqa: B023
-            assert trio.current_time() - began < QUICK_S
-        assert [(answer.query, answer.payload) for answer, _ in answers] == [(n, b"0.5\n") for n in range(5)]
-    assert worst < 0.02
-
-
-@pytest.mark.parametrize("script", ["echo x; exit 1", "true", "kill -9 $$", "exec sleep 30"])
-@in_real_time
-async def test_only_a_script_that_succeeds_and_says_something_answers_a_query(script, short_graces):
-    asked: list[Command] = []
-    engine = an_engine(recording(asked))
-    async with running(engine, Handler((("query", ""),), script, 0.1)):
-        emit(engine, query(1))
-        await until(lambda: asked)
-    assert engine.counters["handler runs"] == 1
-    assert asked == [Decline(1)]
-
-
-@in_real_time
-async def test_it_is_declined_when_the_last_script_is_over_and_nobody_else_may_answer():
-    asked: list[Command] = []
-    engine = an_engine(recording(asked))
-    async with running(engine, "query:a,query:b=true", "query:b=echo x", "query=true; true"):
-        assert engine.may_respond(query(1, "c")) and not engine.may_respond(user("c"))
-        emit(engine, query(1, "a"), query(2, "b"))
-        await until(lambda: len(asked) == 2)
-    assert sorted((type(one).__name__, one.query) for one in asked) == [("Decline", 1), ("Respond", 2)]
-    asked.clear()
-    engine.add_responder(lambda query: query.name == "a")
-    async with running(engine, "query=true"):
-        emit(engine, query(3, "a"), query(4, "b"))
-        await until(lambda: asked)
-    assert asked == [Decline(4)]
-
-
-@in_real_time
-async def test_an_answer_that_the_core_refuses_is_logged_and_forgotten(caplog):
-    def refuse(command: Command, id: int) -> list[Any]:
-        if isinstance(command, Respond) and command.query == 1:
-            raise CommandError("response is past the deadline")
-        return [Reply(id, error="too large")]
-
-    engine = an_engine(refuse)
-    async with running(engine, "query=echo x"):
-        emit(engine, query(1), query(2))
-    said = [record.getMessage() for record in caplog.records]
-    assert said == [
-        f"handler response not sent script='echo x' event=query:load ltime=1 error={error!r}"
-        for error in ("response is past the deadline", "too large")
-    ]
-
-
-@in_real_time
-async def test_a_failure_is_logged_with_status_duration_and_last_words(caplog, monkeypatch, short_graces):
-    monkeypatch.setattr(children, "SLOW_S", 0.05)
-    engine = an_engine()
-    async with running(
-        engine, "user:bad=echo oops >&2; exit 3", Handler((("user", "hung"),), "exec sleep 30", 0.1), "user:nul\0=true"
-    ):
-        emit(engine, user("bad", 7), user("hung", 8))
-        await until(lambda: len(caplog.records) == 3)
-    failed, slow, timed_out = sorted(record.getMessage() for record in caplog.records)
-    assert failed.startswith("handler failed script='echo oops >&2; exit 3' event=user:bad ltime=7 status=3 after_s=0.")
-    assert failed.endswith(" output='oops'")
-    assert slow == "handler slow script='exec sleep 30' event=user:hung ltime=8"
-    assert timed_out.startswith(
-        "handler timed out script='exec sleep 30' event=user:hung ltime=8 signal=SIGTERM after_s=0."
-    )
-    assert engine.counters == {"handler runs": 2, "handler failures": 1, "handler timeouts": 1}
-
-
-@in_real_time
-async def test_an_event_whose_name_fits_no_environment_is_skipped_and_the_next_one_runs(caplog, tmp_path):
-    engine, out = an_engine(), tmp_path / "out"
-    async with running(engine, f"echo $SERF_USER_EVENT >>{out}"):
-        emit(engine, user(200_000 * "a"), user("b\0c"))
-        assert await lines(out, 1) == ["bc"]
-    (said,) = (record.getMessage() for record in caplog.records)
-    assert said.startswith("handler not started script='echo $SERF_USER_EVENT") and "Argument list too long" in said
+@in_virtual_time
+async def test_the_snapshot_is_saved_before_each_script_starts():
+    """Otherwise a script that reboots the machine would run again after every boot."""
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, "x", launcher=launcher, save=lambda: trio.sleep(0.25)):
+        emit(engine, query(1), user("deploy"))
+        await trio.sleep(10)
+    assert [(run.variables[b"SERF_EVENT"], run.start) for run in launcher.runs] == [(b"query", 0.25), (b"user", 1.5)]
 
 
 @pytest.mark.parametrize(
@@ -487,101 +126,370 @@ async def test_an_event_whose_name_fits_no_environment_is_skipped_and_the_next_o
         ("-oProxyCommand=id", False),
     ],
 )
-@in_real_time
-async def test_members_whose_names_a_shell_could_run_are_passed_only_where_that_is_wanted(caplog, tmp_path, name, safe):
-    engine, all_names, safe_names, alone = an_engine(), tmp_path / "all", tmp_path / "safe", tmp_path / "alone"
-    fine, other = (build_member(one, bytes(4)) for one in ("fine", name))
-    async with running(
-        engine,
-        f"member-join=wc -l >>{all_names}",
-        Handler((("member-join", ""),), f"wc -l >>{safe_names}", unsafe_names=False),
-        Handler((("member-leave", ""),), f"wc -l >>{alone}", unsafe_names=False),
-    ):
+@in_virtual_time
+async def test_member_names_that_a_shell_could_execute_reach_only_handlers_that_allow_them(caplog, name, safe):
+    engine, launcher = an_engine(), FakeLauncher()
+    fine, other = build_member("fine", bytes(4)), build_member(name, bytes(4))
+    strict_join = table("strict", (MEMBER_JOIN, ""), unsafe_names=False)
+    strict_leave = table("leave", (MEMBER_LEAVE, ""), unsafe_names=False)
+    async with running(engine, "member-join=any", strict_join, strict_leave, launcher=launcher):
         emit(engine, MemberEvent(MEMBER_JOIN, [other, fine]), MemberEvent(MEMBER_LEAVE, [other]))
-        assert await lines(all_names, 1) == ["2"]
-        assert await lines(safe_names, 1) == ["2" if safe else "1"]
-    assert alone.exists() == safe
-    said = [record.getMessage() for record in caplog.records]
-    assert said == (
-        []
-        if safe
-        else [
-            f"member names unsafe in scripts event=member-join members=1 names=[{ascii(name)}] handlers_run=1 "
-            "handlers_skipped=1"
-        ]
+        await trio.sleep(10)
+    member_counts = {run.script: run.stdin.count(b"\n") for run in launcher.runs}
+    assert member_counts == ({"any": 2, "strict": 2, "leave": 1} if safe else {"any": 2, "strict": 1})
+    warning = (
+        f"member names unsafe in scripts event=member-join members=1 names=[{ascii(name)}] handlers_run=1 "
+        "handlers_skipped=1"
     )
+    assert logged(caplog) == ([] if safe else [warning])
 
 
-@in_real_time
-async def test_a_storm_of_events_is_bounded_the_newest_are_dropped_with_a_warning_a_second(
-    caplog, tmp_path, short_graces
-):
-    engine, out, storm = an_engine(), tmp_path / "out", EVENTS_MAX + 5000
-    async with running(
-        engine, table(f"exec sleep 30; {out}", ("user", "first")), table(f"echo x >>{out}", ("user", "other"))
-    ):
-        emit(engine, *(user("first", number) for number in range(storm)))
+@in_virtual_time
+async def test_events_beyond_a_scripts_backlog_are_dropped_with_one_warning_a_second(caplog):
+    engine, launcher = an_engine(), FakeLauncher(hung=HUNG)
+    async with running(engine, table("hung", ("user", "first")), table("x", ("user", "other")), launcher=launcher):
+        emit(engine, *(user("first", number) for number in range(EVENTS_MAX + 5000)))
         emit(engine, user("other"))
-        assert await lines(out, 1) == ["x"]
-        assert engine.counters["handler events dropped"] in (4999, 5000)  # one may have been taken at once
-        assert engine.counters["handler runs"] == 2
-    warnings = [record.getMessage() for record in caplog.records if "dropped" in record.getMessage()]
-    assert len(warnings) == 1 and f"waiting={EVENTS_MAX}" in warnings[0]
+        await trio.sleep(1)
+        assert engine.counters == {"handler events dropped": 4999, "handler runs": 2}
+        emit(engine, user("first"))
+    assert logged(caplog) == [
+        f"handler too slow, events dropped script='hung' dropped={dropped} waiting={EVENTS_MAX}"
+        for dropped in (1, 4999)
+    ]
 
 
-@in_real_time
-async def test_only_so_many_children_run_at_once(monkeypatch, tmp_path):
-    monkeypatch.setattr(scripts, "CHILDREN_MAX", 2)
-    engine, out = an_engine(), tmp_path / "out"
-    async with running(engine, *(table(f"echo begin >>{out}; sleep 0.05; echo end {n} >>{out}") for n in range(4))):
+@in_virtual_time
+async def test_a_finished_run_frees_its_place_in_the_backlog_and_a_query_without_one_is_declined(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 1)
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher()
+    async with running(engine, "x", launcher=launcher):
+        emit(engine, user("a"), user("b"), query(1))
+        assert commands == [Decline(1)]
+        await trio.sleep(1.5)
+        emit(engine, user("c"))
+        await trio.sleep(10)
+    assert launcher.starts() == [0, 1, 2]
+
+
+@in_virtual_time
+async def test_the_number_of_concurrent_scripts_is_limited():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, *(table(f"x{number}") for number in range(CHILDREN_MAX + 2)), launcher=launcher):
         emit(engine, user("x"))
-        seen = [line.split()[0] for line in await lines(out, 8)]
-    most = max(seen[:n].count("begin") - seen[:n].count("end") for n in range(9))
-    assert most == 2
+        await trio.sleep(10)
+    assert launcher.starts() == [0] * 64 + [1, 1]
 
 
-@in_real_time
-async def test_at_the_end_what_waits_is_still_run_and_nothing_new_is(tmp_path):
-    engine, out = an_engine(), tmp_path / "out"
-    async with running(engine, f"sleep 0.02; echo $SERF_USER_LTIME >>{out}") as runner:
-        emit(engine, *(user("x", n) for n in range(3)))
+# --- queries
+
+
+@pytest.mark.parametrize(
+    ("first", "expected"),
+    [(Script(5, output=b"first"), b"first"), (Script(5), b"second"), (Script(5, status=1, output=b"no"), b"second")],
+)
+@in_virtual_time
+async def test_the_first_configured_handler_that_succeeds_with_output_responds(first, expected):
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(first=first, second=Script(output=b"second"))
+    async with running(engine, "query=first", "query=second", launcher=launcher):
+        emit(engine, query(1))
+        await trio.sleep(10)
+    assert commands == [Respond(1, expected)]
+
+
+@pytest.mark.parametrize(("second_s", "responds_at"), [(1, 6), (7, 7)])
+@in_virtual_time
+async def test_a_slow_first_handler_holds_back_a_response_for_three_quarters_of_the_time_limit(second_s, responds_at):
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(first=HUNG, second=Script(second_s, output=b"2"))
+    async with running(engine, "query=first", "query=second", launcher=launcher):
+        emit(engine, replace(query(1), deadline=8.0))
+        await trio.sleep(responds_at - 0.01)
+        assert not commands
+        await trio.sleep(0.02)
+        assert commands == [Respond(1, b"2")]
+
+
+@in_virtual_time
+async def test_a_sender_that_wants_results_gets_the_first_failure_or_else_the_first_output():
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    launcher = FakeLauncher(
+        failing=Script(status=3, output=b"one"),
+        two=Script(output=b"two"),
+        three=Script(output=b"three"),
+        truncated=Script(output=b"end", left_out=1),
+    )
+    specs = "query=silent", "query=two", "query:a=failing", "query=truncated", "query=three"
+    async with running(engine, *specs, launcher=launcher):
+        emit(engine, replace(query(1, "a"), token=b"a"))
+        await trio.sleep(10)
+        emit(engine, replace(query(2, "b"), token=b"b"))
+        await trio.sleep(10)
+    running_a, end_a, running_b, end_b = commands
+    assert (running_a, running_b) == (Report(b"a"), Report(b"b"))
+    assert [(end.token, end.result.status, end.output, end.last, end.other_outputs) for end in (end_a, end_b)] == [
+        (b"a", 3, b"one", True, []),
+        (b"b", 0, b"two", True, [b"three"]),
+    ]
+    assert launcher.discarded == [b"a", b"b"]
+
+
+@in_virtual_time
+async def test_a_hung_handler_delays_neither_other_handlers_nor_responses():
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    launcher = FakeLauncher(hung=HUNG, stuck=HUNG, load=Script(0.25, output=b"0.5"), record=Script(0.25))
+    handlers = table("record", ("user", "")), table("load", ("query", "load")), table("hung"), table("stuck")
+    async with running(engine, *handlers, launcher=launcher):
+        for number in range(5):
+            emit(engine, user("deploy", number), query(number), user("other"))
+            await trio.sleep(0.375)
+            assert commands == [Respond(id, b"0.5") for id in range(number + 1)]
+            await trio.sleep(0.625)
+    starts = [run.start for run in launcher.runs if run.script == "record"]
+    assert starts == [number + offset for number in range(5) for offset in (0, 0.25)]
+
+
+@pytest.mark.parametrize(
+    "script", [Script(status=1, output=b"x"), Script(), Script(status=-9, output=b"x"), Script(inf, output=b"x")]
+)
+@in_virtual_time
+async def test_a_query_is_declined_unless_a_script_succeeds_with_output(script):
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    async with running(engine, "query=x", launcher=FakeLauncher(x=script)):
+        emit(engine, query(1))
+        await trio.sleep(100)
+    assert engine.counters["handler runs"] == 1
+    assert commands == [Decline(1)]
+
+
+@in_virtual_time
+async def test_a_query_is_declined_after_its_last_script_unless_another_subsystem_may_respond():
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(echo=Script(output=b"x"))
+    async with running(engine, "query:a,query:b=silent", "query:b=echo", "query=quiet", launcher=launcher):
+        assert engine.may_respond(query(1, "c")) and not engine.may_respond(user("c"))
+        emit(engine, query(1, "a"), query(2, "b"))
+        await trio.sleep(10)
+    assert commands == [Decline(1), Respond(2, b"x")]
+    commands.clear()
+    engine.add_responder(lambda query: query.name == "a")
+    async with running(engine, "query=silent", launcher=launcher):
+        emit(engine, query(3, "a"), query(4, "b"))
+        await trio.sleep(10)
+    assert commands == [Decline(4)]
+
+
+@in_virtual_time
+async def test_a_response_that_the_core_rejects_is_logged(caplog):
+    def reject(command: Command, id: int) -> list[Any]:
+        if isinstance(command, Respond) and command.query == 1:
+            raise CommandError("response is past the deadline")
+        return [Reply(id, error="too large")]
+
+    engine = an_engine(reject)
+    async with running(engine, "query=x", launcher=FakeLauncher(x=Script(output=b"x"))):
+        emit(engine, query(1), query(2))
+        await trio.sleep(10)
+    assert logged(caplog) == [
+        f"handler response not sent script='x' event=query:load ltime=1 error={error!r}"
+        for error in ("response is past the deadline", "too large")
+    ]
+
+
+@in_virtual_time
+async def test_after_a_rejected_response_the_next_handlers_output_is_tried():
+    payloads = []
+
+    def reject_large(command: Command, id: int) -> list[Any]:
+        payloads.append(command.payload)
+        if command.payload == b"large":
+            raise CommandError("too large")
+        return [Reply(id)]
+
+    engine, launcher = an_engine(reject_large), FakeLauncher(a=Script(1, output=b"large"), b=Script(2, output=b"small"))
+    async with running(engine, "query=a", "query=b", launcher=launcher):
+        emit(engine, query(1))
+        await trio.sleep(10)
+    assert payloads == [b"large", b"small"]
+
+
+# --- the log
+
+
+@in_virtual_time
+async def test_failures_and_timeouts_are_logged_with_status_duration_and_output(caplog):
+    engine, launcher = an_engine(), FakeLauncher(bad=Script(status=3, output=b"oops\n"), hung=HUNG)
+    async with running(engine, "user:bad=bad", table("hung", ("user", "hung")), launcher=launcher):
+        emit(engine, user("bad", 7), user("hung", 8))
+        await trio.sleep(100)
+    assert logged(caplog) == [
+        "handler failed script='bad' event=user:bad ltime=7 status=3 after_s=1.000 output='oops'",
+        "handler close to its timeout script='hung' event=user:hung ltime=8 timeout_s=60; "
+        "if the script needs more time, raise its timeout",
+        "handler timed out script='hung' event=user:hung ltime=8 signal=SIGTERM after_s=60.000 output=''",
+    ]
+    assert engine.counters == {"handler runs": 2, "handler failures": 1, "handler timeouts": 1}
+
+
+@in_virtual_time
+async def test_scripts_that_take_seconds_and_wait_for_each_other_log_nothing(caplog):
+    caplog.set_level(logging.INFO)
+    engine = an_engine()
+    async with running(engine, "a", "b", launcher=FakeLauncher(a=Script(10), b=Script(10))):
+        for _ in range(60):
+            emit(engine, user("x"))
+            await trio.sleep(40)
+    assert logged(caplog) == [] and engine.counters == {"handler runs": 120}
+
+
+@in_virtual_time
+async def test_warnings_about_a_slow_script_are_repeated_only_every_ten_minutes(caplog):
+    engine = an_engine()
+    async with running(engine, "slow", "next", launcher=FakeLauncher(slow=Script(50))):
+        for _ in range(11):
+            emit(engine, user("x"))
+            await trio.sleep(60)
+    assert [message.partition(";")[0] for message in logged(caplog)] == [
+        "handler holds up others script='slow' waiting='next' waited_s=30",
+        "handler close to its timeout script='slow' event=user:x ltime=1 timeout_s=60",
+        "handler holds up others script='slow' waiting='next' waited_s=30 more=9",
+        "handler close to its timeout script='slow' event=user:x ltime=1 timeout_s=60 more=9",
+    ]
+
+
+@in_virtual_time
+async def test_a_long_script_is_abbreviated_in_the_message_but_not_in_the_fields_for_serf_agent(caplog):
+    script = "set -e\n" + "gossipctl render --check 'haproxy -c'\n" * 10 + "  /etc/haproxy/haproxy.cfg\n"
+    engine = an_engine()
+    async with running(engine, table(script), launcher=FakeLauncher(**{script: Script(status=1)})):
+        emit(engine, user("x"))
+    (record,) = caplog.records
+    short = abbreviate(script)
+    assert len(short) == SCRIPT_CHARACTERS_MAX and short.startswith("set -e gossipctl") and short.endswith("xy.cfg")
+    assert f"script={short!r} " in record.getMessage()
+    assert (record.script, record.event, record.outcome.status) == (script, "user", 1)
+
+
+def test_a_short_script_is_logged_as_it_is_but_on_one_line():
+    assert abbreviate("a  b ") == "a  b "
+    assert abbreviate("a\n  b\n") == "a b"
+    assert abbreviate("x" * SCRIPT_CHARACTERS_MAX) == "x" * SCRIPT_CHARACTERS_MAX
+
+
+# --- stopping
+
+
+@in_virtual_time
+async def test_a_stop_runs_the_queued_events_and_ignores_new_ones():
+    engine, launcher = an_engine(), FakeLauncher(x=Script(0.25))
+    async with running(engine, "x", launcher=launcher) as dispatcher:
+        emit(engine, *(user("x", ltime) for ltime in range(3)))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(runner.close)
+            nursery.start_soon(dispatcher.close)
             await trio.testing.wait_all_tasks_blocked()
             emit(engine, user("x", 99))
-    assert out.read_text().split() == ["0", "1", "2"]
+            assert not engine.may_respond(query(1))
+    assert [run.end for run in launcher.runs] == [0.25, 0.5, 0.75]
+
+
+@in_virtual_time
+async def test_a_stop_without_runs_takes_no_time():
+    async with running(an_engine(), "a", "b", launcher=FakeLauncher()):
+        pass
+    assert trio.current_time() == 0
+
+
+@in_virtual_time
+async def test_runs_that_a_stop_cancels_are_not_failures_but_a_failure_during_the_stop_is(caplog):
+    caplog.set_level(logging.INFO)
+    engine, launcher = an_engine(), FakeLauncher(hung=HUNG, bad=Script(status=3))
+    async with running(engine, table("hung"), table("bad", ("user", "a")), launcher=launcher):
+        emit(engine, user("a"), user("b"), user("c"))
+        engine.life.stop()
+    assert trio.current_time() == STOP_GRACE_S
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
+        ("WARNING", "handler failed script='bad' event=user:a ltime=1 status=3 after_s=1.000 output=''"),
+        ("INFO", "handler cancelled because gossipd is stopping script='hung' event=user:a ltime=1"),
+        ("INFO", "handler runs skipped because gossipd is stopping count=2"),
+    ]
+    assert engine.counters == {"handler runs": 2, "handler failures": 1}
+
+
+@pytest.mark.parametrize(("stop_at", "failures"), [(0.5, 0), (1.05, 0), (1.5, 1)])
+@in_virtual_time
+async def test_a_script_that_dies_of_sigterm_has_failed_unless_the_daemon_got_the_signal_too(caplog, stop_at, failures):
+    engine = an_engine()
+    async with running(engine, "x", launcher=FakeLauncher(x=Script(status=-signal.SIGTERM))):
+        emit(engine, user("x"))
+        await trio.sleep(stop_at)
+        engine.life.stop()
+    assert engine.counters.get("handler failures", 0) == len(logged(caplog, logging.WARNING)) == failures
+
+
+@pytest.mark.parametrize(("error", "level"), [(ServiceStopped(), "INFO"), (HandlerError("crashed"), "WARNING")])
+@in_virtual_time
+async def test_a_stop_of_the_service_is_no_failure_but_a_crash_is_and_the_sender_learns_of_both(caplog, error, level):
+    caplog.set_level(logging.INFO)
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    async with running(engine, "x", launcher=FakeLauncher(x=Script(error=error))):
+        emit(engine, replace(query(1), token=b"t"))
+        await trio.sleep(10)
+    assert [record.levelname for record in caplog.records] == [level]
+    assert ("handler failures" in engine.counters) == (level == "WARNING")
+    assert (commands[-1].result.status, commands[-1].output) == (127, str(error).encode())
+
+
+@in_virtual_time
+async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_waiting(caplog):
+    caplog.set_level(logging.INFO)
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(x=HUNG)
+    launcher.outlives_daemon = True
+    async with running(engine, "x", launcher=launcher):
+        emit(engine, replace(query(1), token=b"t"), user("a"))
+        await trio.sleep(1)
+    assert trio.current_time() == 1 and launcher.starts() == [0, 1]
+    assert logged(caplog) == ["handler runs continue in gossipd-handlers.service count=2"]
+    assert commands == [Report(b"t")] and not launcher.discarded
+
+
+# --- real scripts
 
 
 @in_real_time
-async def test_at_the_end_nothing_of_a_hung_script_remains(short_graces, tmp_path):
+async def test_a_script_receives_the_events_that_its_filters_name(tmp_path):
     engine, out = an_engine(), tmp_path / "out"
-    began = trio.current_time()
+    script = f"(echo $SERF_EVENT $SERF_SELF_NAME $SERF_TAG_ROLE; cat) >>{out}"
+    async with running(engine, f"user:deploy,member-join={script}"):
+        emit(engine, user("other"), user("deploy", payload=b"v2"), MemberEvent(MEMBER_JOIN, engine.node.members()))
+        assert await lines(out, 4) == ["user ann web", "v2", "member-join ann web", "ann\t127.0.0.1\tweb\trole=web"]
+    assert engine.counters == {"handler runs": 2}
+
+
+@in_real_time
+async def test_an_event_whose_name_is_too_long_for_the_environment_is_skipped_and_the_next_one_runs(caplog, tmp_path):
+    engine, out = an_engine(), tmp_path / "out"
+    async with running(engine, f"echo $SERF_USER_EVENT >>{out}"):
+        emit(engine, user(200_000 * "a"), user("b\0c"))
+        assert await lines(out, 1) == ["bc"]
+    (message,) = logged(caplog)
+    assert message.startswith("handler not started script='echo $SERF_USER_EVENT")
+    assert "Argument list too long" in message
+
+
+@in_real_time
+async def test_a_stop_leaves_no_process_of_a_hung_script(monkeypatch, tmp_path, caplog):
+    monkeypatch.setattr(process, "TERM_GRACE_S", 0.1)
+    monkeypatch.setattr(dispatcher_module, "STOP_GRACE_S", 0.1)
+    engine, out = an_engine(), tmp_path / "out"
     async with running(engine, f"trap '' TERM; (trap '' TERM; sleep 30) & echo $$ $! >>{out}; sleep 30"):
         emit(engine, user("x"))
         pids = [int(pid) for line in await lines(out, 1) for pid in line.split()]
-    assert trio.current_time() - began < 2.0
     await until(lambda: not any(alive(pid) for pid in pids))
-
-
-@in_real_time
-async def test_without_work_the_end_is_at_once():
-    engine = an_engine()
-    async with running(engine, "a", "b") as runner:
-        began = trio.current_time()
-        await runner.close()
-        assert trio.current_time() - began < 0.05
-
-
-@in_real_time
-async def test_an_event_is_in_the_snapshot_before_its_script_runs(tmp_path):
-    """Otherwise a script that ends the machine would run again after each start."""
-    engine, order = an_engine(), tmp_path / "order"
-
-    async def save() -> None:
-        with order.open("a") as file:
-            file.write("saved\n")
-
-    async with running(engine, f"*=echo $SERF_EVENT >>{order}", save=save):
-        emit(engine, query(1), user("deploy"))
-        await until(lambda: order.exists() and order.read_text().count("\n") == 4)
-    assert order.read_text().split() == ["saved", "query", "saved", "user"]
+    assert logged(caplog) == [] and engine.counters == {"handler runs": 1}

@@ -1,3 +1,5 @@
+"""The variables and the input that scripts receive, and Serf's notation for handlers."""
+
 from __future__ import annotations
 
 import pytest
@@ -20,11 +22,11 @@ def member(name: str = "bea", addr: bytes = bytes((192, 0, 2, 11)), **tags: str)
 
 
 def filters(spec: str) -> list[tuple[str, str]]:
-    return [one for handler in parse_spec(spec) for one in handler.filters]
+    return [event_filter for handler in parse_spec(spec) for event_filter in handler.filters]
 
 
 @pytest.mark.parametrize(
-    ("spec", "found", "script"),
+    ("spec", "expected", "script"),
     [
         ("x.sh", [("*", "")], "x.sh"),
         ("=x.sh", [("*", "")], "x.sh"),
@@ -36,12 +38,12 @@ def filters(spec: str) -> list[tuple[str, str]]:
         ("user=", [("user", "")], ""),
     ],
 )
-def test_a_spec_is_split_at_the_first_equals_sign(spec, found, script):
-    assert filters(spec) == found and {handler.script for handler in parse_spec(spec)} == {script}
+def test_a_spec_is_split_at_the_first_equals_sign(spec, expected, script):
+    assert filters(spec) == expected and {handler.script for handler in parse_spec(spec)} == {script}
 
 
 @pytest.mark.parametrize(
-    ("spec", "said"),
+    ("spec", "message"),
     [  # vectors/cli/agent-handler-invalid*.txt
         ("bogus=x.sh", "Event 'bogus' invoking 'x.sh'"),
         ("foo:bar=x.sh", "Event 'foo:bar' invoking 'x.sh'"),
@@ -52,17 +54,17 @@ def test_a_spec_is_split_at_the_first_equals_sign(spec, found, script):
         (",=x.sh", "Event '' invoking 'x.sh'"),
     ],
 )
-def test_a_bad_filter_is_refused_with_serfs_words(spec, said):
+def test_a_bad_filter_is_refused_with_serfs_words(spec, message):
     with pytest.raises(ConfigError) as refusal:
         parse_spec(spec)
-    assert str(refusal.value) == f"Invalid event script: {said}"
+    assert str(refusal.value) == f"Invalid event script: {message}"
 
 
 def test_each_filter_of_a_spec_runs_the_script_for_itself():
     assert [handler.wants(DEPLOY) for handler in parse_spec("*,user,query=x.sh")] == [True, True, False]
 
 
-def test_a_hook_of_several_filters_runs_once():
+def test_a_handler_with_several_filters_runs_once():
     handler = Handler((("user", "deploy"), ("query", ""), ("member-join", "")), "x.sh")
     assert [handler.wants(event) for event in (DEPLOY, LOAD, JOINED, MemberEvent("member-leave"))] == [
         True,
@@ -78,17 +80,17 @@ def test_stats_name_handlers_as_serf_does():
 
 
 @pytest.mark.parametrize(
-    ("event", "found"),
+    ("event", "expected"),
     [
         (DEPLOY, {b"SERF_EVENT": b"user", b"SERF_USER_EVENT": b"deploy", b"SERF_USER_LTIME": b"7"}),
         (LOAD, {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"load", b"SERF_QUERY_LTIME": b"9"}),
         (JOINED, {b"SERF_EVENT": b"member-join"}),
     ],
 )
-def test_the_environment_has_the_event_the_node_and_its_tags_and_a_role_even_when_empty(event, found):
-    assert variables(event, "ann", {}) == {**found, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b""}
+def test_the_environment_has_the_event_the_node_and_its_tags_and_a_role_even_when_empty(event, expected):
+    assert variables(event, "ann", {}) == {**expected, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b""}
     assert variables(event, "ann", {"role": "web", "dc": ""}) == {
-        **found,
+        **expected,
         b"SERF_SELF_NAME": b"ann",
         b"SERF_SELF_ROLE": b"web",
         b"SERF_TAG_DC": b"",
@@ -105,9 +107,9 @@ def test_the_environment_of_a_failure_says_why():
 
 
 def test_names_and_values_are_bytes_in_the_environment():
-    found = variables(UserEvent("d\udcff", None, 1, False), "n\t\udcfe\n", {"z": "\udc80ä"})
-    assert found[b"SERF_USER_EVENT"] == b"d\xff" and found[b"SERF_SELF_NAME"] == b"n\t\xfe\n"
-    assert found[b"SERF_TAG_Z"] == b"\x80\xc3\xa4"
+    expected = variables(UserEvent("d\udcff", None, 1, False), "n\t\udcfe\n", {"z": "\udc80ä"})
+    assert expected[b"SERF_USER_EVENT"] == b"d\xff" and expected[b"SERF_SELF_NAME"] == b"n\t\xfe\n"
+    assert expected[b"SERF_TAG_Z"] == b"\x80\xc3\xa4"
 
 
 @pytest.mark.parametrize(
@@ -131,7 +133,7 @@ def test_a_tag_becomes_the_variable_that_serf_makes_of_it(tag, name):
     assert variable_name(tag) == name
 
 
-def test_of_tags_with_one_variable_the_last_by_name_wins_whatever_their_order():
+def test_if_several_tags_map_to_one_variable_the_last_by_name_wins():
     assert variables(JOINED, "a", {"a-b": "1", "A_B": "2"})[b"SERF_TAG_A_B"] == b"1"
     assert variables(JOINED, "a", {"A_B": "2", "a-b": "1"})[b"SERF_TAG_A_B"] == b"1"
 
@@ -153,7 +155,7 @@ def test_a_payload_is_read_as_a_line_unless_it_is_empty(payload, read):
 
 
 @pytest.mark.parametrize(
-    ("one", "line"),
+    ("listed", "line"),
     [
         (member(role="web", dc="x"), b"bea\t192.0.2.11\tweb\trole=web,dc=x\n"),
         (member("cal"), b"cal\t192.0.2.11\t\t\n"),
@@ -165,10 +167,10 @@ def test_a_payload_is_read_as_a_line_unless_it_is_empty(payload, read):
         ),
     ],
 )
-def test_members_are_read_as_lines_of_name_address_role_and_tags(one, line):
-    assert standard_input(MemberEvent("member-join", [one, one])) == 2 * line
+def test_members_are_read_as_lines_of_name_address_role_and_tags(listed, line):
+    assert standard_input(MemberEvent("member-join", [listed, listed])) == 2 * line
 
 
 def test_the_environment_holds_no_nul():
-    found = variables(UserEvent("a\0b", b"", 1, False), "bea", {"t\0": "\0x"})
-    assert (found[b"SERF_USER_EVENT"], found[b"SERF_TAG_T_"]) == (b"ab", b"x")
+    expected = variables(UserEvent("a\0b", b"", 1, False), "bea", {"t\0": "\0x"})
+    assert (expected[b"SERF_USER_EVENT"], expected[b"SERF_TAG_T_"]) == (b"ab", b"x")

@@ -1,115 +1,156 @@
-"""Handlers for `members`: when they run, and with which list. Real scripts, in real time."""
+"""When `members` handlers run, and with which list."""
 
 from __future__ import annotations
 
-import time
-from pathlib import Path
+import logging
+from itertools import pairwise
 from types import SimpleNamespace
 
+import pytest
 import trio
-import trio.testing
 
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
-from gossipd.daemon.handlers import reconciler as follower
-from tests.support.virtual import in_real_time, until
-from tests.unit.daemon.handlers.test_dispatcher import an_engine, emit, lines, running, user
+from tests.support.members import build_member
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, logged, running, table, user
 
 JOIN = MemberEvent(MEMBER_JOIN, [])
 
 
-def a_handler(script: str, interval_s: float = 0.1) -> Handler:
-    return Handler(((MEMBERS, ""),), script, interval_s=interval_s)
+def members_handler(script: str = "render", **settings) -> Handler:
+    """Return a `members` handler. Its interval is 5 s by default."""
+    return table(script, (MEMBERS, ""), **settings)
 
 
-@in_real_time
-async def test_a_script_gets_the_whole_list_at_the_start_and_after_changes(tmp_path):
-    engine = an_engine()
-    async with running(engine, a_handler(f"echo $SERF_EVENT $(cut -f1) >>{tmp_path}/log")):
-        assert await lines(tmp_path / "log", 1) == ["members ann"]
-        await trio.sleep(0.2)
-        emit(engine, user("deploy"))  # no change of members
+@in_virtual_time
+async def test_the_script_gets_the_whole_list_at_the_start_and_after_member_events():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(10)
+        emit(engine, user("deploy"))
+        await trio.sleep(10)
         emit(engine, JOIN)
-        await lines(tmp_path / "log", 2)
-        await trio.sleep(0.2)
-    assert len(await lines(tmp_path / "log", 2)) == 2
+        await trio.sleep(1000)
+    assert launcher.starts() == [0, 20]
+    assert {(run.variables[b"SERF_EVENT"], run.stdin) for run in launcher.runs} == {
+        (b"members", b"ann\t127.0.0.1\tweb\trole=web\n")
+    }
 
 
-@in_real_time
-async def test_changes_during_a_run_and_the_interval_lead_to_one_more(tmp_path):
-    engine = an_engine()
-    async with running(engine, a_handler(f"date +%s.%N >>{tmp_path}/log; sleep 0.2", 0.5)):
-        await lines(tmp_path / "log", 1)
+@pytest.mark.parametrize(("unsafe_names", "expected"), [(False, [b"ann"]), (True, [b"ann", b"x;id"])])
+@in_virtual_time
+async def test_the_list_omits_members_that_left_and_unsafe_names_unless_they_are_allowed(unsafe_names, expected):
+    engine, launcher = an_engine(), FakeLauncher()
+    members = [*engine.node.members(), build_member("x;id", bytes(4)), build_member("bea", b"1234", status="left")]
+    engine.node.members = lambda: members
+    async with running(engine, members_handler(unsafe_names=unsafe_names), launcher=launcher):
+        await trio.sleep(10)
+    assert [line.split(b"\t")[0] for line in launcher.runs[0].stdin.splitlines()] == expected
+
+
+@pytest.mark.parametrize(("duration_s", "second_start"), [(1, 5), (8, 8)])
+@in_virtual_time
+async def test_changes_during_a_run_cause_one_more_run_after_the_interval(duration_s, second_start):
+    engine, launcher = an_engine(), FakeLauncher(render=Script(duration_s))
+    async with running(engine, members_handler(), launcher=launcher):
         for _ in range(20):
-            emit(engine, JOIN)
             await trio.sleep(0.01)
-        first, second = map(float, await lines(tmp_path / "log", 2))
-        await trio.sleep(0.7)
-        assert second - first >= 0.45 and len(await lines(tmp_path / "log", 2)) == 2
-        emit(engine, JOIN)  # after a pause at once
-        assert time.time() - float((await lines(tmp_path / "log", 3))[2]) < 0.3
+            emit(engine, JOIN)
+        await trio.sleep_until(100)
+        emit(engine, JOIN)
+        await trio.sleep(100)
+    assert launcher.starts() == [0, second_start, 100]
 
 
-@in_real_time
-async def test_a_script_that_fails_is_tried_again(tmp_path):
-    async with running(an_engine(), a_handler(f"echo x >>{tmp_path}/log; test $(wc -l <{tmp_path}/log) = 3")):
-        await lines(tmp_path / "log", 3)
-        await trio.sleep(0.5)
-        assert len(await lines(tmp_path / "log", 3)) == 3
+@in_virtual_time
+async def test_the_retry_pause_starts_at_the_interval_and_doubles_up_to_ten_minutes():
+    launcher = FakeLauncher(render=Script(0, status=1))
+    async with running(an_engine(), members_handler(), launcher=launcher):
+        await trio.sleep(1900)
+    # Each pause begins when the interval has passed.
+    pauses = [later - earlier - 5 for earlier, later in pairwise(launcher.starts())]
+    assert pauses == [5, 10, 20, 40, 80, 160, 320, 600, 600]
 
 
-@in_real_time
-async def test_a_reload_runs_it_as_its_template_may_have_changed(tmp_path):
-    engine = an_engine()
-    async with running(engine, a_handler(f"echo x >>{tmp_path}/log")) as dispatcher:
-        await lines(tmp_path / "log", 1)
+@in_virtual_time
+async def test_a_change_ends_the_retry_pause_and_a_success_resets_it():
+    script = Script(0, status=1)
+    engine, launcher = an_engine(), FakeLauncher(render=script)
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(35)
+        script.status = 0
+        emit(engine, JOIN)
+        await trio.sleep_until(1000)
+        script.status = 1
+        emit(engine, JOIN)
+        await trio.sleep(12)
+    assert launcher.starts() == [0, 10, 25, 35, 1000, 1010]
+
+
+@in_virtual_time
+async def test_a_reload_runs_the_script_again_unless_it_removes_the_handler():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, members_handler(), launcher=launcher) as dispatcher:
+        await trio.sleep(10)
+        dispatcher.replace([members_handler()])
+        await trio.sleep(10)
         dispatcher.run_for_members()
-        await lines(tmp_path / "log", 2)
-        dispatcher.replace([])  # and ends it with its table
+        await trio.sleep(10)
+        dispatcher.replace([])
         emit(engine, JOIN)
-        await trio.sleep(0.2)
-    assert len(await lines(tmp_path / "log", 2)) == 2
+        await trio.sleep(100)
+    assert launcher.starts() == [0, 20]
 
 
-@in_real_time
-async def test_it_does_not_run_while_the_list_is_a_guess(tmp_path, monkeypatch):
-    monkeypatch.setattr(follower, "SETTLE_S", 0.0)
-    monkeypatch.setattr(follower, "LOOK_S", 0.01)
-    engine, until = an_engine(), "another member is found"
-    async with running(
-        engine, a_handler(f"echo x >>{tmp_path}/log"), readiness=SimpleNamespace(not_ready_reason=lambda: until)
-    ):
+@in_virtual_time
+async def test_the_script_is_deferred_until_the_list_is_ready_and_has_settled(caplog):
+    caplog.set_level(logging.INFO)
+    engine, launcher, reason = an_engine(), FakeLauncher(), "another member is found"
+    readiness = SimpleNamespace(not_ready_reason=lambda: reason)
+    async with running(engine, members_handler(), launcher=launcher, readiness=readiness):
+        await trio.sleep(10.25)
+        reason = ""
+        await trio.sleep(1)
+        emit(engine, JOIN)  # The deferred run covers this change.
+        await trio.sleep(100)
+    assert launcher.starts() == [12.5]
+    assert logged(caplog) == ["members handler deferred until another member is found script='render'"]
+
+
+@in_virtual_time
+async def test_the_script_does_not_start_while_the_daemon_is_leaving():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(10)
+        engine.life.end_requested.set()
         emit(engine, JOIN)
-        await trio.sleep(0.2)
-        assert not Path(tmp_path / "log").exists()
-        until = ""
-        await lines(tmp_path / "log", 1)
+        await trio.sleep(10)
+    assert launcher.starts() == [0]
 
 
-@in_real_time
-async def test_a_script_that_runs_when_a_reload_removes_its_handler_finishes(tmp_path):
-    engine, log, go = an_engine(), tmp_path / "log", tmp_path / "go"
-    script = f"echo begun >>{log}; until test -e {go}; do sleep 0.01; done; echo ended >>{log}"
-    async with running(engine, a_handler(script)) as dispatcher:
-        await lines(log, 1)
+@in_virtual_time
+async def test_a_running_script_finishes_when_a_reload_removes_its_handler():
+    engine, launcher = an_engine(), FakeLauncher(render=Script(10))
+    async with running(engine, members_handler(), launcher=launcher) as dispatcher:
+        await trio.sleep(1)
         emit(engine, JOIN)
         dispatcher.replace([])
-        await trio.testing.wait_all_tasks_blocked()
-        go.touch()
-        await until(lambda: not len(dispatcher._tasks))  # so no further run can follow
-    assert log.read_text().split() == ["begun", "ended"]
+        await trio.sleep(100)
+    assert launcher.timeline() == [("render", 0, 10)]
 
 
-@in_real_time
-async def test_a_reload_that_cancels_a_waiting_run_lets_nobody_overtake_the_running_one(tmp_path):
-    engine, log = an_engine(), tmp_path / "log"
-    slow = Handler((("user", "slow"),), f"echo begun >>{log}; sleep 0.3; echo ended >>{log}", queue="q")
-    last = Handler((("user", "last"),), f"echo last >>{log}", queue="q")
-    async with running(engine, slow, last) as dispatcher:
+@in_virtual_time
+async def test_a_reload_that_cancels_a_waiting_run_lets_no_later_run_overtake_the_running_one(caplog):
+    caplog.set_level(logging.INFO)
+    engine, launcher = an_engine(), FakeLauncher(slow=Script(10))
+    slow, last = table("slow", ("user", "slow"), queue="q"), table("last", ("user", "last"), queue="q")
+    async with running(engine, slow, last, launcher=launcher) as dispatcher:
         emit(engine, user("slow"))
-        await lines(log, 1)
-        dispatcher.replace([slow, last, Handler(((MEMBERS, ""),), f"echo removed >>{log}", queue="q")])
-        await trio.testing.wait_all_tasks_blocked()
+        dispatcher.replace([slow, last, members_handler(queue="q")])
+        await trio.sleep(1)
         emit(engine, user("last"))
         dispatcher.replace([slow, last])
-        assert await lines(log, 3) == ["begun", "ended", "last"]
+        await trio.sleep(100)
+    assert launcher.timeline() == [("slow", 0, 10), ("last", 10, 11)]
+    assert logged(caplog) == []
