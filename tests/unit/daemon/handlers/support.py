@@ -60,6 +60,7 @@ class FakeLauncher(Launcher):
         self.scripts = scripts
         self.runs: list[Run] = []
         self.discarded: list[bytes] = []
+        self.accepted_settings = 0
 
     def timeline(self) -> list[tuple[str, float, float | None]]:
         return [(run.script, run.start, run.end) for run in self.runs]
@@ -86,6 +87,9 @@ class FakeLauncher(Launcher):
             return ProcessResult(status, script.output, duration_s, timed_out, script.left_out)
 
         return finish
+
+    async def accept_settings(self):
+        self.accepted_settings += 1
 
     async def discard_result(self, token):
         self.discarded.append(token)

@@ -182,6 +182,18 @@ async def test_the_number_of_concurrent_scripts_is_limited():
     assert launcher.starts() == [0] * 64 + [1, 1]
 
 
+@in_virtual_time
+async def test_the_launcher_learns_of_accepted_settings_if_there_are_or_just_were_handlers():
+    launcher = FakeLauncher()
+    counts = []
+    async with running(an_engine(), launcher=launcher) as dispatcher:
+        for handlers in [], [table("x")], [], []:
+            dispatcher.replace(handlers)
+            await dispatcher.confirm()
+            counts.append(launcher.accepted_settings)
+    assert counts == [0, 1, 2, 2]
+
+
 # --- queries
 
 
@@ -316,6 +328,17 @@ async def test_after_a_rejected_response_the_next_handlers_output_is_tried():
         emit(engine, query(1))
         await trio.sleep(10)
     assert payloads == [b"large", b"small"]
+
+
+@in_virtual_time
+async def test_a_result_is_not_the_last_if_another_subsystem_may_respond():
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    engine.add_responder(lambda query: True)
+    async with running(engine, "x", launcher=FakeLauncher()):
+        emit(engine, replace(query(1), token=b"t"))
+        await trio.sleep(10)
+    assert commands[-1].result is not None and not commands[-1].last
 
 
 # --- the log
@@ -457,6 +480,15 @@ async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_wa
     assert trio.current_time() == 1 and launcher.starts() == [0, 1]
     assert logged(caplog) == ["handler runs continue in gossipd-handlers.service count=2"]
     assert commands == [Report(b"t")] and not launcher.discarded
+
+
+@in_virtual_time
+async def test_a_timeout_during_a_stop_is_not_reported_to_the_sender():
+    commands: list[Command] = []
+    engine = an_engine(recording(commands))
+    async with running(engine, table("x", timeout_s=1.0), launcher=FakeLauncher(x=HUNG)):
+        emit(engine, replace(query(1), token=b"t"))
+    assert commands == [Report(b"t")]
 
 
 # --- real scripts

@@ -154,3 +154,31 @@ async def test_a_reload_that_cancels_a_waiting_run_lets_no_later_run_overtake_th
         await trio.sleep(100)
     assert launcher.timeline() == [("slow", 0, 10), ("last", 10, 11)]
     assert logged(caplog) == []
+
+
+@in_virtual_time
+async def test_a_reload_that_removes_an_idle_handler_ends_its_tasks():
+    async with running(an_engine(), members_handler(), launcher=FakeLauncher()) as dispatcher:
+        await trio.sleep(10)
+        dispatcher.replace([])
+        await trio.sleep(1)
+        assert not len(dispatcher._tasks)
+
+
+@in_virtual_time
+async def test_a_failed_member_that_was_dropped_long_ago_does_not_return_when_most_others_fail():
+    engine, launcher = an_engine(), FakeLauncher()
+
+    def member(name, failed_at=None):
+        status = "alive" if failed_at is None else "failed"
+        return build_member(name, name.encode() + b"\0", status=status, changed=failed_at or 0.0, incarnation=1)
+
+    members = [member("ann"), member("bea", failed_at=1.0), member("cal"), member("dan")]
+    engine.node.members = lambda: members
+    await trio.sleep(1)
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(20)
+        members[2:] = member("cal", failed_at=11.0), member("dan", failed_at=21.0)
+        emit(engine, JOIN)
+        await trio.sleep(10)
+    assert [[line[:3] for line in run.stdin.splitlines()] for run in launcher.runs] == [[b"ann", b"cal", b"dan"]] * 2

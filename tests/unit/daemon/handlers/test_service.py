@@ -239,6 +239,7 @@ async def test_the_next_daemon_reports_how_the_scripts_of_a_query_ended(tmp_path
             await until(lambda: len(commands) == 2)
             go.touch()
             await until(lambda: len(commands) == 3)
+        await ServiceLauncher(path, "").resume_queries(lambda *report: commands.append(report), engine.guard)
     assert commands[:2] == [Report(b"t"), Report(b"t")] and len(commands) == 3
     assert (commands[2].result.status, commands[2].output) == (3, b"broken\n")
 
@@ -462,6 +463,13 @@ def test_an_event_larger_than_a_request_is_refused_by_the_daemon():
 def test_a_result_survives_encoding_and_decoding(result):
     reply = encode_reply(result)
     assert decode_reply(reply[4:]) == result and len(reply) <= REPLY_BYTES_MAX
+
+
+@pytest.mark.parametrize(
+    ("kind", "members"), [(b"member-join", ["ann", "bea"]), (b"members", []), (b"user", []), (b"query", None)]
+)
+def test_only_member_events_are_ordered_by_the_names_in_their_input(kind, members):
+    assert Request("x", "", {b"SERF_EVENT": kind}, b"ann\t1.2.3.4\t\t\nbea\t1.2.3.5\t\t\n").members == members
 
 
 def test_the_longest_reason_fits_into_a_reply():
