@@ -178,7 +178,7 @@ async def test_a_failed_member_that_was_dropped_long_ago_does_not_return_when_mo
     await trio.sleep(1)
     async with running(engine, members_handler(), launcher=launcher):
         await trio.sleep(20)
-        members[2:] = member("cal", failed_at=11.0), member("dan", failed_at=21.0)
+        members[2:] = member("cal", failed_at=11.0), member("dan", failed_at=12.0)
         emit(engine, JOIN)
         await trio.sleep(10)
     assert [[line[:3] for line in run.stdin.splitlines()] for run in launcher.runs] == [[b"ann", b"cal", b"dan"]] * 2
