@@ -254,3 +254,14 @@ async def test_a_flood_of_output_is_read_at_a_limited_rate():
 )
 def test_only_term_and_int_from_outside_count_as_stop_signals(status, timed_out, expected):
     assert ProcessResult(status, b"", 1.0, timed_out).killed_by_stop_signal == expected
+
+
+@in_real_time
+async def test_a_program_named_by_its_path_reports_the_signal_that_killed_it(tmp_path):
+    program = tmp_path / "program"
+    program.write_text("#!/bin/sh\necho $PPID\nkill -KILL $$\n")
+    program.chmod(0o755)
+    result = await run(str(program))
+    assert (result.status, int(result.output)) == (-signal.SIGKILL, os.getpid())
+    missing = await run(str(tmp_path / "missing"))
+    assert missing.status == 127 and b"missing: not found" in missing.output
