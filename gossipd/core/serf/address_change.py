@@ -1,204 +1,285 @@
-"""This node has another address than its peers know: it takes its name along.
+"""Lets this node keep its name when its address changes, and retires its old name when the machine is renamed.
 
-Peers ignore a known name at a new address, unless that member has left. So the node sends, a moment apart,
+Peers ignore a known name at a new address, unless that member has left. The node therefore hands its name over from its
+old record to the new one. It broadcasts these messages, a moment apart:
 
-1. an alive message with its former address, since a member that was declared dead cannot leave;
-2. a leave intent, without which Serf's agents report a failure;
-3. a leave message;
-4. an alive message with the new address, and a join intent. Both are repeated for members that missed something.
+1. An alive message with its former address, because a member that was declared dead cannot leave.
+2. A leave intent, without which Serf's agents would report a failure.
+3. A leave message.
+4. An alive message with the new address, and a join intent. Both are repeated for members that missed a step.
 
-It does so when its address changes, and when a member that it connected to still knows it at an address that its own
-snapshot names. In that case it first pings that address: if a node with its name responds, that is another one, perhaps
-the machine of which this one is a copy, and the cluster votes (nameconflict.py).
+A handover starts when the address changes while the node runs. It also starts when a member that this node dialled
+still lists it at a former address, such as the one in its own snapshot. To find such members, the node push/pulls with
+some of them after a change.
 
-If the machine was renamed instead, its old name leaves, so that nobody reports it as failed.
+A former address is not proof that the record is this node's. The machine may be a copy of another one that still runs
+there. So the node first pings the address. If a node with its name responds, there is no handover, and the cluster
+votes on the name instead (see queries/name_conflict.py).
+
+If the machine has kept its address and changed its name, `OldNames` lets the old name leave, so that it is not reported
+as failed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Mapping
 from math import inf
 
 from gossipd.core.addresses import Address, format_address, unpack_ip
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.roster import Roster
+from gossipd.core.serf.roster import Roster, ignore_join_result
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import ALIVE, Member
-from gossipd.core.timers import TimerQueue, TokenBucket
+from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.messages import Alive, Dead
 
-STEP_S = 0.1  # between the messages above
-REPEAT_S = 1.0  # after the first alive message with the new address
-PAUSE_S = 1.5  # until the next time: the members agree within it
-RECLAIMS_PER_S, RECLAIMS_AT_ONCE = 0.1, 3
-"""A peer may invent old records of us, and each time all members see us leave and join."""
-PINGS = 3  # to the former address, so that one lost packet does not decide
-LOOKS, LOOK_MEMBERS = 3, 16  # push/pulls after a change of address: how often, and with how many members
-LOOK_S, NEXT_LOOK_S = 1.0, 5.0  # before the first, also while there are no members; before a further one
-SILENT_S = 5.0  # so long after the pings a report is believed
-FORMER_MAX = 16  # addresses
-RENAMED_PAUSE_S = 1.0  # from a join until old names leave: our clock has caught up by then
+STEP_S = 0.1
+"""The pause between two steps of a handover."""
+
+REPEAT_S = 1.0
+"""The pause before the last step of a handover is repeated."""
+
+HANDOVER_PAUSE_S = 1.5
+"""How long after the start of a handover old records cause no new one. The members agree within this time."""
+
+RECLAIMS_PER_S = 0.1
+RECLAIMS_BURST = 3
+"""The rate limit for handovers that peers cause. Old records can be forged, and all members see each handover."""
+
+PINGS = 3
+"""The number of pings to a former address, so that one lost packet does not decide."""
+
+SILENCE_VALID_S = 5.0
+"""How long a former address counts as unused after it did not respond. Later it is pinged again."""
+
+SYNC_ROUNDS = 3
+"""The number of rounds of push/pulls that look for old records after an address change."""
+
+SYNC_MEMBERS = 16
+"""The number of members in each of these rounds."""
+
+FIRST_SYNC_S = 1.0
+"""The delay before the first round, and between checks while there are no other members."""
+
+NEXT_SYNC_S = 5.0
+"""The pause between two rounds."""
+
+FORMER_MAX = 16
+"""The number of former addresses that are remembered."""
+
+RENAMED_PAUSE_S = 1.0
+"""The delay between a join and the leave intents for old names. This node's Lamport clock has caught up by then."""
 
 
 class AddressChange:
+    """Hands this node's name over from a former address to its current one.
+
+    `snapshot_address` is this node's address according to its own snapshot, or None.
+    """
+
     def __init__(
         self,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
         local_node: LocalNode,
-        timers: TimerQueue[Hashable],
-        former: Address | None,
+        timers: Timers,
+        snapshot_address: Address | None,
     ) -> None:
-        """`former`: the address of this node in its own snapshot."""
-        self._memberlist, self._roster, self._localnode, self._timers = lower, roster, local_node, timers
-        self._former: dict[Address, float] = {} if former is None else {former: -inf}
-        """Since when nobody with our name responds there: seconds, monotonic."""
-        self._pinging: dict[Address, None] = {}
-        self._known: Alive | None = None  # reported while its address was pinged
-        self._next = 0.0  # not before: seconds, monotonic
-        self._looks = 0  # still to do
-        self._reclaims = TokenBucket(RECLAIMS_PER_S, RECLAIMS_AT_ONCE)
-        self._leave: Dead
+        self._memberlist = memberlist
+        self._roster = roster
+        self._local_node = local_node
+        self._timers = timers
+        # For each former address, the last time when no node with our name was known to run there, in monotonic
+        # seconds. It is -inf if the address has not been checked.
+        self._former: dict[Address, float] = {} if snapshot_address is None else {snapshot_address: -inf}
+        self._pinging: set[Address] = set()
+        self._pending_record: Alive | None = None  # An old record that waits for the result of the pings.
+        self._next_handover = 0.0  # The earliest time for one, in monotonic seconds.
+        self._sync_rounds_left = 0
+        self._reclaim_limit = TokenBucket(RECLAIMS_PER_S, RECLAIMS_BURST)
+        self._leave_message: Dead | None = None  # For step 3 of the latest handover. None before the first one.
 
     def start(self, now: float, out: list[Effect]) -> None:
-        """Ping the former address in time: the first member that responds to us will report it."""
+        """If the snapshot has another address for this node, ping it and schedule the search for old records.
+
+        The pings go out now because the first member that this node reaches will report that address.
+        """
         self._former.pop(self._memberlist.local.address, None)
         if self._former:
-            self._look_soon(now)
+            self._schedule_sync(now)
         for address in list(self._former):
-            self._ping(address, now, out)
+            self._ping_former_address(address, now, out)
 
-    def _look_soon(self, now: float) -> None:
-        self._looks = LOOKS
-        self._timers.set(self._look, now + LOOK_S)
+    def _schedule_sync(self, now: float) -> None:
+        """Start the rounds of push/pulls that look for old records of this node."""
+        self._sync_rounds_left = SYNC_ROUNDS
+        self._timers.set(Timer.OLD_RECORD_SYNC, now + FIRST_SYNC_S)
 
-    def _look(self, now: float, out: list[Effect]) -> None:
-        """Push/pull with some members: those that still have the old record report it. The one that we joined may have
-        started as late as we, and know only the new address."""
+    def sync_with_members(self, now: float, out: list[Effect]) -> None:
+        """Push/pull with some live members, so that those that still have an old record of this node reveal it.
+
+        The join alone is not enough: that member may have started as late as this node, and know only the new address.
+        """
+        local = self._memberlist.local
         others = self._memberlist.members.pick(
-            LOOK_MEMBERS, lambda m: m.state == ALIVE and m is not self._memberlist.local
+            SYNC_MEMBERS, lambda member: member.state == ALIVE and member is not local
         )
-        if self._roster.leaving or not self._looks:
+        if self._roster.leaving or not self._sync_rounds_left:
             return
-        self._timers.set(self._look, now + (NEXT_LOOK_S if others else LOOK_S))
+        self._timers.set(Timer.OLD_RECORD_SYNC, now + (NEXT_SYNC_S if others else FIRST_SYNC_S))
         if others:
-            self._looks -= 1
-            self._memberlist.join(
-                [member.address for member in others], lambda reached, failures, now, out: None, now, out
-            )
+            self._sync_rounds_left -= 1
+            self._memberlist.join([member.address for member in others], ignore_join_result, now, out)
 
-    def to(self, addr: bytes, port: int, now: float, out: list[Effect]) -> None:
-        """The address of this node has changed."""
+    def move_to(self, addr: bytes, port: int, now: float, out: list[Effect]) -> None:
+        """Give this node a new address, and start a handover if other members are up. `addr` has 4 or 16 raw bytes."""
         local = self._memberlist.local
         if (addr, port) == (local.addr, local.port):
             return
-        before = Alive(local.incarnation, local.name, local.addr, local.port, local.meta, local.vsn)
-        self._former.pop(local.address, None)
-        # without members we have had no network either: the address has to be pinged before a report of it counts
+        old_record = Alive(local.incarnation, local.name, local.addr, local.port, local.meta, local.vsn)
+        self._former.pop(local.address, None)  # Reinserting it makes it the newest entry.
+        # Without members, this node may have had no network either, and another node may use the address. It must then
+        # be pinged before an old record with it counts.
         self._former[local.address] = now if self._memberlist.anyone_up() else -inf
         if len(self._former) > FORMER_MAX:
             del self._former[next(iter(self._former))]
         local.move(addr, port)
         self._former.pop(local.address, None)
-        self._roster.updated(local, now, out)
-        self._look_soon(now)
+        self._roster.on_update(local, now, out)
+        self._schedule_sync(now)
         if self._memberlist.anyone_up():
-            self._begin(before, now, out)
+            self._start_handover(old_record, now, out)
 
-    def was_at(self, address: Address) -> bool:
-        """Whether a record of us with this address is merely old, or written in another form."""
+    def is_own_address(self, address: Address) -> bool:
+        """Return True if `address` is this node's current address or one of its former ones."""
         return address in self._former or address == self._memberlist.local.address
 
-    def on_old_record(self, known: Alive, now: float, out: list[Effect]) -> bool:
-        """A member that we connected to knows this node like that. False if that is no former address of ours."""
-        address = unpack_ip(known.addr), known.port
-        if not self.was_at(address):
+    def on_old_record(self, record: Alive, now: float, out: list[Effect]) -> bool:
+        """Handle an outdated record of this node, received from a member that this node dialled.
+
+        Return False if the record's address was never this node's. Otherwise start a handover, after pinging the
+        address if necessary. The address may also be the current one in another form, such as IPv4-mapped IPv6.
+        """
+        address = unpack_ip(record.addr), record.port
+        if not self.is_own_address(address):
             return False
-        if address == self._memberlist.local.address or now < self._former[address] + SILENT_S:
-            self._reclaim(known, now, out)
+        if address == self._memberlist.local.address or now < self._former[address] + SILENCE_VALID_S:
+            self._reclaim_name(record, now, out)
         else:
-            self._known = known
-            self._ping(address, now, out)
+            self._pending_record = record
+            self._ping_former_address(address, now, out)
         return True
 
-    def _ping(self, address: Address, now: float, out: list[Effect]) -> None:
+    def _ping_former_address(self, address: Address, now: float, out: list[Effect]) -> None:
+        """Check whether another node with this node's name runs at a former address.
+
+        If one responds, the address no longer counts as a former one. Otherwise a pending old record starts a handover.
+        """
         if address in self._pinging:
             return
-        left = PINGS
+        outstanding = PINGS
 
-        def pinged(answered: bool, now: float, out: list[Effect]) -> None:
-            nonlocal left
-            left -= 1
-            if answered:
+        def on_ping_done(acked: bool, now: float, out: list[Effect]) -> None:
+            nonlocal outstanding
+            outstanding -= 1
+            if acked:
                 self._former.pop(address, None)
-            if left:
+            if outstanding:
                 return
-            del self._pinging[address]
-            known, self._known = self._known, None
+            self._pinging.remove(address)
+            record = self._pending_record
+            self._pending_record = None
             if address in self._former:
                 self._former[address] = now
-                if known is not None:
-                    self._reclaim(known, now, out)
+                if record is not None:
+                    self._reclaim_name(record, now, out)
 
-        self._pinging[address] = None
+        self._pinging.add(address)
         for _ in range(PINGS):
-            self._memberlist.ping(self._memberlist.local.name, address, pinged, now, out)
+            self._memberlist.ping(self._memberlist.local.name, address, on_ping_done, now, out)
 
-    def _reclaim(self, known: Alive, now: float, out: list[Effect]) -> None:
-        if now < self._next:
-            self._timers.set(self._look, self._next)
-        elif self._reclaims.take(now):
-            address, here = (unpack_ip(known.addr), known.port), self._memberlist.local.address
-            what = f"its former address {format_address(address)}" if address != here else "its address in another form"
-            out.append(Notice(INFO, f"members know this node at {what}: informing them"))
-            self._begin(known, now, out)
+    def _reclaim_name(self, old_record: Alive, now: float, out: list[Effect]) -> None:
+        """Start a handover from a record that a peer reported, if the rate limit allows it.
 
-    def _begin(self, known: Alive, now: float, out: list[Effect]) -> None:
-        """`known` is our record in the tables of others."""
+        While another handover is still spreading, only schedule a new look for old records.
+        """
+        if now < self._next_handover:
+            self._timers.set(Timer.OLD_RECORD_SYNC, self._next_handover)
+        elif self._reclaim_limit.take(now):
+            address = unpack_ip(old_record.addr), old_record.port
+            if address == self._memberlist.local.address:
+                where = "its address in another form"
+            else:
+                where = f"its former address {format_address(address)}"
+            out.append(Notice(INFO, f"members know this node at {where}: informing them"))
+            self._start_handover(old_record, now, out)
+
+    def _start_handover(self, old_record: Alive, now: float, out: list[Effect]) -> None:
+        """Take step 1 of a handover: broadcast an alive message for `old_record`, the peers' record of this node."""
         if self._roster.leaving:
             return
-        self._next = now + PAUSE_S
-        alive, self._leave = self._memberlist.handover_messages(known)
+        self._next_handover = now + HANDOVER_PAUSE_S
+        alive, self._leave_message = self._memberlist.handover_messages(old_record)
         self._memberlist.broadcast_own(alive, now, out)
-        self._timers.set(self._announce_leave, now + STEP_S)
+        self._timers.set(Timer.HANDOVER_LEAVE_INTENT, now + STEP_S)
 
-    def _announce_leave(self, now: float, out: list[Effect]) -> None:
+    def send_leave_intent(self, now: float, out: list[Effect]) -> None:
+        """Take step 2 of a handover: broadcast the leave intent."""
         if not self._roster.leaving:
-            self._localnode.announce_leave(now)
-            self._timers.set(self._send_leave, now + STEP_S)
+            self._local_node.broadcast_handover_intent(now)
+            self._timers.set(Timer.HANDOVER_LEAVE, now + STEP_S)
 
-    def _send_leave(self, now: float, out: list[Effect]) -> None:
+    def send_leave_message(self, now: float, out: list[Effect]) -> None:
+        """Take step 3 of a handover: broadcast the leave message for the old record."""
+        assert self._leave_message is not None
         if not self._roster.leaving:
-            self._memberlist.broadcast_own(self._leave, now, out)
-            for delay_s in (0.0, REPEAT_S):
-                self._timers.set((self._come_back, delay_s), now + STEP_S + delay_s)
+            self._memberlist.broadcast_own(self._leave_message, now, out)
+            self._timers.set(Timer.HANDOVER_ANNOUNCE, now + STEP_S)
+            self._timers.set(Timer.HANDOVER_REPEAT, now + STEP_S + REPEAT_S)
 
-    def _come_back(self, delay_s: float, now: float, out: list[Effect]) -> None:
+    def announce_new_address(self, now: float, out: list[Effect]) -> None:
+        """Take step 4 of a handover: broadcast an alive message with the new address, and a join intent."""
         if not self._roster.leaving:
             self._memberlist.announce(now, out)
-            self._roster.announce_alive(now)
+            self._roster.broadcast_join_intent(now)
 
 
 class OldNames:
-    """Another name at our own address, in the snapshot or in the cluster, can only be a former one of ours."""
+    """Broadcasts leave intents for the names that this node had before it was renamed.
 
-    def __init__(self, lower: Memberlist, roster: Roster, local_node: LocalNode, timers: TimerQueue[Hashable]) -> None:
-        self._memberlist, self._roster, self._localnode, self._timers = lower, roster, local_node, timers
-        self.names: dict[str, None] = {}
+    Another name at this node's own address, in the snapshot or in the cluster, can only be such a name.
+    """
 
-    def joined(self, member: Member, now: float) -> None:
+    def __init__(self, memberlist: Memberlist, roster: Roster, local_node: LocalNode, timers: Timers) -> None:
+        self._memberlist = memberlist
+        self._roster = roster
+        self._local_node = local_node
+        self._timers = timers
+        self._names: dict[str, None] = {}  # An ordered set of the names that have not left yet.
+
+    def start(self, peers: Mapping[str, Address]) -> None:
+        """Collect the old names among the members of the snapshot. They leave after another member has joined."""
+        self._names = {name: None for name, address in peers.items() if address == self._memberlist.local.address}
+
+    def on_join(self, member: Member, now: float) -> None:
+        """Collect the name of a new member at this node's address, and schedule the leave of all collected names."""
         local = self._memberlist.local
         if member is local:
             return
         if member.address == local.address:
-            self.names[member.name] = None
-        if self.names:
-            self._timers.set(self.leave, now + RENAMED_PAUSE_S)
+            self._names[member.name] = None
+        if self._names:
+            self._timers.set(Timer.OLD_NAMES_LEAVE, now + RENAMED_PAUSE_S)
 
-    def leave(self, now: float, out: list[Effect]) -> None:
-        names, self.names = self.names, {}
-        for name in names if not self._roster.leaving else ():
+    def send_leave_intents(self, now: float, out: list[Effect]) -> None:
+        """Broadcast a leave intent for each collected name, unless another machine uses that name now."""
+        names = self._names
+        self._names = {}
+        if self._roster.leaving:
+            return
+        for name in names:
             member = self._roster.table.get(name)
-            if member is None or member.address == self._memberlist.local.address:  # else another machine has it
-                self._localnode.end(name, now, out, prune=False)
+            if member is None or member.address == self._memberlist.local.address:
+                self._local_node.broadcast_leave_intent(name, now, out, prune=False)

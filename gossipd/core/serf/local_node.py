@@ -1,8 +1,10 @@
-"""Commands about membership: join, leave and tags of this node, force-leave of others."""
+"""The membership commands: this node's join, leave and tags, and the forced leave of other members."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import count
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import WARNING, Effect, Notice, Reply
@@ -14,215 +16,279 @@ from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.tags import encode_tags
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.broadcasts import Done
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
-from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError
 
+JOIN_DELAY_S = 0.25
+"""The delay before a join intent is broadcast. It is not urgent, as the membership layer announces the new member."""
 
-def still_alive(name: str) -> str:
-    """Why a member is not pruned."""
+TAGS_NOT_SENT = "timeout waiting for update broadcast"
+"""Serf's error for tags that were not broadcast. A leaving node returns it too, as it announces no new tags."""
+
+FAILURES_SHOWN = 5
+"""The number of failed addresses that are logged for a join that succeeded with other addresses."""
+
+SaveTags = Save[Mapping[str, str]]
+"""Writes this node's tags to a file."""
+
+OnSent = Callable[[bool, float, list[Effect]], None]
+"""Called with (sent, now, out) when the wait for a broadcast ends. `sent` is False if the wait timed out."""
+
+
+def still_alive_error(name: str) -> str:
+    """Return the error message for an attempt to prune or forget a member that is alive."""
     return f"{name!r} is alive: stop it first"
 
 
-JOIN_DELAY_S = 0.25
-"""Before a join intent is broadcast. It is not urgent: the membership layer announces the new member."""
-
-TAGS_NOT_SENT = "timeout waiting for update broadcast"
-"""Serf's text. Also for a node that is leaving, which announces no new tags."""
-
-FAILURES_SHOWN = 5
-"""In the log, for a join that succeeded with other addresses."""
-
-SaveTags = Save[Mapping[str, str]]
-OnSent = Callable[[bool, float, list[Effect]], None]
-"""(was it sent in full, now, out)"""
-
-
 class LocalNode:
+    """Runs the commands `Join`, `Leave`, `ForceLeave` and `SetTags`, and holds this node's tags.
+
+    `flush_events` delivers the events that the coalescers are holding. It is called at the end of a leave.
+    """
+
     def __init__(
         self,
         config: SerfConfig,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
         clock: LamportClock,
         queues: Queues,
         save_tags: SaveTags,
-        timers: TimerQueue[Hashable],
-        hold: JoinEventBuffer,
-        flush: Callable[[list[Effect]], None],
+        timers: Timers,
+        join_buffer: JoinEventBuffer,
+        flush_events: Callable[[list[Effect]], None],
     ) -> None:
-        """`flush` delivers the events that the coalescers hold."""
-        self._hold, self._flush = hold, flush
-        self._config, self._memberlist, self._roster, self._clock = config, lower, roster, clock
-        self._queues, self._timers = queues, timers
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._clock = clock
+        self._queues = queues
+        self._timers = timers
+        self._join_buffer = join_buffer
+        self._flush_events = flush_events
         self._tag_changes = ChangeQueue("tags", save_tags)
-        self.leave_sent: Done  # ends the present wait of a leave
-        self.left = False  # after `Roster.leaving`
-        self.ignoring_old = 0  # joins in progress without replay of older user events
-        self._leave_id = 0  # of the command
+        self._wait_numbers = count()
+        self._waits: dict[int, OnSent] = {}  # The broadcasts that commands are waiting for, by number.
+        self._leave_wait: int | None = None  # The number of the leave's latest wait. None before a leave.
+        self._leave_command_id = 0
+        self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
+        self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
         self.tags: Mapping[str, str] = dict(config.tags)
         self.meta = encode_tags(config.tags, config.protocol)
 
-    # join
+    # Joining
 
     def join(self, command: Join, id: int, now: float, out: list[Effect]) -> None:
-        def done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
+        """Run a `Join` command. Its reply has the number of addresses reached, or Serf's error if there were none."""
+
+        def on_done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
             if reached:
                 out.append(Reply(id, reached))
             else:
                 out.append(Reply(id, 0, serf_error_list([failure.serf_text for failure in failures]), failures))
 
-        self.connect(command, done, now, out)
+        self.start_join(command, on_done, now, out)
 
-    def connect(self, command: Join, then: JoinDone, now: float, out: list[Effect]) -> None:
-        """Raises CommandError."""
+    def start_join(self, command: Join, on_done: JoinDone, now: float, out: list[Effect]) -> None:
+        """Push/pull with the command's addresses, and call `on_done` with the result instead of sending a `Reply`.
+
+        Raise CommandError if this node is leaving.
+        """
         if self._roster.leaving:
             raise CommandError("Serf can't Join after Leave or Shutdown", "this node is leaving or has left")
 
-        def done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
+        def finish(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
             if not command.replay:
-                self.ignoring_old -= 1
-                if not self.ignoring_old:
-                    self._hold.release(now, out)
+                self.joins_without_replay -= 1
+                if not self.joins_without_replay:
+                    self._join_buffer.release(now, out)
             if reached and command.intent and not self._roster.leaving:
-                self._roster.announce_alive(now, JOIN_DELAY_S)
+                self._roster.broadcast_join_intent(now, JOIN_DELAY_S)
             if reached and failures:
                 shown = "; ".join(failure.serf_text for failure in failures[:FAILURES_SHOWN])
                 out.append(Notice(WARNING, f"joined, but some addresses failed count={len(failures)} error={shown!r}"))
-            then(reached, failures, now, out)
+            on_done(reached, failures, now, out)
 
         join = self._memberlist.ping_and_join if command.ping else self._memberlist.join
-        join(command.addresses, done, now, out)
+        join(command.addresses, finish, now, out)
         if not command.replay:
-            self.ignoring_old += 1  # not if `join` raises: `done` is never called then
-            if self.ignoring_old and not self._roster.anyone_else_alive():
-                self._hold.start(now)
+            # Count the join only now: if `join` raises, `finish` is never called to subtract it.
+            self.joins_without_replay += 1
+            if self.joins_without_replay and not self._roster.anyone_else_alive():
+                self._join_buffer.start(now)
 
-    def announce_leave(self, now: float) -> None:
-        """Broadcast a leave intent that `Roster.announce_alive` takes back soon (move.py)."""
-        local, ltime = self._memberlist.config.name, self._clock.increment()
-        self._roster.join_intent(local, self._clock.time, now)  # so that we do not refute it ourselves
-        self._queues.send(self._clock, encode_leave(LeaveIntent(ltime, local)), now)
+    def broadcast_handover_intent(self, now: float) -> None:
+        """Broadcast a leave intent about this node without leaving, as a step of an address change.
 
-    # leave: broadcast the leave intent, then the leave message, then respond to probes for a while
+        The caller takes it back with a join intent soon afterwards (see address_change.py).
+        """
+        name = self._memberlist.config.name
+        ltime = self._clock.increment()
+        # Give our own record a later time, so that we do not refute the intent when it comes back.
+        self._roster.apply_join_intent(name, self._clock.time, now)
+        self._queues.send(self._clock, encode_leave(LeaveIntent(ltime, name)), now)
+
+    # Leaving
 
     def leave(self, command: Leave, id: int, now: float, out: list[Effect]) -> None:
+        """Start a graceful leave. Raise CommandError if one is in progress.
+
+        The node broadcasts its leave intent, then the membership layer's leave message, and then keeps responding to
+        probes for `leave_propagate_delay_s` before it replies.
+        """
         if self.left:
             out.append(Reply(id))
             return
         if self._roster.leaving:
             raise CommandError("Leave already in progress")
-        self._roster.leaving, self._leave_id = True, id
-        message, others = self._apply_leave(
-            LeaveIntent(0, self._memberlist.config.name, returns=command.returns), now, out
-        )
-        if others:
-            self.leave_sent = self._wait(self._send_leave, now)
-            self._queues.send(self._clock, message, now, self.leave_sent)
+        self._roster.leaving = True
+        self._leave_command_id = id
+        has_recipients = self._roster.anyone_else_alive()
+        message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns)
+        if has_recipients:
+            self._queues.send(self._clock, message, now, self._wait_during_leave(self._send_leave_message, now))
         else:
-            self._send_leave(True, now, out)
+            self._send_leave_message(True, now, out)
 
-    def _send_leave(self, sent: bool, now: float, out: list[Effect]) -> None:
-        if not sent:
+    def skip_leave_broadcast(self, now: float) -> None:
+        """Stop waiting for the current broadcast of this node's leave, because no member is left to receive it."""
+        if self._leave_wait is not None:
+            self._mark_sent(self._leave_wait, now)
+
+    def _send_leave_message(self, intent_sent: bool, now: float, out: list[Effect]) -> None:
+        """Take the second step of a leave: broadcast the membership layer's leave message."""
+        if not intent_sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave intent"))
-        self.leave_sent = self._wait(self._linger, now)
-        self._memberlist.leave(self.leave_sent, now, out)
+        self._memberlist.leave(self._wait_during_leave(self._linger, now), now, out)
 
-    def _linger(self, sent: bool, now: float, out: list[Effect]) -> None:
-        if not sent:
+    def _linger(self, message_sent: bool, now: float, out: list[Effect]) -> None:
+        """Take the third step of a leave: keep running while the leave message spreads."""
+        if not message_sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave message"))
-        self._timers.set(self._departed, now + self._config.leave_propagate_delay_s)
+        self._timers.set(Timer.LEAVE_COMPLETE, now + self._config.leave_propagate_delay_s)
 
-    def _departed(self, now: float, out: list[Effect]) -> None:
-        self._flush(out)
+    def complete_leave(self, now: float, out: list[Effect]) -> None:
+        """Finish a leave: deliver the events that are still held, and reply to the command."""
+        self._flush_events(out)
         self.left = True
-        out.append(Reply(self._leave_id))
+        out.append(Reply(self._leave_command_id))
 
-    # force-leave
+    # Forced leave
 
     def force_leave(self, command: ForceLeave, id: int, now: float, out: list[Effect]) -> None:
-        """Raises CommandError for a prune of a living member: Serf's agents would not list it again."""
+        """Broadcast a leave intent on behalf of a member, and reply when it has been sent.
+
+        Raise CommandError for a prune of a live member, because Serf's agents would never list that member again.
+        """
         member = self._roster.table.get(command.name)
         if command.prune and member is not None and member.status is ALIVE:
-            raise CommandError(still_alive(command.name))
-        message, others = self._apply_leave(LeaveIntent(0, command.name, command.prune), now, out)
-        if not others:
+            raise CommandError(still_alive_error(command.name))
+        # Check this before applying the intent, which may be about the only other member.
+        has_recipients = self._roster.anyone_else_alive()
+        message = self._apply_leave_intent(command.name, now, out, prune=command.prune)
+        if not has_recipients:
             out.append(Reply(id))
             return
 
-        def over(sent: bool, now: float, out: list[Effect]) -> None:
+        def on_sent(sent: bool, now: float, out: list[Effect]) -> None:
             out.append(Reply(id, error="" if sent else "timed out broadcasting node removal"))
 
-        self._queues.send(self._clock, message, now, self._wait(over, now))
+        self._queues.send(self._clock, message, now, self._wait_for_broadcast(on_sent, now))
 
-    def end(self, name: str, now: float, out: list[Effect], prune: bool = True) -> bytes:
-        """Prune a member here and on all other nodes, or let it leave. Returns the encoded intent."""
-        message, _ = self._apply_leave(LeaveIntent(0, name, prune), now, out)
+    def broadcast_leave_intent(self, name: str, now: float, out: list[Effect], *, prune: bool) -> bytes:
+        """Apply and broadcast a leave intent for the member `name`, without waiting. Return the encoded intent."""
+        message = self._apply_leave_intent(name, now, out, prune=prune)
         self._queues.send(self._clock, message, now)
         return message
 
-    def _apply_leave(self, intent: LeaveIntent, now: float, out: list[Effect]) -> tuple[bytes, bool]:
-        """Apply a leave intent here, with a new time. Returns it encoded, and whether there are other members to send
-        it to.
+    def _apply_leave_intent(
+        self, name: str, now: float, out: list[Effect], *, prune: bool = False, returns: bool = False
+    ) -> bytes:
+        """Create a leave intent with the next Lamport time, apply it to this node's roster, and return it encoded."""
+        intent = LeaveIntent(self._clock.increment(), name, prune, returns)
+        self._roster.apply_leave_intent(name, intent.ltime, now, out, prune=prune)
+        return encode_leave(intent)
 
-        That is checked before applying it: it may be about the only other member.
-        """
-        others = self._roster.anyone_else_alive()
-        intent.ltime = self._clock.increment()
-        self._roster.leave_intent(intent.node, intent.ltime, intent.prune, now, out)
-        return encode_leave(intent), others
-
-    # tags
+    # Tags
 
     def set_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:
-        """The old tags stay if the new ones are too long or cannot be saved, or if this node leaves. Raises
-        CommandError if that is known at once."""
+        """Save changed tags, then apply and broadcast them.
 
-        def over(failure: str, now: float, out: list[Effect]) -> None:
+        The old tags stay if the new ones are too long or cannot be saved, or if this node is leaving. A failure that is
+        known at once raises CommandError, and a later one is in the reply.
+        """
+
+        def on_saved(failure: str, now: float, out: list[Effect]) -> None:
             if not failure and self._roster.leaving:
-                failure = TAGS_NOT_SENT  # it began to leave while they were saved
+                failure = TAGS_NOT_SENT  # The leave began while the tags were being saved.
             if failure:
                 out.append(Reply(id, error=failure))
             else:
                 self._announce_tags(command, id, now, out)
 
-        self._tag_changes.change(lambda: self._tags_after(command), over, now, out)
+        self._tag_changes.submit(lambda: self._tags_after(command), on_saved, now, out)
 
     def _tags_after(self, command: SetTags) -> Mapping[str, str]:
-        """The tags after this command. Raises CommandError if they are not allowed."""
+        """Return the tags that `command` would produce. Raise CommandError if they are too long or the node leaves."""
         if self._roster.leaving:
             raise CommandError(TAGS_NOT_SENT, "this node is leaving or has left")
         tags = {key: value for key, value in self.tags.items() if key not in command.deleted} | command.tags
-        encode_tags(tags, self._config.protocol)
+        encode_tags(tags, self._config.protocol)  # This checks their size.
         return tags
 
     def _announce_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:
-        before = self.meta
+        """Apply a saved change of tags, broadcast it if the metadata has changed, and then reply."""
+        previous_meta = self.meta
         self.tags = self._tags_after(command)
         self.meta = encode_tags(self.tags, self._config.protocol)
-        if self.meta == before:
+        if self.meta == previous_meta:
             out.append(Reply(id))
             return
 
-        def over(sent: bool, now: float, out: list[Effect]) -> None:
+        def on_sent(sent: bool, now: float, out: list[Effect]) -> None:
             out.append(Reply(id, error="" if sent else TAGS_NOT_SENT, applied=True))
 
-        self._memberlist.update_meta(self._wait(over, now), now, out)
+        self._memberlist.update_meta(self._wait_for_broadcast(on_sent, now), now, out)
 
-    def _wait(self, then: OnSent, now: float) -> Done:
-        """`then` runs once: when the returned function was called, or after the broadcast timeout.
+    # Waiting for broadcasts
 
-        A queue reports the last transmission while it fills a packet, where no effect may be added, so `then` runs from
-        a timer, immediately.
+    def _wait_for_broadcast(self, on_sent: OnSent, now: float) -> Done:
+        """Return the callback to queue with a broadcast. `on_sent` runs once: after it, or after the timeout."""
+        return partial(self._mark_sent, self._start_wait(on_sent, now))
+
+    def _wait_during_leave(self, on_sent: OnSent, now: float) -> Done:
+        """Return a callback as `_wait_for_broadcast` does, for a wait that `skip_leave_broadcast` can end early."""
+        self._leave_wait = self._start_wait(on_sent, now)
+        return partial(self._mark_sent, self._leave_wait)
+
+    def _start_wait(self, on_sent: OnSent, now: float) -> int:
+        """Register a wait for a broadcast, start its timeout, and return its number."""
+        number = next(self._wait_numbers)
+        self._waits[number] = on_sent
+        self._timers.set(SubjectTimer(Timer.BROADCAST_TIMEOUT, number), now + self._config.broadcast_timeout_s)
+        return number
+
+    def _mark_sent(self, number: int, now: float) -> None:
+        """Schedule the successful end of a wait, unless it has ended already.
+
+        A queue reports the last transmission while it fills a packet, when no effect may be added. The wait therefore
+        ends in a timer that is due at once.
         """
+        timeout = SubjectTimer(Timer.BROADCAST_TIMEOUT, number)
+        if timeout in self._timers:
+            self._timers.cancel(timeout)
+            self._timers.set(SubjectTimer(Timer.BROADCAST_SENT, number), now)
 
-        def done(at: float) -> None:
-            if (then, False) in self._timers:
-                self._timers.cancel((then, False))
-                self._timers.set((then, True), at)
+    def on_broadcast_sent(self, number: int, now: float, out: list[Effect]) -> None:
+        """End the wait with this number, and tell its callback that the broadcast was sent."""
+        on_sent = self._waits.pop(number)
+        on_sent(True, now, out)
 
-        self._timers.set((then, False), now + self._config.broadcast_timeout_s)
-        return done
+    def on_broadcast_timeout(self, number: int, now: float, out: list[Effect]) -> None:
+        """End the wait with this number, and tell its callback that the broadcast timed out."""
+        on_sent = self._waits.pop(number)
+        on_sent(False, now, out)

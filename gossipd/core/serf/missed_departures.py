@@ -1,80 +1,108 @@
-"""Members that went while this node was down. Nobody else reports them, and scripts still count them as members."""
+"""Reports the members that failed or left while this node was down.
+
+No other node announces these departures again, and this node's handlers would otherwise go on treating them as members.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable
+from collections.abc import Container
 
 from gossipd.core.addresses import Address, pack_ip
 from gossipd.core.effects import Effect
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import LEFT, Member, Status
-from gossipd.core.timers import TimerQueue
 from gossipd.core.troubles import GONE
 
-SETTLE_S = 10.0  # after the first contact: a second push/pull follows a join after 5 s at most
-ALONE_MAX_S = 60.0  # the network may be up later than this node
-LOOK_PAUSE_S = 1.0
+SETTLE_S = 10.0
+"""The wait between the first contact and the report. It covers the second push/pull, at most 5 s after a join."""
+
+ALONE_MAX_S = 60.0
+"""The wait before the report if no other member is found. The network may come up later than this node."""
+
+POLL_INTERVAL_S = 1.0
+"""The interval between checks for the first contact."""
 
 
 class MissedDepartures:
-    """Lists the members of the snapshot that are not found again: as left if another member says so, else as failed."""
+    """Adds the members of the snapshot that are not found again to the roster.
 
-    def __init__(
-        self, restored: RestoredState, lower: Memberlist, roster: Roster, timers: TimerQueue[Hashable]
-    ) -> None:
-        self._restored, self._memberlist, self._roster, self._timers = restored, lower, roster, timers
-        self._started = self._alone_until = 0.0
+    Such a member is listed as left if a peer says that it left, and as failed otherwise.
+    """
+
+    def __init__(self, restored: RestoredState, memberlist: Memberlist, roster: Roster, timers: Timers) -> None:
+        self._restored = restored
+        self._memberlist = memberlist
+        self._roster = roster
+        self._timers = timers
+        self._started_at = 0.0
 
     def start(self, now: float) -> None:
-        self._started, self._alone_until = now, now + ALONE_MAX_S
+        """Start to wait for the first contact, if the snapshot has alive or failed members."""
+        self._started_at = now
         if self._restored.alive or self._restored.tags:
-            self._timers.set(self.look, now + LOOK_PAUSE_S)
+            self._timers.set(Timer.MISSED_DEPARTURES_POLL, now + POLL_INTERVAL_S)
 
-    def look(self, now: float, out: list[Effect]) -> None:
+    def poll(self, now: float, out: list[Effect]) -> None:
+        """Schedule the report once another member is alive, or make it now if this node has been alone for too long."""
         if self._roster.anyone_else_alive():
-            self._timers.set(self.report, now + SETTLE_S)
-        elif now < self._alone_until:
-            self._timers.set(self.look, now + LOOK_PAUSE_S)
+            self._timers.set(Timer.MISSED_DEPARTURES_REPORT, now + SETTLE_S)
+        elif now < self._started_at + ALONE_MAX_S:
+            self._timers.set(Timer.MISSED_DEPARTURES_POLL, now + POLL_INTERVAL_S)
         else:
             self.report(now, out)
 
     def report(self, now: float, out: list[Effect]) -> None:
-        """Those that only stopped for a while have no tags, and are expected back."""
-        restored, roster = self._restored, self._roster
+        """Add each member of the snapshot that is still missing to the roster, as failed or left.
+
+        Members that had only stopped for a while are skipped, as they are expected back. They have no entry in `tags`.
+        """
+        restored = self._restored
+        roster = self._roster
         if roster.leaving:
             return
-        for name, address in restored.peers("").items():
+        for name, address in restored.peers(local_name="").items():
             was_alive = name in restored.alive
             if name in roster.table or name in roster.pruned or not (was_alive or name in restored.tags):
                 continue
-            record = _record(name, address, restored.tags.get(name, b""), now)
-            if self._memberlist.members.is_up_at(address):  # it has another name now
+            record = _departed_record(name, address, restored.tags.get(name, b""), now)
+            if self._memberlist.members.is_up_at(address):  # The machine has another name now.
                 record.state = LEFT
-            roster.missing(record, MEMBER_JOIN if was_alive else MEMBER_FAILED, now, out)
+            roster.add_departed(record, MEMBER_JOIN if was_alive else MEMBER_FAILED, now, out)
 
-    def unlisted(self, searched: Container[str]) -> list[Member]:
-        """The members that are still `searched` for and not in the table: as left since the start if they stopped for a
-        while, else as failed."""
-        restored, found = self._restored, []
-        for name, address in restored.peers("").items():
-            if name not in searched or name in self._roster.table or name in self._roster.pruned:
+    def unlisted(self, searched_names: Container[str]) -> list[Member]:
+        """Return records for the members of the snapshot that are in `searched_names` and not in the roster.
+
+        A record has the status left if the member had stopped for a while, and failed otherwise. In both cases the
+        status dates from this node's start.
+        """
+        restored = self._restored
+        records = []
+        for name, address in restored.peers(local_name="").items():
+            if name not in searched_names or name in self._roster.table or name in self._roster.pruned:
                 continue
             if name in restored.stopped:
-                meta, status = restored.stopped[name], Status.LEFT
+                meta = restored.stopped[name]
+                status = Status.LEFT
             elif name in restored.alive or name in restored.tags:
-                meta, status = restored.tags.get(name, b""), Status.FAILED
+                meta = restored.tags.get(name, b"")
+                status = Status.FAILED
             else:
                 continue
-            found.append(_record(name, address, meta, self._started))
-            found[-1].set_status(status, self._started)
-        return found
+            record = _departed_record(name, address, meta, self._started_at)
+            record.set_status(status, self._started_at)
+            records.append(record)
+        return records
 
 
-def _record(name: str, address: Address, meta: bytes, now: float) -> Member:
-    """Its incarnation is 0, by which others know that the time when it went is unknown."""
+def _departed_record(name: str, address: Address, meta: bytes, now: float) -> Member:
+    """Create a record for a member that is known only from the snapshot.
+
+    Its incarnation is 0, which tells other code that the time of the departure is unknown.
+    """
     record = Member(name, pack_ip(address[0]), address[1], meta, bytes(6), now)
     record.reason = GONE
     return record

@@ -1,66 +1,80 @@
-"""Serf's three broadcast queues, their order and limits."""
+"""Serf's three broadcast queues, for intents, queries and user events."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sized
+from collections.abc import Sized
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import WARNING, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
 from gossipd.core.swim.memberlist import Memberlist
-from gossipd.core.timers import TimerQueue
 
 
 class Queues:
-    """Messages never replace each other. Failed and left members count for the retransmit limit."""
+    """Queues Serf's broadcasts, and limits the depth of the queues.
+
+    Each Lamport clock has one queue, so callers select a queue by passing its clock. A queued message never replaces
+    another. The retransmit limit depends on the size of `members`, which includes failed and left members.
+    """
 
     def __init__(
-        self, config: SerfConfig, lower: Memberlist, clocks: Clocks, members: Sized, timers: TimerQueue[Hashable]
+        self, config: SerfConfig, memberlist: Memberlist, clocks: Clocks, members: Sized, timers: Timers
     ) -> None:
-        self._config, self._memberlist, self._members, self._timers = config, lower, members, timers
+        self._config = config
+        self._memberlist = memberlist
+        self._members = members
+        self._timers = timers
 
         def limit() -> int:
-            return retransmit_limit(lower.config.retransmit_mult, len(members))
+            return retransmit_limit(memberlist.config.retransmit_mult, len(members))
 
-        self._intent, self._query, self._event = (lower.new_queue(limit) for _ in range(3))
+        self._intent = memberlist.new_queue(limit)
+        self._query = memberlist.new_queue(limit)
+        self._event = memberlist.new_queue(limit)
         self._by_clock = {clocks.member: self._intent, clocks.query: self._query, clocks.event: self._event}
-        self._dropped: Counter[BroadcastQueue] = Counter()  # since the last check
+        self._dropped: Counter[BroadcastQueue] = Counter()  # The messages dropped since the last check.
 
     def draining_order(self) -> list[BroadcastQueue]:
+        """Return the queues in the order in which packets are filled: intents, queries, user events."""
         return list(self._by_clock.values())
 
     def depths(self) -> dict[str, int]:
+        """Return the number of messages in each queue, under the names of Serf's statistics."""
         return {"intent_queue": len(self._intent), "event_queue": len(self._event), "query_queue": len(self._query)}
 
     def fits_packet(self, message: bytes) -> bool:
-        """Does this message fit a packet? Longer ones are sent in push/pulls only."""
+        """Return True if a message fits a gossip packet. Longer user events spread only through push/pulls."""
         return len(message) <= self._memberlist.gossip_bytes_max
 
     def send(
         self, clock: LamportClock, message: bytes, now: float, on_done: Done | None = None, delay_s: float = 0.0
     ) -> None:
-        """Broadcast a message of this node after `delay_s`. `clock`: which its time is of."""
-        clock.share(clock.time)
+        """Broadcast one of this node's own messages after `delay_s`, if it fits a packet.
+
+        `clock` is the clock that gave the message its time. `on_done` is called when the message leaves the queue.
+        """
+        clock.note_broadcast(clock.time)
         if self.fits_packet(message):
-            self._add(clock, message, now, None, on_done, delay_s)
+            self._enqueue(clock, message, now, source=None, on_done=on_done, delay_s=delay_s)
 
     def rebroadcast(self, clock: LamportClock, ltime: int, message: bytes, source: Address, now: float) -> None:
-        """A message that fits a packet, as received from `source`."""
-        clock.share(ltime)
-        self._add(clock, message, now, source)
+        """Pass on a message with the Lamport time `ltime` that was received from `source`. It must fit a packet."""
+        clock.note_broadcast(ltime)
+        self._enqueue(clock, message, now, source)
 
     def note_duplicate(self, message: bytes, source: Address) -> bool:
-        """True if we are broadcasting this message, too."""
+        """Return True if this message is queued already, and note that `source` needs no copy of it."""
         return (
             self._event.note_duplicate(message, source)
             or self._query.note_duplicate(message, source)
             or self._intent.note_duplicate(message, source)
         )
 
-    def _add(
+    def _enqueue(
         self,
         clock: LamportClock,
         message: bytes,
@@ -69,14 +83,15 @@ class Queues:
         on_done: Done | None = None,
         delay_s: float = 0.0,
     ) -> None:
+        """Add a message to the queue of `clock`, trim that queue to its limit, and start the periodic depth check."""
         queue = self._by_clock[clock]
-        if self.check not in self._timers:
-            self._timers.set(self.check, now + self._config.queue_check_interval_s)
+        if Timer.QUEUE_CHECK not in self._timers:
+            self._timers.set(Timer.QUEUE_CHECK, now + self._config.queue_check_interval_s)
         self._memberlist.queue_user(queue, message, now, source=source, on_done=on_done, delay_s=delay_s)
         self._dropped[queue] += queue.prune(self._config.queue_depth_limit(len(self._members)), now)
 
-    def check(self, now: float, out: list[Effect]) -> None:
-        """Warn of queues that are deep, and of dropped messages."""
+    def check_depths(self, now: float, out: list[Effect]) -> None:
+        """Log warnings about deep queues and dropped messages. The check repeats while any queue has messages."""
         config = self._config
         for name, queue in (("Intent", self._intent), ("Event", self._event), ("Query", self._query)):
             depth = len(queue)
@@ -85,4 +100,4 @@ class Queues:
             if dropped := self._dropped.pop(queue, 0):
                 out.append(Notice(WARNING, f"{name} queue too deep: dropped {dropped} messages"))
         if any(self.draining_order()):
-            self._timers.set(self.check, now + config.queue_check_interval_s)
+            self._timers.set(Timer.QUEUE_CHECK, now + config.queue_check_interval_s)

@@ -1,20 +1,25 @@
-"""The lines of a snapshot, which restore clocks and members after a restart. No files here.
+"""Parses and produces the snapshot, from which a node restores its clocks and members after a restart.
 
-The format is Serf's:
+This module does no I/O. The format is Serf's, with one entry per line:
 
-    # node: NAME                    the node whose history this is: a comment to Serf. Empty: not the one that wrote it
-    alive: NAME HOST:PORT           a member joined
-    not-alive: NAME                 it failed or left
-    # failed: NAME HOST:PORT        it failed, or stopped for a while: a comment to Serf. Tried again, so that a cluster
-                                    whose nodes stopped one after the other comes together again
-    # tags: NAME HEX                metadata of an alive or failed member: a comment to Serf
-    # stopped: NAME HEX             metadata of a member that stopped for a while: a comment to Serf
-    # cluster: NAME                 `network.cluster` from here on: a comment to Serf. If it replaces another name, what
-                                    stands above does not count. A name that is new or removed changes nothing else, so
-                                    that a running cluster can get one
-    # invited                       that name is not in the settings, it came with an invitation: a comment to Serf
-    clock: N, event-clock: N, query-clock: N        Lamport times
-    leave                           this node left for good: what stands above does not count
+    alive: NAME HOST:PORT       A member joined.
+    not-alive: NAME             A member failed or left.
+    clock: N                    The last used Lamport times of intents,
+    event-clock: N              of user events,
+    query-clock: N              and of queries.
+    leave                       This node left for good, so the lines above do not count.
+
+gossipd adds these lines, which Serf skips as comments:
+
+    # node: NAME                The node whose history this is. An empty name means that it is not the writer's.
+    # failed: NAME HOST:PORT    A member failed or stopped for a while. It is retried after a restart, so that a cluster
+                                whose nodes stopped one after another comes together again.
+    # tags: NAME HEX            The metadata of an alive or failed member.
+    # stopped: NAME HEX         The metadata of a member that stopped for a while.
+    # cluster: NAME             The value of `network.cluster` from here on. If it replaces another name, the lines
+                                above do not count. Adding or removing a name changes nothing else, so that a running
+                                cluster can be given a name.
+    # invited                   The cluster's name came with an invitation, and is not in the settings.
 """
 
 from __future__ import annotations
@@ -29,156 +34,181 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER
 from gossipd.core.serf.lamport import ADOPTED_MAX
 from gossipd.text import to_bytes, to_text
 
-LTIME_BITS = 64
-WARNINGS_MAX = 10  # logged; further ones are only counted
-LINE_BYTES_MAX = 65536  # longer lines are ignored; a name has 255 bytes at most
-MEMBERS_MAX = 65536
-_ALIVE, _NOT_ALIVE, _FAILED = b"alive: ", b"not-alive: ", b"# failed: "
-_CLOCK, _EVENT_CLOCK, _QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock: "
-_CLUSTER, _INVITED, _TAGS = b"# cluster: ", b"# invited", b"# tags: "
-_NODE, _STOPPED = b"# node: ", b"# stopped: "
-_SKIPPED = (b"coordinate: ", b"#")
+LTIME_BITS = 64  # Larger Lamport times are invalid.
+LTIME_DIGITS_MAX = 20  # The length of the largest valid time.
+WARNINGS_MAX = 10  # The number of warnings that are kept for the log. Further ones are only counted.
+LINE_BYTES_MAX = 65536  # Longer lines are ignored. Valid lines are far shorter.
+MEMBERS_MAX = 65536  # The default limit for the number of members that are restored.
+
+# The keywords at the start of the lines
+_ALIVE = b"alive: "
+_NOT_ALIVE = b"not-alive: "
+_CLOCK = b"clock: "
+_EVENT_CLOCK = b"event-clock: "
+_QUERY_CLOCK = b"query-clock: "
 _LEAVE = b"leave"
+_NODE = b"# node: "
+_FAILED = b"# failed: "
+_TAGS = b"# tags: "
+_STOPPED = b"# stopped: "
+_CLUSTER = b"# cluster: "
+_INVITED = b"# invited"
+_SKIPPED = (b"coordinate: ", b"#")  # Other lines that start like this are ignored without a warning.
 
 
 @dataclass(slots=True)
 class RestoredState:
-    """Content of a snapshot. Addresses are text, `host:port`."""
+    """The content of a parsed snapshot. The dictionaries are keyed by member name."""
 
-    alive: dict[str, str] = field(default_factory=dict)
-    failed: dict[str, str] = field(default_factory=dict)
-    tags: dict[str, bytes] = field(default_factory=dict)  # metadata; none of those that stopped for a while
+    alive: dict[str, str] = field(default_factory=dict)  # Addresses, as "host:port".
+    failed: dict[str, str] = field(default_factory=dict)  # Addresses, also of members that stopped for a while.
+    tags: dict[str, bytes] = field(default_factory=dict)  # Metadata, except of members that stopped for a while.
     clock: int = 0
     event_clock: int = 0
     query_clock: int = 0
     cluster: str = ""
-    invited: bool = False  # the name of the cluster came with an invitation
-    warnings: list[str] = field(default_factory=list)
-    warnings_count: int = 0
-    ends_in_newline: bool = True  # else its last line was ignored
-    node: str | None = None  # None in the snapshots of Serf and of earlier versions
-    stopped: dict[str, bytes] = field(default_factory=dict)  # metadata of those that stopped for a while
+    invited: bool = False  # True if the cluster's name came with an invitation.
+    warnings: list[str] = field(default_factory=list)  # The first WARNINGS_MAX warnings of the parser.
+    warnings_count: int = 0  # The number of all its warnings.
+    ends_in_newline: bool = True  # If False, the last line was incomplete and was ignored.
+    node: str | None = None  # The owner's name. Snapshots of Serf and of earlier gossipd versions have none.
+    stopped: dict[str, bytes] = field(default_factory=dict)  # Metadata of members that stopped for a while.
 
     def plausible(self) -> RestoredState:
-        """The same without clocks that no cluster can have reached."""
+        """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
         clock, event_clock, query_clock = (
             time if time <= ADOPTED_MAX else 0 for time in (self.clock, self.event_clock, self.query_clock)
         )
         return replace(self, clock=clock, event_clock=event_clock, query_clock=query_clock)
 
-    def is_of_another(self, cluster: str) -> bool:
-        """Whether it was written in a cluster with another name."""
+    def is_from_other_cluster(self, cluster: str) -> bool:
+        """Return True if the snapshot's cluster and `cluster` both have a name, and the names differ."""
         return bool(self.cluster and cluster and self.cluster != cluster)
 
-    def is_of_another_node(self, name: str) -> bool:
-        """Whether its members and clocks are the history of a node with another name, as in a cloned machine image."""
+    def is_from_other_node(self, name: str) -> bool:
+        """Return True if the snapshot has the history of a node other than `name`, as in a cloned machine image."""
         if not (self.alive or self.failed):
             return False
-        return name not in self.alive if self.node is None else name != self.node
+        if self.node is None:
+            return name not in self.alive
+        return name != self.node
 
-    def forget(self) -> None:
-        """Members and clocks do not count any more."""
-        self.alive, self.failed, self.tags, self.stopped = {}, {}, {}, {}
+    def clear(self) -> None:
+        """Discard the members and clocks. The names of the node and the cluster stay."""
+        self.alive = {}
+        self.failed = {}
+        self.tags = {}
+        self.stopped = {}
         self.clock = self.event_clock = self.query_clock = 0
 
     def peers(self, local_name: str) -> dict[str, Address]:
-        """Addresses to join, by name: of alive members, then of failed ones, without this node."""
-        found: dict[str, Address] = {}
+        """Return the valid addresses of the alive and then the failed members by name, except that of `local_name`."""
+        addresses: dict[str, Address] = {}
         for name, text in (*self.alive.items(), *self.failed.items()):
-            if name != local_name and (address := _usable(text)) is not None:
-                found[name] = address
-        return found
+            if name != local_name and (address := _parse_member_address(text)) is not None:
+                addresses[name] = address
+        return addresses
 
     def address_of(self, name: str) -> Address | None:
-        """Where this member was alive last."""
-        return _usable(self.alive.get(name, ""))
+        """Return the address at which the snapshot lists this member as alive, or None."""
+        return _parse_member_address(self.alive.get(name, ""))
 
     def warn(self, text: str) -> None:
-        """Keeps the first warnings only: a file that is no snapshot has one for each line."""
+        """Count a warning, and keep it if it is among the first. A file that is not a snapshot causes one per line."""
         self.warnings_count += 1
         if len(self.warnings) < WARNINGS_MAX:
             self.warnings.append(text)
 
 
 class SnapshotParser:
-    """Reads a snapshot of any length in pieces. Never raises: invalid lines are skipped with a warning. A last line
-    without newline is ignored, and members beyond `members_max` too."""
+    """Parses a snapshot of any length, chunk by chunk.
+
+    The parser never raises: it skips invalid lines with a warning. It ignores a last line without a newline, and
+    members beyond `members_max`. With `rejoin_after_leave`, it also ignores "leave" lines.
+    """
 
     def __init__(self, rejoin_after_leave: bool = False, members_max: int = MEMBERS_MAX) -> None:
-        self._rejoin_after_leave, self._members_max = rejoin_after_leave, members_max
+        self._rejoin_after_leave = rejoin_after_leave
+        self._members_max = members_max
         self._restored = RestoredState()
+        # These correspond to the fields of RestoredState, and are decoded only at the end.
         self._alive: dict[bytes, bytes] = {}
         self._failed: dict[bytes, bytes] = {}
         self._tags: dict[bytes, bytes] = {}
         self._stopped: dict[bytes, bytes] = {}
-        self._piece = b""  # the beginning of a line
-        self._too_long = False  # the beginning of the line was dropped
-        self._left_out = 0
+        self._partial_line = b""
+        self._skipping_line = False  # True while the rest of an overlong line is discarded.
+        self._skipped_members = 0  # The number of lines that were ignored because of `members_max`.
 
-    def feed(self, text: bytes) -> None:
-        """The next piece."""
-        if self._too_long:
-            _, newline, text = text.partition(b"\n")
-            self._too_long = not newline
-        text = self._piece + text
-        *lines, self._piece = text.split(b"\n")
+    def feed(self, chunk: bytes) -> None:
+        """Parse the next chunk of the file. A chunk may end in the middle of a line."""
+        if self._skipping_line:
+            _, newline, chunk = chunk.partition(b"\n")
+            self._skipping_line = not newline
+        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
         for line in lines:
-            self._line(line)
-        if len(self._piece) > LINE_BYTES_MAX:
-            self._restored.warn(f"snapshot line too long: {self._piece[:100]!r}")
-            self._piece, self._too_long = b"", True
+            self._parse_line(line)
+        if len(self._partial_line) > LINE_BYTES_MAX:
+            self._restored.warn(f"snapshot line too long: {self._partial_line[:100]!r}")
+            self._partial_line = b""
+            self._skipping_line = True
 
     def end(self) -> RestoredState:
+        """Finish parsing after the last chunk, and return the snapshot's content."""
         restored = self._restored
-        if self._left_out:
-            restored.warn(f"more than {self._members_max} members, {self._left_out} lines left out")
+        if self._skipped_members:
+            restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines left out")
         restored.alive = {to_text(name): to_text(address) for name, address in self._alive.items()}
         restored.failed = {to_text(name): to_text(address) for name, address in self._failed.items()}
-        restored.tags, restored.stopped = self._decoded(self._tags), self._decoded(self._stopped)
-        restored.ends_in_newline = not self._piece and not self._too_long
+        restored.tags = self._decode_metadata(self._tags)
+        restored.stopped = self._decode_metadata(self._stopped)
+        restored.ends_in_newline = not self._partial_line and not self._skipping_line
         return restored
 
-    def _decoded(self, metadata: dict[bytes, bytes]) -> dict[str, bytes]:
-        found = {}
-        for name, digits in metadata.items():
+    def _decode_metadata(self, hex_by_name: dict[bytes, bytes]) -> dict[str, bytes]:
+        """Decode the hexadecimal metadata of the members that are still listed. Skip invalid values."""
+        decoded = {}
+        for name, digits in hex_by_name.items():
             if name in self._alive or name in self._failed:
                 with suppress(ValueError):
-                    found[to_text(name)] = bytes.fromhex(digits.decode("ascii", "replace"))
-        return found
+                    decoded[to_text(name)] = bytes.fromhex(digits.decode("ascii", "replace"))
+        return decoded
 
-    def _line(self, line: bytes) -> None:
+    def _parse_line(self, line: bytes) -> None:
+        """Apply one complete line, given without its newline, to the state so far."""
         restored = self._restored
         if line.startswith(_ALIVE):
-            self._peer(line, _ALIVE, self._alive, self._failed)
+            self._parse_member(line, _ALIVE, into=self._alive, out_of=self._failed)
         elif line.startswith(_NOT_ALIVE):
             name = line.removeprefix(_NOT_ALIVE)
             self._alive.pop(name, None)
             self._failed.pop(name, None)
         elif line.startswith(_CLOCK):
-            restored.clock = _number(line, _CLOCK, restored.clock, restored)
+            restored.clock = self._parse_clock(line, _CLOCK, restored.clock)
         elif line.startswith(_EVENT_CLOCK):
-            restored.event_clock = _number(line, _EVENT_CLOCK, restored.event_clock, restored)
+            restored.event_clock = self._parse_clock(line, _EVENT_CLOCK, restored.event_clock)
         elif line.startswith(_QUERY_CLOCK):
-            restored.query_clock = _number(line, _QUERY_CLOCK, restored.query_clock, restored)
+            restored.query_clock = self._parse_clock(line, _QUERY_CLOCK, restored.query_clock)
         elif line.startswith(_FAILED):
-            self._peer(line, _FAILED, self._failed, self._alive)
+            self._parse_member(line, _FAILED, into=self._failed, out_of=self._alive)
         elif line.startswith(_TAGS):
-            self._metadata(line.removeprefix(_TAGS), self._tags)
+            self._parse_metadata(line.removeprefix(_TAGS), into=self._tags)
         elif line.startswith(_STOPPED):
-            self._metadata(line.removeprefix(_STOPPED), self._stopped)
+            self._parse_metadata(line.removeprefix(_STOPPED), into=self._stopped)
         elif line.startswith(_NODE):
             restored.node = to_text(line.removeprefix(_NODE))
         elif line.startswith(_CLUSTER):
-            self._cluster(to_text(line.removeprefix(_CLUSTER)))
+            self._apply_cluster(to_text(line.removeprefix(_CLUSTER)))
         elif line == _INVITED:
             restored.invited = True
         elif line == _LEAVE:
-            self._leave()
+            self._apply_leave()
         elif not line.startswith(_SKIPPED):
             restored.warn(f"unrecognized snapshot line: {line[:100]!r}")
 
-    def _peer(self, line: bytes, key: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
-        name, space, address = line[len(key) :].rpartition(b" ")
+    def _parse_member(self, line: bytes, keyword: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
+        """Parse a line with a name and an address. Store the member in `into`, and remove it from `out_of`."""
+        name, space, address = line[len(keyword) :].rpartition(b" ")
         if not space:
             self._restored.warn(f"snapshot line without address: {line[:100]!r}")
         elif len(line) > LINE_BYTES_MAX:
@@ -188,176 +218,224 @@ class SnapshotParser:
         elif out_of.pop(name, None) is not None or len(into) + len(out_of) < self._members_max:
             into[name] = address
         else:
-            self._left_out += 1
+            self._skipped_members += 1
 
-    def _metadata(self, text: bytes, into: dict[bytes, bytes]) -> None:
+    def _parse_metadata(self, text: bytes, into: dict[bytes, bytes]) -> None:
+        """Store the digits of "NAME HEX" in `into`. Names that are not listed are skipped, which bounds the memory."""
         name, _, digits = text.rpartition(b" ")
-        if name in self._alive or name in self._failed:  # else they would have no limit
+        if name in self._alive or name in self._failed:
             into[name] = digits
 
-    def _leave(self) -> None:
+    def _parse_clock(self, line: bytes, keyword: bytes, previous: int) -> int:
+        """Return the Lamport time in a clock line. If it is invalid, add a warning and return `previous`."""
+        digits = line.removeprefix(keyword)
+        if digits.isdigit() and len(digits) <= LTIME_DIGITS_MAX and int(digits) < 1 << LTIME_BITS:
+            return int(digits)
+        self._restored.warn(f"snapshot line without number: {line[:100]!r}")
+        return previous
+
+    def _apply_leave(self) -> None:
+        """Discard the members, the clocks and a cluster name from an invitation, unless `rejoin_after_leave` is set."""
         restored = self._restored
         if self._rejoin_after_leave:
             restored.warn("ignoring a previous leave in the snapshot")
             return
         if restored.invited:
-            restored.cluster, restored.invited = "", False
-        self._forget()
+            restored.cluster = ""
+            restored.invited = False
+        self._clear()
 
-    def _cluster(self, name: str) -> None:
-        if self._restored.is_of_another(name):
-            self._forget()
-        self._restored.cluster, self._restored.invited = name, False
+    def _apply_cluster(self, name: str) -> None:
+        """Set the cluster's name. If it replaces another name, discard the members and clocks read so far."""
+        if self._restored.is_from_other_cluster(name):
+            self._clear()
+        self._restored.cluster = name
+        self._restored.invited = False
 
-    def _forget(self) -> None:
+    def _clear(self) -> None:
+        """Discard the members and clocks read so far."""
         self._alive.clear()
         self._failed.clear()
-        self._restored.forget()
+        self._restored.clear()
 
 
-def _number(line: bytes, prefix: bytes, before: int, restored: RestoredState) -> int:
-    digits = line.removeprefix(prefix)
-    if digits.isdigit() and len(digits) <= 20 and not int(digits) >> LTIME_BITS:
-        return int(digits)
-    restored.warn(f"snapshot line without number: {line[:100]!r}")
-    return before
+@dataclass(frozen=True, slots=True)
+class _PinnedMember:
+    """A member that has departed, but whose departure handlers have not all started."""
+
+    pins: int  # How often it was pinned and not yet unpinned.
+    address: str
+    meta: bytes
 
 
 class Snapshot:
-    """What the file has to say; it is always written as a whole. `version` rises with every change, and `urgent` is the
-    latest one that is more than a Lamport time."""
+    """The current content of the snapshot file, which is always written as a whole.
+
+    `version` increases with every change. `urgent` is the latest version that changed more than a Lamport time.
+    """
 
     def __init__(self, restored: RestoredState, cluster: str = "") -> None:
         self.version = self.urgent = 1
-        self._alive, self._failed, self._tags = dict(restored.alive), dict(restored.failed), dict(restored.tags)
-        self._stopped, self._node = dict(restored.stopped), restored.node
-        self._held: dict[str, tuple[int, str, bytes]] = {}
-        """Members that have gone while scripts for that still wait: how many, address, tags. To the next start they are
-        alive, so that it reports their end."""
-        self._clock, self._event_clock = restored.clock, restored.event_clock
+        self._alive = dict(restored.alive)
+        self._failed = dict(restored.failed)
+        self._tags = dict(restored.tags)
+        self._stopped = dict(restored.stopped)
+        self._pinned: dict[str, _PinnedMember] = {}
+        self._node = restored.node
+        self._clock = restored.clock
+        self._event_clock = restored.event_clock
         self._query_clock = restored.query_clock
-        self._leaving = False  # members stay as they were,
-        self._left_for_good = False  # and so do the clocks of events and queries
+        self._leaving = False  # If True, changes of members are no longer recorded.
+        self._left_for_good = False  # If True, the times of user events and queries are no longer recorded either.
         self._cluster = cluster
         self._invited = restored.invited and cluster == restored.cluster
 
-    def belongs_to(self, node: str) -> None:
-        """From now on, this is the history of the node with this name; "" for an unknown one."""
-        self._node = node if _is_in_one_line(node) else ""
-        self._changed()
+    def set_owner(self, node: str) -> None:
+        """Record the name of the node whose history the snapshot has. "" stands for an unknown node."""
+        self._node = node if _is_single_line(node) else ""
+        self._mark_urgent_change()
 
-    def invited(self, cluster: str) -> None:
-        """An invitation gave this name to the cluster."""
-        self._cluster, self._invited = cluster, True
-        self._changed()
+    def record_invitation(self, cluster: str) -> None:
+        """Record the name of the cluster, and that it came with an invitation."""
+        self._cluster = cluster
+        self._invited = True
+        self._mark_urgent_change()
 
-    def member(self, kind: str, name: str, address: Address, meta: bytes = b"", wanted: bool = False) -> None:
-        """A member event, before coalescing. `wanted`: tried again although it left or was reaped."""
-        where, here = format_address(address), kind in (MEMBER_JOIN, MEMBER_UPDATE)
-        if self._leaving or not _is_in_one_line(name):
+    def member(self, kind: str, name: str, address: Address, meta: bytes = b"", expected_back: bool = False) -> None:
+        """Record a change of a member. `kind` is the kind of member event, before coalescing.
+
+        A member that left or was reaped is dropped. If it is `expected_back`, it is retried after a restart instead.
+        """
+        if self._leaving or not _is_single_line(name):
             return
         self._drop(name)
-        if here or kind == MEMBER_FAILED:
+        if kind in (MEMBER_JOIN, MEMBER_UPDATE):
+            self._alive[name] = format_address(address)
             self._tags[name] = meta
-        elif kind == MEMBER_LEAVE and wanted:
-            self._stopped[name] = meta
-        if here:
-            self._alive[name] = where
-        elif kind == MEMBER_FAILED or wanted:
-            self._failed[name] = where
-        self._changed()
+        elif kind == MEMBER_FAILED:
+            self._failed[name] = format_address(address)
+            self._tags[name] = meta
+        elif expected_back:
+            self._failed[name] = format_address(address)
+            if kind == MEMBER_LEAVE:
+                self._stopped[name] = meta
+        self._mark_urgent_change()
 
-    def _changed(self) -> None:
+    def _mark_urgent_change(self) -> None:
+        """Increase the version, and mark it as one that should be written soon."""
         self.version += 1
         self.urgent = self.version
 
     def _drop(self, name: str) -> None:
-        for part in self._alive, self._failed, self._tags, self._stopped:
-            part.pop(name, None)
+        """Remove a member's address and metadata. A pin stays."""
+        for entries in self._alive, self._failed, self._tags, self._stopped:
+            entries.pop(name, None)
 
     def hold(self, name: str, address: Address, meta: bytes) -> None:
-        """A script waits for the end of this member."""
-        self._held[name] = self._held.get(name, (0,))[0] + 1, format_address(address), meta
-        self._changed()
+        """Pin a departed member: keep it listed as alive while a handler for its departure waits to run.
+
+        If this process ends first, the next one then reports the departure again. Pins are counted.
+        """
+        pinned = self._pinned.get(name)
+        pins = 1 if pinned is None else pinned.pins + 1
+        self._pinned[name] = _PinnedMember(pins, format_address(address), meta)
+        self._mark_urgent_change()
 
     def release(self, name: str) -> None:
-        """It has begun."""
-        count, where, meta = self._held.pop(name, (1, "", b""))
-        if count > 1:
-            self._held[name] = count - 1, where, meta
-        self._changed()
+        """Remove one pin from a departed member, because a handler for its departure has started."""
+        pinned = self._pinned.pop(name, None)
+        if pinned is not None and pinned.pins > 1:
+            self._pinned[name] = replace(pinned, pins=pinned.pins - 1)
+        self._mark_urgent_change()
 
     def forget(self, name: str) -> None:
-        """A member was removed: reaped, pruned, or missing since the start."""
+        """Remove a member that is no longer searched for, unless this node is leaving."""
         if not self._leaving and (name in self._alive or name in self._failed):
             self._drop(name)
-            self._changed()
+            self._mark_urgent_change()
 
-    def user_event(self, ltime: int) -> None:
+    def record_event_time(self, ltime: int) -> None:
+        """Record the Lamport time of a user event, so that a restart does not deliver the event again."""
         if ltime > self._event_clock and not self._left_for_good:
             self._event_clock = ltime
             self.version += 1
 
-    def query(self, ltime: int) -> None:
-        """A query that passed its filters."""
+    def record_query_time(self, ltime: int) -> None:
+        """Record the Lamport time of a query that passed its filters, so that a restart does not deliver it again."""
         if ltime > self._query_clock and not self._left_for_good:
             self._query_clock = ltime
             self.version += 1
 
     def clock(self, member_time: int) -> None:
+        """Record the member clock. `member_time` is its current time, and the file has the last used one."""
         if member_time - 1 > self._clock:
             self._clock = member_time - 1
             self.version += 1
 
     def leave(self, returns: bool = False) -> None:
-        """This node leaves. If it `returns`, the members stay."""
-        self._leaving, self._left_for_good = True, not returns
-        self._changed()
+        """Freeze the list of members because this node leaves. Unless it `returns`, the file gets a "leave" line."""
+        self._leaving = True
+        self._left_for_good = not returns
+        self._mark_urgent_change()
 
     def text(self) -> Callable[[], bytes]:
-        """A function that makes the content as it is now. It may run in a thread."""
-        held = {name: one for name, one in self._held.items() if _is_in_one_line(name)}
-        name = _CLUSTER + to_bytes(self._cluster) + b"\n" + (_INVITED + b"\n") * self._invited if self._cluster else b""
-        if self._node is not None:
-            name = _NODE + to_bytes(self._node) + b"\n" + name
+        """Return a function that serializes the snapshot as it is now. It has a copy, so it may run in a thread."""
+        pinned = {name: member for name, member in self._pinned.items() if _is_single_line(name)}
         return partial(
-            _text_of,
-            {name: where for name, (_, where, _) in held.items()} | self._alive,
-            {name: where for name, where in self._failed.items() if name not in held},
-            {name: meta for name, (_, _, meta) in held.items()} | self._tags,
-            {name: meta for name, meta in self._stopped.items() if name not in held},
-            name,
-            _EVENT_CLOCK
-            + b"%d\n" % self._event_clock
-            + _QUERY_CLOCK
-            + b"%d\n" % self._query_clock
-            + (_LEAVE + b"\n") * self._left_for_good
-            + _CLOCK
-            + b"%d\n" % self._clock,
+            _serialize,
+            header=self._header(),
+            alive={name: member.address for name, member in pinned.items()} | self._alive,
+            failed={name: address for name, address in self._failed.items() if name not in pinned},
+            tags={name: member.meta for name, member in pinned.items()} | self._tags,
+            stopped={name: meta for name, meta in self._stopped.items() if name not in pinned},
+            footer=self._footer(),
         )
 
+    def _header(self) -> list[bytes]:
+        """Return the lines that precede the members: the names of the node and the cluster."""
+        lines = []
+        if self._node is not None:
+            lines.append(_NODE + to_bytes(self._node))
+        if self._cluster:
+            lines.append(_CLUSTER + to_bytes(self._cluster))
+            if self._invited:
+                lines.append(_INVITED)
+        return lines
 
-def _is_in_one_line(name: str) -> bool:
-    """Else it could forge lines."""
+    def _footer(self) -> list[bytes]:
+        """Return the lines that follow the members: the clocks, and "leave" if this node has left for good."""
+        lines = [_EVENT_CLOCK + b"%d" % self._event_clock, _QUERY_CLOCK + b"%d" % self._query_clock]
+        if self._left_for_good:
+            lines.append(_LEAVE)
+        lines.append(_CLOCK + b"%d" % self._clock)  # It comes after "leave", so that it still counts.
+        return lines
+
+
+def _is_single_line(name: str) -> bool:
+    """Return True if a name has no line break. Other names are not written, because they could forge lines."""
     return "\n" not in name and "\r" not in name
 
 
-def _text_of(
+def _serialize(
+    header: list[bytes],
     alive: dict[str, str],
     failed: dict[str, str],
     tags: dict[str, bytes],
     stopped: dict[str, bytes],
-    name: bytes,
-    rest: bytes,
+    footer: list[bytes],
 ) -> bytes:
-    lines = [_ALIVE + to_bytes(name) + b" " + to_bytes(where) + b"\n" for name, where in alive.items()]
-    lines += [_FAILED + to_bytes(name) + b" " + to_bytes(where) + b"\n" for name, where in failed.items()]
-    for key, metadata in (_TAGS, tags), (_STOPPED, stopped):
-        lines += [key + to_bytes(name) + b" " + meta.hex().encode() + b"\n" for name, meta in metadata.items()]
-    return b"".join([name, *lines, rest])
+    """Return the content of a snapshot file, with the lines for the members between `header` and `footer`."""
+    lines = list(header)
+    for keyword, addresses in (_ALIVE, alive), (_FAILED, failed):
+        lines += [keyword + to_bytes(name) + b" " + to_bytes(address) for name, address in addresses.items()]
+    for keyword, metadata in (_TAGS, tags), (_STOPPED, stopped):
+        lines += [keyword + to_bytes(name) + b" " + meta.hex().encode() for name, meta in metadata.items()]
+    lines += footer
+    return b"\n".join(lines) + b"\n"
 
 
-def _usable(text: str) -> Address | None:
+def _parse_member_address(text: str) -> Address | None:
+    """Parse "host:port". Return None if the text is invalid or has no port."""
     try:
         address = parse_address(text, 0)
     except ValueError:

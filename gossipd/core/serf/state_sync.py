@@ -1,4 +1,4 @@
-"""Serf's state in a push/pull: clocks, status times, left members, recent user events."""
+"""Serf's part of a push/pull: the Lamport clocks, the members' status times, left members and recent user events."""
 
 from __future__ import annotations
 
@@ -11,50 +11,61 @@ from gossipd.core.serf.lamport import Clocks
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
 from gossipd.core.serf.queries.forget import Forgetter
-from gossipd.core.serf.roster import Roster
+from gossipd.core.serf.roster import Roster, ignore_join_result
 from gossipd.core.serf.user_events import UserEvents
 from gossipd.core.swim.memberlist import Memberlist
 
 CATCH_UP_PAUSE_S = 10.0
-"""Between two push/pulls caused by implausible times, which can be forged."""
+"""The minimum time between two push/pulls that implausible Lamport times cause, because such times can be forged."""
 
 
 class StateSync:
-    """Encodes the state of this node and merges that of a peer."""
+    """Encodes this node's Serf state for a push/pull, and merges a peer's."""
 
     def __init__(
         self,
         clocks: Clocks,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
-        local: LocalNode,
+        local_node: LocalNode,
         events: UserEvents,
         forgetter: Forgetter,
         rng: Random,
     ) -> None:
-        self._clocks, self._memberlist, self._roster, self._local = clocks, lower, roster, local
-        self._events, self._forgetter, self._rng = events, forgetter, rng
-        self._next = -math.inf  # time to catch up, not before this: seconds, monotonic
+        self._clocks = clocks
+        self._memberlist = memberlist
+        self._roster = roster
+        self._local_node = local_node
+        self._events = events
+        self._forgetter = forgetter
+        self._rng = rng
+        self._next_catch_up = -math.inf  # The earliest time for one, in monotonic seconds.
 
     def catch_up(self, source: Address, now: float, out: list[Effect]) -> None:
-        """Push/pull with the member that sent a Lamport time too far ahead, as this node may have missed many messages.
-        The response of a member that we dial cannot be forged. Other senders are ignored."""
-        if now < self._next or self._roster.leaving:
+        """Push/pull with the member at `source`, which has sent a Lamport time far ahead of this node's clock.
+
+        This node may have missed many messages. The time itself could be forged, but the reply of a member that this
+        node dials cannot. Nothing happens if no live member is on that host, or if the last catch-up was recent.
+        """
+        if now < self._next_catch_up or self._roster.leaving:
             return
-        at_host = [
+        on_same_host = [
             member.address
             for member in self._memberlist.members
             if member.address[0] == source[0] and member.is_up and member is not self._memberlist.local
         ]
-        if not at_host:
+        if not on_same_host:
             return
-        partner = source if source in at_host else self._rng.choice(at_host)  # a stream comes from another port
-        self._next = now + CATCH_UP_PAUSE_S
+        # The source port of a stream is not the port on which the member listens.
+        partner = source if source in on_same_host else self._rng.choice(on_same_host)
+        self._next_catch_up = now + CATCH_UP_PAUSE_S
         out.append(Notice(INFO, f"Lamport time far ahead of ours, push/pull with={format_address(partner)}"))
-        self._memberlist.join([partner], lambda reached, failures, now, out: None, now, out)
+        self._memberlist.join([partner], ignore_join_result, now, out)
 
     def local_state(self) -> bytes:
-        clocks, roster = self._clocks, self._roster
+        """Return this node's Serf state, encoded for a push/pull."""
+        clocks = self._clocks
+        roster = self._roster
         return encode_push_pull(
             PushPullState(
                 ltime=clocks.member.time,
@@ -67,13 +78,19 @@ class StateSync:
         )
 
     def merge(self, raw: bytes, join: bool, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
-        """Merge a peer's state. Implausible times are ignored. Raises WireError before any change."""
+        """Merge a peer's encoded state, ignoring implausible times. Raise WireError before any change if it is invalid.
+
+        `join` is True if the push/pull is part of a join. `dialled_by` is the peer's address if the peer opened the
+        connection, and None if this node did.
+        """
         state = decode_push_pull(raw)
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_intents(state, now, out)
-        self._events.replay(state, join and self._local.ignoring_old > 0, now, out)
+        ignore_old = join and self._local_node.joins_without_replay > 0
+        self._events.replay(state, ignore_old, now, out)
 
     def _merge_clocks(self, state: PushPullState, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
+        """Advance the three clocks to the peer's. If a peer that dialled this node is far ahead, dial it back."""
         clocks = self._clocks
         for clock, time in (
             (clocks.member, state.ltime),
@@ -82,23 +99,26 @@ class StateSync:
         ):
             if time == 0:
                 continue
+            last_used = time - 1  # A clock shows the time of the next message.
             if dialled_by is None:
-                clock.adopt(time - 1)  # the time itself is not used yet
-            elif clock.near(time - 1):
-                clock.witness(time - 1)
+                clock.adopt(last_used)
+            elif clock.accepts_direct(last_used):
+                clock.witness(last_used)
             else:
                 self.catch_up(dialled_by, now, out)
 
     def _merge_intents(self, state: PushPullState, now: float, out: list[Effect]) -> None:
-        clock, roster, times = self._clocks.member, self._roster, state.status_ltimes
+        """Apply a leave intent for each member that the peer lists as left, and a join intent for each other one."""
+        clock = self._clocks.member
+        roster = self._roster
         left = dict.fromkeys(state.left)
-        self._forgetter.check_peer(times, left, now)
+        self._forgetter.find_missed_prunes(state.status_ltimes, left, now)
         for name in left:
-            # One more than its status time, so that it is newer than the leave itself.
-            ltime = times.get(name, 0) + 1
-            if clock.near(ltime) and not roster.returned_lately(name, now):
-                roster.leave_intent(name, ltime, False, now, out)
-        for name, ltime in times.items():
-            # Not the status time of this node: newer leave intents about it would look old.
-            if name not in left and name != roster.local_name and clock.near(ltime):
-                roster.join_intent(name, ltime, now)
+            # Use one more than the status time, so that the intent is newer than the leave itself.
+            ltime = state.status_ltimes.get(name, 0) + 1
+            if clock.accepts_direct(ltime) and not roster.returned_recently(name, now):
+                roster.apply_leave_intent(name, ltime, now, out)
+        for name, ltime in state.status_ltimes.items():
+            # Skip this node's own status time, which could make newer leave intents about it look old.
+            if name not in left and name != roster.local_name and clock.accepts_direct(ltime):
+                roster.apply_join_intent(name, ltime, now)

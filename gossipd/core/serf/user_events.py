@@ -1,8 +1,11 @@
-"""User events: each node delivers each event once; only events in one packet keep their order."""
+"""Sends, receives and replays user events.
+
+Each node delivers each event once. The order of events is preserved only within one packet.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect, Rejected
@@ -13,17 +16,31 @@ from gossipd.core.serf.lamport import DedupBuffer, LamportClock
 from gossipd.core.serf.messages import EVENTS_BYTES_MAX, EventSlot, PushPullState, UserEventMessage, encode_user_event
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
-from gossipd.core.timers import TimerQueue
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes
 
-EVENT_MEMORY_BYTES = 256  # of each that is remembered, besides name and payload
+EVENT_MEMORY_BYTES = 256
+"""The memory that a remembered event is assumed to take besides its name and payload."""
+
 RING_BYTES_MAX = EVENTS_BYTES_MAX * 3 // 4
-"""Of all remembered events, so that they fit a push/pull: 512 of the largest do. Beyond, the oldest are forgotten."""
+"""The total size of the remembered events, chosen so that they fit a push/pull. 512 events of the largest size fit."""
+
+HELD_S = 10.0
+"""The longest time that user events are held during a join."""
+
+HELD_MAX = 1000
+"""The number of user events that are held during a join. With one more, all are delivered, including old ones."""
+
+Receive = Callable[[bytes, Address, float, list[Effect], bool], None]
+"""Called with (message, source, now, out, plaintext) to handle an encoded user event. It may raise WireError."""
 
 
 class UserEvents:
-    """Sends and delivers events. The recent ones are sent in push/pulls."""
+    """Sends and delivers user events, and remembers the recent ones for push/pulls and to detect duplicates.
+
+    `restored` is the snapshot with which this node starts, and `name` is the node's name.
+    """
 
     def __init__(
         self,
@@ -35,21 +52,28 @@ class UserEvents:
         restored: RestoredState,
         name: str,
     ) -> None:
-        """`restored`: the snapshot with which the node `name` starts."""
-        self._config, self._clock, self._queues = config, clock, queues
-        self._snapshot, self._coalescer = snapshot, coalescer
+        self._config = config
+        self._clock = clock
+        self._queues = queues
+        self._snapshot = snapshot
+        self._coalescer = coalescer
         self._name = name
-        self._inherited = restored if restored.is_of_another_node(name) else None
-        """The snapshot of another node, until this one has found the cluster: nothing before that was meant for it."""
-        self.continues = bool(restored.event_clock and restored.alive) and self._inherited is None
-        """This node was a member before, so the first push/pull delivers what it has missed."""
-        snapshot.belongs_to(name if self._inherited is None else "")
+        # The snapshot, if another node wrote it, until this node has found the cluster. The events up to that moment
+        # were not meant for this node.
+        self._inherited = restored if restored.is_from_other_node(name) else None
+        # True if this node was a member before its restart. The first push/pull then delivers the events it missed.
+        self._resuming = bool(restored.event_clock and restored.alive) and self._inherited is None
+        snapshot.set_owner(name if self._inherited is None else "")
         self.recent: DedupBuffer[tuple[str, bytes]] = DedupBuffer(clock, RING_BYTES_MAX)
 
+    def cancel_resume(self) -> None:
+        """Treat the next join as a first one instead of catching up on missed events, as the cluster has changed."""
+        self._resuming = False
+
     def send(self, name: str, payload: bytes | None, coalesce: bool, now: float, out: list[Effect]) -> None:
-        """Broadcast an event, and deliver it here. Raises CommandError if it is too large."""
+        """Broadcast a user event, and deliver it on this node too. Raise CommandError if it is too large."""
         limit = self._config.user_event_bytes
-        size = _size(name, payload)
+        size = _event_bytes(name, payload)
         if size > limit:
             raise CommandError(f"user event exceeds configured limit of {limit} bytes before encoding", f"{size} bytes")
         event = UserEventMessage(self._clock.time, name, payload or None, coalesce)
@@ -63,86 +87,92 @@ class UserEvents:
         self._queues.send(self._clock, message, now)
 
     def receive(self, event: UserEventMessage, now: float, out: list[Effect]) -> bool:
-        """True if the event is new and must be rebroadcast."""
-        size = _size(event.name, event.payload) + EVENT_MEMORY_BYTES
-        key = event.name, event.payload or b""  # no payload and an empty one are the same event
+        """Pass a new event on for delivery, and return True so that it is rebroadcast. Return False for any other."""
+        size = _event_bytes(event.name, event.payload) + EVENT_MEMORY_BYTES
+        key = event.name, event.payload or b""  # A missing payload and an empty one make the same event.
         if not self.recent.add(self._config.event_buffer, event.ltime, key, event.payload, size):
             return False
-        self._snapshot.user_event(event.ltime)
+        self._snapshot.record_event_time(event.ltime)
         self._coalescer.add(UserEvent(event.name, event.payload, event.ltime, event.coalesce), now, out)
         return True
 
     def slots(self) -> list[EventSlot]:
-        """The remembered events, oldest first."""
+        """Return the remembered events for a push/pull, grouped by Lamport time, oldest first."""
         return [
             EventSlot(slot.ltime, [(name, payload) for (name, _), payload in slot.payloads.items()])
             for slot in sorted(self.recent.slots.values(), key=lambda slot: slot.ltime)
         ]
 
     def replay(self, state: PushPullState, ignore_old: bool, now: float, out: list[Effect]) -> None:
-        """Receive the events of a peer's push/pull, after its clocks, without rebroadcasts.
+        """Deliver the new events in a peer's push/pull state, without rebroadcasting them.
 
-        `ignore_old`: ignore events from before this join, unless this node continues.
+        The peer's clocks must have been merged before. With `ignore_old`, all events up to the peer's clock count as
+        old, unless this node is resuming after a restart. The same holds while it has another node's snapshot.
         """
-        ignore_old, self.continues = ignore_old and not self.continues, False
+        if self._resuming:
+            ignore_old = False
+            self._resuming = False
         plausible = state.event_ltime <= self._clock.time
         if plausible and (ignore_old or self._inherited is not None):
             self.recent.minimum = max(self.recent.minimum, state.event_ltime)
-            self._snapshot.user_event(state.event_ltime - 1)  # they stay old after a restart
+            self._snapshot.record_event_time(state.event_ltime - 1)  # This keeps them old after a restart.
         if self._inherited is not None:
             if plausible and _is_from_cluster(state, self._inherited, self._name):
                 self._inherited = None
-                self._snapshot.belongs_to(self._name)
+                self._snapshot.set_owner(self._name)
             return
         for slot in state.events:
-            if self._clock.near(slot.ltime):
+            if self._clock.accepts_direct(slot.ltime):
                 for name, payload in slot.events:
-                    if _size(name, payload) <= USER_EVENT_BYTES_MAX:
+                    if _event_bytes(name, payload) <= USER_EVENT_BYTES_MAX:
                         self.receive(UserEventMessage(slot.ltime, name, payload, False), now, out)
 
 
 def _is_from_cluster(state: PushPullState, inherited: RestoredState, own_name: str) -> bool:
-    """False for the state of a second clone that has not found the cluster either."""
+    """Return True if a peer's state comes from the running cluster that the inherited snapshot describes.
+
+    Return False for a second clone of the same machine image that has not found the cluster either.
+    """
     return state.event_ltime > inherited.event_clock + 1 or any(
         name in state.status_ltimes and name not in state.left for name in inherited.alive if name != own_name
     )
 
 
-HELD_S = 10.0
-"""Longest time that user events are held."""
-HELD_MAX = 1000
-"""User events held at once. One more, and all are delivered, including old ones."""
-
-Receive = Callable[[bytes, Address, float, list[Effect], bool], None]
-"""(message, source, now, out, whether it was unencrypted): receive a user event. Raises WireError."""
-
-
 class JoinEventBuffer:
-    """Holds user events while a node without other members joins without replay: recent events may arrive before the
-    response to the join, which shows what is older than the join. Active while its timer runs.
+    """Holds incoming user events while a node that is alone joins without replay.
+
+    Only the reply to the join shows which events are older than the join, and gossip may bring such events first. The
+    buffer is active while its timer runs. It passes the events to `receive` when they are released.
     """
 
-    def __init__(self, receive: Receive, timers: TimerQueue[Hashable]) -> None:
-        self._receive, self._timers = receive, timers
+    def __init__(self, receive: Receive, timers: Timers) -> None:
+        self._receive = receive
+        self._timers = timers
         self._held: list[tuple[bytes, Address, bool]] = []
 
     def start(self, now: float) -> None:
-        if self.release not in self._timers:
-            self._timers.set(self.release, now + HELD_S)
+        """Start to hold events for at most HELD_S, unless the buffer is active already."""
+        if Timer.JOIN_BUFFER_TIMEOUT not in self._timers:
+            self._timers.set(Timer.JOIN_BUFFER_TIMEOUT, now + HELD_S)
 
-    def takes(self, message: bytes, source: Address, plaintext: bool, now: float, out: list[Effect]) -> bool:
-        """Hold this message. False if it must be received now."""
-        if self.release in self._timers and len(self._held) >= HELD_MAX:
+    def hold(self, message: bytes, source: Address, plaintext: bool, now: float, out: list[Effect]) -> bool:
+        """Hold an encoded event if the buffer is active. Return False if the caller must handle the event now.
+
+        A full buffer is released first, and is then no longer active.
+        """
+        if Timer.JOIN_BUFFER_TIMEOUT not in self._timers:
+            return False
+        if len(self._held) >= HELD_MAX:
             self.release(now, out)
-        if self.release not in self._timers:
             return False
         self._held.append((message, source, plaintext))
         return True
 
     def release(self, now: float, out: list[Effect]) -> None:
-        """Receive all of them, in order of arrival."""
-        self._timers.cancel(self.release)
-        held, self._held = self._held, []
+        """Stop holding events, and handle the held ones in the order of their arrival."""
+        self._timers.cancel(Timer.JOIN_BUFFER_TIMEOUT)
+        held = self._held
+        self._held = []
         for message, source, plaintext in held:
             try:
                 self._receive(message, source, now, out, plaintext)
@@ -150,6 +180,6 @@ class JoinEventBuffer:
                 out.append(Rejected(error.reason, source, error.detail))
 
 
-def _size(name: str, payload: bytes | None) -> int:
-    """Bytes before encoding, which the limits are for."""
+def _event_bytes(name: str, payload: bytes | None) -> int:
+    """Return the size in bytes of an event's name and payload before encoding."""
     return len(to_bytes(name)) + len(payload or b"")

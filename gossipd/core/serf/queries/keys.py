@@ -1,4 +1,7 @@
-"""Encryption keys of the whole cluster, changed and listed by queries. To rotate: install, use, remove."""
+"""Changes and lists the encryption keys of the whole cluster, by means of internal queries.
+
+A key is rotated in three steps: install the new key, use it as the primary key, and remove the old one.
+"""
 
 from __future__ import annotations
 
@@ -16,26 +19,44 @@ from gossipd.core.serf.messages import (
     encode_key_request,
     encode_key_response,
 )
-from gossipd.core.serf.queries.responder import INTERNAL, ReceivedQuery, Responder, sends_plaintext
+from gossipd.core.serf.queries.responder import INTERNAL_PREFIX, ReceivedQuery, Responder, sends_plaintext
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.wire.secure import KEY_SIZES, Keyring
 from gossipd.errors import CommandError, WireError
 
-INSTALL, USE, REMOVE, LIST = "install", "use", "remove", "list"
-QUERY_OF = {INSTALL: "_serf_install-key", USE: "_serf_use-key", REMOVE: "_serf_remove-key", LIST: "_serf_list-keys"}
-ACTION_OF = {query: action for action, query in QUERY_OF.items()}
-FAILED_TO = {INSTALL: "install key", USE: "change primary key", REMOVE: "remove key"}
-LISTED_BYTES_MIN = 25  # a listed key is no shorter than this
-NOT_IN_PLAINTEXT = "keys are not sent in plaintext: this node has verify_outgoing = false"
+# The values of `ChangeKeys.action`
+INSTALL = "install"
+USE = "use"
+REMOVE = "remove"
+LIST = "list"
 
+QUERY_BY_ACTION = {
+    INSTALL: "_serf_install-key",
+    USE: "_serf_use-key",
+    REMOVE: "_serf_remove-key",
+    LIST: "_serf_list-keys",
+}
+ACTION_BY_QUERY = {query: action for action, query in QUERY_BY_ACTION.items()}
+
+FAILED_TO = {INSTALL: "install key", USE: "change primary key", REMOVE: "remove key"}
+"""Serf's words for each action in the log line "Failed to ..."."""
+
+LISTED_BYTES_MIN = 25
+"""The smallest size of one key in an encoded listing. It bounds the number of keys that can fit a response."""
+
+NOT_IN_PLAINTEXT = "keys are not sent in plaintext: this node has verify_outgoing = false"
+"""The error of a node that would have to send keys unencrypted."""
 
 SaveKeys = Save[Sequence[bytes]]
-"""The keys in use, primary first."""
+"""Writes the keyring to a file. The primary key comes first."""
 
 
 def keys_after(action: str, key: bytes, keys: list[bytes]) -> list[bytes]:
-    """The keyring after the change. Raises CommandError with Serf's text if it is not allowed."""
+    """Return `keys` after installing, using or removing `key`. The first key in both lists is the primary one.
+
+    Raise CommandError with Serf's text if the change is not allowed.
+    """
     if action == INSTALL:
         if len(key) not in KEY_SIZES:
             raise CommandError("key size must be 16, 24 or 32 bytes")
@@ -50,133 +71,155 @@ def keys_after(action: str, key: bytes, keys: list[bytes]) -> list[bytes]:
 
 
 class Keys:
-    """Handles the key queries of all nodes: changes this node's keyring, in order, or lists it. Sends such queries for
-    users."""
+    """Owns the changes of this node's keyring, responds to key queries, and sends such queries for users."""
 
     def __init__(
-        self, keyring: Keyring, save: SaveKeys, lower: Memberlist, responder: Responder, queries: Queries
+        self, keyring: Keyring, save: SaveKeys, memberlist: Memberlist, responder: Responder, queries: Queries
     ) -> None:
-        self._keyring, self._memberlist, self._responder, self._queries = keyring, lower, responder, queries
+        self._keyring = keyring
+        self._memberlist = memberlist
+        self._responder = responder
+        self._queries = queries
         self._changes = ChangeQueue("keys", save)
-        responder.internal |= dict.fromkeys(ACTION_OF, self.handle)
 
-    def handle(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
-        """Respond now, or when the change has been written."""
-        action = ACTION_OF[received.query.name]
-        response = self._listing(received, out) if action == LIST else self._begin(received, action, now, out)
+    def on_query(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Respond to a key query: at once for a listing or a rejected change, and otherwise when the change is
+        saved.
+        """
+        action = ACTION_BY_QUERY[received.query.name]
+        if action == LIST:
+            response: KeyResponse | None = self._list_keys(received, out)
+        else:
+            response = self._start_change(received, action, now, out)
         if response is not None:
             self._responder.respond_internal(received, encode_key_response(response), now, out)
 
-    def has(self, keys: list[bytes]) -> bool:
-        """Whether these are the keys in use, in any order."""
+    def has_exactly(self, keys: list[bytes]) -> bool:
+        """Return True if the keyring has exactly these keys, in any order."""
         return set(keys) == set(self._keyring.keys)
 
-    def replace(self, after: Callable[[], list[bytes] | None], done: OnSaved, now: float, out: list[Effect]) -> None:
-        """Use the keys that `after` returns, once they are written; None: no change. No other node changes its own.
-        Raises CommandError."""
+    def replace(
+        self, new_keys: Callable[[], list[bytes] | None], on_done: OnSaved, now: float, out: list[Effect]
+    ) -> None:
+        """Save the keys that `new_keys` returns, make them this node's keyring, and call `on_done`.
 
-        def over(failure: str, now: float, out: list[Effect]) -> None:
-            if not failure and (keys := after()) is not None:
+        `new_keys` is called when earlier changes are complete, and returns None if nothing changes. Other nodes are not
+        affected. Raise CommandError if the change is rejected at once.
+        """
+
+        def on_saved(failure: str, now: float, out: list[Effect]) -> None:
+            keys = None if failure else new_keys()
+            if keys is not None:
                 self._keyring.replace(keys)
                 self._memberlist.config.keys = tuple(keys)
-            done(failure, now, out)
+            on_done(failure, now, out)
 
-        self._changes.change(after, over, now, out)
+        self._changes.submit(new_keys, on_saved, now, out)
 
-    def adopt(self, key: bytes, done: OnSaved, now: float, out: list[Effect]) -> None:
-        """Encrypt with this key from now on, and keep the others. Raises CommandError."""
-        self.replace(lambda: keys_after(USE, key, keys_after(INSTALL, key, self._keyring.keys)), done, now, out)
+    def adopt(self, key: bytes, on_done: OnSaved, now: float, out: list[Effect]) -> None:
+        """Make `key` this node's primary key, and keep its other keys. Raise CommandError if it is rejected at once."""
+        self.replace(lambda: keys_after(USE, key, keys_after(INSTALL, key, self._keyring.keys)), on_done, now, out)
 
-    def _begin(self, received: ReceivedQuery, action: str, now: float, out: list[Effect]) -> KeyResponse | None:
-        """The response, or None if it follows when the change has been written."""
+    def _start_change(self, received: ReceivedQuery, action: str, now: float, out: list[Effect]) -> KeyResponse | None:
+        """Check and queue the change that a query asks for. Return the response if it is rejected, otherwise None."""
         try:
             key = decode_key_request(received.query.payload or b"")
         except WireError:
-            return KeyResponse(False)
-        if not self._keyring:
-            return _refused("No keyring to modify (encryption not enabled)", out)  # a query never creates one
-        _received(received, out)
+            return KeyResponse(result=False)
+        if not self._keyring:  # A query never turns encryption on.
+            return _refuse("No keyring to modify (encryption not enabled)", out)
+        _log_received(received, out)
         try:
-            self._change(received, action, key, now, out)
+            self._queue_change(received, action, key, now, out)
         except CommandError as error:
-            return _failed(action, str(error), out)
+            return _report_failure(action, str(error), out)
         return None
 
-    def _change(self, received: ReceivedQuery, action: str, key: bytes, now: float, out: list[Effect]) -> None:
-        """Raises CommandError if the change is not allowed."""
+    def _queue_change(self, received: ReceivedQuery, action: str, key: bytes, now: float, out: list[Effect]) -> None:
+        """Queue a keyring change, and respond to its query afterwards. Raise CommandError if it fails at once."""
 
-        def after() -> list[bytes] | None:
+        def new_keys() -> list[bytes] | None:
             keys = keys_after(action, key, self._keyring.keys)
             return None if keys == self._keyring.keys else keys
 
-        def over(failure: str, now: float, out: list[Effect]) -> None:
-            response = _failed(action, failure, out) if failure else KeyResponse(True)
+        def on_done(failure: str, now: float, out: list[Effect]) -> None:
+            response = _report_failure(action, failure, out) if failure else KeyResponse(result=True)
             self._responder.respond_internal(received, encode_key_response(response), now, out)
 
-        self.replace(after, over, now, out)
+        self.replace(new_keys, on_done, now, out)
 
-    def _listing(self, received: ReceivedQuery, out: list[Effect]) -> KeyResponse:
-        """All keys, or as many as fit a response."""
+    def _list_keys(self, received: ReceivedQuery, out: list[Effect]) -> KeyResponse:
+        """Return the response that lists this node's keys, or as many as fit. Refuse if it would not be encrypted."""
         if not self._keyring:
-            return _refused("Keyring is empty (encryption not enabled)", out)
+            return _refuse("Keyring is empty (encryption not enabled)", out)
         if sends_plaintext(self._memberlist.config):
-            return _refused(NOT_IN_PLAINTEXT, out)
-        _received(received, out)
+            return _refuse(NOT_IN_PLAINTEXT, out)
+        _log_received(received, out)
         keys = [b2a_base64(key, newline=False).decode() for key in self._keyring.keys]
-        response = KeyResponse(True, "", keys, keys[0])
+        response = KeyResponse(result=True, keys=keys, primary=keys[0])
         shown = min(self._responder.response_bytes // LISTED_BYTES_MIN, len(keys))
         while not self._fits(received, response) and shown > 0:
             message = f"truncated key list response, showing first {shown} of {len(keys)} keys"
-            response = KeyResponse(True, message, keys[:shown], keys[0])
+            response = KeyResponse(result=True, message=message, keys=keys[:shown], primary=keys[0])
             shown -= 1
         return response
 
     def _fits(self, received: ReceivedQuery, response: KeyResponse) -> bool:
-        query, payload = received.query, encode_key_response(response)
-        return self._responder.fits(QueryResponse(query.ltime, query.id, self._memberlist.config.name, 0, payload))
+        """Return True if a key response to this query is within the size limit for responses."""
+        query = received.query
+        payload = encode_key_response(response)
+        return self._responder.fits(QueryResponse(query.ltime, query.id, self._memberlist.config.name, payload=payload))
 
-    # for users
+    def send_query(self, command: ChangeKeys, id: int, now: float, out: list[Effect]) -> None:
+        """Send a user's key command to all members, and reply with a `KeyOutcome` when the query has ended.
 
-    def change(self, command: ChangeKeys, id: int, now: float, out: list[Effect]) -> None:
-        """Raises CommandError if the key does not fit a query, or would be sent in plaintext. Each node checks the key
-        itself, so an invalid one fails in the responses."""
-        if command.action not in QUERY_OF:
+        Raise CommandError if the action is unknown, or if the key does not fit a query or would be sent in plaintext.
+        Each node checks the key itself, so an invalid key is reported in the responses.
+        """
+        if command.action not in QUERY_BY_ACTION:
             raise CommandError(f"unknown key action {command.action!r}")
         if sends_plaintext(self._memberlist.config):
             raise CommandError(NOT_IN_PLAINTEXT)
-        outcome = KeyOutcome(self._memberlist.up_count())
+        nodes = self._memberlist.up_count()
+        answers: list[QueryAnswer] = []
 
-        def responded(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            _count(answer, outcome)
+        def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
+            answers.append(answer)
 
-        def over(result: QueryOutcome, now: float, out: list[Effect]) -> None:
-            outcome.silent = result.silent or []
-            out.append(Reply(id, outcome, _failure(outcome)))
+        def on_end(result: QueryOutcome, now: float, out: list[Effect]) -> None:
+            outcome = KeyOutcome(nodes, silent=result.silent or [])
+            for answer in answers:
+                _tally_response(answer, outcome)
+            out.append(Reply(id, outcome, _outcome_error(outcome)))
 
         request = StartQuery(
-            QUERY_OF[command.action], encode_key_request(command.key), relay_factor=command.relay_factor, early=True
+            QUERY_BY_ACTION[command.action],
+            encode_key_request(command.key),
+            relay_factor=command.relay_factor,
+            early=True,
         )
-        self._queries.send(request, responded, over, now, out)
+        self._queries.send(request, on_response, on_end, now, out)
 
 
-# Changes of keys are in the log of every member.
+def _log_received(received: ReceivedQuery, out: list[Effect]) -> None:
+    """Log a key query in Serf's words, so that every member's log shows each change of the keys."""
+    out.append(Notice(INFO, f"Received {received.query.name.removeprefix(INTERNAL_PREFIX)} query"))
 
 
-def _received(received: ReceivedQuery, out: list[Effect]) -> None:
-    out.append(Notice(INFO, f"Received {received.query.name.removeprefix(INTERNAL)} query"))
+def _refuse(reason: str, out: list[Effect]) -> KeyResponse:
+    """Log why this node refuses a key query, and return the response that says so."""
+    out.append(Notice(ERROR, reason))
+    return KeyResponse(result=False, message=reason)
 
 
-def _refused(why: str, out: list[Effect]) -> KeyResponse:
-    out.append(Notice(ERROR, why))
-    return KeyResponse(False, why)
+def _report_failure(action: str, reason: str, out: list[Effect]) -> KeyResponse:
+    """Log in Serf's words that a change of the keyring has failed, and return the response that says so."""
+    out.append(Notice(ERROR, f"Failed to {FAILED_TO[action]}: {reason}"))
+    return KeyResponse(result=False, message=reason)
 
 
-def _failed(action: str, why: str, out: list[Effect]) -> KeyResponse:
-    out.append(Notice(ERROR, f"Failed to {FAILED_TO[action]}: {why}"))
-    return KeyResponse(False, why)
-
-
-def _count(answer: QueryAnswer, outcome: KeyOutcome) -> None:
+def _tally_response(answer: QueryAnswer, outcome: KeyOutcome) -> None:
+    """Add one node's response to `outcome`. A response that cannot be decoded counts as an error."""
     outcome.responses += 1
     try:
         response = decode_key_response(answer.payload or b"")
@@ -197,7 +240,8 @@ def _count(answer: QueryAnswer, outcome: KeyOutcome) -> None:
         outcome.primaries[response.primary] = outcome.primaries.get(response.primary, 0) + 1
 
 
-def _failure(outcome: KeyOutcome) -> str:
+def _outcome_error(outcome: KeyOutcome) -> str:
+    """Return Serf's error text if any node reported a failure or did not respond, otherwise an empty string."""
     if outcome.errors:
         return f"{outcome.errors}/{outcome.nodes} nodes reported failure"
     if outcome.silent:

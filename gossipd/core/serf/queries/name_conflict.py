@@ -1,8 +1,23 @@
-"""Two nodes with the same name: the cluster votes. The loser stops, unless `on_name_conflict` is "stay"."""
+"""Resolves a conflict between two nodes with the same name, by a vote of the cluster.
+
+A conflict shows as an alive message with a known name and another address, which the membership layer ignores. If the
+name is another member's, this node only logs the conflict. If it is its own, it first pings the other address, so that
+an outdated or forged message causes no vote.
+
+If the other node responds, this node sends an internal query. Each member responds with the address that it has for the
+name, and the two contenders abstain. This node keeps the name if more than half of the responses have its own address.
+
+Without other members there are no responses, and the two contenders must not both stop. The one with the lower address
+keeps the name. The other one loses it only after a second such vote, because a contender that runs Serf stops by itself
+in the meantime.
+
+The loser emits `NameLost`, and the daemon stops unless `on_name_conflict` is "stay". A loser that stays waits for
+LOST_COOLDOWN_S. If it has not seen the other node during that time, the conflict is resolved. Otherwise the other
+node's next alive message starts a new vote.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from dataclasses import dataclass
 
 from gossipd.core.addresses import Address, format_address, plain_ip, unpack_ip
@@ -14,166 +29,216 @@ from gossipd.core.serf.messages import decode_conflict_response, encode_conflict
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.roster import Roster
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
-from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.messages import Alive
 from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes, to_text
 
-QUERY = "_serf_conflict"
-RIVAL_S, RIVALS_MAX = 60.0, 16  # how long, and how many, are known
-PAUSE_S = 2.0
-"""Between pinging a rival and the next vote, and after a vote without responses. A rival that runs Serf has stopped by
-then, so that this node can stay."""
-LOST_PAUSE_S = 120.0
-"""Until the next vote of a node that lost one and goes on. Push/pulls are more frequent, so a rival shows by then."""
+CONFLICT_QUERY = "_serf_conflict"
+"""The name of the internal query for a vote. Its payload is the disputed name."""
+
+SIGHTING_KEPT_S = 60.0
+"""How long a host that claimed a member's name is reported after its last claim."""
+
+SIGHTINGS_MAX = 16
+"""The number of such hosts that are remembered."""
+
+COOLDOWN_S = 2.0
+"""The pause before the next ping of a conflicting node, after a ping and after a vote without responses.
+
+A conflicting node that runs Serf has stopped by then, so that this node can stay.
+"""
+
+LOST_COOLDOWN_S = 120.0
+"""The pause after a lost vote. Push/pulls are more frequent, so a conflicting node that still runs is seen in time."""
 
 
 @dataclass(slots=True)
 class _Vote:
-    rival: Address
+    """The tally of a vote on this node's name."""
+
+    other_address: Address  # The address of the conflicting node.
     responses: int = 0
-    matching: int = 0
+    in_favor: int = 0  # The responses that have this node's address.
+
+
+@dataclass(slots=True)
+class _Sighting:
+    """The claims of one host to the name of a member. The times are in monotonic seconds."""
+
+    name: str
+    first_seen: float
+    last_seen: float
 
 
 class NameConflict:
-    """One vote at a time. `lost` is why this node has lost its name, or "". The daemon decides whether it stops; if it
-    goes on, the next alive message of the rival starts another vote, and without a rival `lost` is cleared.
+    """Holds votes on this node's name, one at a time, and votes in the conflicts of other nodes.
+
+    `lost` is the message that says why this node has lost its name. It is empty while the node has its name.
     """
 
     def __init__(
         self,
         config: SerfConfig,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
         queries: Queries,
         responder: Responder,
-        timers: TimerQueue[Hashable],
-        move: AddressChange,
+        timers: Timers,
+        address_change: AddressChange,
     ) -> None:
-        self._config, self._memberlist, self._roster, self._move = config, lower, roster, move
-        self._queries, self._responder, self._timers = queries, responder, timers
-        self._vote: _Vote | None = None
-        self._empty_votes = 0  # votes in a row without responses, each within LOST_PAUSE_S of the last
-        self._empty_votes_at = 0.0  # the last of them: seconds, monotonic
-        self._rival_seen = False  # since the last vote was lost
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._queries = queries
+        self._responder = responder
+        self._timers = timers
+        self._address_change = address_change
+        self._vote: _Vote | None = None  # The vote in progress.
+        self._empty_votes = 0  # Consecutive votes without responses, each within LOST_COOLDOWN_S of the previous one.
+        self._last_empty_vote_at = 0.0  # In monotonic seconds.
+        self._conflict_seen = False  # True if another node has claimed our name since the last lost vote.
+        self._sightings: dict[str, _Sighting] = {}  # By host.
         self.lost = ""
-        self._rivals: dict[str, tuple[str, float, float]] = {}  # by host: name, and when it was first and last seen
-        responder.internal[QUERY] = self.vote
 
     def rivals(self, now: float) -> dict[str, tuple[str, float]]:
-        """Hosts that lately had the name of a member: the name, and since when."""
-        self._rivals = {host: seen for host, seen in self._rivals.items() if now < seen[2] + RIVAL_S}
-        return {host: (name, first) for host, (name, first, _) in self._rivals.items()}
+        """Return the hosts that recently claimed a member's name, each with that name and the time of the first claim.
 
-    def noticed(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
-        """An alive message has a known name and another address. The membership layer ignored it."""
-        rival = _address(other)
-        where = "an unusable address" if rival is None else format_address(rival)
-        if rival is not None and (rival[0] in self._rivals or len(self._rivals) < RIVALS_MAX):
-            self._rivals[rival[0]] = existing.name, self._rivals.get(rival[0], ("", now))[1], now
+        Hosts whose last claim is older than SIGHTING_KEPT_S are forgotten.
+        """
+        self._sightings = {
+            host: sighting for host, sighting in self._sightings.items() if now < sighting.last_seen + SIGHTING_KEPT_S
+        }
+        return {host: (sighting.name, sighting.first_seen) for host, sighting in self._sightings.items()}
+
+    def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
+        """Handle an alive message that claims the name of the member `existing` for another address.
+
+        If the name is this node's, ping that address, and start a vote if it responds. Otherwise only log the conflict.
+        """
+        other_address = _address_in(other)
+        if other_address is None:
+            other_text = "an unusable address"
+        else:
+            other_text = format_address(other_address)
+            self._record_sighting(other_address[0], existing.name, now)
         if existing.name != self._memberlist.config.name:
-            out.append(
-                Notice(
-                    INFO, f"name conflict name={existing.name!r} known={format_address(existing.address)} other={where}"
-                )
-            )
+            known_text = format_address(existing.address)
+            out.append(Notice(INFO, f"name conflict name={existing.name!r} known={known_text} other={other_text}"))
             return
-        if rival is not None and self._move.was_at(rival):
-            return  # our own old record
-        self._rival_seen = True
+        if other_address is not None and self._address_change.is_own_address(other_address):
+            return  # This is an old record of this node itself.
+        self._conflict_seen = True
         if (
-            rival is None
+            other_address is None
             or not self._config.resolve_name_conflicts
             or self._vote is not None
-            or self.pause_over in self._timers
+            or Timer.CONFLICT_COOLDOWN in self._timers
         ):
             return
 
-        def pinged(answered: bool, now: float, out: list[Effect]) -> None:
-            if answered and self._vote is None:
-                out.append(Notice(ERROR, f"node name conflicts with another node name={existing.name!r} other={where}"))
-                self._begin(_Vote(rival), now, out)
+        def on_ping_done(acked: bool, now: float, out: list[Effect]) -> None:
+            if acked and self._vote is None:
+                text = f"node name conflicts with another node name={existing.name!r} other={other_text}"
+                out.append(Notice(ERROR, text))
+                self._start_vote(_Vote(other_address), now, out)
 
-        self._timers.set(self.pause_over, now + PAUSE_S)
-        self._memberlist.ping(existing.name, rival, pinged, now, out)
+        self._timers.set(Timer.CONFLICT_COOLDOWN, now + COOLDOWN_S)
+        self._memberlist.ping(existing.name, other_address, on_ping_done, now, out)
 
-    def _begin(self, vote: _Vote, now: float, out: list[Effect]) -> None:
-        def responded(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            self._count(answer, vote)
+    def _record_sighting(self, host: str, name: str, now: float) -> None:
+        """Remember that `host` has claimed the member name `name`, unless too many hosts are remembered already."""
+        previous = self._sightings.get(host)
+        if previous is not None:
+            self._sightings[host] = _Sighting(name, first_seen=previous.first_seen, last_seen=now)
+        elif len(self._sightings) < SIGHTINGS_MAX:
+            self._sightings[host] = _Sighting(name, first_seen=now, last_seen=now)
 
-        def over(_: QueryOutcome, now: float, out: list[Effect]) -> None:
+    def _start_vote(self, vote: _Vote, now: float, out: list[Effect]) -> None:
+        """Ask all members which address they have for this node's name. Log an error if the query cannot be sent."""
+
+        def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
+            self._count_response(answer, vote)
+
+        def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
             self._vote = None
-            self._conclude(vote, now, out)
+            self._conclude_vote(vote, now, out)
 
         self._vote = vote
         try:
             name = to_bytes(self._memberlist.config.name)
-            self._queries.send(StartQuery(QUERY, name), responded, over, now, out)
-        except CommandError as error:  # an old protocol version, or a very long name
+            self._queries.send(StartQuery(CONFLICT_QUERY, name), on_response, on_end, now, out)
+        except CommandError as error:  # The protocol version is too old, or the name is very long.
             self._vote = None
             out.append(Notice(ERROR, f"name conflict cannot be resolved: {error.full}"))
 
-    def _count(self, answer: QueryAnswer, vote: _Vote) -> None:
+    def _count_response(self, answer: QueryAnswer, vote: _Vote) -> None:
+        """Add a response to the tally. Ignore it if it is invalid, or if its sender's name is not a member's."""
         if answer.source not in self._roster.table:
-            return  # responses in invented names do not count
+            return
         try:
-            known = decode_conflict_response(answer.payload or b"")
+            voted_for = decode_conflict_response(answer.payload or b"")
         except WireError:
             return
-        local = self._memberlist.local
         vote.responses += 1
-        if known is not None and (plain_ip(known[0]), known[1]) == (plain_ip(local.addr), local.port):
-            vote.matching += 1
+        if voted_for is not None:
+            addr, port = voted_for
+            local = self._memberlist.local
+            if plain_ip(addr) == plain_ip(local.addr) and port == local.port:
+                vote.in_favor += 1
 
-    def _conclude(self, vote: _Vote, now: float, out: list[Effect]) -> None:
-        votes = f"{vote.matching} of {vote.responses} votes"
-        if vote.responses == 0 and self._stays_without_votes(vote, now):
+    def _conclude_vote(self, vote: _Vote, now: float, out: list[Effect]) -> None:
+        """Keep this node's name if a majority is in favor or the rule for empty votes allows it. Otherwise lose it."""
+        tally = f"{vote.in_favor} of {vote.responses} votes"
+        if vote.responses == 0 and self._survives_empty_vote(vote, now):
             out.append(Notice(WARNING, "name conflict: no votes, keeping the name"))
-        elif vote.responses > 0 and vote.matching >= vote.responses // 2 + 1:
+        elif vote.in_favor > vote.responses // 2:
             self._empty_votes = 0
             self.lost = ""
-            out.append(Notice(INFO, f"name conflict won: {votes}"))
+            out.append(Notice(INFO, f"name conflict won: {tally}"))
         else:
-            self._lose(vote, votes, now, out)
+            self._lose_name(vote, tally, now, out)
 
-    def _lose(self, vote: _Vote, votes: str, now: float, out: list[Effect]) -> None:
-        self.lost = f"lost the name {self._memberlist.config.name!r} to {format_address(vote.rival)}: {votes}"
-        self._rival_seen = False
-        self._timers.set(self.pause_over, now + LOST_PAUSE_S)
+    def _lose_name(self, vote: _Vote, tally: str, now: float, out: list[Effect]) -> None:
+        """Record that this node has lost its name, emit `NameLost`, and start the long pause before the next vote."""
+        self.lost = f"lost the name {self._memberlist.config.name!r} to {format_address(vote.other_address)}: {tally}"
+        self._conflict_seen = False
+        self._timers.set(Timer.CONFLICT_COOLDOWN, now + LOST_COOLDOWN_S)
         out.append(NameLost(self.lost))
 
-    def pause_over(self, now: float, out: list[Effect]) -> None:
-        """From now on an alive message of the rival starts a new vote."""
-        if self.lost and not self._rival_seen:
+    def end_cooldown(self, now: float, out: list[Effect]) -> None:
+        """Take a lost name back if the conflicting node was not seen during the pause. New votes are possible again."""
+        if self.lost and not self._conflict_seen:
             self.lost = ""
             out.append(Notice(INFO, "name conflict resolved: the other node is gone"))
 
-    def _stays_without_votes(self, vote: _Vote, now: float) -> bool:
-        """Without other members the two rivals must not both stop. The one with the lower address stays; the other
-        stops only if the conflict persists, as a rival that runs Serf stops by itself."""
-        if self._memberlist.local.address < vote.rival:
+    def _survives_empty_vote(self, vote: _Vote, now: float) -> bool:
+        """Return True if this node keeps its name after a vote without responses.
+
+        The node with the lower address always keeps it. The other node counts such votes, and survives only the first.
+        """
+        if self._memberlist.local.address < vote.other_address:
             return True
-        if now - self._empty_votes_at > LOST_PAUSE_S:
-            self._empty_votes = 0  # that rival has stopped
+        if now - self._last_empty_vote_at > LOST_COOLDOWN_S:
+            self._empty_votes = 0  # The node of that earlier conflict has stopped.
         self._empty_votes += 1
-        self._empty_votes_at = now
-        self._timers.set(self.pause_over, now + PAUSE_S)
+        self._last_empty_vote_at = now
+        self._timers.set(Timer.CONFLICT_COOLDOWN, now + COOLDOWN_S)
         return self._empty_votes < 2
 
-    # votes in other nodes' conflicts
-
-    def vote(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
-        """Respond with the address that this node knows for a disputed name. The two rivals do not vote."""
+    def cast_vote(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Respond to a conflict query with this node's record for the disputed name, unless the name is its own."""
         name = to_text(received.query.payload or b"")
         if name == self._memberlist.config.name:
             return
         self._responder.respond_internal(received, encode_conflict_response(self._roster.table.get(name)), now, out)
 
 
-def _address(other: Alive) -> Address | None:
+def _address_in(alive: Alive) -> Address | None:
+    """Return the address in an alive message, or None if it is invalid."""
     try:
-        return unpack_ip(other.addr), other.port
+        return unpack_ip(alive.addr), alive.port
     except WireError:
         return None

@@ -1,14 +1,14 @@
-"""Received queries: drop duplicates, ack, emit them to users, send and relay responses."""
+"""Handles received queries: drops duplicates, sends acks, emits query events, and sends and relays responses."""
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from random import Random
 
 from gossipd.core.addresses import Address
-from gossipd.core.effects import DEBUG, WARNING, Effect, Emit, Notice
+from gossipd.core.effects import DEBUG, Effect, Emit, Notice
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import DedupBuffer, LamportClock
@@ -27,155 +27,201 @@ from gossipd.core.serf.messages import (
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member, address_of
-from gossipd.core.timers import TimerQueue, TokenBucket
+from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 
-INTERNAL = "_serf_"  # prefix of the library's own queries, which users never see
-PING = "_serf_ping"  # its ack is the response
-PENDING_MAX = 4096  # received queries kept; beyond, those with a response are dropped first
-TIMEOUT_MAX_S = 3600.0  # upper limit of a query's own timeout
-RELAY_PROTOCOL = 5  # lowest memberlist ProtocolMax of members that relay
-STRANGERS_PER_S, STRANGERS_MOST = 10.0, 50.0
-"""Acks and responses to addresses that belong to no known member: a few are normal right after a join."""
-RELAYS_PER_S, RELAYS_MOST = 500.0, 2000.0
-FILTER_STEPS_PER_S, FILTER_STEPS_MOST = 25_000.0, 125_000.0
-"""Steps (see re2/machine.py) for the expressions in all queries: about 20 ms a second, and 100 ms at once."""
-REFUSED = "relay refused"
+INTERNAL_PREFIX = "_serf_"  # The names of Serf's internal queries start with this. Users never see such queries.
+PING = "_serf_ping"  # An internal query whose ack is its response.
+PENDING_MAX = 4096  # The number of received queries that are kept. Those with a response are dropped first.
+TIMEOUT_MAX_S = 3600.0  # Longer timeouts of queries are shortened to this.
+RELAY_PROTOCOL = 5  # A member can relay if its highest memberlist protocol version is at least this.
+RELAY_REFUSED = "relay refused"  # The reason under which rejected relay requests are counted.
+
+# The rate limit for acks and responses to addresses that belong to no member. A few are normal right after a join.
+NON_MEMBER_RESPONSES_PER_S = 10.0
+NON_MEMBER_RESPONSES_BURST = 50.0
+
+# The rate limit for responses that this node forwards for others.
+RELAYS_PER_S = 500.0
+RELAYS_BURST = 2000.0
+
+# The rate limit for the regular expressions of all queries, in steps (see re2/machine.py). It allows about 20 ms of
+# work a second, and 100 ms at once.
+FILTER_STEPS_PER_S = 25_000.0
+FILTER_STEPS_BURST = 125_000.0
 
 
-def token_of(query: QueryMessage) -> bytes:
-    """What this node needs to report how scripts are doing, also after a restart (scriptreports.py)."""
+def report_token(query: QueryMessage) -> bytes:
+    """Return the token with which this query's scripts are reported, or b"" if the query asks for no results.
+
+    The token is the encoded query without payload and filters, so it stays valid after a restart (see results.py).
+    """
     return encode_query(replace(query, payload=None, filters=None)) if query.results else b""
+
+
+def _always_may_respond(query: QueryEvent) -> bool:
+    """Return True. Without a check of its own, a node assumes that any query may get a response."""
+    return True
 
 
 @dataclass(slots=True)
 class ReceivedQuery:
-    """A query to this node, until its deadline."""
+    """A query that this node has received, with what it needs to respond."""
 
-    id: int  # local, for `Respond`
+    id: int  # The local id, by which `Respond` and `Decline` name the query.
     query: QueryMessage
-    to: Address | None  # of the node that sent the query; None if its address is unusable
-    deadline: float  # seconds, monotonic
-    responded: bool = False  # by a user
+    reply_to: Address | None  # The address of the query's origin, or None if it is invalid.
+    deadline: float  # In monotonic seconds.
+    responded: bool = False  # True once a handler or client has responded.
 
 
 class Responder:
-    """Responds to queries. `may_respond`: can any handler or client here respond to this query? If not, the ack says so.
-    `internal` has the handlers of the library's own queries, by name; they register there themselves."""
+    """Receives queries, and sends this node's acks and responses.
+
+    `on_own_response` receives the acks and responses to this node's own queries, which need no packet.
+    `on_internal_query` handles Serf's internal queries. `reports_scripts` returns True if this node is reporting on
+    scripts for a query, so that their result will follow a response.
+
+    The attribute `may_respond` decides whether any handler or client may respond to a query. If not, the ack says so.
+    By default it returns True, and `Node.set_responder_check` replaces it.
+    """
 
     def __init__(
         self,
         config: SerfConfig,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
         clock: LamportClock,
         rng: Random,
-        timers: TimerQueue[Hashable],
-        local: LocalNode,
+        timers: Timers,
+        local_node: LocalNode,
         snapshot: Snapshot,
+        *,
+        on_own_response: Callable[[QueryResponse, float, list[Effect]], None],
+        on_internal_query: Callable[[ReceivedQuery, float, list[Effect]], None],
+        reports_scripts: Callable[[QueryMessage], bool],
     ) -> None:
-        self._config, self._memberlist, self._roster = config, lower, roster
-        self._rng, self._timers, self._local, self._snapshot = rng, timers, local, snapshot
-        self.on_own: Callable[[QueryResponse, float, list[Effect]], None]  # responses to queries of this node
-        self.internal: dict[str, Callable[[ReceivedQuery, float, list[Effect]], None]] = {}
-        self.may_respond: Callable[[QueryEvent], bool] = lambda query: True
-        self.scripts_run: Callable[[QueryMessage], bool] = lambda query: False  # a result will follow a response
-        self.recent: DedupBuffer[int] = DedupBuffer(clock)  # ids of queries
-        self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()  # users may respond; next to drop first
-        self._ids = 0
-        self._strangers = TokenBucket(STRANGERS_PER_S, STRANGERS_MOST)
-        self._relayed = TokenBucket(RELAYS_PER_S, RELAYS_MOST)
-        self._filter_steps = TokenBucket(FILTER_STEPS_PER_S, FILTER_STEPS_MOST)
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._rng = rng
+        self._timers = timers
+        self._local_node = local_node
+        self._snapshot = snapshot
+        self._on_own_response = on_own_response
+        self._on_internal_query = on_internal_query
+        self._reports_scripts = reports_scripts
+        self.may_respond: Callable[[QueryEvent], bool] = _always_may_respond
+        self.recent: DedupBuffer[int] = DedupBuffer(clock)  # The keys are the ids that the senders chose.
+        # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
+        self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
+        self._last_id = 0
+        self._non_member_limit = TokenBucket(NON_MEMBER_RESPONSES_PER_S, NON_MEMBER_RESPONSES_BURST)
+        self._relay_limit = TokenBucket(RELAYS_PER_S, RELAYS_BURST)
+        self._filter_steps = TokenBucket(FILTER_STEPS_PER_S, FILTER_STEPS_BURST)
 
     def receive(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
-        """True if it must be rebroadcast, which does not depend on its filters."""
+        """Handle a query if it is new and this node passes its filters. Return True if it must be rebroadcast.
+
+        A new query is rebroadcast whatever its filters say, unless it has NO_BROADCAST_FLAG.
+        """
         if not self.recent.add(self._config.query_buffer, query.ltime, query.id):
             return False
         if self._passes_filters(query, now, out):
-            self._snapshot.query(query.ltime)
-            self._handle(query, now, out)
+            self._snapshot.record_query_time(query.ltime)
+            self._deliver(query, now, out)
         return not query.flags & NO_BROADCAST_FLAG
 
     def _passes_filters(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
-        """False also when the rate limit for expressions is exceeded."""
+        """Return True if this node passes the query's filters. Return False if the rate limit prevents the check."""
         filters = Filters(query.filters)
         if filters.has_expressions and not self._filter_steps.take(now):
             out.append(Notice(DEBUG, f"limit for expressions reached, query ignored name={query.name!r}"))
             return False
-        matches = filters.match(self._memberlist.config.name, self._local.tags)
+        matches = filters.match(self._memberlist.config.name, self._local_node.tags)
         self._filter_steps.spend(filters.work_done)
         return matches
 
-    def _handle(self, query: QueryMessage, now: float, out: list[Effect]) -> None:
-        received = self.received(query, now)
-        if query.name.startswith(INTERNAL):
-            if query.name != PING or not query.payload:  # else the response counts (forget.py)
-                self._ack(received, False, now, out)
-            if query.name in self.internal:
-                self.internal[query.name](received, now, out)
-            else:
-                out.append(Notice(WARNING, f"unknown internal query name={query.name!r}"))
+    def _deliver(self, query: QueryMessage, now: float, out: list[Effect]) -> None:
+        """Acknowledge a query for this node, then route it if it is internal, and emit it as an event otherwise."""
+        received = self.make_received(query, now)
+        if query.name.startswith(INTERNAL_PREFIX):
+            # A ping with a payload is a request to forget a member. It gets a response instead (see forget.py).
+            if query.name != PING or not query.payload:
+                self._ack(received, now, out, no_answer=False)
+            self._on_internal_query(received, now, out)
             return
-        self._remember(received, now, out)
+        self._add_pending(received, now)
+        token = report_token(query)
         event = QueryEvent(
-            received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token_of(query)
+            received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token
         )
-        self._ack(received, bool(query.flags & ACK_FLAG) and not self.may_respond(event), now, out)
+        if query.flags & ACK_FLAG:
+            self._ack(received, now, out, no_answer=not self.may_respond(event))
         out.append(Emit(event))
 
-    def _ack(self, received: ReceivedQuery, no_answer: bool, now: float, out: list[Effect]) -> None:
+    def _ack(self, received: ReceivedQuery, now: float, out: list[Effect], *, no_answer: bool) -> None:
+        """Send an ack if the query asks for acks. With `no_answer`, the ack says that no response will follow."""
         query = received.query
         if query.flags & ACK_FLAG:
-            local = self._memberlist.config.name
-            self.send(received, QueryResponse(query.ltime, query.id, local, ACK_FLAG, None, no_answer), now, out)
+            ack = QueryResponse(query.ltime, query.id, self._memberlist.config.name, ACK_FLAG, no_answer=no_answer)
+            self.send(received, ack, now, out)
 
-    def received(self, query: QueryMessage, now: float) -> ReceivedQuery:
-        self._ids += 1
+    def make_received(self, query: QueryMessage, now: float) -> ReceivedQuery:
+        """Wrap a query with a new local id, the address for its responses, and a deadline that counts from `now`."""
+        self._last_id += 1
         timeout_s = min(max(query.timeout_ns / 1e9, 0.0), TIMEOUT_MAX_S)
         try:
-            to = address_of(query.addr, query.port) if query.port else None
+            reply_to = address_of(query.addr, query.port) if query.port else None
         except WireError:
-            to = None
-        return ReceivedQuery(self._ids, query, to, now + timeout_s)
+            reply_to = None
+        return ReceivedQuery(self._last_id, query, reply_to, now + timeout_s)
 
-    def _remember(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+    def _add_pending(self, received: ReceivedQuery, now: float) -> None:
+        """Keep a query until its deadline so that users can respond. Drop another query if there are too many."""
         if received.deadline <= now:
             return
         if len(self._pending) >= PENDING_MAX:
-            id, _ = self._pending.popitem(last=False)
-            self._timers.cancel((self._expire, id))
+            dropped_id, _ = self._pending.popitem(last=False)
+            self._timers.cancel(SubjectTimer(Timer.RECEIVED_QUERY_EXPIRY, dropped_id))
         self._pending[received.id] = received
-        self._timers.set((self._expire, received.id), received.deadline)
+        self._timers.set(SubjectTimer(Timer.RECEIVED_QUERY_EXPIRY, received.id), received.deadline)
 
-    def _expire(self, id: int, now: float, out: list[Effect]) -> None:
+    def expire(self, id: int, now: float, out: list[Effect]) -> None:
+        """Drop the pending query with this local id, because its deadline has come."""
         del self._pending[id]
 
-    # responding
+    # Responses
 
     def respond(self, id: int, payload: bytes | None, now: float, out: list[Effect]) -> None:
-        """Send a user's response. Raises CommandError if it is too large, late, or not the first."""
+        """Send a user's response to the query with this local id.
+
+        Raise CommandError if the response is too large or too late, or if the query has had a response already.
+        """
         received = self._pending.get(id)
         if received is None:
             raise CommandError("response is past the deadline")
-        self._respond(received, payload, now, out)
+        self._send_payload(received, payload, now, out)
         received.responded = True
         self._pending.move_to_end(id, last=False)
 
     def respond_internal(self, received: ReceivedQuery, payload: bytes, now: float, out: list[Effect]) -> None:
-        """Respond to one of the library's own queries. A response that is too large or late is only logged."""
+        """Respond to one of Serf's internal queries. If the response is too large or too late, only log that."""
         try:
-            self._respond(received, payload, now, out)
+            self._send_payload(received, payload, now, out)
         except CommandError as error:
             out.append(Notice(DEBUG, f"internal query without response name={received.query.name!r}: {error.full}"))
 
-    def _respond(self, received: ReceivedQuery, payload: bytes | None, now: float, out: list[Effect]) -> None:
+    def _send_payload(self, received: ReceivedQuery, payload: bytes | None, now: float, out: list[Effect]) -> None:
+        """Build and send a response with this payload. Raise CommandError if it is too large, late or not the first."""
         query = received.query
-        response = QueryResponse(query.ltime, query.id, self._memberlist.config.name, 0, payload or None)
-        response.running = query.results and self.scripts_run(query)
+        response = QueryResponse(query.ltime, query.id, self._memberlist.config.name, payload=payload or None)
+        response.running = query.results and self._reports_scripts(query)
         if not self.fits(response):
             raise CommandError(
                 f"response exceeds limit of {self.response_bytes} bytes", f"{len(encode_response(response))} bytes"
@@ -187,26 +233,35 @@ class Responder:
         self.send(received, response, now, out)
 
     def decline(self, id: int, now: float, out: list[Effect]) -> None:
-        """Send a second ack that says no response will follow. Serf takes it for a duplicate."""
+        """Send a second ack for the query with this local id, which says that no response will follow.
+
+        Serf ignores that ack as a duplicate. Nothing is sent if the query has expired or has had a response.
+        """
         received = self._pending.get(id)
         if received is not None and not received.responded and now <= received.deadline:
-            self._ack(received, True, now, out)
+            self._ack(received, now, out, no_answer=True)
 
     @property
     def response_bytes(self) -> int:
+        """The size limit for an encoded response."""
         return self._config.query_response_bytes
 
     def fits(self, response: QueryResponse) -> bool:
+        """Return True if the encoded response is within the size limit."""
         return len(encode_response(response)) <= self.response_bytes
 
     def send(self, received: ReceivedQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Send a response to the source of the query, and through relays if the query asks for them."""
-        query, to = received.query, received.to
+        """Send an ack or response to the query's origin, and also through relays if the query asks for them.
+
+        Nothing is sent if the origin's address is invalid, or if it is not a member's and the rate limit is exceeded.
+        """
+        query = received.query
+        to = received.reply_to
         local = self._memberlist.local
         if query.source_node == local.name and query.addr == local.addr and query.port == local.port:
-            self.on_own(response, now, out)
+            self._on_own_response(response, now, out)
             return
-        if to is None or not (self._is_member(query.source_node, to) or self._strangers.take(now)):
+        if to is None or not (self._is_member_address(query.source_node, to) or self._non_member_limit.take(now)):
             out.append(Notice(DEBUG, f"no response to query={query.name!r} of={query.source_node!r} to={to}"))
             return
         message = encode_response(response)
@@ -214,41 +269,52 @@ class Responder:
         if query.relay_factor:
             self._send_relays(query, message, out)
 
-    def _is_member(self, name: str, address: Address) -> bool:
+    def _is_member_address(self, name: str, address: Address) -> bool:
+        """Return True if any member has this address. The member called `name` is checked first, to avoid a search."""
         member = self._roster.table.get(name)
         if member is not None and member.address == address:
             return True
         return any(member.address == address for member in self._roster.table.values())
 
-    # relays
+    # Relays
 
     def _send_relays(self, query: QueryMessage, message: bytes, out: list[Effect]) -> None:
-        count, table = query.relay_factor, self._roster.table
+        """Ask as many random members as the query's relay factor says to forward an encoded response to its origin.
+
+        Nothing is sent if the cluster is too small for that, or if the relay request would exceed the size limit.
+        """
+        count = query.relay_factor
+        table = self._roster.table
         if len(table) < count + 1:
             return
         relay = encode_relay(Relay(query.addr, query.port, query.source_node, message))
         if len(relay) > self._config.query_response_bytes:
             out.append(Notice(DEBUG, f"response too large to be relayed: {len(relay)} bytes"))
             return
-        able = [member for member in table.values() if self._can_relay(member)]
-        for member in self._rng.sample(able, min(count, len(able))):
+        candidates = [member for member in table.values() if self._can_relay(member)]
+        for member in self._rng.sample(candidates, min(count, len(candidates))):
             self._memberlist.send_user(member.address, relay, out)
 
     def _can_relay(self, member: Member) -> bool:
+        """Return True if a member is another node, is alive, and has a protocol version with relays."""
         return member.status is ALIVE and member.protocol_max >= RELAY_PROTOCOL and member is not self._memberlist.local
 
     def relay(self, relay: Relay, now: float, out: list[Effect]) -> None:
-        """Forward a response to the member that it is for. Raises WireError if there is none, or it is no response."""
+        """Forward another node's response to the member that it is addressed to.
+
+        Raise WireError if the message is not a response, the destination is not a member, the rate limit is exceeded,
+        or this node would forward it unencrypted.
+        """
         if not relay.message or relay.message[0] != QUERY_RESPONSE:
             raise WireError(BAD_TYPE, "relay of a message that is no response")
-        if sends_plaintext(self._memberlist.config):  # it may hold keys
-            raise WireError(REFUSED, "this node does not encrypt what it sends")
+        if sends_plaintext(self._memberlist.config):  # The response may contain keys.
+            raise WireError(RELAY_REFUSED, "this node does not encrypt what it sends")
         to = address_of(relay.addr, relay.port)
-        if not self._is_member(relay.node, to) or not self._relayed.take(now):
-            raise WireError(REFUSED, f"for {relay.node!r}")
+        if not self._is_member_address(relay.node, to) or not self._relay_limit.take(now):
+            raise WireError(RELAY_REFUSED, f"for {relay.node!r}")
         self._memberlist.send_user(to, relay.message, out)
 
 
 def sends_plaintext(config: SwimConfig) -> bool:
-    """This node has keys but does not encrypt what it sends, as while encryption is being introduced."""
+    """Return True if this node has keys but does not encrypt what it sends, as while encryption is being introduced."""
     return bool(config.keys) and not config.verify_outgoing

@@ -1,84 +1,116 @@
-"""How the scripts of a query are doing, for its sender.
+"""Reports to the sender of a query how this node's scripts for it are doing.
 
-While they run, acks say so. When they have ended, the last message has the first failure with the end of its output, or
-else the response. These are extra keys of gossipd, and only for queries that ask for them.
+While the scripts run, repeated acks say so. When they have ended, a final message carries the first failure with the
+end of its output, or otherwise the response. The reports use extra keys of gossipd, and are sent only for queries that
+ask for results.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import chain, repeat
 
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, token_of
-from gossipd.core.timers import TimerQueue
+from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.errors import CommandError, WireError
 
-RUNNING_S, RUNNING_EVERY_S = (0.5, 1.0, 2.0, 4.0), 5.0
-"""Pauses before reports of scripts that run: quick ones send none."""
-COPIES_S = (1.0, 2.0, 4.0)
-"""Pauses between copies of the last message: packets get lost, and then a success would look like a failure."""
-SURROUNDINGS_BYTES = 192  # of an output that has to be cut, with a relay around it, but without both nodes' names
+RUNNING_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
+"""The pauses before the first reports that scripts are running. Quick scripts end before the first one."""
+
+RUNNING_INTERVAL_S = 5.0
+"""The interval between all later such reports."""
+
+RESULT_PAUSES_S = (1.0, 2.0, 4.0)
+"""The pauses between copies of the final message. If its only copy were lost, a success would look like a failure."""
+
+OVERHEAD_BYTES = 192
+"""The size of a relayed final message without its output and without the names of the two nodes."""
 
 
 @dataclass(slots=True)
-class _Latest:
+class _LatestReport:
+    """The report that is being sent repeatedly for one query."""
+
     received: ReceivedQuery
     response: QueryResponse
-    pauses_s: Iterator[float]  # until the next copies
+    pauses_s: Iterator[float]  # The pauses before the remaining copies.
 
 
 class ScriptReports:
-    def __init__(self, name: str, responder: Responder, timers: TimerQueue[Hashable]) -> None:
-        """`name`: of this node."""
-        self._name, self._responder, self._timers = name, responder, timers
-        self._latest: dict[bytes, _Latest] = {}  # by token
-        responder.scripts_run = lambda query: token_of(query) in self._latest
+    """Sends and repeats the reports about scripts. `local_name` is this node's name."""
+
+    def __init__(self, local_name: str, responder: Responder, timers: Timers) -> None:
+        self._local_name = local_name
+        self._responder = responder
+        self._timers = timers
+        self._latest: dict[bytes, _LatestReport] = {}  # By the query's token.
+
+    def is_reporting(self, query: QueryMessage) -> bool:
+        """Return True if scripts for this query are running, or if copies of their result are still being sent."""
+        return report_token(query) in self._latest
 
     def report(self, report: Report, now: float, out: list[Effect]) -> None:
-        """Raises CommandError."""
+        """Start to report that a query's scripts are running or, if `report` has a result, how they ended.
+
+        Raise CommandError if the report's token is invalid.
+        """
         try:
             query = decode(report.token)
         except WireError as error:
             raise CommandError(f"no token of a query: {error}") from None
         if not isinstance(query, QueryMessage):
             raise CommandError("no token of a query")
-        response, received = QueryResponse(query.ltime, query.id, self._name), self._responder.received(query, now)
+        response = QueryResponse(query.ltime, query.id, self._local_name)
+        received = self._responder.make_received(query, now)
         if report.result is None:
-            response.flags, response.running = ACK_FLAG, True
-            is_short = query.timeout_ns / 1e9 < 2 * RUNNING_S[0]  # it would end before the first report
-            pauses_s = chain([0.0] if is_short else [], RUNNING_S, repeat(RUNNING_EVERY_S))
-            self._latest[report.token] = _Latest(received, response, pauses_s)
-            self._timers.set((self._send, report.token), now + next(pauses_s))
+            response.flags = ACK_FLAG
+            response.running = True
+            pauses_s = chain(RUNNING_PAUSES_S, repeat(RUNNING_INTERVAL_S))
+            if query.timeout_ns / 1e9 < 2 * RUNNING_PAUSES_S[0]:
+                # Report at once, or this short query could end before the first report arrives.
+                pauses_s = chain([0.0], pauses_s)
+            self._latest[report.token] = _LatestReport(received, response, pauses_s)
+            self._timers.set(SubjectTimer(Timer.SCRIPT_REPORT, report.token), now + next(pauses_s))
         else:
-            self._fill(response, report, report.result, len(self._name + query.source_node))
-            self._latest[report.token] = _Latest(received, response, iter(COPIES_S))
-            self._send(report.token, now, out)
+            self._add_result(response, report, report.result, names_length=len(self._local_name + query.source_node))
+            self._latest[report.token] = _LatestReport(received, response, iter(RESULT_PAUSES_S))
+            self.send_latest(report.token, now, out)
 
-    def _fill(self, response: QueryResponse, report: Report, result: ScriptResult, names: int) -> None:
-        """What fits into a response is sent whole. Of a longer output the end is sent, so short that relays take it."""
+    def _add_result(self, response: QueryResponse, report: Report, result: ScriptResult, names_length: int) -> None:
+        """Put the scripts' result and output into `response`.
+
+        If the output is too large, the first of the report's other outputs that fits replaces it. Failing that, only
+        its end is kept, short enough for a relay. `names_length` is the length of both nodes' names together.
+        """
 
         def fits(output: bytes) -> bool:
             return self._responder.fits(replace(response, payload=output or None))
 
         output = report.output
         if not fits(output):
-            if other := next(filter(fits, report.other_outputs), b""):
-                output, result = other, replace(result, left_out=0)
+            alternative = next(filter(fits, report.other_outputs), b"")
+            if alternative:
+                output = alternative
+                result = replace(result, left_out=0)
             else:
-                cut = len(output) - max(self._responder.response_bytes - SURROUNDINGS_BYTES - names, 0)
-                output, result = output[cut:], replace(result, left_out=result.left_out + cut)
+                room = max(self._responder.response_bytes - OVERHEAD_BYTES - names_length, 0)
+                cut = len(output) - room
+                output = output[cut:]
+                result = replace(result, left_out=result.left_out + cut)
         response.payload = output or None
-        response.result, response.no_answer = result, report.last
+        response.result = result
+        response.no_answer = report.last
 
-    def _send(self, token: bytes, now: float, out: list[Effect]) -> None:
+    def send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
+        """Send the latest report for the query with this token, and schedule the next copy if one remains."""
         latest = self._latest[token]
         pause_s = next(latest.pauses_s, None)
         if pause_s is None:
             del self._latest[token]
         else:
-            self._timers.set((self._send, token), now + pause_s)
+            self._timers.set(SubjectTimer(Timer.SCRIPT_REPORT, token), now + pause_s)
         self._responder.send(latest.received, latest.response, now, out)

@@ -1,9 +1,9 @@
-"""Queries that this node sends: broadcast them and collect acks and responses."""
+"""Broadcasts this node's queries, and collects their acks and responses."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
@@ -14,142 +14,178 @@ from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, encode_query
 from gossipd.core.serf.queries.filters import Filters, encode_filters
-from gossipd.core.serf.queries.responder import INTERNAL, PING, TIMEOUT_MAX_S, Responder
+from gossipd.core.serf.queries.responder import INTERNAL_PREFIX, PING, TIMEOUT_MAX_S, Responder
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, LEAVING, Roster
 from gossipd.core.serf.tags import decode_tags
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
-from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError
 
-QUERIES_SINCE = 4  # the first protocol version that may start queries
-SOURCES_MIN = 64  # responses accepted in a cluster of any size
-SILENT_S = 16.0  # after three missing reports nobody knows whether a member's scripts still run
-OVERTIME_PAUSE_S = 1.0  # between looks at such members
-WORK_MAX = 100_000  # steps to apply the filters of a query to all members: about 25 ms
+QUERIES_SINCE = 4
+"""The first Serf protocol version that can send queries."""
+
+SOURCES_MIN = 64
+"""A query accepts responses from twice as many names as there are members, and at least from this many."""
+
+REPORT_TIMEOUT_S = 16.0
+"""How long a query waits for the next report that a member's scripts still run. Three reports are missing by then."""
+
+OVERTIME_POLL_S = 1.0
+"""The interval between checks of a query that is past its deadline and waits for running scripts."""
+
+WORK_MAX = 100_000
+"""The regular expression steps for applying a query's filters to all members. They take about 25 ms."""
 
 OnResponse = Callable[[QueryAnswer, float, list[Effect]], None]
+"""Called with (answer, now, out) for each ack, response and script report."""
+
 OnEnd = Callable[[QueryOutcome, float, list[Effect]], None]
+"""Called once with (outcome, now, out) when a query has ended."""
 
 
 @dataclass(slots=True)
 class RunningQuery:
+    """A query of this node that is collecting responses. Dictionaries with None values are ordered sets of names."""
+
     id: int
     request: StartQuery
-    recipients: list[str] | None  # members that pass the filters; None: not needed, or not known
-    missing: dict[str, None]  # those that have not responded yet
-    sources_max: int
-    on_each: OnResponse
+    recipients: list[str] | None  # The members that pass the filters. None if they are not needed or not known.
+    awaited: dict[str, None]  # The recipients that may still respond.
+    sources_max: int  # The limit for each collection below, because the names in responses can be forged.
+    on_response: OnResponse
     on_end: OnEnd
-    deadline: float  # not of scripts, unless `timeout_s` was given
+    deadline: float  # Running scripts extend the query beyond it, unless the request has its own timeout.
     acked: dict[str, None] = field(default_factory=dict)
     responded: dict[str, None] = field(default_factory=dict)
-    ended: dict[str, None] = field(default_factory=dict)  # sent the result of their scripts
-    at_work: dict[str, float] = field(default_factory=dict)  # when they last said that their scripts run
+    sent_result: dict[str, None] = field(default_factory=dict)  # The nodes that reported how their scripts ended.
+    scripts_running: dict[str, float] = field(default_factory=dict)  # When each node last reported running scripts.
 
     def outcome(self) -> QueryOutcome:
-        heard = {**self.acked, **self.responded, **self.ended}
-        silent = None if self.recipients is None else [name for name in self.recipients if name not in heard]
+        """Return which nodes acknowledged, which responded, and which recipients did neither and sent no result."""
+        heard_from = self.acked | self.responded | self.sent_result
+        silent = None if self.recipients is None else [name for name in self.recipients if name not in heard_from]
         return QueryOutcome(list(self.acked), list(self.responded), silent)
 
-    def is_over(self, now: float) -> bool:
-        """Nobody is left to wait for."""
-        if self.recipients is not None and not self.missing:
+    def is_finished(self, now: float) -> bool:
+        """Return True if no recipient is awaited, or if the deadline has passed and no running script extends it."""
+        if self.recipients is not None and not self.awaited:
             return True
-        return now >= self.deadline and (
-            self.request.timeout_s > 0 or all(now - heard > SILENT_S for heard in self.at_work.values())
-        )
+        if now < self.deadline:
+            return False
+        if self.request.timeout_s > 0:
+            return True
+        return all(now - reported_at > REPORT_TIMEOUT_S for reported_at in self.scripts_running.values())
 
 
 class Queries:
+    """Sends queries for users and for other parts of this layer, and tracks each until it ends."""
+
     def __init__(
         self,
         config: SerfConfig,
-        lower: Memberlist,
+        memberlist: Memberlist,
         roster: Roster,
         clock: LamportClock,
         queues: Queues,
         rng: Random,
-        timers: TimerQueue[Hashable],
-        local: LocalNode,
+        timers: Timers,
+        local_node: LocalNode,
         responder: Responder,
     ) -> None:
-        self._config, self._memberlist, self._roster, self._clock = config, lower, roster, clock
-        self._queues, self._rng, self._timers, self._local, self._responder = queues, rng, timers, local, responder
-        self._running: dict[int, RunningQuery] = {}  # by Lamport time: each query has its own
-        responder.on_own = self.on_response
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._clock = clock
+        self._queues = queues
+        self._rng = rng
+        self._timers = timers
+        self._local_node = local_node
+        self._responder = responder
+        self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
 
     def default_timeout_s(self) -> float:
-        """Grows with the cluster, as gossip takes longer."""
+        """Return the timeout of a query that sets none. It grows with the logarithm of the cluster's size."""
         scale = math.ceil(math.log10(self._memberlist.up_count() + 1))
         return self._memberlist.config.gossip_interval_s * self._config.query_timeout_mult * scale
 
     def start(self, command: StartQuery, id: int, now: float, out: list[Effect]) -> None:
-        """A user's query: a `PartialResult` for each ack and response, then the `Reply`. Raises CommandError."""
-        if command.name.startswith(INTERNAL) and (command.name != PING or command.payload):
-            raise CommandError(f"Queries cannot contain the '{INTERNAL}' prefix")
+        """Run a user's query, which yields a `PartialResult` for each ack and response and then the `Reply`.
+
+        With `command.resumes`, nothing is sent: the node collects the remaining results of a query from before its
+        restart. Raise CommandError if the query is invalid.
+        """
+        if command.name.startswith(INTERNAL_PREFIX) and (command.name != PING or command.payload):
+            raise CommandError(f"Queries cannot contain the '{INTERNAL_PREFIX}' prefix")
         if not 0 <= command.relay_factor <= 255:
             raise CommandError(f"relay factor must be 0 to 255, not {command.relay_factor}")
 
-        def part(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
+        def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
             out.append(PartialResult(id, answer))
 
-        def over(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
+        def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
             out.append(Reply(id, outcome))
 
         if command.resumes is None:
-            self.send(command, part, over, now, out)
+            self.send(command, on_response, on_end, now, out)
             return
-        ltime, query = command.resumes
-        if ltime in self._running or not self._clock.near(ltime):
+        ltime, query_id = command.resumes
+        if ltime in self._running or not self._clock.accepts_direct(ltime):
             raise CommandError("no such query was sent here")
         self._clock.witness(ltime)
-        self._wait(ltime, query, command, command.nodes, part, over, SILENT_S, now)
+        self._track(ltime, query_id, command, command.nodes, on_response, on_end, REPORT_TIMEOUT_S, now)
 
-    def send(self, request: StartQuery, on_each: OnResponse, on_end: OnEnd, now: float, out: list[Effect]) -> None:
-        """Also for the library's own queries. Raises CommandError."""
+    def send(self, request: StartQuery, on_response: OnResponse, on_end: OnEnd, now: float, out: list[Effect]) -> None:
+        """Broadcast a query, which may be an internal one, and deliver it to this node too.
+
+        Raise CommandError if the query is too large, or if this node's protocol version has no queries.
+        """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
         timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.timeout_s > 0 else self.default_timeout_s()
-        query = self._message(request, timeout_s)
-        message, limit = encode_query(query), self._config.query_bytes
-        if len(message) > limit and query.results:  # without that key it may fit
+        query = self._build_message(request, timeout_s)
+        message = encode_query(query)
+        limit = self._config.query_bytes
+        if len(message) > limit and query.results:
+            # The query may fit without gossipd's extra key.
             query.results = False
             message = encode_query(query)
         if len(message) > limit:
             raise CommandError(f"query exceeds limit of {limit} bytes", f"{len(message)} bytes")
         recipients = self._recipients(query) if request.early else None
-        running = self._wait(query.ltime, query.id, request, recipients, on_each, on_end, timeout_s, now)
+        running = self._track(query.ltime, query.id, request, recipients, on_response, on_end, timeout_s, now)
         self._responder.receive(query, now, out)
         self._queues.send(self._clock, message, now)
-        self._stop_if_complete(query.ltime, running, now)
+        self._schedule_end_if_finished(query.ltime, running, now)
 
-    def _wait(
+    def _track(
         self,
         ltime: int,
         id: int,
         request: StartQuery,
         recipients: list[str] | None,
-        on_each: OnResponse,
+        on_response: OnResponse,
         on_end: OnEnd,
         timeout_s: float,
         now: float,
     ) -> RunningQuery:
+        """Start to collect the responses to the query with this Lamport time and id, and set its deadline."""
         running = self._running[ltime] = RunningQuery(
-            id,
-            request,
-            recipients,
-            dict.fromkeys(recipients or ()),
-            max(SOURCES_MIN, 2 * len(self._roster.table)),
-            on_each,
-            on_end,
-            now + timeout_s,
+            id=id,
+            request=request,
+            recipients=recipients,
+            awaited=dict.fromkeys(recipients or ()),
+            sources_max=max(SOURCES_MIN, 2 * len(self._roster.table)),
+            on_response=on_response,
+            on_end=on_end,
+            deadline=now + timeout_s,
         )
-        self._timers.set((self.over, ltime), now + timeout_s)
+        self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), running.deadline)
         return running
 
-    def _message(self, request: StartQuery, timeout_s: float) -> QueryMessage:
+    def _build_message(self, request: StartQuery, timeout_s: float) -> QueryMessage:
+        """Return the message for a query, with the current Lamport time, a random id and this node's address."""
         local = self._memberlist.local
         return QueryMessage(
             ltime=self._clock.time,
@@ -167,76 +203,91 @@ class Queries:
         )
 
     def _recipients(self, query: QueryMessage) -> list[str] | None:
-        """The members alive that pass the filters; None if other nodes may evaluate a filter differently."""
-        filters, local = Filters(query.filters, WORK_MAX), self._memberlist.config.name
-        names = [
-            name
-            for name, member in self._roster.table.items()
-            if _is_up(member) and filters.match(name, self._local.tags if name == local else decode_tags(member.meta))
-        ]
+        """Return the names of the live members that pass the filters, or None if other nodes may decide differently."""
+        filters = Filters(query.filters, WORK_MAX)
+        local_name = self._memberlist.config.name
+        names = []
+        for name, member in self._roster.table.items():
+            if _can_respond(member):
+                tags = self._local_node.tags if name == local_name else decode_tags(member.meta)
+                if filters.match(name, tags):
+                    names.append(name)
         return None if filters.uncertain else names
 
     def on_response(self, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Late, unknown and duplicate responses are ignored: relays cause them."""
+        """Pass an ack, response or script report to its query's callback, and end the query if it is complete.
+
+        Late and duplicate messages are normal with relays, and are ignored. So are those for unknown queries.
+        """
         running = self._running.get(response.ltime)
         if running is None or running.id != response.id:
             return
+        is_script_report = response.running or response.result is not None
         if running.request.results:
-            self._note_work(running, response, now, out)
-        elif response.running or response.result is not None:
-            return  # nobody asked for it
-        source, more_follows = response.source, response.is_ack or response.running or response.result is not None
-        if response.no_answer or not more_follows or running.request.name == PING:  # its ack is the response
-            running.missing.pop(source, None)
-        seen = running.ended if response.result else running.acked if response.is_ack else running.responded
-        if source not in seen and len(seen) < running.sources_max and (running.request.ack or not response.is_ack):
-            seen[source] = None
-            declined = response.is_ack and response.no_answer
-            running.on_each(
-                QueryAnswer(
-                    source,
-                    response.payload,
-                    response.is_ack,
-                    response.ltime,
-                    response.id,
-                    declined=declined,
-                    result=response.result,
-                ),
-                now,
-                out,
-            )
-        self._stop_if_complete(response.ltime, running, now)
-
-    def _note_work(self, running: RunningQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
+            self._track_scripts(running, response, now, out)
+        elif is_script_report:
+            return  # The query did not ask for reports.
         source = response.source
+        more_may_follow = response.is_ack or is_script_report
+        # The ack of a ping is its response.
+        if response.no_answer or not more_may_follow or running.request.name == PING:
+            running.awaited.pop(source, None)
         if response.result is not None:
-            running.at_work.pop(source, None)
-        elif response.running and source not in running.ended and len(running.at_work) < running.sources_max:
-            if source not in running.at_work:
-                running.on_each(QueryAnswer(source, ltime=response.ltime, id=response.id, running=True), now, out)
-            running.at_work[source] = now
+            seen = running.sent_result
+        elif response.is_ack:
+            seen = running.acked
+        else:
+            seen = running.responded
+        is_wanted = running.request.ack or not response.is_ack
+        if is_wanted and source not in seen and len(seen) < running.sources_max:
+            seen[source] = None
+            answer = QueryAnswer(
+                source,
+                response.payload,
+                ack=response.is_ack,
+                ltime=response.ltime,
+                id=response.id,
+                declined=response.is_ack and response.no_answer,
+                result=response.result,
+            )
+            running.on_response(answer, now, out)
+        self._schedule_end_if_finished(response.ltime, running, now)
 
-    def member_gone(self, name: str, now: float) -> None:
-        """A member failed or left: its response is no longer waited for."""
+    def _track_scripts(self, running: RunningQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
+        """Record whether the responder's scripts still run, and tell the query's callback when they first do."""
+        source = response.source
+        scripts_running = running.scripts_running
+        if response.result is not None:
+            scripts_running.pop(source, None)
+        elif response.running and source not in running.sent_result and len(scripts_running) < running.sources_max:
+            if source not in scripts_running:
+                running.on_response(QueryAnswer(source, ltime=response.ltime, id=response.id, running=True), now, out)
+            scripts_running[source] = now
+
+    def stop_waiting_for(self, name: str, now: float) -> None:
+        """Make all running queries stop waiting for a member, because it has failed or left."""
         for ltime, running in self._running.items():
-            if running.missing.pop(name, name) is None:
-                if name in running.at_work:
-                    running.at_work[name] = -math.inf
-                self._stop_if_complete(ltime, running, now)
+            if name in running.awaited:
+                del running.awaited[name]
+                if name in running.scripts_running:
+                    running.scripts_running[name] = -math.inf
+                self._schedule_end_if_finished(ltime, running, now)
 
-    def _stop_if_complete(self, ltime: int, running: RunningQuery, now: float) -> None:
-        if running.is_over(now):
-            self._timers.set((self.over, ltime), now)
+    def _schedule_end_if_finished(self, ltime: int, running: RunningQuery, now: float) -> None:
+        """Make a query's timer due at once if the query has nothing left to wait for."""
+        if running.is_finished(now):
+            self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now)
 
-    def over(self, ltime: int, now: float, out: list[Effect]) -> None:
+    def end_if_finished(self, ltime: int, now: float, out: list[Effect]) -> None:
+        """End the query with this Lamport time and report its outcome, or check again soon if scripts still run."""
         running = self._running[ltime]
-        if running.is_over(now):
+        if running.is_finished(now):
             del self._running[ltime]
             running.on_end(running.outcome(), now, out)
         else:
-            self._timers.set((self.over, ltime), now + OVERTIME_PAUSE_S)
+            self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now + OVERTIME_POLL_S)
 
 
-def _is_up(member: Member) -> bool:
-    """A leaving member responds until it has left."""
+def _can_respond(member: Member) -> bool:
+    """Return True if a member is alive, or is leaving and still up. A leaving member responds until it has left."""
     return member.status is ALIVE or (member.status is LEAVING and member.is_up)

@@ -2,7 +2,6 @@ from __future__ import annotations
 
 from itertools import pairwise
 from random import Random
-from typing import Any
 
 import pytest
 
@@ -10,9 +9,9 @@ from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
 from gossipd.core.serf.coalesce import PRESENT, MemberCoalescer
 from gossipd.core.serf.roster import ALIVE, Change
+from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member
-from gossipd.core.timers import TimerQueue
 from tests.unit.core.serf.vectors import load
 
 RUN = load("queues.json")["member_coalescer_one_instance"]
@@ -20,12 +19,12 @@ RUN = load("queues.json")["member_coalescer_one_instance"]
 
 class Bench:
     def __init__(self, period_s: float = 3.0, quiescent_s: float = 1.0) -> None:
-        self.timers: TimerQueue[Any] = TimerQueue()
+        self.timers = Timers()
         self.coalescer = MemberCoalescer(period_s, quiescent_s, "me", self.timers)
         self.members: dict[str, Member] = {}
         self.out: list[Effect] = []
 
-    def hear(self, kind: str, *names: str, now: float = 0.0) -> None:
+    def add_change(self, kind: str, *names: str, now: float = 0.0) -> None:
         for name in names:
             if name not in self.members:
                 self.members[name] = Member(name, bytes(4), 1, b"", VERSIONS, 0.0)
@@ -33,13 +32,13 @@ class Bench:
                 self.members[name].meta += b"x"
             self.coalescer.add(Change(kind, self.members[name], ALIVE), now, self.out)
 
-    def told(self) -> list[tuple[str, list[str]]]:
-        return sorted(self.told_in_order())
+    def take_summaries(self) -> list[tuple[str, list[str]]]:
+        return sorted(self.take_summaries_in_order())
 
-    def told_in_order(self) -> list[tuple[str, list[str]]]:
-        told = [(e.event.kind, sorted(m.name for m in e.event.members)) for e in self.out if isinstance(e, Emit)]
+    def take_summaries_in_order(self) -> list[tuple[str, list[str]]]:
+        delivered = [(e.event.kind, sorted(m.name for m in e.event.members)) for e in self.out if isinstance(e, Emit)]
         self.out.clear()
-        return told
+        return delivered
 
 
 # Some steps of the reference's run come out differently here, on purpose.
@@ -51,117 +50,117 @@ OURS = {
 }
 
 
-def test_followers_come_out_as_from_the_reference():
+def test_held_events_match_serf():
     bench = Bench()
-    bench.hear(MEMBER_UPDATE, "first")  # opens the quiet period, so that all that follows is held
-    bench.told()
+    bench.add_change(MEMBER_UPDATE, "first")  # opens the quiet period, so that all that follows is held
+    bench.take_summaries()
     for number, step in enumerate(RUN):
         for event in step["in"]:
-            bench.hear(event["type"], *event["members"])
+            bench.add_change(event["type"], *event["members"])
         bench.coalescer.flush(bench.out)
         theirs = sorted((e["type"], e["members"]) for e in step["flush_out"])
-        assert bench.told() == OURS.get(number, theirs), f"step {number}"
+        assert bench.take_summaries() == OURS.get(number, theirs), f"step {number}"
 
 
 def test_the_first_event_of_a_burst_passes_at_once_and_followers_gather_until_it_is_quiet():
     bench = Bench()
-    bench.hear(MEMBER_FAILED, "a", now=10.0)
-    assert bench.told() == [(MEMBER_FAILED, ["a"])]
-    bench.hear(MEMBER_FAILED, "b", now=10.2)
-    bench.hear(MEMBER_FAILED, "c", now=10.9)
-    assert bench.told() == []
+    bench.add_change(MEMBER_FAILED, "a", now=10.0)
+    assert bench.take_summaries() == [(MEMBER_FAILED, ["a"])]
+    bench.add_change(MEMBER_FAILED, "b", now=10.2)
+    bench.add_change(MEMBER_FAILED, "c", now=10.9)
+    assert bench.take_summaries() == []
     assert bench.timers.next_deadline() == pytest.approx(11.9)  # a second after the last
-    bench.coalescer.quiet(0.0, bench.out)
-    assert bench.told() == [(MEMBER_FAILED, ["b", "c"])]
+    bench.coalescer.end_burst(0.0, bench.out)
+    assert bench.take_summaries() == [(MEMBER_FAILED, ["b", "c"])]
 
 
 def test_after_a_quiet_period_the_next_event_is_a_first_one_again():
     bench = Bench()
-    bench.hear(MEMBER_JOIN, "a", now=1.0)
+    bench.add_change(MEMBER_JOIN, "a", now=1.0)
     bench.timers.pop_due(2.0)
-    bench.coalescer.quiet(0.0, bench.out)
-    bench.told()
+    bench.coalescer.end_burst(0.0, bench.out)
+    bench.take_summaries()
     assert bench.timers.next_deadline() == float("inf")
-    bench.hear(MEMBER_JOIN, "b", now=9.0)
-    assert bench.told() == [(MEMBER_JOIN, ["b"])]
+    bench.add_change(MEMBER_JOIN, "b", now=9.0)
+    assert bench.take_summaries() == [(MEMBER_JOIN, ["b"])]
 
 
-def test_a_steady_stream_is_told_every_period_and_stays_a_burst():
+def test_a_steady_stream_is_delivered_every_period_and_stays_a_burst():
     bench = Bench()
-    told = []
+    delivered = []
     for tick in range(80):
         now = tick / 10
         while bench.timers.next_deadline() <= now:
-            assert bench.timers.pop_due(now) == bench.coalescer.period_over
-            bench.coalescer.period_over(now, bench.out)
-        bench.hear(MEMBER_JOIN, f"n{tick}", now=now)
-        told += [(now, len(names)) for _, names in bench.told()]
-    assert told == [(0.0, 1), (3.0, 29), (6.0, 30)]
+            assert bench.timers.pop_due(now) is Timer.MEMBER_FLUSH
+            bench.coalescer.end_period(now, bench.out)
+        bench.add_change(MEMBER_JOIN, f"n{tick}", now=now)
+        delivered += [(now, len(names)) for _, names in bench.take_summaries()]
+    assert delivered == [(0.0, 1), (3.0, 29), (6.0, 30)]
 
 
-def test_a_repetition_is_told_only_if_it_is_an_update():
+def test_a_repetition_is_delivered_only_if_it_is_an_update():
     bench = Bench()
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_UPDATE, "b")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_UPDATE, "b")
     bench.coalescer.flush(bench.out)
-    bench.told()
-    bench.hear(MEMBER_UPDATE, "b")
-    bench.hear(MEMBER_JOIN, "a")
+    bench.take_summaries()
+    bench.add_change(MEMBER_UPDATE, "b")
+    bench.add_change(MEMBER_JOIN, "a")
     bench.coalescer.flush(bench.out)
-    assert bench.told() == [(MEMBER_UPDATE, ["b"])]
+    assert bench.take_summaries() == [(MEMBER_UPDATE, ["b"])]
 
 
-def test_nobody_hears_of_the_end_of_a_member_that_nobody_heard_of():
+def test_a_reap_is_not_delivered_if_the_join_never_was():
     bench = Bench()
-    bench.hear(MEMBER_LEAVE, "first")
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_REAP, "a")
+    bench.add_change(MEMBER_LEAVE, "first")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_REAP, "a")
     bench.coalescer.flush(bench.out)
-    assert bench.told() == [(MEMBER_LEAVE, ["first"])]
+    assert bench.take_summaries() == [(MEMBER_LEAVE, ["first"])]
 
 
-def test_a_member_forgotten_and_known_anew_within_a_burst_is_no_news():
+def test_a_member_that_is_reaped_and_rejoins_within_a_burst_causes_no_event():
     bench = Bench()
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_REAP, "a")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_REAP, "a")
     del bench.members["a"]
-    bench.hear(MEMBER_JOIN, "a")
-    bench.told()
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.take_summaries()
     bench.coalescer.flush(bench.out)
-    assert bench.told() == []
+    assert bench.take_summaries() == []
 
 
 def test_a_member_that_left_and_joined_at_another_address_within_a_burst_is_updated():
     bench = Bench()
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_LEAVE, "a")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_LEAVE, "a")
     bench.members["a"].move(bytes(4), 2)
-    bench.hear(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_JOIN, "a")
     bench.coalescer.flush(bench.out)
-    assert bench.told() == [(MEMBER_JOIN, ["a"]), (MEMBER_UPDATE, ["a"])]
+    assert bench.take_summaries() == [(MEMBER_JOIN, ["a"]), (MEMBER_UPDATE, ["a"])]
 
 
 def test_without_periods_every_event_passes_at_once():
     bench = Bench(period_s=0.0)
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_FAILED, "a")
-    bench.hear(MEMBER_JOIN, "a")
-    assert len(bench.told()) == 3
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_FAILED, "a")
+    bench.add_change(MEMBER_JOIN, "a")
+    assert len(bench.take_summaries()) == 3
 
 
 def test_what_happens_to_this_node_itself_opens_no_burst():
     bench = Bench()
-    bench.hear(MEMBER_JOIN, "me")
-    bench.hear(MEMBER_JOIN, "a")
-    bench.hear(MEMBER_UPDATE, "me")
-    assert bench.told() == [(MEMBER_JOIN, ["a"]), (MEMBER_JOIN, ["me"]), (MEMBER_UPDATE, ["me"])]
+    bench.add_change(MEMBER_JOIN, "me")
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_UPDATE, "me")
+    assert bench.take_summaries() == [(MEMBER_JOIN, ["a"]), (MEMBER_JOIN, ["me"]), (MEMBER_UPDATE, ["me"])]
 
 
-def test_each_join_and_each_end_is_told_once_and_in_this_order():
+def test_each_join_and_each_end_is_delivered_once_and_in_this_order():
     bench = Bench()
-    bench.hear(MEMBER_UPDATE, "busy")  # from now on everything is held
-    told = []
+    bench.add_change(MEMBER_UPDATE, "busy")  # from now on everything is held
+    delivered = []
     for burst in (
         [MEMBER_JOIN, MEMBER_UPDATE],
         [MEMBER_UPDATE],
@@ -170,11 +169,11 @@ def test_each_join_and_each_end_is_told_once_and_in_this_order():
         [MEMBER_JOIN, MEMBER_FAILED],
     ):
         for kind in burst:
-            bench.hear(kind, "web")
+            bench.add_change(kind, "web")
         bench.coalescer.flush(bench.out)
-        told.append([e.event.kind for e in bench.out if isinstance(e, Emit) and e.event.members[0].name == "web"])
+        delivered.append([e.event.kind for e in bench.out if isinstance(e, Emit) and e.event.members[0].name == "web"])
         bench.out.clear()
-    assert told == [[MEMBER_JOIN], [MEMBER_UPDATE], [], [MEMBER_FAILED, MEMBER_REAP], [MEMBER_JOIN, MEMBER_FAILED]]
+    assert delivered == [[MEMBER_JOIN], [MEMBER_UPDATE], [], [MEMBER_FAILED, MEMBER_REAP], [MEMBER_JOIN, MEMBER_FAILED]]
 
 
 HERE = (MEMBER_UPDATE, MEMBER_FAILED, MEMBER_LEAVE)
@@ -186,22 +185,26 @@ NEXT = {
     MEMBER_REAP: (MEMBER_JOIN,),
     "": (MEMBER_JOIN,),
 }
-"""What may follow a change of a member, in the table and in events."""
+"""The changes that may follow each change of a member, both in the table and in events."""
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_whatever_happens_the_events_are_a_story_that_can_be_true(seed):
-    rng, bench, now, happened, told = Random(seed), Bench(), 0.0, "", [""]
+def test_random_changes_always_give_a_possible_sequence_of_events(seed):
+    rng, bench, now, happened, delivered = Random(seed), Bench(), 0.0, "", [""]
     for _ in range(100):
         now += rng.choice((0.01, 0.3, 2.0))
         while (due := bench.timers.pop_due(now)) is not None:
-            due(now, bench.out)
+            handlers = {
+                Timer.MEMBER_BURST_END: bench.coalescer.end_burst,
+                Timer.MEMBER_FLUSH: bench.coalescer.end_period,
+            }
+            handlers[due](now, bench.out)
         if happened == MEMBER_REAP:
             del bench.members["web"]
         happened = rng.choice(NEXT[happened])
-        bench.hear(happened, "web", now=now)
-        told += [kind for kind, _ in bench.told_in_order()]
+        bench.add_change(happened, "web", now=now)
+        delivered += [kind for kind, _ in bench.take_summaries_in_order()]
     bench.coalescer.flush(bench.out)
-    told += [kind for kind, _ in bench.told_in_order()]
-    assert all(after in NEXT[before] for before, after in pairwise(told)), told
-    assert (told[-1] in PRESENT) == (happened in PRESENT), "users know in the end whether it is a member"
+    delivered += [kind for kind, _ in bench.take_summaries_in_order()]
+    assert all(after in NEXT[before] for before, after in pairwise(delivered)), delivered
+    assert (delivered[-1] in PRESENT) == (happened in PRESENT), "users know in the end whether it is a member"

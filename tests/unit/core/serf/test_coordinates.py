@@ -11,10 +11,10 @@ from gossipd.core.serf.coordinates import (
     ORIGIN,
     Coordinate,
     Coordinates,
-    believable,
     decode_coordinate,
     distance_ns,
     encode_coordinate,
+    is_plausible,
 )
 from gossipd.errors import WireError
 from tests.unit.core.serf.vectors import load
@@ -30,7 +30,7 @@ RUNS = [run for run in VIVALDI["sequences"] if run["name"] not in ABSURD]
 
 
 class Draws(Random):
-    """Chance as the vectors prescribe it."""
+    """A random generator that returns the numbers given in the vectors."""
 
     def __init__(self, draws: list[float]) -> None:
         super().__init__(0)
@@ -45,11 +45,11 @@ def coordinate(d: dict[str, Any]) -> Coordinate:
 
 
 @pytest.mark.parametrize("vector", VIVALDI["distances"], ids=lambda v: str(v["distance_ns"]))
-def test_distances_are_those_of_the_reference(vector):
+def test_distances_are_those_of_serf(vector):
     assert distance_ns(coordinate(vector["A"]), coordinate(vector["B"])) == vector["distance_ns"]
 
 
-def test_absurd_peers_would_move_us_as_they_move_the_reference():
+def test_absurd_peers_would_move_us_as_they_move_serf():
     """`decode_coordinate` refuses them."""
     for name, exact in (("negative_error_peer", 2), ("reset_on_overflow", 2)):
         vivaldi = Coordinates("me", Draws([]))
@@ -79,7 +79,7 @@ def test_a_run_of_updates_is_bit_exact(run):
             vivaldi.forget(step["node"])
         else:
             peer = _peer(step["peer"])
-            accepted = believable(peer) and vivaldi.update(step["node"], peer, step["rtt_ns"])
+            accepted = is_plausible(peer) and vivaldi.update(step["node"], peer, step["rtt_ns"])
             assert accepted is ("rejected" not in step), number
         assert vivaldi.coordinate == coordinate(step["result"]), number
         assert draws.draws == [] and vivaldi.resets == step["resets"]
@@ -94,14 +94,14 @@ def _peer(d: dict[str, Any]) -> Coordinate:
 
 
 @pytest.mark.parametrize("vector", PAYLOADS["ack_payloads"], ids=lambda v: v["name"])
-def test_ack_payloads_of_the_reference_are_read_and_written(vector):
+def test_ack_payloads_of_serf_are_read_and_written(vector):
     payload = bytes.fromhex(vector["hex"])
     assert decode_coordinate(payload) == coordinate(vector["decoded"])
     assert encode_coordinate(decode_coordinate(payload)) == payload
 
 
 @pytest.mark.parametrize("vector", PAYLOADS["edge_cases"], ids=lambda v: v["name"])
-def test_odd_payloads_are_accepted_as_by_the_reference(vector):
+def test_odd_payloads_are_accepted_as_by_serf(vector):
     try:
         decode_coordinate(bytes.fromhex(vector["hex"]))
         accepted = True
@@ -127,14 +127,14 @@ def test_absurd_coordinates_are_refused_and_move_nothing(peer):
     own = Coordinates("me", Random(1))
     before = own.ack_payload
     with pytest.raises(WireError):
-        own.measured("evil", encode_coordinate(peer), 0.01)
+        own.on_ack("evil", encode_coordinate(peer), 0.01)
     assert own.ack_payload == before and own.get("evil") is None and own.rtt_s("evil") is None
 
 
 @pytest.mark.parametrize("rtt_s", [-0.001, 10.001])
 def test_impossible_round_trips_move_nothing(rtt_s):
     own = Coordinates("me", Random(1))
-    own.measured("a", encode_coordinate(ORIGIN), rtt_s)
+    own.on_ack("a", encode_coordinate(ORIGIN), rtt_s)
     assert own.get("me") == ORIGIN and own.get("a") is None
 
 
@@ -149,15 +149,15 @@ def test_a_reset_starts_over_with_an_empty_window():
 
 def test_a_peer_without_coordinates_is_no_error():
     own = Coordinates("me", Random(1))
-    own.measured("a", b"", 0.01)
+    own.on_ack("a", b"", 0.01)
     assert own.get("a") is None
 
 
 def test_a_peer_is_known_as_it_said_until_it_is_forgotten():
     own = Coordinates("me", Random(1))
     there = Coordinate((0.01,) * 8, 0.5)
-    own.measured("a", encode_coordinate(there), 0.030)
-    own.measured("a", encode_coordinate(there), 0.020)
+    own.on_ack("a", encode_coordinate(there), 0.030)
+    own.on_ack("a", encode_coordinate(there), 0.020)
     assert own.get("a") == there and own.get("me") == decode_coordinate(own.ack_payload) != ORIGIN
     assert own.rtt_s("a") == 0.03
     own.forget("a")
@@ -174,7 +174,7 @@ def test_nodes_that_ping_each_other_learn_their_distances():
 
     for _ in range(3000):
         a, b = rng.sample(sorted(places), 2)
-        nodes[a].measured(b, nodes[b].ack_payload, rtt_s(a, b))
+        nodes[a].on_ack(b, nodes[b].ack_payload, rtt_s(a, b))
     for a in places:
         for b in places:
             if a != b:

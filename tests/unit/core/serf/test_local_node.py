@@ -1,4 +1,4 @@
-"""Join, leave, force-leave and tags, as users ask for them."""
+"""Tests for the commands join, leave, force-leave and set-tags."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SEED = ("127.0.47.77", 7946)
 
 def with_peer(**settings: object) -> SerfBench:
     bench = SerfBench(**settings)
-    bench.joins("peer")
+    bench.member_joins("peer")
     bench.out.clear()
     return bench
 
@@ -28,120 +28,120 @@ def with_peer(**settings: object) -> SerfBench:
 
 def test_a_join_is_followed_by_an_intent_with_our_clock_and_tells_how_many_answered():
     bench = SerfBench()
-    bench.asks(Join([SEED]), 7)
-    addresses, done = bench.lower.joins[0]
+    bench.run_command(Join([SEED]), 7)
+    addresses, done = bench.memberlist.joins[0]
     assert addresses == [SEED] and bench.replies() == []
     done(1, [JoinFailure(("x", 1), ExchangeFailure.other("a"))], bench.now, bench.out)
-    notices = bench.takes(Notice)
+    notices = bench.take_effects(Notice)
     assert [notice.text for notice in notices] == [
         "joined, but some addresses failed count=1 error='Failed to join x: a'"
     ]
     assert bench.replies() == [Reply(7, 1)]
-    assert bench.gossips() == [encode_join(JoinIntent(1, "me"))] and bench.ltime("me") == 1
+    assert bench.drain_broadcasts() == [encode_join(JoinIntent(1, "me"))] and bench.ltime("me") == 1
 
 
 def test_a_join_that_reaches_nobody_says_why_and_sends_nothing():
     bench = SerfBench()
-    bench.asks(Join([SEED, SEED]), 7)
+    bench.run_command(Join([SEED, SEED]), 7)
     failures = [JoinFailure(("x", 1), ExchangeFailure.other("a")), JoinFailure(("y", 1), ExchangeFailure.other("b"))]
-    bench.lower.joins[0][1](0, failures, bench.now, bench.out)
+    bench.memberlist.joins[0][1](0, failures, bench.now, bench.out)
     serfs_text = "2 errors occurred:\n\t* Failed to join x: a\n\t* Failed to join y: b\n\n"
     (reply,) = bench.replies()
-    assert reply == Reply(7, 0, serfs_text) and reply.failures == failures and bench.gossips() == []
+    assert reply == Reply(7, 0, serfs_text) and reply.failures == failures and bench.drain_broadcasts() == []
 
 
 def test_a_join_that_only_retries_what_was_known_sends_no_intent():
     bench = SerfBench()
-    bench.asks(Join([SEED], intent=False), 7)
-    bench.lower.joins[0][1](1, [], bench.now, bench.out)
-    assert bench.gossips() == []
+    bench.run_command(Join([SEED], intent=False), 7)
+    bench.memberlist.joins[0][1](1, [], bench.now, bench.out)
+    assert bench.drain_broadcasts() == []
 
 
 def test_old_events_are_ignored_while_a_join_without_replay_runs():
     bench = SerfBench()
     seen = []
     for replay in (False, True):
-        bench.asks(Join([SEED], replay=replay), 7)
-        seen.append(bench.serf.local_node.ignoring_old)
-        bench.lower.joins.pop()[1](1, [], bench.now, bench.out)
-        seen.append(bench.serf.local_node.ignoring_old)
+        bench.run_command(Join([SEED], replay=replay), 7)
+        seen.append(bench.serf.local_node.joins_without_replay)
+        bench.memberlist.joins.pop()[1](1, [], bench.now, bench.out)
+        seen.append(bench.serf.local_node.joins_without_replay)
     assert seen == [1, 0, 0, 0]
 
 
-def test_a_join_that_raises_ignores_no_events_for_ever(monkeypatch):
+def test_a_join_that_raises_ignores_no_events_forever(monkeypatch):
     bench = SerfBench()
     with monkeypatch.context() as patch, pytest.raises(Unexpected):
-        patch.setattr(bench.lower, "join", broken)
-        bench.asks(Join([SEED]), 7)
-    assert bench.serf.local_node.ignoring_old == 0
+        patch.setattr(bench.memberlist, "join", broken)
+        bench.run_command(Join([SEED]), 7)
+    assert bench.serf.local_node.joins_without_replay == 0
 
 
 # leave
 
 
-def test_a_graceful_leave_goes_intent_goodbye_pause():
+def test_a_graceful_leave_goes_intent_leave_message_pause():
     bench = with_peer()
-    bench.asks(Leave(), 3)
-    assert bench.status("me") == "leaving" and bench.told() == []
-    bench.runs_until(bench.now + 0.5)
-    assert bench.gossips() == [encode_leave(LeaveIntent(1, "me", False))]
-    bench.runs_until(bench.now + 0.9)
-    assert bench.told() == ["member-leave:me/left"] and bench.lower.local.state is LEFT
+    bench.run_command(Leave(), 3)
+    assert bench.status("me") == "leaving" and bench.take_summaries() == []
+    bench.run_until(bench.now + 0.5)
+    assert bench.drain_broadcasts() == [encode_leave(LeaveIntent(1, "me", False))]
+    bench.run_until(bench.now + 0.9)
+    assert bench.take_summaries() == ["member-leave:me/left"] and bench.memberlist.local.state is LEFT
     assert bench.replies() == [] and not bench.serf.local_node.left
-    bench.runs_until(bench.now + 0.2)
+    bench.run_until(bench.now + 0.2)
     assert bench.replies() == [Reply(3)] and bench.serf.local_node.left
 
 
-def test_a_leave_nobody_can_hear_of_goes_on_after_the_broadcast_timeout():
+def test_a_leave_continues_after_the_broadcast_timeout():
     bench = with_peer()
-    bench.asks(Leave(), 3)
-    bench.runs_until(bench.now + 5.9)
+    bench.run_command(Leave(), 3)
+    bench.run_until(bench.now + 5.9)
     assert not bench.serf.local_node.left
-    bench.runs_until(bench.now + 0.2)
-    assert bench.serf.local_node.left and bench.replies() == [Reply(3)] and len(bench.takes(Notice)) == 1
+    bench.run_until(bench.now + 0.2)
+    assert bench.serf.local_node.left and bench.replies() == [Reply(3)] and len(bench.take_effects(Notice)) == 1
 
 
 def test_a_leave_does_not_wait_for_members_that_have_left_meanwhile():
     bench = with_peer()
-    bench.asks(Leave(), 3)
-    bench.leaves("peer")
-    bench.runs_until(bench.now + 1.0)
+    bench.run_command(Leave(), 3)
+    bench.member_goes_down("peer")
+    bench.run_until(bench.now + 1.0)
     assert bench.serf.local_node.left and bench.replies() == [Reply(3)]
 
 
-def test_events_still_held_back_are_told_before_a_leave_is_over():
+def test_events_still_held_back_are_delivered_before_a_leave_ends():
     bench = with_peer(member_period_s=30.0, member_quiescent_s=10.0, leave_propagate_delay_s=0.5)
-    bench.joins("late")
-    bench.told()
-    bench.asks(Leave(), 3)
-    bench.gossips()
-    bench.runs_until(bench.now + 0.5)
-    assert bench.told() == ["member-leave:me/left", "member-join:late/alive"] and bench.serf.local_node.left
+    bench.member_joins("late")
+    bench.take_summaries()
+    bench.run_command(Leave(), 3)
+    bench.drain_broadcasts()
+    bench.run_until(bench.now + 0.5)
+    assert bench.take_summaries() == ["member-leave:me/left", "member-join:late/alive"] and bench.serf.local_node.left
 
 
 def test_leaving_alone_takes_only_the_pause():
     bench = SerfBench()
-    bench.asks(Leave(), 3)
-    bench.runs_until(bench.now + 1.0)
-    assert bench.serf.local_node.left and bench.gossips() == []
+    bench.run_command(Leave(), 3)
+    bench.run_until(bench.now + 1.0)
+    assert bench.serf.local_node.left and bench.drain_broadcasts() == []
 
 
 def test_a_second_leave_is_refused_under_way_and_succeeds_afterwards():
     bench = SerfBench()
-    bench.asks(Leave(), 3)
+    bench.run_command(Leave(), 3)
     with pytest.raises(CommandError, match="Leave already in progress"):
-        bench.asks(Leave(), 4)
-    bench.runs_until(bench.now + 2.0)
-    bench.asks(Leave(), 5)
+        bench.run_command(Leave(), 4)
+    bench.run_until(bench.now + 2.0)
+    bench.run_command(Leave(), 5)
     assert bench.replies() == [Reply(3), Reply(5)]
     with pytest.raises(CommandError, match="^Serf can't Join after Leave or Shutdown$"):
-        bench.asks(Join([SEED]), 6)
+        bench.run_command(Join([SEED]), 6)
 
 
 def test_while_leaving_a_leave_intent_about_us_is_not_refuted():
     bench = with_peer()
-    bench.asks(Leave(), 3)
-    bench.hears(encode_leave(LeaveIntent(9, "me", False)))
+    bench.run_command(Leave(), 3)
+    bench.receive_message(encode_leave(LeaveIntent(9, "me", False)))
     assert bench.status("me") == "leaving" and bench.ltime("me") == 9
 
 
@@ -150,48 +150,48 @@ def test_while_leaving_a_leave_intent_about_us_is_not_refuted():
 
 def test_a_failed_member_becomes_left_and_the_reply_waits_for_the_gossip():
     bench = with_peer()
-    bench.joins("a")
-    bench.leaves("a")
-    bench.told()
-    bench.asks(ForceLeave("a"), 5)
-    assert bench.told() == ["member-leave:a/left"] and bench.replies() == []
-    assert bench.gossips() == [encode_leave(LeaveIntent(1, "a", False))]
-    bench.runs_until(bench.now)
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.take_summaries()
+    bench.run_command(ForceLeave("a"), 5)
+    assert bench.take_summaries() == ["member-leave:a/left"] and bench.replies() == []
+    assert bench.drain_broadcasts() == [encode_leave(LeaveIntent(1, "a", False))]
+    bench.run_until(bench.now)
     assert bench.replies() == [Reply(5)]
 
 
 def test_a_force_leave_that_cannot_be_gossiped_says_so():
     bench = with_peer()
-    bench.asks(ForceLeave("peer"), 5)
-    bench.runs_until(bench.now + 5.1)
+    bench.run_command(ForceLeave("peer"), 5)
+    bench.run_until(bench.now + 5.1)
     assert bench.replies() == [Reply(5, error="timed out broadcasting node removal")]
 
 
 def test_force_leaving_the_only_other_alive_member_is_gossiped_so_that_it_can_object():
     bench = with_peer()
-    bench.asks(ForceLeave("peer"), 5)
-    assert bench.gossips() == [encode_leave(LeaveIntent(1, "peer", False))]
+    bench.run_command(ForceLeave("peer"), 5)
+    assert bench.drain_broadcasts() == [encode_leave(LeaveIntent(1, "peer", False))]
 
 
 @pytest.mark.parametrize("name", ["peer", "me"])
 def test_a_living_member_is_not_pruned_as_serfs_agents_would_not_list_it_again(name):
     bench = with_peer()
     with pytest.raises(CommandError, match=f"'{name}' is alive: stop it first"):
-        bench.asks(ForceLeave(name, prune=True), 5)
-    assert bench.gossips() == [] and bench.status(name) == "alive"
+        bench.run_command(ForceLeave(name, prune=True), 5)
+    assert bench.drain_broadcasts() == [] and bench.status(name) == "alive"
 
 
 def test_force_leave_alone_replies_at_once_even_for_an_unknown_name():
     bench = SerfBench()
-    bench.asks(ForceLeave("nobody"), 5)
-    assert bench.replies() == [Reply(5)] and bench.gossips() == []
+    bench.run_command(ForceLeave("nobody"), 5)
+    assert bench.replies() == [Reply(5)] and bench.drain_broadcasts() == []
 
 
 def test_force_leaving_oneself_is_refuted_by_oneself():
     bench = with_peer()
-    bench.asks(ForceLeave("me"), 5)
+    bench.run_command(ForceLeave("me"), 5)
     assert bench.status("me") == "alive"
-    intents = [decode(message) for message in bench.gossips()]
+    intents = [decode(message) for message in bench.drain_broadcasts()]
     assert intents == [JoinIntent(2, "me"), LeaveIntent(1, "me", False)] or intents == [
         LeaveIntent(1, "me", False),
         JoinIntent(2, "me"),
@@ -201,46 +201,46 @@ def test_force_leaving_oneself_is_refuted_by_oneself():
 def test_a_leave_of_our_former_self_learnt_by_push_pull_is_refuted():
     bench = with_peer()
     peer = SerfBench()
-    peer.joins("me2")
+    peer.member_joins("me2")
     former = peer.serf.local_state(False).replace(b"\xa3me2", b"\xa2me").replace(b"\x90\xaaQ", b"\x91\xa2me\xaaQ")
     bench.serf.merge_remote_state(former, True, bench.now, bench.out)
     assert bench.status("me") == "alive"
-    assert [decode(message) for message in bench.gossips()] == [JoinIntent(2, "me")]
+    assert [decode(message) for message in bench.drain_broadcasts()] == [JoinIntent(2, "me")]
 
 
 # tags
 
 
-def test_new_tags_are_announced_and_told():
+def test_new_tags_are_announced_and_delivered():
     bench = with_peer(tags={"v": "1"})
-    bench.asks(SetTags({"v": "2"}), 4)
-    bench.runs_until(bench.now)
-    assert bench.told() == ["member-update:me/alive"] and bench.replies() == [Reply(4)]
+    bench.run_command(SetTags({"v": "2"}), 4)
+    bench.run_until(bench.now)
+    assert bench.take_summaries() == ["member-update:me/alive"] and bench.replies() == [Reply(4)]
     assert bench.tags("me") == {"v": "2"}
 
 
 def test_the_same_tags_again_announce_nothing():
     bench = with_peer(tags={"a": "1", "b": "2"})
-    bench.asks(SetTags({"b": "2", "a": "1"}), 4)
-    assert bench.told() == [] and bench.replies() == [Reply(4)]
+    bench.run_command(SetTags({"b": "2", "a": "1"}), 4)
+    assert bench.take_summaries() == [] and bench.replies() == [Reply(4)]
 
 
 def test_changes_of_tags_leave_the_others_and_what_is_deleted_and_set_is_set():
     bench = with_peer(tags={"a": "1", "b": "1", "c": "1"})
-    bench.asks(SetTags({"b": "2", "new": "1"}, ["b", "c", "nosuch"]), 4)
+    bench.run_command(SetTags({"b": "2", "new": "1"}, ["b", "c", "nosuch"]), 4)
     assert bench.tags("me") == {"a": "1", "b": "2", "new": "1"}
 
 
-def test_tags_are_kept_before_anybody_hears_of_them():
+def test_tags_are_saved_before_they_are_announced():
     disk = SlowDisk()
     bench = with_peer(tags={"v": "1"}, save_tags=disk.save)
-    bench.asks(SetTags({"v": "2"}), 4)
-    [(tags, kept)] = disk.asked
+    bench.run_command(SetTags({"v": "2"}), 4)
+    [(tags, kept)] = disk.writes
     assert tags == {"v": "2"} and bench.serf.local_node.tags == {"v": "1"}
-    assert bench.told() == [] and bench.replies() == []
+    assert bench.take_summaries() == [] and bench.replies() == []
     kept("", bench.now, bench.out)
-    bench.runs_until(bench.now)
-    assert bench.told() == ["member-update:me/alive"] and bench.replies() == [Reply(4)]
+    bench.run_until(bench.now)
+    assert bench.take_summaries() == ["member-update:me/alive"] and bench.replies() == [Reply(4)]
     assert bench.serf.local_node.tags == {"v": "2"}
 
 
@@ -250,18 +250,18 @@ def test_changes_of_tags_at_the_same_time_lose_nothing_of_each_other():
     for id, (tags, deleted) in enumerate(
         (({"a": "1"}, []), ({"b": "1"}, []), ({"big": "x" * 600}, []), ({"c": "1"}, ["a"])), 1
     ):
-        bench.asks(SetTags(tags, deleted), id)
+        bench.run_command(SetTags(tags, deleted), id)
     for failure, asked, then in (
         ("", {"v": "1", "a": "1"}, {"v": "1", "a": "1"}),
         ("disk full", {"v": "1", "a": "1", "b": "1"}, {"v": "1", "a": "1"}),
         ("", {"v": "1", "c": "1"}, {"v": "1", "c": "1"}),
     ):
-        tags, kept = disk.asked[-1]
+        tags, kept = disk.writes[-1]
         assert tags == asked
         kept(failure, bench.now, bench.out)
         assert bench.serf.local_node.tags == then
-    bench.runs_until(bench.now)
-    assert len(disk.asked) == 3 and {reply.id: reply.error for reply in bench.replies()} == {
+    bench.run_until(bench.now)
+    assert len(disk.writes) == 3 and {reply.id: reply.error for reply in bench.replies()} == {
         1: "",
         2: "disk full",
         3: "Encoded length of tags exceeds limit of 512 bytes",
@@ -273,13 +273,13 @@ def test_on_a_disk_that_hangs_only_so_many_changes_of_tags_wait():
     disk = SlowDisk()
     bench = with_peer(save_tags=disk.save)
     for number in range(CHANGES_MAX):
-        bench.asks(SetTags({"v": str(number)}), number)
+        bench.run_command(SetTags({"v": str(number)}), number)
     with pytest.raises(CommandError, match="too many changes of tags"):
-        bench.asks(SetTags({"v": "one too many"}), CHANGES_MAX)
+        bench.run_command(SetTags({"v": "one too many"}), CHANGES_MAX)
     for number in range(CHANGES_MAX):
-        assert len(disk.asked) == number + 1
-        disk.asked[number][1]("", bench.now, bench.out)
-    bench.runs_until(bench.now)
+        assert len(disk.writes) == number + 1
+        disk.writes[number][1]("", bench.now, bench.out)
+    bench.run_until(bench.now)
     assert bench.serf.local_node.tags == {"v": str(CHANGES_MAX - 1)} and len(bench.replies()) == CHANGES_MAX
 
 
@@ -287,12 +287,12 @@ def test_a_change_of_tags_that_raises_is_answered_and_holds_up_no_other(monkeypa
     disk = SlowDisk()
     bench = with_peer(save_tags=disk.save)
     for id in (1, 2):
-        bench.asks(SetTags({"v": str(id)}), id)
+        bench.run_command(SetTags({"v": str(id)}), id)
     with monkeypatch.context() as patch, pytest.raises(Unexpected):
-        patch.setattr(bench.lower, "update_meta", broken)
-        disk.asked[0][1]("", bench.now, bench.out)
-    disk.asked[1][1]("", bench.now, bench.out)
-    bench.runs_until(bench.now)
+        patch.setattr(bench.memberlist, "update_meta", broken)
+        disk.writes[0][1]("", bench.now, bench.out)
+    disk.writes[1][1]("", bench.now, bench.out)
+    bench.run_until(bench.now)
     assert bench.replies() == [Reply(1, error="internal error"), Reply(2)]
     assert bench.serf.local_node.tags == {"v": "2"}
 
@@ -300,19 +300,19 @@ def test_a_change_of_tags_that_raises_is_answered_and_holds_up_no_other(monkeypa
 def test_a_node_that_begins_to_leave_while_tags_are_written_announces_none():
     disk = SlowDisk()
     bench = with_peer(tags={"v": "1"}, save_tags=disk.save)
-    bench.asks(SetTags({"v": "2"}))
-    bench.asks(SetTags({"v": "3"}), 2)
-    bench.asks(Leave(), 3)
-    disk.asked[0][1]("", bench.now, bench.out)
-    assert len(disk.asked) == 1 and bench.serf.local_node.tags == {"v": "1"}
+    bench.run_command(SetTags({"v": "2"}))
+    bench.run_command(SetTags({"v": "3"}), 2)
+    bench.run_command(Leave(), 3)
+    disk.writes[0][1]("", bench.now, bench.out)
+    assert len(disk.writes) == 1 and bench.serf.local_node.tags == {"v": "1"}
     assert bench.replies() == [Reply(id, error="timeout waiting for update broadcast") for id in (1, 2)]
-    assert "member-update" not in str(bench.told())
+    assert "member-update" not in str(bench.take_summaries())
 
 
 def test_tags_that_do_not_fit_leave_the_old_ones():
     bench = with_peer(tags={"v": "1"})
     with pytest.raises(CommandError, match="512"):
-        bench.asks(SetTags({"v": "x" * 600}), 4)
+        bench.run_command(SetTags({"v": "x" * 600}), 4)
     assert bench.serf.local_node.tags == {"v": "1"} and bench.replies() == []
 
 
@@ -333,7 +333,7 @@ def test_settings_that_no_node_may_start_with(settings):
 
 def test_stats_count_members_and_clocks():
     bench = with_peer()
-    bench.leaves("peer")
+    bench.member_goes_down("peer")
     stats = bench.serf.stats()
     assert stats == {
         "members": "2",
@@ -351,7 +351,7 @@ def test_stats_count_members_and_clocks():
 
 def test_a_node_that_leaves_takes_no_new_tags():
     bench = SerfBench()
-    bench.asks(Leave())
+    bench.run_command(Leave())
     with pytest.raises(CommandError, match="^timeout waiting for update broadcast$") as refused:
-        bench.asks(SetTags({"role": "web"}), 2)
+        bench.run_command(SetTags({"role": "web"}), 2)
     assert refused.value.full == f"{refused.value}: this node is leaving or has left"

@@ -31,7 +31,7 @@ PRUNED_TWICE = ("prune", 7)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda s: s["name"])
-def test_a_run_gives_the_states_events_and_rebroadcasts_of_the_reference(scenario):
+def test_a_run_gives_the_states_events_and_rebroadcasts_of_serf(scenario):
     bench = SerfBench(broadcast_timeout_s=0.05, leave_propagate_delay_s=0.01)
     for number, step in enumerate(scenario["steps"]):
         where = f"step {number}: {step['op']}"
@@ -39,14 +39,14 @@ def test_a_run_gives_the_states_events_and_rebroadcasts_of_the_reference(scenari
             break
         bench.now += 0.1
         again = apply(bench, step["op"])
-        bench.runs_until(bench.now + 0.1)  # prune's waiting, which the reference does inside the step
+        bench.run_until(bench.now + 0.1)  # prune's waiting, which the reference does inside the step
         if "rebroadcast" in step:
             assert again is step["rebroadcast"], where
-        assert bench.told() == step["events"], where
+        assert bench.take_summaries() == step["events"], where
         assert state(bench) == step["state"], where
 
 
-def test_a_time_that_would_wrap_the_clock_is_refused_and_the_next_event_is_heard():
+def test_a_time_that_would_wrap_the_clock_is_refused_and_the_next_event_is_received():
     """In the reference its first step takes the event clock to 0."""
     steps = next(s["steps"] for s in load("membership.json")["scenarios"] if s["name"] == HOLE)
     bench = SerfBench()
@@ -54,29 +54,29 @@ def test_a_time_that_would_wrap_the_clock_is_refused_and_the_next_event_is_heard
     assert steps[0]["state"]["event_clock"] == 0
     with pytest.raises(WireError):
         apply(bench, steps[0]["op"])
-    assert bench.told() == [] and state(bench) == before
-    assert apply(bench, steps[1]["op"]) is True and bench.told() == steps[1]["events"]
+    assert bench.take_summaries() == [] and state(bench) == before
+    assert apply(bench, steps[1]["op"]) is True and bench.take_summaries() == steps[1]["events"]
     assert state(bench) == steps[1]["state"]
 
 
 def apply(bench: SerfBench, op: dict[str, Any]) -> bool | None:
     match op:
         case {"memberlist": "join", "node": name}:
-            bench.joins(name)
+            bench.member_joins(name)
         case {"memberlist": "leave", "node": name}:
-            bench.leaves(name)
+            bench.member_goes_down(name)
         case {"memberlist": "update", "node": name}:
-            bench.updates(name, {"new": "tag"})
+            bench.member_updates(name, {"new": "tag"})
         case {"message": "join"}:
-            return bench.hears(encode_join(JoinIntent(op["ltime"], op["node"])))
+            return bench.receive_message(encode_join(JoinIntent(op["ltime"], op["node"])))
         case {"message": "leave"}:
-            return bench.hears(encode_leave(LeaveIntent(op["ltime"], op["node"], op["prune"])))
+            return bench.receive_message(encode_leave(LeaveIntent(op["ltime"], op["node"], op["prune"])))
         case {"message": "userEvent"}:
             event = UserEventMessage(op["ltime"], op["name"], op["payload"].encode() or None, op["cc"])
-            return bench.hears(encode_user_event(event))
+            return bench.receive_message(encode_user_event(event))
         case {"message": "query"}:
             filters = [bytes.fromhex(one) for one in op["filters_hex"]]
-            return bench.hears(
+            return bench.receive_message(
                 encode_query(
                     QueryMessage(
                         op["ltime"],
@@ -100,7 +100,7 @@ def apply(bench: SerfBench, op: dict[str, Any]) -> bool | None:
                 intent.received = bench.now - seconds(age)
             roster.reap(bench.now, bench.out)
         case {"hex": state}:
-            bench.serf.local_node.ignoring_old = int(op["ignore_old"])
+            bench.serf.local_node.joins_without_replay = int(op["ignore_old"])
             bench.serf.merge_remote_state(bytes.fromhex(state), op["join"], bench.now, bench.out)
         case _:
             raise AssertionError(op)
@@ -124,6 +124,8 @@ def state(bench: SerfBench) -> dict[str, Any]:
         "members": {name: [bench.status(name), member.ltime] for name, member in roster.table.items()},
         "failed": list(roster.failed),
         "left": list(roster.left),
-        "recent_intents": {name: ["leave" if i.leave else "join", i.ltime] for name, i in roster.intents.items()},
-        "intent_queue": sum(queue is serf.queues()[0] and source is None for queue, _, source in bench.lower.queued),
+        "recent_intents": {name: ["leave" if i.is_leave else "join", i.ltime] for name, i in roster.intents.items()},
+        "intent_queue": sum(
+            queue is serf.queues()[0] and source is None for queue, _, source in bench.memberlist.queued
+        ),
     }

@@ -17,7 +17,7 @@ ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustn
 
 
 def expected(kind: int, d: dict | None) -> object:
-    """The vector's fields as our message."""
+    """Convert the fields of a vector to gossipd's message class."""
     match kind:
         case m.LEAVE:
             return m.LeaveIntent(d["LTime"], d["Node"], d.get("Prune", False))
@@ -69,7 +69,7 @@ ENCODE = {
 
 
 def encoded(kind: int, message: object, d: dict | None) -> bytes:
-    """As we write it."""
+    """Encode a message with gossipd's encoder for its type."""
     if kind != m.CONFLICT_RESPONSE:
         return ENCODE[kind](message)
     versions = "ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "DelegateMax", "DelegateCur"
@@ -90,13 +90,13 @@ def encoded(kind: int, message: object, d: dict | None) -> bytes:
 
 
 @pytest.mark.parametrize("vector", [v for v in VECTORS if v["type"] != m.RELAY], ids=lambda v: v["name"])
-def test_a_message_of_the_reference_is_understood(vector):
+def test_a_message_of_serf_is_understood(vector):
     payload = bytes.fromhex(vector["hex"])
     assert DECODE.get(vector["type"], m.decode)(payload) == expected(vector["type"], vector["decoded"])
 
 
 @pytest.mark.parametrize("vector", [v for v in VECTORS if v["canonical_unsigned"]], ids=lambda v: v["name"])
-def test_we_write_the_bytes_of_the_reference(vector):
+def test_we_write_the_bytes_of_serf(vector):
     payload = bytes.fromhex(vector["hex"])
     message = DECODE.get(vector["type"], m.decode)(payload)
     assert encoded(vector["type"], message, vector["decoded"]) == payload
@@ -119,7 +119,7 @@ def test_a_relay_carries_the_inner_message_untouched(vector):
 
 
 @pytest.mark.parametrize("vector", PUSH_PULLS, ids=lambda v: v["name"])
-def test_the_user_state_of_the_reference_is_understood(vector):
+def test_the_user_state_of_serf_is_understood(vector):
     d = vector["decoded"]
     events = d["Events"]["non_nil"] if d["Events"] else []
     assert m.decode_push_pull(bytes.fromhex(vector["hex"])) == m.PushPullState(
@@ -133,7 +133,7 @@ def test_the_user_state_of_the_reference_is_understood(vector):
 
 
 @pytest.mark.parametrize("vector", PUSH_PULLS, ids=lambda v: v["name"])
-def test_our_user_state_is_that_of_the_reference_without_the_empty_slots(vector):
+def test_our_user_state_is_that_of_serf_without_the_empty_slots(vector):
     theirs = msgpack.unpackb(bytes.fromhex(vector["hex"])[1:])
     ours = m.encode_push_pull(m.decode_push_pull(bytes.fromhex(vector["hex"])))
     theirs["Events"] = [slot for slot in theirs["Events"] or [] if slot is not None]

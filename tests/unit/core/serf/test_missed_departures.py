@@ -1,4 +1,4 @@
-"""Members that went while this node was down."""
+"""Tests for members that failed or left while this node was down."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.serf import SerfBench, replay
 WEB = encode_tags({"role": "web"}, 5)
 
 
-def a_bench(**settings: object) -> SerfBench:
-    """Here were a and b, c had failed, and d only stopped for a while."""
+def make_bench(**settings: object) -> SerfBench:
+    """Return a restarted node. In its snapshot a and b are alive, c has failed, and d has stopped for a while."""
     return SerfBench(
         **settings,
         restored=RestoredState(
@@ -27,59 +27,64 @@ def a_bench(**settings: object) -> SerfBench:
 
 
 @pytest.mark.parametrize("coalescing", [{}, {"member_period_s": 3.0, "member_quiescent_s": 1.0}])
-def test_who_is_not_found_again_gets_its_end_and_is_listed_as_failed(coalescing):
-    bench = a_bench(**coalescing)
-    bench.runs_until(bench.now + 5.0)
-    bench.joins("a")
-    bench.told()
-    bench.runs_until(bench.now + SETTLE_S + 5.0)
-    assert bench.told() == ["member-failed:b/failed"]
-    b = bench.info("b")
+def test_a_member_that_is_not_found_again_is_reported_and_listed_as_failed(coalescing):
+    bench = make_bench(**coalescing)
+    bench.run_until(bench.now + 5.0)
+    bench.member_joins("a")
+    bench.take_summaries()
+    bench.run_until(bench.now + SETTLE_S + 5.0)
+    assert bench.take_summaries() == ["member-failed:b/failed"]
+    b = bench.member("b")
     assert (bench.tags("b"), b.reason, b.port, [bench.status(name) for name in "abcd"]) == (
         {"role": "web"},
         GONE,
         7946,
         ["alive", "failed", "failed", ""],
     )
-    bench.joins("b")
-    bench.runs_until(bench.now + 5.0)
-    assert bench.told() == ["member-join:b/alive"]
+    bench.member_joins("b")
+    bench.run_until(bench.now + 5.0)
+    assert bench.take_summaries() == ["member-join:b/alive"]
 
 
-def test_who_left_meanwhile_has_left():
-    bench = a_bench()
-    bench.joins("a")
-    bench.hears(encode_leave(LeaveIntent(7, "b")))
-    bench.told()
-    bench.runs_until(bench.now + 20.0)
-    assert bench.told() == ["member-leave:b/left"]
+def test_a_member_that_left_meanwhile_is_listed_as_left():
+    bench = make_bench()
+    bench.member_joins("a")
+    bench.receive_message(encode_leave(LeaveIntent(7, "b")))
+    bench.take_summaries()
+    bench.run_until(bench.now + 20.0)
+    assert bench.take_summaries() == ["member-leave:b/left"]
 
 
-def test_who_has_another_name_now_has_left():
-    bench = a_bench()
-    bench.joins("new").move(bytes([10, 0, 0, 2]), 7946)
-    bench.joins("a")
-    bench.told()
-    bench.runs_until(bench.now + 20.0)
-    assert bench.told() == ["member-leave:b/left"]
+def test_a_renamed_member_is_listed_as_left():
+    bench = make_bench()
+    bench.member_joins("new").move(bytes([10, 0, 0, 2]), 7946)
+    bench.member_joins("a")
+    bench.take_summaries()
+    bench.run_until(bench.now + 20.0)
+    assert bench.take_summaries() == ["member-leave:b/left"]
 
 
 def test_alone_it_waits_longer_and_the_next_start_does_not_repeat_the_event():
-    bench = a_bench()
-    bench.runs_until(bench.now + ALONE_MAX_S - 1.0)
-    assert bench.told() == []
-    bench.runs_until(bench.now + 2.0)
-    assert bench.told() == ["member-failed:a/failed", "member-failed:b/failed"]
+    bench = make_bench()
+    bench.run_until(bench.now + ALONE_MAX_S - 1.0)
+    assert bench.take_summaries() == []
+    bench.run_until(bench.now + 2.0)
+    assert bench.take_summaries() == ["member-failed:a/failed", "member-failed:b/failed"]
     again = SerfBench(restored=replay(bench.serf.snapshot.text()()))
-    again.runs_until(again.now + 100.0)
-    assert again.told() == [] and [again.status(name) for name in "abcd"] == ["failed", "failed", "failed", ""]
+    again.run_until(again.now + 100.0)
+    assert again.take_summaries() == [] and [again.status(name) for name in "abcd"] == [
+        "failed",
+        "failed",
+        "failed",
+        "",
+    ]
 
 
-def test_who_was_reaped_does_not_come_back_as_failed():
-    bench = a_bench(reconnect_timeout_s=100.0, reap_interval_s=5.0)
-    bench.joins("a")
-    bench.runs_until(bench.now + 200.0)
-    assert sorted(bench.told())[-2:] == ["member-reap:b/failed", "member-reap:c/failed"]
+def test_a_reaped_member_does_not_come_back_as_failed():
+    bench = make_bench(reconnect_timeout_s=100.0, reap_interval_s=5.0)
+    bench.member_joins("a")
+    bench.run_until(bench.now + 200.0)
+    assert sorted(bench.take_summaries())[-2:] == ["member-reap:b/failed", "member-reap:c/failed"]
     restored = replay(bench.serf.snapshot.text()())
     assert not {"b", "c"} & restored.tags.keys()
 
@@ -87,20 +92,20 @@ def test_who_was_reaped_does_not_come_back_as_failed():
 def test_after_a_restart_those_that_are_not_alive_are_known_at_once_with_their_tags():
     bench = SerfBench()
     for name in "alive", "crashes", "stops", "leaves":
-        bench.joins(name, {"role": name}).move(bytes([10, 0, 0, len(name) + ord(name[0])]), 7946)
-        bench.updates(name, {"role": name})
-    bench.hears(encode_leave(LeaveIntent(7, "stops", returns=True)))
-    bench.hears(encode_leave(LeaveIntent(8, "leaves")))
+        bench.member_joins(name, {"role": name}).move(bytes([10, 0, 0, len(name) + ord(name[0])]), 7946)
+        bench.member_updates(name, {"role": name})
+    bench.receive_message(encode_leave(LeaveIntent(7, "stops", returns=True)))
+    bench.receive_message(encode_leave(LeaveIntent(8, "leaves")))
     for name in "crashes", "stops", "leaves":
-        bench.leaves(name)
+        bench.member_goes_down(name)
     again = SerfBench(restored=replay(bench.serf.snapshot.text()()))
-    again.joins("alive")
+    again.member_joins("alive")
 
     def unlisted():
         return {one.name: (one.status, decode_tags(one.meta)["role"]) for one in again.serf.unlisted()}
 
     assert unlisted() == {"crashes": ("failed", "crashes"), "stops": ("left", "stops")}
-    again.runs_until(again.now + SETTLE_S + 5.0)
+    again.run_until(again.now + SETTLE_S + 5.0)
     assert unlisted() == {"stops": ("left", "stops")} and again.status("crashes") == "failed"
-    again.joins("stops")
+    again.member_joins("stops")
     assert unlisted() == {}

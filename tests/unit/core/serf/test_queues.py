@@ -10,7 +10,7 @@ from tests.unit.core.serf.vectors import load
 
 
 @pytest.mark.parametrize("vector", load("queues.json")["drains"], ids=lambda v: v["name"])
-def test_packets_are_filled_with_what_the_reference_chooses(vector):
+def test_packets_are_filled_with_what_serf_chooses(vector):
     bench = SerfBench()
     queues = dict(zip(("intent", "query", "event"), bench.serf.queues(), strict=True))
     names: dict[bytes, str] = {}
@@ -31,9 +31,9 @@ def test_packets_are_filled_with_what_the_reference_chooses(vector):
 def test_dead_members_count_for_how_often_a_message_is_sent():
     bench = SerfBench()
     for number in range(9):
-        bench.joins(f"n{number}")
-        bench.leaves(f"n{number}")
-    bench.hears(encode_join(JoinIntent(1, "stranger")))
+        bench.member_joins(f"n{number}")
+        bench.member_goes_down(f"n{number}")
+    bench.receive_message(encode_join(JoinIntent(1, "stranger")))
     intents = bench.serf.queues()[0]
     sent = 0
     while len(intents):
@@ -44,19 +44,19 @@ def test_dead_members_count_for_how_often_a_message_is_sent():
 def test_a_deep_queue_is_shortened_at_once_and_warned_of_later():
     bench = SerfBench(queue_depth_warning=3, queue_depth_max=5)
     for number in range(8):
-        bench.hears(encode_join(JoinIntent(1, f"n{number}")))
+        bench.receive_message(encode_join(JoinIntent(1, f"n{number}")))
     assert bench.serf.stats()["intent_queue"] == "5"
-    bench.runs_until(bench.now + 30.0)
-    notices = [notice.text for notice in bench.takes(Notice)]
+    bench.run_until(bench.now + 30.0)
+    notices = [notice.text for notice in bench.take_effects(Notice)]
     assert notices == ["Intent queue depth: 5", "Intent queue too deep: dropped 3 messages"]
-    bench.runs_until(bench.now + 30.0)
-    assert [notice.text for notice in bench.takes(Notice)] == ["Intent queue depth: 5"]
+    bench.run_until(bench.now + 30.0)
+    assert [notice.text for notice in bench.take_effects(Notice)] == ["Intent queue depth: 5"]
 
 
-def test_events_that_fit_no_packet_are_heard_and_fill_no_queue():
+def test_events_that_fit_no_packet_are_received_and_fill_no_queue():
     bench = SerfBench(user_event_bytes=9000)
-    bench.hears(encode_user_event(UserEventMessage(1, "big", bytes(1400), False)))
-    bench.asks(SendEvent("own", bytes(1400), False))
+    bench.receive_message(encode_user_event(UserEventMessage(1, "big", bytes(1400), False)))
+    bench.run_command(SendEvent("own", bytes(1400), False))
     assert [event.name for event in bench.events()[-2:]] == ["big", "own"]
     assert bench.serf.stats()["event_queue"] == "0"
 
@@ -68,5 +68,5 @@ def test_with_a_least_depth_the_limit_follows_the_size_of_the_cluster():
 
 def test_an_idle_node_never_wakes():
     bench = SerfBench()
-    bench.joins("a")
+    bench.member_joins("a")
     assert bench.serf.next_deadline() == float("inf")

@@ -25,7 +25,7 @@ HERE = ("10.0.0.1", 7946)
 
 @pytest.mark.parametrize("rejoin", [False, True], ids=["", "rejoin after leave"])
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda v: v["name"])
-def test_a_file_of_the_reference_restores_what_it_restores_there(vector, rejoin):
+def test_a_file_of_serf_restores_what_it_restores_there(vector, rejoin):
     text = vector["text"].encode()
     restored = replay(text, rejoin)
     theirs = vector["replay_with_rejoin_after_leave" if rejoin else "replay"]
@@ -59,7 +59,7 @@ def test_members_and_clocks_are_kept_in_lines_that_serf_reads_too():
         snapshot.member(MEMBER_JOIN, name, HERE, b"\xff\x80")
         snapshot.member(end, name, HERE, b"\xff\x81")
     snapshot.clock(2)
-    snapshot.user_event(2)  # an older one
+    snapshot.record_event_time(2)  # an older one
     assert snapshot.text()() == (
         b"alive: a 10.0.0.1:7946\n# failed: b 10.0.0.1:7946\n"
         b"# tags: a ff81\n# tags: b ff81\n"
@@ -88,7 +88,7 @@ def test_members_are_kept_unless_the_node_leaves_for_good_or_wants_to_rejoin(ret
     snapshot = Snapshot(RestoredState({"a": "10.0.0.1:7946"}, clock=3, event_clock=5))
     snapshot.leave(returns)
     snapshot.member(MEMBER_LEAVE, "a", HERE)
-    snapshot.user_event(99)  # its handler must not run again after the start
+    snapshot.record_event_time(99)  # its handler must not run again after the start
     restored = replay(snapshot.text()())
     assert (restored.alive, restored.event_clock) == (({"a": "10.0.0.1:7946"}, 99) if returns else ({}, 0))
     assert replay(snapshot.text()(), rejoin_after_leave=True).alive == {"a": "10.0.0.1:7946"}
@@ -97,11 +97,11 @@ def test_members_are_kept_unless_the_node_leaves_for_good_or_wants_to_rejoin(ret
 @pytest.mark.parametrize("returns", [False, True])
 def test_a_member_that_left_is_remembered_only_if_it_will_return(returns):
     bench = SerfBench(restored=RestoredState())
-    bench.joins("a")
-    bench.hears(encode_leave(LeaveIntent(5, "a", returns=returns)))
-    bench.hears(encode_leave(LeaveIntent(6, "a")))  # a push/pull repeats it without saying so
-    bench.leaves("a")
-    assert bench.status("a") == "left" and kept(bench).failed == ({"a": "127.0.47.2:7946"} if returns else {})
+    bench.member_joins("a")
+    bench.receive_message(encode_leave(LeaveIntent(5, "a", returns=returns)))
+    bench.receive_message(encode_leave(LeaveIntent(6, "a")))  # a push/pull repeats it without saying so
+    bench.member_goes_down("a")
+    assert bench.status("a") == "left" and saved_state(bench).failed == ({"a": "127.0.47.2:7946"} if returns else {})
 
 
 @pytest.mark.parametrize("name", ["a\nleave", "a\rb"])
@@ -114,7 +114,7 @@ def test_no_name_can_forge_a_line(name):
 
 def test_a_name_that_came_with_an_invitation_is_known_as_such_until_the_settings_name_one_or_the_node_leaves():
     snapshot = Snapshot(RestoredState())
-    snapshot.invited("shop")
+    snapshot.record_invitation("shop")
     restored = replay(snapshot.text()())
     assert (restored.cluster, restored.invited) == ("shop", True)
     assert replay(Snapshot(restored, "shop").text()()).invited
@@ -135,18 +135,18 @@ def test_any_file_can_be_read_and_written_anew(text):
     )
 
 
-def kept(bench: SerfBench) -> RestoredState:
+def saved_state(bench: SerfBench) -> RestoredState:
     bench.serf.snapshot.clock(bench.serf.clocks.member.time)
     return replay(bench.serf.snapshot.text()())
 
 
 def test_a_node_notes_events_and_queries_that_passed_its_filters():
     bench = SerfBench(restored=RestoredState())
-    bench.asks(SendEvent("deploy"))
+    bench.run_command(SendEvent("deploy"))
     for ltime, nodes in ((1, ["me"]), (2, ["other"])):
         filters = encode_filters(nodes, {})
-        bench.hears(encode_query(QueryMessage(ltime, 1, bytes(4), 1, "x", "_serf_ping", None, 1, filters)))
-    assert (kept(bench).event_clock, kept(bench).query_clock) == (1, 1)
+        bench.receive_message(encode_query(QueryMessage(ltime, 1, bytes(4), 1, "x", "_serf_ping", None, 1, filters)))
+    assert (saved_state(bench).event_clock, saved_state(bench).query_clock) == (1, 1)
 
 
 def test_a_poisoned_snapshot_does_not_poison_the_node():
@@ -249,11 +249,11 @@ def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_ro
     assert restored.warnings == ["more than 3 members, 3 lines left out"]
 
 
-def test_a_line_without_end_takes_no_memory_and_is_told_once():
+def test_a_line_without_end_takes_no_memory_and_causes_one_warning():
     reading = SnapshotParser()
     for _ in range(20):
         reading.feed(bytes(1 << 20))
-        assert len(reading._piece) <= LINE_BYTES_MAX
+        assert len(reading._partial_line) <= LINE_BYTES_MAX
     reading.feed(b"clock: 7\nclock: 8\n")
     restored = reading.end()
     assert restored.clock == 8 and restored.warnings_count == 1 and "too long" in restored.warnings[0]

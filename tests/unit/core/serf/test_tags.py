@@ -11,13 +11,13 @@ SPOKEN = [v for v in VECTORS if "delegate_version_spoken" in v]
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda v: v["name"])
-def test_metadata_of_the_reference_gives_its_tags(vector):
+def test_metadata_of_serf_gives_its_tags(vector):
     seen = {"role": vector["tags"]["role"]} if vector["name"] == "proto2_drops_other_tags" else vector["tags"]
     assert decode_tags(bytes.fromhex(vector["hex"])) == seen
 
 
 @pytest.mark.parametrize("vector", [v for v in SPOKEN if v.get("fits_512", True)], ids=lambda v: v["name"])
-def test_tags_are_encoded_as_the_reference_does_up_to_their_order(vector):
+def test_tags_are_encoded_as_serf_does_up_to_their_order(vector):
     meta = encode_tags(vector["tags"], vector["delegate_version_spoken"])
     assert sorted(meta) == sorted(bytes.fromhex(vector["hex"]))
     assert vector.get("encoded_len", len(meta)) == len(meta)

@@ -20,8 +20,8 @@ from gossipd.core.serf.messages import (
     encode_user_event,
 )
 from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.timers import Timers
 from gossipd.core.serf.user_events import HELD_MAX, HELD_S, RING_BYTES_MAX
-from gossipd.core.timers import TimerQueue
 from gossipd.errors import CommandError, WireError
 from tests.support.serf import SOURCE, SerfBench, replay
 from tests.unit.core.serf.vectors import load
@@ -32,17 +32,17 @@ def event(ltime: int, name: str = "deploy", payload: bytes | None = None, coales
 
 
 def learns(bench: SerfBench, ltime: int, name: str, payload: bytes | None = None) -> bool:
-    """Of an event of any size, as from a push/pull. True if it is news."""
+    """Receive an event of any size, as from a push/pull. Return True if it is new."""
     return bench.serf.events.receive(UserEventMessage(ltime, name, payload, False), bench.now, bench.out)
 
 
-def test_a_sent_event_is_heard_by_the_sender_and_gossiped_with_the_next_time():
+def test_a_sent_event_is_received_by_the_sender_and_gossiped_with_the_next_time():
     bench = SerfBench()
-    bench.asks(SendEvent("deploy", b"v1", coalesce=False))
-    bench.asks(SendEvent("deploy", b"v1", coalesce=False), 2)
+    bench.run_command(SendEvent("deploy", b"v1", coalesce=False))
+    bench.run_command(SendEvent("deploy", b"v1", coalesce=False), 2)
     assert bench.replies() == [Reply(1), Reply(2)]
-    assert bench.told() == ["user:deploy:v1@1 cc=false", "user:deploy:v1@2 cc=false"]
-    assert sorted(bench.gossips()) == [event(1, payload=b"v1"), event(2, payload=b"v1")]
+    assert bench.take_summaries() == ["user:deploy:v1@1 cc=false", "user:deploy:v1@2 cc=false"]
+    assert sorted(bench.drain_broadcasts()) == [event(1, payload=b"v1"), event(2, payload=b"v1")]
 
 
 @pytest.mark.parametrize(
@@ -63,34 +63,38 @@ def test_a_sent_event_is_heard_by_the_sender_and_gossiped_with_the_next_time():
 def test_an_event_too_large_is_refused_naming_limit_and_size(name, payload_bytes, settings, complaint, size):
     bench = SerfBench(**settings)
     with pytest.raises(CommandError, match=f"^{complaint}$") as refused:
-        bench.asks(SendEvent(name, bytes(payload_bytes)))
+        bench.run_command(SendEvent(name, bytes(payload_bytes)))
     assert refused.value.full == f"{complaint}: {size} bytes"
-    assert bench.told() == [] and bench.serf.clocks.event.time == 1 and bench.gossips() == []
+    assert bench.take_summaries() == [] and bench.serf.clocks.event.time == 1 and bench.drain_broadcasts() == []
 
 
 def test_the_largest_event_that_fits_is_sent():
     bench = SerfBench()
-    bench.asks(SendEvent("n" * 6, bytes(476)))
-    assert [len(message) for message in bench.gossips()] == [512]
+    bench.run_command(SendEvent("n" * 6, bytes(476)))
+    assert [len(message) for message in bench.drain_broadcasts()] == [512]
 
 
-def test_an_event_heard_twice_is_told_and_passed_on_once():
+def test_an_event_received_twice_is_delivered_and_rebroadcast_once():
     bench = SerfBench()
-    assert bench.hears(event(5)) and not bench.hears(event(5)) and not bench.hears(event(5, coalesce=True))
-    assert bench.told() == ["user:deploy:@5 cc=false"]
+    assert (
+        bench.receive_message(event(5))
+        and not bench.receive_message(event(5))
+        and not bench.receive_message(event(5, coalesce=True))
+    )
+    assert bench.take_summaries() == ["user:deploy:@5 cc=false"]
 
 
 def test_events_from_before_the_buffer_are_too_old():
     bench = SerfBench(event_buffer=10)
-    bench.hears(event(100))
-    assert [bench.hears(event(ltime)) for ltime in (90, 91)] == [False, True]  # the clock is 101
+    bench.receive_message(event(100))
+    assert [bench.receive_message(event(ltime)) for ltime in (90, 91)] == [False, True]  # the clock is 101
 
 
 def test_the_buffer_remembers_what_peers_get_in_a_push_pull():
     bench = SerfBench(event_buffer=4)
     for ltime in (7, 5, 9, 8):
-        bench.hears(event(ltime, payload=b"p"))
-    bench.hears(event(8, name="other"))
+        bench.receive_message(event(ltime, payload=b"p"))
+    bench.receive_message(event(8, name="other"))
     assert bench.serf.events.slots() == [  # 9 took the place of 5
         EventSlot(7, [("deploy", b"p")]),
         EventSlot(8, [("deploy", b"p"), ("other", None)]),
@@ -98,12 +102,12 @@ def test_the_buffer_remembers_what_peers_get_in_a_push_pull():
     ]
 
 
-def test_a_large_history_of_a_peer_is_merged_and_not_passed_on():
+def test_a_large_history_of_a_peer_is_merged_and_not_rebroadcast():
     bench = SerfBench()
     slots = [EventSlot(ltime, [(f"e{k}", b"x") for k in range(20)]) for ltime in range(1, 513)]
     history = PushPullState(1, {}, [], 513, 1, slots)
     bench.serf.merge_remote_state(encode_push_pull(history), True, bench.now, bench.out)
-    assert len(bench.told()) == 512 * 20 and bench.gossips() == []
+    assert len(bench.take_summaries()) == 512 * 20 and bench.drain_broadcasts() == []
     assert bench.serf.clocks.event.time == 513
 
 
@@ -112,10 +116,10 @@ def test_a_join_brings_old_events_only_when_replay_is_asked_for():
     heard = {}
     for wanted in (False, True):
         bench = SerfBench()
-        bench.asks(Join([("127.0.47.8", 7946)], replay=wanted))
+        bench.run_command(Join([("127.0.47.8", 7946)], replay=wanted))
         bench.serf.merge_remote_state(history, True, bench.now, bench.out)
-        heard[wanted] = bench.told()
-        assert bench.hears(event(8, "new"))
+        heard[wanted] = bench.take_summaries()
+        assert bench.receive_message(event(8, "new"))
     assert heard == {False: [], True: ["user:old:@7 cc=false"]}
 
 
@@ -125,17 +129,17 @@ BOTH = {"me": "127.0.47.1:7946", "a": "10.0.0.1:7946"}
 @pytest.mark.parametrize(("known", "expected"), [(BOTH, ["user:missed:@7 cc=false"]), ({}, [])])
 def test_a_member_that_was_down_gets_what_it_has_missed_from_the_first_that_it_joins(known, expected):
     bench = SerfBench(restored=RestoredState(known, event_clock=5))
-    told = []
+    delivered = []
     for slot in EventSlot(7, [("missed", None)]), EventSlot(9, [("of another cluster", None)]):
-        bench.asks(Join([("127.0.47.8", 7946)]))
+        bench.run_command(Join([("127.0.47.8", 7946)]))
         history = encode_push_pull(PushPullState(1, {}, [], slot.ltime + 1, 1, [slot]))
         bench.serf.merge_remote_state(history, True, bench.now, bench.out)
-        told += bench.told()
-    assert told == expected
+        delivered += bench.take_summaries()
+    assert delivered == expected
 
 
 def merges(bench: SerfBench, *ltimes: int, names=("a",), clock=None, **how) -> list[int]:
-    """The Lamport times of the events that are delivered from a peer's history."""
+    """Merge a peer's history, and return the Lamport times of the events that are delivered."""
     slots = [EventSlot(ltime, [("deploy", None)]) for ltime in ltimes]
     state = PushPullState(1, dict.fromkeys(names, 1), [], clock or max(ltimes) + 1, 1, slots)
     bench.serf.merge_remote_state(encode_push_pull(state), False, bench.now, bench.out, **how)
@@ -171,7 +175,7 @@ def test_a_snapshot_of_another_node_replays_nothing(image, before):
 
 def test_events_that_were_too_old_at_the_first_join_do_not_run_after_a_restart():
     bench = SerfBench()
-    bench.asks(Join([("127.0.47.8", 7946)]))
+    bench.run_command(Join([("127.0.47.8", 7946)]))
     bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out)
     assert merges(restarted(bench), 6, 7, 8) == [8]
 
@@ -179,127 +183,127 @@ def test_events_that_were_too_old_at_the_first_join_do_not_run_after_a_restart()
 ANSWER = encode_push_pull(PushPullState(1, {}, [], 8, 1))  # to a join, when the next event has time 8
 
 
-def test_events_that_arrive_before_the_answer_to_a_join_without_replay_wait_for_it():
+def test_events_that_arrive_before_the_response_to_a_join_without_replay_wait_for_it():
     bench = SerfBench()
-    bench.asks(Join([SOURCE]))
+    bench.run_command(Join([SOURCE]))
     for ltime in (7, 8, 9):
-        assert not bench.hears(event(ltime))
+        assert not bench.receive_message(event(ltime))
     bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out, SOURCE)  # somebody joins us meanwhile
-    assert bench.told() == []
+    assert bench.take_summaries() == []
     bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out)
-    assert bench.told() == ["user:deploy:@8 cc=false", "user:deploy:@9 cc=false"]
-    assert bench.gossips() == [event(8), event(9)] and bench.hears(event(10))
+    assert bench.take_summaries() == ["user:deploy:@8 cc=false", "user:deploy:@9 cc=false"]
+    assert bench.drain_broadcasts() == [event(8), event(9)] and bench.receive_message(event(10))
 
 
 @pytest.mark.parametrize("replay", [True, False])
 def test_events_do_not_wait_for_a_join_with_replay_nor_where_others_are_known(replay):
     bench = SerfBench()
     if not replay:
-        bench.joins("bea")
-        bench.told()
-    bench.asks(Join([SOURCE], replay=replay))
-    assert bench.hears(event(7)) and bench.told() == ["user:deploy:@7 cc=false"]
+        bench.member_joins("bea")
+        bench.take_summaries()
+    bench.run_command(Join([SOURCE], replay=replay))
+    assert bench.receive_message(event(7)) and bench.take_summaries() == ["user:deploy:@7 cc=false"]
 
 
 def test_events_wait_no_longer_than_the_join_nor_than_a_limit_of_time_and_number():
     bench = SerfBench()
-    bench.asks(Join([SOURCE]))
-    bench.hears(event(1))
-    bench.lower.joins[0][1](
+    bench.run_command(Join([SOURCE]))
+    bench.receive_message(event(1))
+    bench.memberlist.joins[0][1](
         0, [JoinFailure(("10.0.0.9", 7946), ExchangeFailure(FailureKind.REFUSED))], bench.now, bench.out
     )
-    assert bench.told() == ["user:deploy:@1 cc=false"] and bench.hears(event(2))
+    assert bench.take_summaries() == ["user:deploy:@1 cc=false"] and bench.receive_message(event(2))
 
-    bench.asks(Join([SOURCE]), 2)
-    bench.told()
-    bench.hears(event(3))
-    bench.runs_until(bench.now + HELD_S - 0.01)
-    assert bench.told() == []
-    bench.runs_until(bench.now + 0.01)
-    assert bench.told() == ["user:deploy:@3 cc=false"]
+    bench.run_command(Join([SOURCE]), 2)
+    bench.take_summaries()
+    bench.receive_message(event(3))
+    bench.run_until(bench.now + HELD_S - 0.01)
+    assert bench.take_summaries() == []
+    bench.run_until(bench.now + 0.01)
+    assert bench.take_summaries() == ["user:deploy:@3 cc=false"]
 
-    bench.asks(Join([SOURCE]), 3)
+    bench.run_command(Join([SOURCE]), 3)
     for number in range(HELD_MAX):
-        bench.hears(event(4, str(number)))
-    assert bench.told() == []
+        bench.receive_message(event(4, str(number)))
+    assert bench.take_summaries() == []
     bench.serf.on_user_message(event(5), SOURCE, bench.now, bench.out)
-    assert len(bench.told()) == HELD_MAX + 1
+    assert len(bench.take_summaries()) == HELD_MAX + 1
 
 
 def test_an_event_that_waited_and_cannot_be_used_is_rejected_alone():
     bench = SerfBench()
-    bench.asks(Join([SOURCE]))
-    bench.hears(event(1 << 60))
-    bench.hears(event(9))
+    bench.run_command(Join([SOURCE]))
+    bench.receive_message(event(1 << 60))
+    bench.receive_message(event(9))
     bench.serf.merge_remote_state(ANSWER, True, bench.now, bench.out)
-    assert [rejected.source for rejected in bench.takes(Rejected)] == [SOURCE]
-    assert bench.told() == ["user:deploy:@9 cc=false"]
+    assert [rejected.source for rejected in bench.take_effects(Rejected)] == [SOURCE]
+    assert bench.take_summaries() == ["user:deploy:@9 cc=false"]
 
 
-def test_a_poisoned_clock_in_a_join_does_not_deafen_us():
+def test_a_poisoned_clock_in_a_join_does_not_block_later_events():
     bench = SerfBench()
-    bench.joins("bea")
-    bench.hears(event(3))
-    bench.asks(Join([("127.0.47.8", 7946)]))
+    bench.member_joins("bea")
+    bench.receive_message(event(3))
+    bench.run_command(Join([("127.0.47.8", 7946)]))
     poison = encode_push_pull(PushPullState(1, {}, [], (1 << 63) - 1, 1))
     bench.serf.merge_remote_state(poison, True, bench.now, bench.out, SOURCE)
-    assert bench.hears(event(4))
+    assert bench.receive_message(event(4))
 
 
 def test_oversized_and_implausible_events_in_a_push_pull_are_dropped_alone():
     bench = SerfBench()
-    bench.hears(event(3))
-    bench.told()
+    bench.receive_message(event(3))
+    bench.take_summaries()
     slots = [EventSlot(4, [("big", bytes(9214))]), EventSlot(1 << 60, [("far", None)]), EventSlot(5, [("good", None)])]
     bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, {}, [], 6, 1, slots)), False, bench.now, bench.out)
-    assert bench.told() == ["user:good:@5 cc=false"]
+    assert bench.take_summaries() == ["user:good:@5 cc=false"]
 
 
 def test_events_of_one_time_are_bounded():
     bench = SerfBench()
     for number in range(MESSAGES_IN_SLOT_MAX):
-        bench.hears(event(5, f"e{number}"))
-    assert not bench.hears(event(5, "one too many")) and not bench.hears(event(5, "e0"))
+        bench.receive_message(event(5, f"e{number}"))
+    assert not bench.receive_message(event(5, "one too many")) and not bench.receive_message(event(5, "e0"))
 
 
 def test_a_poisoned_event_changes_nothing():
     bench = SerfBench()
-    bench.hears(event(3))
+    bench.receive_message(event(3))
     for ltime in (1 << 60, 1 << 63, (1 << 64) - 1):
         with pytest.raises(WireError, match="LTime"):
-            bench.hears(event(ltime))
-    assert bench.serf.clocks.event.time == 4 and bench.hears(event(4))
+            bench.receive_message(event(ltime))
+    assert bench.serf.clocks.event.time == 4 and bench.receive_message(event(4))
 
 
 # coalescing
 
 
 def held(bench: SerfBench) -> list[str]:
-    return [line.removeprefix("user:") for line in bench.told()]
+    return [line.removeprefix("user:") for line in bench.take_summaries()]
 
 
 def test_the_first_event_of_each_name_passes_at_once_and_of_its_followers_the_newest():
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0)
-    bench.hears(event(5, "d", b"1", True))
-    bench.hears(event(1, "e", b"x", True))
+    bench.receive_message(event(5, "d", b"1", True))
+    bench.receive_message(event(1, "e", b"x", True))
     assert held(bench) == ["d:1@5 cc=true", "e:x@1 cc=true"]
     for ltime, payload in ((7, b"2"), (6, b"3"), (7, b"4"), (4, b"5")):
-        bench.hears(event(ltime, "d", payload, True))
+        bench.receive_message(event(ltime, "d", payload, True))
     assert held(bench) == []
-    bench.runs_until(bench.now + 1.0)
+    bench.run_until(bench.now + 1.0)
     assert held(bench) == ["d:2@7 cc=true", "d:4@7 cc=true"]
-    bench.runs_until(bench.now + 1.0)
-    bench.hears(event(2, "d", b"old", True))  # nothing is remembered beyond the burst
+    bench.run_until(bench.now + 1.0)
+    bench.receive_message(event(2, "d", b"old", True))  # nothing is remembered beyond the burst
     assert held(bench) == ["d:old@2 cc=true"]
 
 
 def test_an_event_older_than_the_first_of_its_burst_is_dropped():
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0)
-    bench.hears(event(5, "d", coalesce=True))
-    bench.hears(event(4, "d", coalesce=True))
-    bench.hears(event(5, "d", b"same time", coalesce=True))
-    bench.told()
-    bench.runs_until(bench.now + 2.0)
+    bench.receive_message(event(5, "d", coalesce=True))
+    bench.receive_message(event(4, "d", coalesce=True))
+    bench.receive_message(event(5, "d", b"same time", coalesce=True))
+    bench.take_summaries()
+    bench.run_until(bench.now + 2.0)
     assert held(bench) == ["d:same time@5 cc=true"]
 
 
@@ -308,45 +312,45 @@ def test_held_events_are_delivered_in_lamport_order(names):
     """An event with ! may not coalesce."""
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0)
     for ltime, name in enumerate(names.split(), 1):
-        bench.hears(event(ltime, name, coalesce="!" not in name))
-    bench.runs_until(bench.now + 5.0)
+        bench.receive_message(event(ltime, name, coalesce="!" not in name))
+    bench.run_until(bench.now + 5.0)
     assert [one.ltime for one in bench.events()] == [*range(1, 1 + len(names.split()))]
 
 
 def test_an_event_that_may_not_coalesce_replaces_older_ones_of_its_name_that_are_held():
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0)
     for ltime, coalesce in ((1, True), (2, True), (3, False)):
-        bench.hears(event(ltime, "d", coalesce=coalesce))
+        bench.receive_message(event(ltime, "d", coalesce=coalesce))
     assert held(bench) == ["d:@1 cc=true", "d:@3 cc=false"]
-    bench.runs_until(bench.now + 5.0)
+    bench.run_until(bench.now + 5.0)
     assert held(bench) == []
 
 
-def test_a_steady_stream_is_told_every_period():
+def test_a_steady_stream_is_delivered_every_period():
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0)
-    start, told = bench.now, []
+    start, delivered = bench.now, []
     for tick in range(1, 70):
-        bench.runs_until(start + tick / 10)
-        told += [(round(bench.now - start, 1), line) for line in held(bench)]
-        bench.hears(event(tick, "d", coalesce=True))
-        told += [(round(bench.now - start, 1), line) for line in held(bench)]
-    assert told == [(0.1, "d:@1 cc=true"), (3.1, "d:@30 cc=true"), (6.1, "d:@60 cc=true")]
+        bench.run_until(start + tick / 10)
+        delivered += [(round(bench.now - start, 1), line) for line in held(bench)]
+        bench.receive_message(event(tick, "d", coalesce=True))
+        delivered += [(round(bench.now - start, 1), line) for line in held(bench)]
+    assert delivered == [(0.1, "d:@1 cc=true"), (3.1, "d:@30 cc=true"), (6.1, "d:@60 cc=true")]
 
 
-def test_by_the_name_of_serf_only_the_last_event_of_a_burst_is_told_after_the_quiet_period():
+def test_by_the_name_of_serf_only_the_last_event_of_a_burst_is_delivered_after_the_quiet_period():
     bench = SerfBench(user_period_s=3.0, user_quiescent_s=1.0, user_first_at_once=False)
     for ltime in (1, 2, 3):
-        bench.hears(event(ltime, "d", coalesce=True))
-    bench.runs_until(bench.now + 0.99)
+        bench.receive_message(event(ltime, "d", coalesce=True))
+    bench.run_until(bench.now + 0.99)
     assert held(bench) == []
-    bench.runs_until(bench.now + 0.01)
+    bench.run_until(bench.now + 0.01)
     assert held(bench) == ["d:@3 cc=true"]
 
 
 @pytest.mark.parametrize("first_at_once", [True, False])
-def test_events_come_out_as_from_the_reference(first_at_once):
-    """Where the first one passes at once, an older one of each name opens the burst."""
-    timers: TimerQueue[object] = TimerQueue()
+def test_events_match_serf(first_at_once):
+    """With `first_at_once`, the test opens the burst with an older event of each name."""
+    timers = Timers()
     coalescer = UserCoalescer(3.0, 1.0, timers, first_at_once)
     for step in load("queues.json")["user_coalescer_one_instance"]:
         out = []
@@ -356,12 +360,12 @@ def test_events_come_out_as_from_the_reference(first_at_once):
         for e in step["in"]:
             coalescer.add(UserEvent(e["name"], e["payload"].encode(), e["ltime"], True), 0.0, out)
         assert out == []
-        coalescer.quiet(0.0, out)
-        told = [(e.event.name, e.event.payload.decode(), e.event.ltime) for e in out]
-        assert sorted(told) == sorted((e["name"], e["payload"], e["ltime"]) for e in step["flush_out"])
+        coalescer.end_burst(0.0, out)
+        delivered = [(e.event.name, e.event.payload.decode(), e.event.ltime) for e in out]
+        assert sorted(delivered) == sorted((e["name"], e["payload"], e["ltime"]) for e in step["flush_out"])
 
 
-def test_of_a_very_long_history_peers_get_the_newest_that_they_take():
+def test_peers_get_the_newest_part_of_a_very_long_history():
     bench = SerfBench(user_event_bytes=9216)
     for ltime in range(1, 513):
         for name in ("a", "b"):
@@ -371,7 +375,7 @@ def test_of_a_very_long_history_peers_get_the_newest_that_they_take():
     assert len(state) < EVENTS_BYTES_MAX and slots[-1].ltime == 512 and len(slots) > 100
 
 
-def test_a_ring_full_of_the_largest_events_is_told_in_full():
+def test_a_ring_full_of_the_largest_events_is_delivered_in_full():
     bench = SerfBench(user_event_bytes=9216)
     for ltime in range(1, 513):
         learns(bench, ltime, "a", bytes(9215))
@@ -390,10 +394,10 @@ def test_sizes_in_a_push_pull_are_bytes():
     bench = SerfBench()
     slots = [EventSlot(4, [("\U0001f600" * 2305, None)]), EventSlot(5, [("good", None)])]
     bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, {}, [], 6, 1, slots)), False, bench.now, bench.out)
-    assert bench.told() == ["user:good:@5 cc=false"]
+    assert bench.take_summaries() == ["user:good:@5 cc=false"]
 
 
-def test_very_much_is_forgotten_oldest_first_and_then_no_news():
+def test_a_full_buffer_drops_the_oldest_events_and_treats_them_as_old():
     bench, per_time = SerfBench(), 10
     count = RING_BYTES_MAX // (9000 * per_time)
     for ltime in range(1, count + 20):

@@ -1,4 +1,4 @@
-"""Where the golden data of the Serf layer lie."""
+"""Loads the test vectors that were recorded from Serf."""
 
 from __future__ import annotations
 
@@ -15,5 +15,5 @@ def load(name: str) -> Any:
 
 
 def raw(value: dict[str, str] | None) -> bytes | None:
-    """A byte field as the vectors write it."""
+    """Decode a bytes field of a vector."""
     return None if value is None else bytes.fromhex(value["hex"])

@@ -13,12 +13,12 @@ CASES = load("filters.json")["cases"]
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c["name"])
-def test_a_query_concerns_the_same_nodes_as_in_the_reference(case):
+def test_a_query_concerns_the_same_nodes_as_in_serf(case):
     filters = Filters([bytes.fromhex(one) for one in case["filters_hex"]])
     assert filters.match(case["node_name"], case["node_tags"]) is case["match"]
 
 
-def test_filters_are_encoded_as_by_the_reference():
+def test_filters_are_encoded_as_by_serf():
     encoded = encode_filters(["web-1"], {"role": "web", "dc": "^ea"})
     theirs = next(case["filters_hex"] for case in CASES if case["name"] == "tag_and_node")
     assert sorted(encoded) == sorted(map(bytes.fromhex, theirs))

@@ -1,4 +1,4 @@
-"""Two nodes with one name."""
+"""Tests for conflicts between two nodes with the same name."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_response,
 )
-from gossipd.core.serf.queries.name_conflict import PAUSE_S
+from gossipd.core.serf.queries.name_conflict import COOLDOWN_S
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.messages import Alive
 from tests.support.members import build_member
@@ -24,21 +24,21 @@ OURS, LOWER, HIGHER = bytes([127, 0, 47, 1]), bytes([127, 0, 46, 1]), bytes([127
 ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustness.json")["cases"]}
 
 
-def rival(bench: SerfBench, addr: bytes = HIGHER, name: str = "me") -> None:
-    existing = bench.lower.members.get(name)
+def claim_name(bench: SerfBench, addr: bytes = HIGHER, name: str = "me") -> None:
+    existing = bench.memberlist.members.get(name)
     bench.serf.on_conflict(existing, Alive(9, name, addr, 7946, b"", VERSIONS), bench.now, bench.out)
 
 
 def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> None:
-    """One answer for each, with the address under which its sender knows the name; then the vote ends."""
-    query = decode(bench.gossips()[0])
+    """Send one vote for each of these addresses, and run until the vote has ended."""
+    query = decode(bench.drain_broadcasts()[0])
     assert isinstance(query, QueryMessage) and (query.name, query.payload) == ("_serf_conflict", b"me")
     for number, addr in enumerate(addresses):
         if members:
-            bench.joins(f"n{number}")
+            bench.member_joins(f"n{number}")
         payload = encode_conflict_response(addr and build_member("me", addr))
-        bench.hears(encode_response(QueryResponse(query.ltime, query.id, f"n{number}", 0, payload)))
-    bench.runs_until(bench.now + 3.3)
+        bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, f"n{number}", 0, payload)))
+    bench.run_until(bench.now + 3.3)
 
 
 @pytest.mark.parametrize(
@@ -55,85 +55,85 @@ def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> N
 )
 def test_the_majority_decides(known, stays):
     bench = SerfBench()
-    rival(bench)
+    claim_name(bench)
     votes(bench, *known)
-    assert (bench.takes(NameLost) == []) is stays and (bench.serf.conflict.lost == "") is stays
+    assert (bench.take_effects(NameLost) == []) is stays and (bench.serf.conflict.lost == "") is stays
 
 
 def test_the_loser_says_why():
     bench = SerfBench()
-    rival(bench)
+    claim_name(bench)
     votes(bench, HIGHER, HIGHER, OURS)
-    assert bench.takes(NameLost) == [NameLost("lost the name 'me' to 127.0.48.1:7946: 1 of 3 votes")]
+    assert bench.take_effects(NameLost) == [NameLost("lost the name 'me' to 127.0.48.1:7946: 1 of 3 votes")]
 
 
-def test_a_loser_that_stays_has_another_vote_when_it_meets_the_rival_again():
+def test_a_loser_that_stays_has_another_vote_when_it_meets_the_conflicting_node_again():
     bench = SerfBench()
-    rival(bench)
+    claim_name(bench)
     votes(bench, HIGHER)
-    rival(bench)
-    assert len(bench.takes(NameLost)) == 1 and bench.gossips() == []
-    bench.runs_until(bench.now + 121.0)
+    claim_name(bench)
+    assert len(bench.take_effects(NameLost)) == 1 and bench.drain_broadcasts() == []
+    bench.run_until(bench.now + 121.0)
     assert bench.serf.conflict.lost != ""
-    rival(bench)
+    claim_name(bench)
     votes(bench, OURS)
     assert bench.serf.conflict.lost == ""
 
 
-def test_a_loser_that_stays_has_its_name_again_when_the_rival_is_gone():
+def test_a_loser_that_stays_has_its_name_again_when_the_conflicting_node_is_gone():
     bench = SerfBench()
-    rival(bench)
+    claim_name(bench)
     votes(bench, HIGHER)
-    bench.runs_until(bench.now + 121.0)
-    assert bench.serf.conflict.lost == "" and "the other node is gone" in bench.takes(Notice)[-1].text
+    bench.run_until(bench.now + 121.0)
+    assert bench.serf.conflict.lost == "" and "the other node is gone" in bench.take_effects(Notice)[-1].text
 
 
-def test_unreadable_answers_are_no_votes():
+def test_unreadable_responses_are_no_votes():
     bench = SerfBench()
-    rival(bench)
-    query = decode(bench.gossips()[0])
-    bench.hears(encode_response(QueryResponse(query.ltime, query.id, "n", 0, b"garbage")))
-    bench.runs_until(bench.now + 3.3)
-    assert bench.takes(NameLost) == []
+    claim_name(bench)
+    query = decode(bench.drain_broadcasts()[0])
+    bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, "n", 0, b"garbage")))
+    bench.run_until(bench.now + 3.3)
+    assert bench.take_effects(NameLost) == []
 
 
-def test_of_two_alone_the_one_with_the_lower_address_stays():
+def test_without_voters_the_node_with_the_lower_address_stays():
     for addr, stays in ((HIGHER, True), (LOWER, False)):
         bench = SerfBench()
         for _ in range(3):
-            rival(bench, addr)
-            bench.runs_until(bench.now + 10.0)
-        assert (bench.takes(NameLost) == []) is stays
+            claim_name(bench, addr)
+            bench.run_until(bench.now + 10.0)
+        assert (bench.take_effects(NameLost) == []) is stays
 
 
-def test_alone_with_a_rival_that_goes_by_itself_nobody_else_goes():
+def test_without_voters_a_node_stays_if_the_conflicting_node_stops_by_itself():
     bench = SerfBench()
     for _ in range(4):
-        rival(bench, LOWER)
-        bench.runs_until(bench.now + 1.2)  # such a rival is gone once its vote of 3.2 s has ended
-    bench.runs_until(bench.now + 3600.0)
-    assert bench.takes(NameLost) == []
+        claim_name(bench, LOWER)
+        bench.run_until(bench.now + 1.2)  # such a rival is gone once its vote of 3.2 s has ended
+    bench.run_until(bench.now + 3600.0)
+    assert bench.take_effects(NameLost) == []
 
 
 def test_votes_without_voters_that_are_far_apart_do_not_add_up():
     bench = SerfBench()
     for _ in range(4):
-        rival(bench, LOWER)
-        bench.runs_until(bench.now + 3600.0)
-    assert bench.takes(NameLost) == []
+        claim_name(bench, LOWER)
+        bench.run_until(bench.now + 3600.0)
+    assert bench.take_effects(NameLost) == []
 
 
-def test_a_rival_that_does_not_answer_a_ping_starts_no_vote():
+def test_a_conflicting_node_that_does_not_answer_a_ping_starts_no_vote():
     bench = SerfBench()
-    bench.lower.pings_are_answered = False
-    rival(bench)
-    assert bench.gossips() == []
+    bench.memberlist.acks_pings = False
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
 
 
 def test_only_members_vote():
     for members in (True, False):
         bench = SerfBench()
-        rival(bench)
+        claim_name(bench)
         votes(bench, HIGHER, HIGHER, HIGHER, members=members)
         assert bool(bench.serf.conflict.lost) is members
 
@@ -141,57 +141,57 @@ def test_only_members_vote():
 def test_one_vote_at_a_time():
     bench = SerfBench()
     for _ in range(5):
-        rival(bench)
-    assert len(bench.gossips()) == 1
+        claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1
     votes_before = bench.serf.clocks.query.time
-    bench.runs_until(bench.now + 3.3)
-    rival(bench)
+    bench.run_until(bench.now + 3.3)
+    claim_name(bench)
     assert bench.serf.clocks.query.time == votes_before + 1
 
 
-def test_a_rival_that_does_not_answer_is_asked_again_later(monkeypatch):
+def test_a_conflicting_node_that_does_not_answer_is_asked_again_later(monkeypatch):
     bench = SerfBench()
-    bench.lower.pings_are_answered = False
-    rival(bench)
-    assert bench.gossips() == []
+    bench.memberlist.acks_pings = False
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
     with monkeypatch.context() as patch, pytest.raises(Unexpected):
-        patch.setattr(bench.lower, "ping", broken)
-        bench.runs_until(bench.now + PAUSE_S)
-        rival(bench)
-    bench.lower.pings_are_answered = True
-    rival(bench)
-    assert bench.gossips() == []  # not at once
-    bench.runs_until(bench.now + PAUSE_S)
-    rival(bench)
-    assert len(bench.gossips()) == 1
+        patch.setattr(bench.memberlist, "ping", broken)
+        bench.run_until(bench.now + COOLDOWN_S)
+        claim_name(bench)
+    bench.memberlist.acks_pings = True
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []  # not at once
+    bench.run_until(bench.now + COOLDOWN_S)
+    claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1
 
 
 def test_the_conflicts_of_others_are_only_logged():
     bench = SerfBench()
-    bench.joins("bea")
-    rival(bench, name="bea")
-    assert "name='bea'" in bench.takes(Notice)[0].text and bench.gossips() == []
+    bench.member_joins("bea")
+    claim_name(bench, name="bea")
+    assert "name='bea'" in bench.take_effects(Notice)[0].text and bench.drain_broadcasts() == []
 
 
 def test_resolution_can_be_switched_off():
     bench = SerfBench(resolve_name_conflicts=False)
-    rival(bench)
-    assert bench.gossips() == []
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
 
 
 # the voters
 
 
 def asked_about(bench: SerfBench, name: bytes) -> list[bytes]:
-    record = bench.lower.members.get("bea")
-    bench.hears(encode_query(QueryMessage(1, 1, record.addr, 7946, "bea", "_serf_conflict", name, 10**9)))
-    return [response.payload for _, response in bench.sends()]
+    record = bench.memberlist.members.get("bea")
+    bench.receive_message(encode_query(QueryMessage(1, 1, record.addr, 7946, "bea", "_serf_conflict", name, 10**9)))
+    return [response.payload for _, response in bench.take_datagrams()]
 
 
 def test_a_voter_tells_the_member_that_it_knows():
     bench = SerfBench()
-    bench.joins("bea")
-    bench.joins("cal", {"role": "db"})
+    bench.member_joins("bea")
+    bench.member_joins("cal", {"role": "db"})
     bench.out.clear()
     (payload,) = asked_about(bench, b"cal")
     known = build_member("cal", bytes([127, 0, 47, 3]), {"role": "db"})
@@ -200,12 +200,12 @@ def test_a_voter_tells_the_member_that_it_knows():
 
 def test_a_voter_that_knows_nobody_of_that_name_says_so():
     bench = SerfBench()
-    bench.hears(ROBUSTNESS["conflict_query_unknown_node"])
-    assert [response.payload for _, response in bench.sends() if not response.is_ack] == [b"\x06\xc0"]
+    bench.receive_message(ROBUSTNESS["conflict_query_unknown_node"])
+    assert [response.payload for _, response in bench.take_datagrams() if not response.is_ack] == [b"\x06\xc0"]
 
 
 def test_a_contender_stays_silent():
     bench = SerfBench()
-    bench.joins("bea")
+    bench.member_joins("bea")
     bench.out.clear()
     assert asked_about(bench, b"me") == []
