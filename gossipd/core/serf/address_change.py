@@ -210,10 +210,10 @@ class AddressChange:
         elif self._reclaim_limit.take(now):
             address = unpack_ip(old_record.addr), old_record.port
             if address == self._memberlist.local.address:
-                where = "its address in another form"
+                where = "another form of its address"
             else:
                 where = f"its former address {format_address(address)}"
-            out.append(Notice(INFO, f"members know this node at {where}: informing them"))
+            out.append(Notice(INFO, f"members list this node at {where}: announcing its current address"))
             self._start_handover(old_record, now, out)
 
     def _start_handover(self, old_record: Alive, now: float, out: list[Effect]) -> None:

@@ -91,7 +91,7 @@ def decode_coordinate(payload: bytes) -> Coordinate:
         take_float(fields, b"Height"),
     )
     if not is_plausible(peer):
-        raise WireError(BAD_FIELD, "absurd coordinate")
+        raise WireError(BAD_FIELD, "coordinate out of range")
     return peer
 
 

@@ -157,7 +157,7 @@ class SnapshotParser:
         """Finish parsing after the last chunk, and return the snapshot's content."""
         restored = self._restored
         if self._skipped_members:
-            restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines left out")
+            restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines ignored")
         restored.alive = {to_text(name): to_text(address) for name, address in self._alive.items()}
         restored.failed = {to_text(name): to_text(address) for name, address in self._failed.items()}
         restored.tags = self._decode_metadata(self._tags)

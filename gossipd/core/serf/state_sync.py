@@ -59,7 +59,8 @@ class StateSync:
         # The source port of a stream is not the port on which the member listens.
         partner = source if source in on_same_host else self._rng.choice(on_same_host)
         self._next_catch_up = now + CATCH_UP_PAUSE_S
-        out.append(Notice(INFO, f"Lamport time far ahead of ours, push/pull with={format_address(partner)}"))
+        text = f"received a Lamport time far ahead of this node's: starting a push/pull with={format_address(partner)}"
+        out.append(Notice(INFO, text))
         self._memberlist.join([partner], ignore_join_result, now, out)
 
     def local_state(self) -> bytes:

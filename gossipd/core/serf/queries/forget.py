@@ -151,7 +151,7 @@ class Forgetter:
             return
         prune = decode(payload)
         if not isinstance(prune, LeaveIntent) or not prune.prune:
-            raise WireError(BAD_TYPE, "a ping with a payload that is no prune")
+            raise WireError(BAD_TYPE, "payload of a ping query is not a prune")
         self._receive_message(payload, received.reply_to, now, out)
         self._responder.respond_internal(received, b"" if prune.node in self._roster.table else FORGOTTEN, now, out)
 

@@ -141,7 +141,7 @@ class Responder:
         """Return True if this node passes the query's filters. Return False if the rate limit prevents the check."""
         filters = Filters(query.filters)
         if filters.has_expressions and not self._filter_steps.take(now):
-            out.append(Notice(DEBUG, f"limit for expressions reached, query ignored name={query.name!r}"))
+            out.append(Notice(DEBUG, f"query ignored: rate limit for tag filters reached name={query.name!r}"))
             return False
         matches = filters.match(self._memberlist.config.name, self._local_node.tags)
         self._filter_steps.spend(filters.work_done)
@@ -215,7 +215,7 @@ class Responder:
         try:
             self._send_payload(received, payload, now, out)
         except CommandError as error:
-            out.append(Notice(DEBUG, f"internal query without response name={received.query.name!r}: {error.full}"))
+            out.append(Notice(DEBUG, f"cannot respond to internal query name={received.query.name!r}: {error.full}"))
 
     def _send_payload(self, received: ReceivedQuery, payload: bytes | None, now: float, out: list[Effect]) -> None:
         """Build and send a response with this payload. Raise CommandError if it is too large, late or not the first."""
@@ -262,7 +262,8 @@ class Responder:
             self._on_own_response(response, now, out)
             return
         if to is None or not (self._is_member_address(query.source_node, to) or self._non_member_limit.take(now)):
-            out.append(Notice(DEBUG, f"no response to query={query.name!r} of={query.source_node!r} to={to}"))
+            details = f"query={query.name!r} of={query.source_node!r} to={to}"
+            out.append(Notice(DEBUG, f"not responding to an address that is not a member's {details}"))
             return
         message = encode_response(response)
         self._memberlist.send_user(to, message, out)
@@ -306,7 +307,7 @@ class Responder:
         or this node would forward it unencrypted.
         """
         if not relay.message or relay.message[0] != QUERY_RESPONSE:
-            raise WireError(BAD_TYPE, "relay of a message that is no response")
+            raise WireError(BAD_TYPE, "relayed message is not a query response")
         if sends_plaintext(self._memberlist.config):  # The response may contain keys.
             raise WireError(RELAY_REFUSED, "this node does not encrypt what it sends")
         to = address_of(relay.addr, relay.port)

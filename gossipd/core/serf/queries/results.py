@@ -61,9 +61,9 @@ class ScriptReports:
         try:
             query = decode(report.token)
         except WireError as error:
-            raise CommandError(f"no token of a query: {error}") from None
+            raise CommandError(f"invalid query token: {error}") from None
         if not isinstance(query, QueryMessage):
-            raise CommandError("no token of a query")
+            raise CommandError("invalid query token")
         response = QueryResponse(query.ltime, query.id, self._local_name)
         received = self._responder.make_received(query, now)
         if report.result is None:

@@ -132,7 +132,7 @@ class Queries:
             return
         ltime, query_id = command.resumes
         if ltime in self._running or not self._clock.accepts_direct(ltime):
-            raise CommandError("no such query was sent here")
+            raise CommandError("cannot resume the query: it is still running, or this node did not send it")
         self._clock.witness(ltime)
         self._track(ltime, query_id, command, command.nodes, on_response, on_end, REPORT_TIMEOUT_S, now)
 

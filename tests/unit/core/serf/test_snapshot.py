@@ -246,7 +246,7 @@ def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_ro
     reading.feed(b"# failed: n0 10.0.0.1:2\nnot-alive: n1\nalive: n7 10.0.0.1:3\nalive: n8 10.0.0.1:4\n")
     restored = reading.end()
     assert restored.alive == {"n2": "10.0.0.1:1", "n7": "10.0.0.1:3"} and restored.failed == {"n0": "10.0.0.1:2"}
-    assert restored.warnings == ["more than 3 members, 3 lines left out"]
+    assert restored.warnings == ["more than 3 members, 3 lines ignored"]
 
 
 def test_a_line_without_end_takes_no_memory_and_causes_one_warning():

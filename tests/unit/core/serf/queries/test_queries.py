@@ -135,7 +135,7 @@ def test_a_report_needs_nothing_but_the_token_so_that_a_restart_does_no_harm():
         (("127.0.47.2", 7946), QueryResponse(1, 7, "me", 0, None, True, result=ScriptResult(0, 5.0)))
     ]
     for token in b"", b"x", encode_leave(LeaveIntent(1, "a")):
-        with pytest.raises(CommandError, match="no token of a query"):
+        with pytest.raises(CommandError, match="invalid query token"):
             again.run_command(Report(token))
 
 
