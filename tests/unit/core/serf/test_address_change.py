@@ -12,8 +12,9 @@ from gossipd.core.serf.address_change import (
     RECLAIMS_PER_S,
     RENAMED_PAUSE_S,
     SILENCE_VALID_S,
+    SYNC_ROUNDS,
 )
-from gossipd.core.serf.messages import LeaveIntent, QueryMessage, decode
+from gossipd.core.serf.messages import JoinIntent, LeaveIntent, QueryMessage, decode
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.messages import Alive
@@ -108,3 +109,15 @@ def test_an_old_name_leaves_unless_another_machine_has_it_now(host, leaving):
     bench.member_joins("a")
     bench.run_until(bench.now + RENAMED_PAUSE_S)
     assert [one.node for one in map(decode, bench.drain_broadcasts()) if isinstance(one, LeaveIntent)] == leaving
+
+
+def test_a_handover_announces_the_new_address_twice(bench: MovedNode) -> None:
+    bench.reported(FORMER)
+    bench.run_until(bench.now + 10.0)
+    assert [type(decode(message)) for _, message, _ in bench.memberlist.queued] == [LeaveIntent, JoinIntent, JoinIntent]
+
+
+def test_the_search_for_old_records_ends_after_a_few_rounds(bench: MovedNode) -> None:
+    peer = bench.member_joins("peer")
+    bench.run_until(bench.now + 100.0)
+    assert [addresses for addresses, _ in bench.memberlist.joins] == [[peer.address]] * SYNC_ROUNDS

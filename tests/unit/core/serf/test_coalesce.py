@@ -208,3 +208,13 @@ def test_random_changes_always_give_a_possible_sequence_of_events(seed):
     delivered += [kind for kind, _ in bench.take_summaries_in_order()]
     assert all(after in NEXT[before] for before, after in pairwise(delivered)), delivered
     assert (delivered[-1] in PRESENT) == (happened in PRESENT), "users know in the end whether it is a member"
+
+
+def test_departures_are_delivered_before_joins_because_a_new_member_may_reuse_an_address():
+    bench = Bench()
+    bench.add_change(MEMBER_JOIN, "old")
+    bench.take_summaries()
+    bench.add_change(MEMBER_JOIN, "new")
+    bench.add_change(MEMBER_LEAVE, "old")
+    bench.coalescer.flush(bench.out)
+    assert bench.take_summaries_in_order() == [(MEMBER_LEAVE, ["old"]), (MEMBER_JOIN, ["new"])]

@@ -355,3 +355,10 @@ def test_a_node_that_leaves_takes_no_new_tags():
     with pytest.raises(CommandError, match="^timeout waiting for update broadcast$") as refused:
         bench.run_command(SetTags({"role": "web"}), 2)
     assert refused.value.full == f"{refused.value}: this node is leaving or has left"
+
+
+def test_a_broadcast_that_was_sent_does_not_time_out_later():
+    bench = with_peer()
+    bench.run_command(SetTags({"v": "2"}))
+    bench.run_until(bench.now + 2 * bench.config.broadcast_timeout_s)
+    assert [reply.error for reply in bench.replies()] == [""]

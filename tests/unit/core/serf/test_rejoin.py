@@ -7,6 +7,7 @@ from itertools import pairwise
 from gossipd.core.commands import AdoptCluster, ForceLeave, Leave
 from gossipd.core.effects import INFO, WARNING, Notice, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
+from gossipd.core.serf.messages import EventSlot, PushPullState, encode_push_pull
 from gossipd.core.serf.rejoin import PING_PAUSE_S, PINGS_PER_ROUND, REAPED_KEPT_S, AddressSource
 from gossipd.core.serf.snapshot import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
@@ -255,3 +256,34 @@ def test_nothing_changes_until_the_keys_are_written():
     disk.writes[0][1]("No space left on device", bench.now, bench.out)
     assert bench.out == [Reply(1, error="No space left on device")]
     assert list(bench.serf.search.known) == ["a"] and bench.memberlist.config.cluster == ""
+
+
+# Back-off, pings and replay
+
+
+def test_a_successful_attempt_clears_the_failures_of_its_address_and_source():
+    bench = SerfBench()
+    seed = AddressSource("joined seed=x")
+    bench.member_joins("a")
+    bench.serf.search.offer(seed, [B], bench.now, bench.out)
+    attempts_within(bench, 2.0)
+    assert seed.addresses[B].failures > 0
+    bench.run_until(bench.serf.search.next_attempt(seed))
+    finish_join(bench, 1)
+    assert (seed.addresses[B].failures, seed.addresses[B].last_failure, seed.failures) == (0, None, 0)
+
+
+def test_a_source_can_exclude_its_addresses_from_the_pings():
+    bench = SerfBench()
+    bench.serf.search.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
+    bench.serf.search.offer(AddressSource("discovered", pinged=False), [B], bench.now, bench.out)
+    bench.run_until(bench.now + PING_PAUSE_S)
+    assert [addresses for addresses, _ in bench.memberlist.pinged] == [[A]]
+
+
+def test_a_rejoin_delivers_the_user_events_that_this_node_has_missed():
+    bench = SerfBench(restored=RestoredState({"me": "127.0.47.1:7946", "a": "10.0.0.1:7946"}))
+    bench.run_until(bench.now)
+    state = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("deploy", None)])])
+    bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
+    assert bench.take_summaries() == ["user:deploy:@7 cc=false"]

@@ -9,7 +9,7 @@ import pytest
 
 from gossipd.core.events import MemberEvent
 from gossipd.core.serf import roster
-from gossipd.core.serf.lamport import ADOPTED_JUMP_MAX, ADOPTED_MAX, JUMP_MAX, LTIME_LIMIT, LamportClock
+from gossipd.core.serf.lamport import ADOPTED_JUMP_MAX, ADOPTED_MAX, JUMP_MAX, LEAD_MAX, LTIME_LIMIT, LamportClock
 from gossipd.core.serf.messages import (
     MEMBERS_MAX,
     JoinIntent,
@@ -530,3 +530,19 @@ def test_a_leave_message_that_overtakes_its_intent_is_a_leave_and_no_failure():
     record.set_state(MemberState.LEFT, bench.now, "left")
     bench.serf.on_leave(record, bench.now, bench.out)
     assert bench.take_summaries() == ["member-leave:a/left"]
+
+
+def test_an_intent_about_an_unknown_node_is_rebroadcast_only_once():
+    bench = SerfBench()
+    assert bench.receive_message(leave(3, "a"))
+    bench.drain_broadcasts()
+    assert not bench.receive_message(leave(3, "a"))
+
+
+def test_times_that_are_not_broadcast_cannot_move_a_clock_ahead_step_by_step():
+    clock = LamportClock()
+    assert clock.accepts_direct(1 + LEAD_MAX) and not clock.accepts_direct(2 + LEAD_MAX)
+    clock.witness(1 + LEAD_MAX)
+    assert not clock.accepts_direct(2 + LEAD_MAX)
+    clock.note_broadcast(2)
+    assert clock.accepts_direct(2 + LEAD_MAX)

@@ -13,7 +13,7 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_response,
 )
-from gossipd.core.serf.queries.name_conflict import COOLDOWN_S
+from gossipd.core.serf.queries.name_conflict import COOLDOWN_S, SIGHTING_KEPT_S
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.messages import Alive
 from tests.support.members import build_member
@@ -48,7 +48,7 @@ def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> N
         ([HIGHER], False),
         ([OURS, OURS, HIGHER], True),
         ([OURS, HIGHER], False),  # no majority
-        ([OURS, OURS, None, None], False),  # who does not know us does not vote for us
+        ([OURS, OURS, None, None], False),  # A member that does not list this node votes against it.
         ([bytes(10) + b"\xff\xff" + OURS], True),
     ],
     ids=str,
@@ -209,3 +209,22 @@ def test_a_contender_stays_silent():
     bench.member_joins("bea")
     bench.out.clear()
     assert asked_about(bench, b"me") == []
+
+
+def test_a_conflicting_host_is_reported_with_its_first_claim_until_its_last_claim_is_old():
+    bench = SerfBench()
+    bench.member_joins("a")
+    first_claim = bench.now
+    claim_name(bench, name="a")
+    bench.now += 30.0
+    claim_name(bench, name="a")
+    assert bench.serf.conflict.rivals(bench.now + SIGHTING_KEPT_S - 1) == {"127.0.48.1": ("a", first_claim)}
+    assert bench.serf.conflict.rivals(bench.now + SIGHTING_KEPT_S) == {}
+
+
+def test_a_vote_for_another_port_on_the_same_host_counts_against_this_node():
+    bench = SerfBench()
+    bench.memberlist.local.move(OURS, 7000)
+    claim_name(bench, OURS)
+    votes(bench, OURS)
+    assert len(bench.take_effects(NameLost)) == 1
