@@ -144,5 +144,5 @@ def test_only_permitted_users_may_use_gossipctl(cluster):
     web1.run("systemctl reload gossipd")
     web1.run("gossipctl event one", user="admin")
     web1.run("gossipctl members", user="reader")
-    assert "not allowed" in web1.output("gossipctl event one", user="reader")
+    assert "user reader may not send events" in web1.output("gossipctl event one", user="reader")
     assert 'add it to "read" under [rpc]' in web1.output("gossipctl members", user="visitor")

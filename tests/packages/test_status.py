@@ -47,7 +47,7 @@ def test_commands_print_the_output_shown_on_their_page(web1, page):
 
 
 def test_the_status_of_the_service_names_the_member_and_the_cause(web1):
-    web1.wait("systemctl status gossipd | grep 'Status: .* 1 failed; web2: gossipd does not run there'", SOON_S)
+    web1.wait("systemctl status gossipd | grep 'Status: .* 1 failed; web2: gossipd is not running'", SOON_S)
 
 
 def test_a_handler_mails_the_failed_member_and_the_reason(web1):
@@ -58,9 +58,9 @@ def test_a_handler_mails_the_failed_member_and_the_reason(web1):
 def test_the_plug_in_works_for_a_user_who_may_only_read(web1):
     (line,) = files_of("monitoring.md")["/etc/nagios/nrpe.d/gossipd.cfg"].splitlines()
     output = web1.output(f"{line.partition('=')[2]}; echo $?", user="nagios")
-    assert output.startswith("CRITICAL: 3 members, 1 failed; web2: gossipd does not run there | ")
+    assert output.startswith("CRITICAL: 3 members, 1 failed; web2: gossipd is not running | ")
     assert output.endswith("\n2\n")
-    assert "not allowed" in web1.output("gossipctl event one", user="nagios")
+    assert "user nagios may not send events" in web1.output("gossipctl event one", user="nagios")
 
 
 def test_prometheus_gets_metrics_by_file_and_by_http_and_never_stale_ones(web1):

@@ -74,7 +74,7 @@ def test_a_crash_appears_with_its_reason_and_names_are_text(members, address, tm
         assert browser.run("return document.body.textContent").count("onerror=alert") >= 1
         members[1].kill()
         wait_until(lambda: members[0].statuses()["bea"] == "failed", "the crash is detected")
-        wait_until(lambda: "bea gossipd does not run there" in " ".join(browser.text().split()), browser.text, SHOWN_S)
+        wait_until(lambda: "bea gossipd is not running" in " ".join(browser.text().split()), browser.text, SHOWN_S)
 
         # by keyboard: from the list of what is wrong to the member
         for _ in range(20):
