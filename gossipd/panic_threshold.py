@@ -55,7 +55,7 @@ class Failure(NamedTuple):
     out_since: float | None  # when the member was dropped from the file; None while it is listed
 
 
-def without_displaced(members: Iterable[M], everyone: Iterable[ListedMember]) -> list[M]:
+def without_left_or_displaced(members: Iterable[M], everyone: Iterable[ListedMember]) -> list[M]:
     """Return `members` without those that have left, and without failed ones whose address a live member now has.
 
     `everyone` is the whole cluster, which is searched for those live members.
@@ -81,7 +81,7 @@ def serving_members(
     clock as the members' `since`. `in_file` names the members that the file is known to list now. It is consulted only
     for failures that are not recorded in `before`.
     """
-    candidates = without_displaced(selected, everyone)
+    candidates = without_left_or_displaced(selected, everyone)
     failures = {
         member.name: _current_failure(member, before.get(member.name), now, in_file=member.name in in_file)
         for member in selected

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def whole(expression: str) -> str:
+def anchored(expression: str) -> str:
     """Return an RE2 expression that matches only the values that `expression` matches in full.
 
     An invalid expression stays invalid.

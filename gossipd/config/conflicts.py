@@ -41,7 +41,7 @@ def rpc_is_open(config: Config) -> bool:
 
 def _spelling(config: Config, section: str, key: str, next_to: str) -> str:
     """Return the name of `section.key` in the format, gossipd's or Serf's, of the source that sets `next_to`."""
-    return config.given[section, next_to].source.spelling(section, key)
+    return config.explicit[section, next_to].source.spelling(section, key)
 
 
 def _host_of(address: str) -> str:

@@ -40,7 +40,7 @@ _COUNT = Integer(0, COUNT_MAX)
 _BYTES = Integer(0, COUNT_MAX, "bytes")
 _MULTIPLIER = Integer(1, 1000)
 
-CORE: dict[str, dict[str, Setting]] = {
+CORE_SETTINGS: dict[str, dict[str, Setting]] = {
     "node": {
         "tags": _serf(
             "tags",

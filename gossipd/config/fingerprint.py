@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from binascii import a2b_base64
 
-DIGITS = 16
+FINGERPRINT_DIGITS = 16
 """The length of a fingerprint in hexadecimal digits."""
 INVALID_KEY = "invalid"
 """Shown in place of the fingerprint of a key that cannot be decoded."""
 
 
 def fingerprint(key: bytes) -> str:
-    """Return the first `DIGITS` hexadecimal digits of the key's SHA-256 hash."""
+    """Return the first `FINGERPRINT_DIGITS` hexadecimal digits of the key's SHA-256 hash."""
     from hashlib import sha256  # imported here so that gossipctl commands that show no fingerprint start faster
 
-    return sha256(key).hexdigest()[:DIGITS]
+    return sha256(key).hexdigest()[:FINGERPRINT_DIGITS]
 
 
 def fingerprint_of_text(key: str) -> str:

@@ -10,7 +10,7 @@ from binascii import b2a_base64
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gossipd.config.schema import Config, Given
+from gossipd.config.schema import Config, ExplicitValue
 from gossipd.config.source import MissingFile, SideFileSource, read_json, read_text
 from gossipd.config.value_types import Key
 from gossipd.errors import ConfigError
@@ -57,8 +57,8 @@ def add_credential(config: Config, directory: str) -> Config:
     name, key = credential_key(directory)
     if not key:
         return config
-    given = {**config.given, ("encryption", "key"): Given(key, SideFileSource(f"credential {name}"))}
-    return replace(config, encryption=replace(config.encryption, key=key), given=given)
+    given = {**config.explicit, ("encryption", "key"): ExplicitValue(key, SideFileSource(f"credential {name}"))}
+    return replace(config, encryption=replace(config.encryption, key=key), explicit=given)
 
 
 def credential_key(directory: str) -> tuple[str, bytes]:

@@ -16,19 +16,19 @@ from functools import partial
 from typing import Any
 
 from gossipd.config.conflicts import conflict_errors
-from gossipd.config.handlers import Handler, parse_spec
+from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.config.schema import (
     HANDLER,
     HANDLER_SETTINGS,
     OBSOLETE,
     SETTINGS,
     Config,
-    Given,
+    ExplicitValue,
     Setting,
     build_config,
     is_secret,
 )
-from gossipd.config.serf_json import MEANINGS, SERFS_RPC, SerfFile, SerfSettings, apply_role
+from gossipd.config.serf_json import SERF_RPC_ADDRESS, SETTING_BY_SERF_KEY, SerfFile, SerfSettings, apply_role
 from gossipd.config.source import ConfigSource, did_you_mean, read_text
 from gossipd.config.syntax_errors import toml_syntax_error
 from gossipd.config.tags_file import restore_tags
@@ -38,7 +38,7 @@ from gossipd.errors import ConfigError
 
 TOML_SUFFIX = ".toml"
 """The file name suffix of gossipd's own settings files."""
-SERFS = ".json"
+JSON_SUFFIX = ".json"
 """The file name suffix of Serf's settings files."""
 ERRORS_MAX = 50
 """Checking of keys stops after this many errors, because finding the line and a suggestion for each takes time."""
@@ -85,17 +85,17 @@ def load(paths: Iterable[str], flags: ConfigSource | None = None) -> Config:
             errors.append(str(error))
             continue
         if not files:
-            notice = f"{path}: contains no settings files (*{TOML_SUFFIX}, or Serf's *{SERFS})"
+            notice = f"{path}: contains no settings files (*{TOML_SUFFIX}, or Serf's *{JSON_SUFFIX})"
             sources.append(ConfigSource({}, notices=[notice]))
         elif files != [path] and files[0].endswith(TOML_SUFFIX):
-            skipped_json_files += files_in(path, SERFS)
+            skipped_json_files += files_in(path, JSON_SUFFIX)
         for file in files:
             try:
                 sources.append(read_source(file))
             except ConfigError as error:
                 errors.append(str(error))
     if any(isinstance(source, SerfFile) for source in sources):
-        sources.insert(0, ConfigSource({"rpc": {"tcp": SERFS_RPC}}))
+        sources.insert(0, ConfigSource({"rpc": {"tcp": SERF_RPC_ADDRESS}}))
     if flags:
         sources.append(flags)
     config = merge(sources, errors)
@@ -110,7 +110,7 @@ def read_source(path: str) -> ConfigSource:
     does.
     """
     text = read_text(path)
-    if text.lstrip().startswith("{") or path.lower().endswith(SERFS):
+    if text.lstrip().startswith("{") or path.lower().endswith(JSON_SUFFIX):
         return SerfFile(path, text)
     return TomlFile(path, text)
 
@@ -123,7 +123,7 @@ def config_files(path: str) -> list[str]:
     """
     if not os.path.isdir(path):
         return [path]
-    return files_in(path, TOML_SUFFIX) or files_in(path, SERFS)
+    return files_in(path, TOML_SUFFIX) or files_in(path, JSON_SUFFIX)
 
 
 def _skipped_file_notices(json_files: list[str], tags_file: str) -> Iterator[str]:
@@ -160,7 +160,7 @@ def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), r
     lists `earlier_errors` and the errors found here, if there are any.
     """
     errors = list(earlier_errors)
-    given: dict[tuple[str, str], Given] = {}
+    given: dict[tuple[str, str], ExplicitValue] = {}
     handlers: list[Handler] = []
     notices: list[str] = []
     sources = list(sources)
@@ -175,7 +175,7 @@ def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), r
                 earlier = given.get((section, key))
                 if earlier:
                     value = _combine_values(earlier.value, value, source.appends_lists)
-                given[section, key] = Given(value, source)
+                given[section, key] = ExplicitValue(value, source)
     if not errors:
         config = build_config(given, tuple(handlers), tuple(notices))
         errors += conflict_errors(config, rpc_needs_key)
@@ -229,7 +229,7 @@ def _read_table(
             errors.append(f"{where(key)}: unknown setting{_suggestion(key, settings)}")
             continue
         try:
-            values[key] = settings[key].kind.read(raw)
+            values[key] = settings[key].value_type.read(raw)
         except ValueError as error:
             got = "" if is_secret(key) else got_suffix(raw)
             errors.append(f"{where(key)}: expected {error}{got}")
@@ -276,7 +276,7 @@ def _read_handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]
         )
     for spec in source.handler_specs:
         try:
-            yield from parse_spec(spec)
+            yield from parse_handler_spec(spec)
         except ConfigError as error:
             errors.append(f"{source.handler_specs_location}: {error}")
 
@@ -288,8 +288,8 @@ def _suggestion(name: str, valid_names: Iterable[str]) -> str:
     and then the most similar of `valid_names`.
     """
     candidates = [f"{section}.{name}" for section, settings in SETTINGS.items() if name in settings]
-    if name in MEANINGS and not candidates:
-        candidates = [MEANINGS[name]]
+    if name in SETTING_BY_SERF_KEY and not candidates:
+        candidates = [SETTING_BY_SERF_KEY[name]]
     if candidates:
         return f"; did you mean {' or '.join(candidates)}?"
     return did_you_mean(name, valid_names)

@@ -17,13 +17,13 @@ from gossipd.core.addresses import ANY_IP4, WILDCARDS, format_address, parse_add
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.errors import ConfigError
 
-SERFS_RPC = "127.0.0.1:7373"
+SERF_RPC_ADDRESS = "127.0.0.1:7373"
 """The address on which a Serf agent accepts clients by default."""
 MDNS_KEY = "mdns"
 HANDLERS_KEY = "event_handlers"
 SEED_KEYS = ("start_join", "retry_join")
 
-MEANINGS: dict[str, str] = {
+SETTING_BY_SERF_KEY: dict[str, str] = {
     "node_name": "node.name",
     "protocol": "node.protocol",
     "tags": "node.tags",
@@ -70,10 +70,10 @@ UNSUPPORTED_KEYS = {
     "statsite_addr": "gossipd sends nothing to statsite",
 }
 """Keys that are ignored with a warning, and the reason that the warning gives."""
-KEYS = (*MEANINGS, HANDLERS_KEY, *NO_EFFECT_KEYS, *UNSUPPORTED_KEYS)
+SERF_KEYS = (*SETTING_BY_SERF_KEY, HANDLERS_KEY, *NO_EFFECT_KEYS, *UNSUPPORTED_KEYS)
 """All keys that a Serf file may contain."""
-SERF_KEY_BY_SETTING = {setting: serf_key for serf_key, setting in reversed(MEANINGS.items())}
-"""The inverse of `MEANINGS`. If several Serf keys map to one setting, this has the first of them."""
+SERF_KEY_BY_SETTING = {setting: serf_key for serf_key, setting in reversed(SETTING_BY_SERF_KEY.items())}
+"""The inverse of `SETTING_BY_SERF_KEY`. If several Serf keys map to one setting, this has the first of them."""
 
 
 def _negate(value: Any) -> Any:
@@ -161,7 +161,7 @@ class SerfSettings(ConfigSource):
         super().__init__({}, handler_specs=given.get(HANDLERS_KEY) or ())
         self.given = given
         self._serf_keys: dict[str, str] = {}  # the Serf key that last set each setting
-        for serf_key, setting in MEANINGS.items():
+        for serf_key, setting in SETTING_BY_SERF_KEY.items():
             value = given.get(serf_key)
             if not value:
                 continue
@@ -229,7 +229,7 @@ class SerfFile(SerfSettings):
         self.path = path
         self._text = text
         given = _flatten_keys(_parse_first_object(text, path))
-        unknown = [f"{self._locate(key)}: unknown key{_suggestion(key)}" for key in given if key not in KEYS]
+        unknown = [f"{self._locate(key)}: unknown key{_suggestion(key)}" for key in given if key not in SERF_KEYS]
         if unknown:
             raise ConfigError("\n".join(unknown))
         if not isinstance(given.get("role") or "", str):
@@ -283,7 +283,7 @@ def _suggestion(unknown_key: str) -> str:
     for setting, serf_key in SERF_KEY_BY_SETTING.items():
         if unknown_key in (setting, setting.partition(".")[2]):
             return f"; did you mean {serf_key}?"
-    return did_you_mean(unknown_key, KEYS, fallback="; see gossipd-from-serf(7)")
+    return did_you_mean(unknown_key, SERF_KEYS, fallback="; see gossipd-from-serf(7)")
 
 
 def _parse_first_object(document: str, path: str) -> dict[str, Any]:

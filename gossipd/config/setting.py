@@ -15,11 +15,11 @@ COUNT_MAX = 1_000_000
 class Setting:
     """The type, default value and documentation of one setting."""
 
-    kind: ValueType
+    value_type: ValueType
     default: Any
     help: str  # full sentences, which appear in the manual page and in the example file
     target: str = ""  # "swim.FIELD" or "serf.FIELD" if the value goes to SwimConfig or SerfConfig
 
     def default_text(self) -> str:
         """Return the default as TOML. If it depends on the profile, this is the default for lan."""
-        return self.kind.show(self.default)
+        return self.value_type.show(self.default)

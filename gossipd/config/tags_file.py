@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gossipd.config.schema import Config, Given
+from gossipd.config.schema import Config, ExplicitValue
 from gossipd.config.source import MissingFile, SideFileSource, read_json
 from gossipd.config.value_types import non_string_suffix
 from gossipd.errors import ConfigError
@@ -21,8 +21,8 @@ def restore_tags(config: Config) -> Config:
     tags = read_tags(path) if path else None
     if tags is None:
         return config
-    given = {**config.given, ("node", "tags"): Given(tags, SideFileSource(path))}
-    return replace(config, core={**config.core, "serf.tags": tags}, given=given)
+    given = {**config.explicit, ("node", "tags"): ExplicitValue(tags, SideFileSource(path))}
+    return replace(config, core={**config.core, "serf.tags": tags}, explicit=given)
 
 
 def read_tags(path: str) -> dict[str, str] | None:

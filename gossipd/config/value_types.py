@@ -280,7 +280,7 @@ def is_address(text: str) -> bool:
     return True
 
 
-def seeds_in(text: str) -> list[tuple[int, str]]:
+def parse_seed_lines(text: str) -> list[tuple[int, str]]:
     """Split the text of a seed file into (line number, address) pairs. Lines count from 1.
 
     Addresses are separated by whitespace or commas, and `#` starts a comment. The addresses are not checked.
@@ -347,7 +347,7 @@ class SeedList(ListOf):
         """
         if not isinstance(item, str) or split_seed(item)[0] in ("file", "exec"):
             return [item]
-        return [seed for _, seed in seeds_in(item)] or [item]
+        return [seed for _, seed in parse_seed_lines(item)] or [item]
 
 
 class Tags(ValueType):
@@ -365,7 +365,7 @@ class Tags(ValueType):
         return dict(value)
 
 
-def tags_in_list(key: str, value: str) -> dict[str, str]:
+def split_comma_separated_tags(key: str, value: str) -> dict[str, str]:
     """Return the separate tags that the user probably intended if the tag `key=value` looks like `a=1,b=2`.
 
     Returns an empty dict if it looks like a single tag.

@@ -22,9 +22,9 @@ from gossipd.errors import CommandError
 ANY = "*"
 USER = "user"
 QUERY = "query"
-ONLY_BY_NAME = (ISOLATED, RECONNECTED, MEMBERS)
+EXPLICIT_ONLY_KINDS = (ISOLATED, RECONNECTED, MEMBERS)
 """The kinds that `*` does not match. Serf lacks them, so its scripts and clients would not expect them."""
-KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *ONLY_BY_NAME)
+KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *EXPLICIT_ONLY_KINDS)
 
 FILTERS_MAX = 256
 """The limit on distinct filters in one list. Serf has no limit."""
@@ -64,13 +64,13 @@ def kind_and_name(event: Event) -> EventFilter:
     return kind, event.name
 
 
-def wanted(filters: Container[EventFilter], event: Event) -> bool:
+def matches_event(filters: Container[EventFilter], event: Event) -> bool:
     """Return True if any of the filters matches `event`."""
-    return match(filters, *kind_and_name(event))
+    return matches_kind_and_name(filters, *kind_and_name(event))
 
 
-def match(filters: Container[EventFilter], kind: str, name: str) -> bool:
+def matches_kind_and_name(filters: Container[EventFilter], kind: str, name: str) -> bool:
     """Return True if any of the filters matches events of this kind and name."""
-    if _EVERYTHING in filters and kind not in ONLY_BY_NAME:
+    if _EVERYTHING in filters and kind not in EXPLICIT_ONLY_KINDS:
         return True
     return (kind, "") in filters or (kind, name) in filters

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.wire.reasons import CLOSED, KEY_REASONS, OTHER_CLUSTER, RESET, SERFS_WORDS, WRONG_LABEL
+from gossipd.core.wire.reasons import CLOSED, KEY_REASONS, OTHER_CLUSTER, RESET, SERF_ERROR_TEXTS, WRONG_LABEL
 from gossipd.errors import WireError
 
 PEER_TEXT_MAX = 200  # An error message from a peer is cut to this many characters.
@@ -115,8 +115,8 @@ class JoinFailure:
                 text = "read: i/o timeout"
             case FailureKind.NO_ACK:
                 text = "no response"
-            case FailureKind.BAD_REPLY if cause.reason in SERFS_WORDS:
-                text = SERFS_WORDS[cause.reason]
+            case FailureKind.BAD_REPLY if cause.reason in SERF_ERROR_TEXTS:
+                text = SERF_ERROR_TEXTS[cause.reason]
             case _:
                 text = str(cause)
         return f"Failed to join {self.address[0]}: {text}"

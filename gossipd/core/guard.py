@@ -36,7 +36,7 @@ class Guard:
         return True
 
 
-def place_of(error: Exception) -> str:
+def raise_location(error: Exception) -> str:
     """Return the module and line that raised `error`, such as `gossipd.core.swim.state:120`.
 
     For an exception without a traceback, return the name of its type.

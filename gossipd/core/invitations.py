@@ -90,7 +90,7 @@ class Invitations:
         self._stored: list[Invitation] = []  # Open and recently ended invitations, oldest first.
         self._last_id = 0
         # True while this node is accepting an invitation itself. Its keys are about to change, so it admits no invitee.
-        self.moving = False
+        self.accepting = False
         self.counters: Counter[str] = Counter()
 
     def __len__(self) -> int:
@@ -140,7 +140,7 @@ class Invitations:
             return invitation.key is None
         return invitation.key in self._keyring.keys
 
-    def guest(self, now: float) -> str:
+    def recent_invitee(self, now: float) -> str:
         """Return the name of an invitee that was just admitted and may be about to join, or "" if there is none."""
         self._age_by_suspension()
         for invitation in self._stored:
@@ -157,7 +157,7 @@ class Invitations:
             invitation.ended = now
         return len(selected)
 
-    def answer(self, frame: bytes, source: Address, now: float, out: list[Effect]) -> bytes:
+    def reply_to(self, frame: bytes, source: Address, now: float, out: list[Effect]) -> bytes:
         """Try each invitation on a stream that no cluster key decrypts, and return the reply: a grant or a refusal.
 
         Returns b"" if the stream is not a valid request for any invitation.
@@ -170,7 +170,7 @@ class Invitations:
             try:
                 request = inviter.read(frame)
                 refusal = self._refusal(invitation, request, host, now)
-                reply = inviter.refuse(refusal) if refusal else inviter.welcome(request, grant)
+                reply = inviter.refuse(refusal) if refusal else inviter.grant(request, grant)
             except WireError:
                 continue  # The stream was made with another secret, or has this one but is not a valid request.
             self._record_attempt(invitation, request, host, refusal, now, out)
@@ -200,7 +200,7 @@ class Invitations:
             return f"this invitation expired {now - invitation.expires:.0f} s ago"
         if not is_repeat and (conflict := self._name_conflict(invitation, request.name, host, now)):
             return conflict
-        if self.moving:
+        if self.accepting:
             return "the inviting machine is itself joining a cluster: try again in a few seconds"
         cluster = self._config.cluster
         if request.cluster and cluster and request.cluster != cluster:
@@ -217,7 +217,7 @@ class Invitations:
             if use.name == name and use.host != host and now < use.at + SAME_NAME_S:
                 return _name_taken(name, use.host)
         member = self._roster.table.get(name)
-        if member is None or not self._roster.is_here(name):
+        if member is None or not self._roster.is_active(name):
             return ""
         member_host = unpack_ip(member.addr)
         if name == self._config.name and (member_host == host or is_loopback(host)):

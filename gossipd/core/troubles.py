@@ -24,7 +24,7 @@ KEY_MISMATCH_AGE_MAX_S = 60.0
 STALL_WINDOW_S = 60.0
 """Two stalls of this process within this time are reported as a trouble."""
 
-GONE = CAUSE_TEXT[Cause.MISSED_DEPARTURE]
+MISSED_DEPARTURE_REASON = CAUSE_TEXT[Cause.MISSED_DEPARTURE]
 """The `Member.reason` of a member that is in the snapshot but has not been seen since this node restarted."""
 
 # In advice, {0} stands for the member's name or the host.
@@ -69,7 +69,7 @@ class Explanation(NamedTuple):
     advice: str
 
 
-CAUSES = {
+EXPLANATIONS = {
     Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, _KEY_MISMATCH, _INVITE_ADVICE),
     Cause.LOCAL_FIREWALL: Explanation(TroubleCause.OWN_FIREWALL, _LOCAL_FIREWALL, _ALLOW_UDP_ADVICE),
     Cause.OVERLOADED: Explanation(
@@ -111,8 +111,8 @@ class Trouble:
 
 
 def explain(name: str, cause: Cause, since: float) -> Trouble:
-    """Return the trouble of the member `name`, with the wording and advice for `cause`, which must be in `CAUSES`."""
-    explanation = CAUSES[cause]
+    """Return the trouble of the member `name`, with the wording and advice that `EXPLANATIONS` has for `cause`."""
+    explanation = EXPLANATIONS[cause]
     return Trouble(explanation.cause, (name,), since, explanation.reason, explanation.advice.format(_shell_word(name)))
 
 
@@ -260,9 +260,6 @@ def _failure_troubles(failed: list[Member]) -> list[Trouble]:
 def _explain_failure(member: Member) -> Trouble:
     """Return the trouble of one failed member. If its cause is unknown, show its `reason` and give no advice."""
     cause = member.cause
-    if cause is None and member.incarnation == 0:
-        # The record was rebuilt from the snapshot, so no dead message has given it a cause.
-        cause = Cause.MISSED_DEPARTURE
     if cause is None or cause is Cause.UNKNOWN:
         return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason, advice="")
     return explain(member.name, cause, member.changed)

@@ -11,7 +11,7 @@ from gossipd.config.schema import Config
 from gossipd.core.addresses import WILDCARDS, Address, format_address
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.net.advertise import advertised_address, advertised_bytes, is_autodetected
-from gossipd.daemon.net.interfaces import is_local_ip, routed_hosts
+from gossipd.daemon.net.interfaces import default_route_sources, is_local_ip
 from gossipd.errors import GossipdError
 
 POLL_INTERVAL_S = 1.0  # Listing the machine's addresses takes only 0.1 ms.
@@ -50,7 +50,7 @@ class AddressMonitor:
             except OSError:  # The process has no free file descriptor, so the next poll tries again.
                 address = previous
             if address != previous:
-                on_fallback = previous is not None and address is not None and address[0] not in routed_hosts()
+                on_fallback = previous is not None and address is not None and address[0] not in default_route_sources()
             if waiting_for and waiting_for != self.waiting_for:
                 log.warning("this machine has no address that other members could use: waiting for %s", waiting_for)
             self.waiting_for = waiting_for
@@ -68,7 +68,7 @@ class AddressMonitor:
         if has_current and not on_fallback:
             return current
         candidate = advertised_address(self._config, engine.port.address)
-        if has_current and not (candidate and candidate.address[0] in routed_hosts()):
+        if has_current and not (candidate and candidate.address[0] in default_route_sources()):
             return current
         return candidate.address if candidate else None
 

@@ -184,13 +184,13 @@ class InvitationCommands:
         if others and not is_own_endpoint(engine, addresses[0]):
             if result := await self._check_current_cluster(addresses, others):
                 return result
-        if not others and (invitee := engine.node.invitations.guest(engine.clock())):
+        if not others and (invitee := engine.node.invitations.recent_invitee(engine.clock())):
             raise CommandError(f"{invitee} is joining this machine: try again in a few seconds")
-        engine.node.invitations.moving = True
+        engine.node.invitations.accepting = True
         try:
             return await self._join_inviter(addresses, secret, others)
         finally:
-            engine.node.invitations.moving = False
+            engine.node.invitations.accepting = False
 
     async def _check_current_cluster(self, addresses: list[Address], others: list[Member]) -> dict[str, Any] | None:
         """Find out how the inviter at `addresses` relates to the cluster that this node is in.
@@ -232,10 +232,10 @@ class InvitationCommands:
         required = config.core.get("swim.cluster", "")
         if required and (refusal := node.config.swim.refusal(grant.cluster)):
             raise CommandError(f"cannot join {format_address(inviter)}: {refusal}")
-        cluster = required if ("network", "cluster") in config.given else grant.cluster
+        cluster = required if ("network", "cluster") in config.explicit else grant.cluster
         # A key rotation may be in progress without this node, so the keys are fetched again after the join.
         for _ in range(ATTEMPTS_MAX):
-            await self._change_keyring(AdoptCluster(grant.keys, cluster, grant.by, inviter))
+            await self._change_keyring(AdoptCluster(grant.keys, cluster, grant.inviter_name, inviter))
             self._inviter_address = inviter
             reply = await engine.run_command(Join([inviter]))
             with suppress(CommandError):
@@ -258,7 +258,13 @@ class InvitationCommands:
             "UnusedKey": self._unused_key_location(),
             "Kept": node.keeps_keys and node.keeps_members,
         }
-        log.info("accepted by=%s cluster=%s keys=%d members=%d", grant.by, cluster, len(grant.keys), result["Members"])
+        log.info(
+            "accepted by=%s cluster=%s keys=%d members=%d",
+            grant.inviter_name,
+            cluster,
+            len(grant.keys),
+            result["Members"],
+        )
         return result
 
     def _rejoin_settings_advice(self) -> str:
@@ -266,7 +272,7 @@ class InvitationCommands:
         removals = [
             f"{section}.{key} from {source}"
             for section, key in (("join", "seeds"), ("discovery", "cluster"))
-            if (source := self._settings.config.source(section, key))
+            if (source := self._settings.config.origin(section, key))
         ]
         return f", and remove {' and '.join(removals)}" if removals else ""
 

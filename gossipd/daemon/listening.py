@@ -32,7 +32,7 @@ class ListeningSockets:
                 self.close()
                 raise
         finally:
-            store.close_others()  # An unused inherited socket may be the very reason why binding failed.
+            store.close_unused()  # An unused inherited socket may be the very reason why binding failed.
 
     def _bind_rpc(self, config: Config, rpc_needs_key: bool) -> None:
         """Bind the TCP listener for RPC, if one is configured, and the unix socket.
@@ -75,4 +75,4 @@ class ListeningSockets:
         self.udp.close()
         self.tcp.close()
         for listener in self.rpc:
-            listener.close(stays=may_restart and self._store.keeps)
+            listener.close(stays=may_restart and self._store.is_persistent)

@@ -22,7 +22,7 @@ def validate(config: Config) -> None:
         read_keyring(config.encryption.keyring_file)
 
 
-def permissions_in(config: Config) -> Permissions:
+def resolve_permissions(config: Config) -> Permissions:
     """Resolve the users and groups in the [rpc] section. Raises ConfigError if one of them does not exist."""
     try:
         return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)

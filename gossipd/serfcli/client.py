@@ -10,7 +10,7 @@ import os
 from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Member, Query
-from gossipd.client.calls import nothing
+from gossipd.client.calls import no_body
 from gossipd.client.session import Records
 from gossipd.serfcli.flags import Flags
 from gossipd.serfcli.output import (
@@ -54,7 +54,7 @@ class SerfClient(Client):
         """
         buffers = [Records() for _ in streams]
         for (command, body), records in zip(streams, buffers, strict=True):
-            self._ask(command, body, nothing, records)
+            self._ask(command, body, no_body, records)
         self._set_timeout(None)
         while True:
             for index, records in enumerate(buffers):

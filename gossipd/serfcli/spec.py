@@ -7,7 +7,7 @@ from __future__ import annotations
 from gossipd.serfcli.flags import BOOLEAN, DURATION, INTEGER, LIST, TEXT
 
 PROGRAM = "serf"
-ABOUT: dict[str, tuple[str, str]] = {
+COMMAND_HELP: dict[str, tuple[str, str]] = {
     "agent": ("[options]", "Run an agent: a member of the cluster"),
     "event": ("[options] name payload", "Send an event to all members"),
     "force-leave": ("[options] name", "Mark a failed member as left"),
@@ -29,7 +29,7 @@ ABOUT: dict[str, tuple[str, str]] = {
 Flag = tuple[str, str, str]
 """A flag's kind, its example in the usage text, and its help. A NamedTuple would need the slow import of `typing`."""
 
-CONNECTION: dict[str, Flag] = {
+CONNECTION_FLAGS: dict[str, Flag] = {
     "rpc-addr": (TEXT, "-rpc-addr=127.0.0.1:7373", "Address of the agent; default: $SERF_RPC_ADDR."),
     "rpc-auth": (TEXT, '-rpc-auth=""', "Key of the agent; default: $SERF_RPC_AUTH."),
 }
@@ -72,12 +72,12 @@ FLAGS: dict[str, dict[str, Flag]] = {
         "delete": (LIST, "-delete KEY", "Remove a tag; repeatable."),
     },
 }
-"""The flags of each client command, apart from those in `CONNECTION`."""
+"""The flags of each client command, apart from those in `CONNECTION_FLAGS`."""
 
 
 def flags_of(command: str) -> dict[str, Flag]:
     """Return all flags of a client command by name, including the connection flags."""
-    return {**FLAGS[command], **CONNECTION}
+    return {**FLAGS[command], **CONNECTION_FLAGS}
 
 
 def flag_kinds(command: str) -> dict[str, str]:
@@ -87,7 +87,7 @@ def flag_kinds(command: str) -> dict[str, str]:
 
 def command_usage(command: str) -> str:
     """Return the usage text of one command."""
-    synopsis, summary = ABOUT[command]
+    synopsis, summary = COMMAND_HELP[command]
     lines = [f"Usage: {PROGRAM} {command} {synopsis}".rstrip(), "", f"  {summary}."]
     options = _flag_help(command)
     if options:
@@ -110,6 +110,6 @@ def _flag_help(command: str) -> list[tuple[str, str]]:
 
 def program_usage() -> str:
     """Return the usage text of the program, which lists its commands."""
-    commands = [f"    {command:15} {summary}" for command, (_, summary) in ABOUT.items()]
+    commands = [f"    {command:15} {summary}" for command, (_, summary) in COMMAND_HELP.items()]
     heading = f"Usage: {PROGRAM} [--version] [--help] <command> [<args>]"
     return "\n".join([heading, "", "Available commands are:", *commands])

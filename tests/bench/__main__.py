@@ -61,7 +61,7 @@ def table(rounds: Mapping[str, Sequence[Numbers]]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def replaced(page: str, result: str) -> str:
+def with_results(page: str, result: str) -> str:
     """Return `page` with `result` as the content of its results section. Other sections are unchanged."""
     before, _, after = page.partition(MARK)
     return before + MARK + "\n" + result + "".join(after.partition("\n## ")[1:])
@@ -98,7 +98,7 @@ def main() -> None:
     )
     print(result)
     if options.write:
-        PAGE.write_text(replaced(PAGE.read_text(), result))
+        PAGE.write_text(with_results(PAGE.read_text(), result))
 
 
 if __name__ == "__main__":

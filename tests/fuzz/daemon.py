@@ -21,7 +21,7 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
 from gossipd.daemon.engine import Done, Engine
-from gossipd.daemon.handlers.environment import standard_input, variables
+from gossipd.daemon.handlers.environment import event_variables, standard_input
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
 from gossipd.daemon.log.output import LogRing
@@ -29,7 +29,7 @@ from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import Session
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
-from tests.support.subsystems import a_backend
+from tests.support.subsystems import a_backend, a_session
 
 NAME = "t"
 OWN: Address = ("10.0.0.1", 7946)
@@ -99,7 +99,7 @@ class Daemon:
 
     def session(self, auth_key: str = "") -> Session:
         """Return a new RPC session, which requires `auth_key` unless that is ""."""
-        return Session(
+        return a_session(
             self.backend(),
             "fuzz",
             auth_key=auth_key,
@@ -118,7 +118,7 @@ class Daemon:
     @staticmethod
     def _handle(event: Event) -> None:
         """Build the environment and the standard input that a handler would get for `event`."""
-        variables(event, NAME, {"role": "x", "a b": "\n"})
+        event_variables(event, NAME, {"role": "x", "a b": "\n"})
         standard_input(event)
 
     def step(self, choice: int) -> None:

@@ -105,7 +105,7 @@ class DaemonRun:
                 dispatcher = await nursery.start(
                     run_handlers, engine, FakeLauncher(self._rng), AlwaysReady(), trio.lowlevel.checkpoint
                 )
-                dispatcher.begin(self._handlers())
+                dispatcher.start(self._handlers())
                 rpc = await nursery.start(run_rpc, daemon.backend(), [listener], daemon.ring)
                 client.send(HANDSHAKE)
                 for number in range(1, STEPS + 1):

@@ -11,7 +11,7 @@ import pytest
 
 from gossipd.config.fingerprint import fingerprint_of_text
 from tests.interop.conftest import KEY
-from tests.support.jsondocs import wrong
+from tests.support.jsondocs import schema_problems
 from tests.support.processes import GOSSIPCTL, ROOT, Agent, wait_until, wait_until_all_see, wait_until_together
 
 OTHER_KEY = "EBESExQVFhcYGRobHB0eHw=="
@@ -25,7 +25,7 @@ def document(agent: Agent, schema: str, *words: str, variant: str = "all") -> An
     code, output, errors = agent.ctl(*words, "-o", "json")
     assert (code, errors) == (0, "")
     found = json.loads(output)
-    assert wrong(found, schema, variant) == []
+    assert schema_problems(found, schema, variant) == []
     return found
 
 

@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from tests.bench.__main__ import MARK, replaced
+from tests.bench.__main__ import MARK, with_results
 from tests.bench.measures import ROWS
 from tests.support.processes import ROOT
 from tests.support.require import need_program
@@ -26,4 +26,4 @@ def test_the_benchmark_measures_every_row_for_serf_and_gossipd():
 
 def test_new_results_replace_only_their_own_section_of_the_page():
     page = f"# Performance\n\n{MARK}\nold\n\n## Another\n\ntext\n"
-    assert replaced(page, "new\n") == page.replace("old", "new")
+    assert with_results(page, "new\n") == page.replace("old", "new")

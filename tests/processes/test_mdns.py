@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from gossipd.daemon.discovery.links import BoundLink, find_links, group_of, open_asker, open_group
+from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
 from tests.support.bridge import FIND_S, Bridge, discovered, seen
 from tests.support.processes import wait_until, wait_until_all_see, wait_until_together
 from tests.support.require import need_iptables
@@ -100,12 +100,12 @@ def test_each_socket_receives_from_its_own_link_whatever_port_a_packet_comes_fro
     net = Bridge(lab, "ab")
     net.second_network("eth1", "10.48.0")
     with net["a"].inside():
-        received = {place.link.interface: open_group(place) for place in two_places()}
+        received = {place.link.interface: open_group_socket(place) for place in two_places()}
     with net["b"].inside():
         for place in two_places():
             for _ in range(20):
-                with open_asker(place) as sender:
-                    sender.sendto(place.link.interface.encode(), group_of(place))
+                with open_query_socket(place) as sender:
+                    sender.sendto(place.link.interface.encode(), group_address(place))
     for interface, sock in received.items():
         with sock:
             sock.settimeout(FIND_S)

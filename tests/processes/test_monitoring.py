@@ -11,7 +11,7 @@ import tomllib
 
 import pytest
 
-from gossipd.core.troubles import CAUSES
+from gossipd.core.troubles import EXPLANATIONS
 from tests.support.pages import files_of
 from tests.support.processes import GOSSIPCTL, ROOT, Lab
 from tests.support.require import need_program
@@ -147,4 +147,4 @@ def test_each_cause_has_its_row_on_the_page_about_troubles():
     (documented,) = re.findall(r"^\| `cause` \| string \| (.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
     assert {cause for _, cause in rows} == set(re.findall(r"`([a-z ]+)`", documented))
     said = {cause: " ".join(text for text, of in rows if of == cause) for _, cause in rows}
-    assert [text for cause, text, _ in CAUSES.values() if text not in said[cause]] == []
+    assert [text for cause, text, _ in EXPLANATIONS.values() if text not in said[cause]] == []

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from gossipd.client.blocking import Client
-from gossipd.serfcli.agent.settings import OPEN_RPC
+from gossipd.serfcli.agent.settings import OPEN_RPC_WARNING
 from tests.support.netns import Namespace
 from tests.support.processes import spawn, wait_until
 from tests.support.require import need_netns
@@ -91,7 +91,7 @@ def test_an_agent_that_other_hosts_can_ask_without_a_key_starts_and_warns(tmp_pa
     try:
         wait_until(lambda: "EventMemberJoin: open" in log.read_text(), log.read_text, END_S)
         assert host.run(*words, "members").startswith("open ")
-        wait_until(lambda: f"[WARN] agent: -rpc-addr: {OPEN_RPC}" in log.read_text(), log.read_text, END_S)
+        wait_until(lambda: f"[WARN] agent: -rpc-addr: {OPEN_RPC_WARNING}" in log.read_text(), log.read_text, END_S)
     finally:
         agent.kill()
         agent.wait()

@@ -27,7 +27,7 @@ def test_uncommenting_the_whole_example_gives_the_defaults(tmp_path):
     config = load([str(file)])
     assert config.serf_config() == Config().serf_config()
     assert config.swim_config("a", bytes(4), 1, 2, ()) == Config().swim_config("a", bytes(4), 1, 2, ())
-    assert list(config.given) == [(section, key) for section in SECTIONS for key in SETTINGS[section]]
+    assert list(config.explicit) == [(section, key) for section in SECTIONS for key in SETTINGS[section]]
 
 
 def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 
-from gossipd.config.schema import CORE, NEEDS_RESTART
+from gossipd.config.schema import CORE_SETTINGS, NEEDS_RESTART
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig
 from tests.support.paths import ROOT
@@ -50,7 +50,7 @@ def fields_read_in(names: tuple[str, ...]) -> set[str]:
 def test_a_setting_that_is_read_once_needs_a_restart_or_is_passed_on():
     names = {
         setting.target.partition(".")[2]: (section, key)
-        for section, settings in CORE.items()
+        for section, settings in CORE_SETTINGS.items()
         for key, setting in settings.items()
     }
     read_once = fields_read_in(("__init__", "_build", "new_queue")) & names.keys()

@@ -10,15 +10,15 @@ import pytest
 
 from gossipd.config.flags import FLAGS, parse, parser
 from gossipd.config.schema import SETTINGS
-from gossipd.config.serf_json import KEYS
+from gossipd.config.serf_json import SERF_KEYS
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.ctl.arguments import parse as parse_gossipctl
 from gossipd.ctl.output import Exit
 from gossipd.ctl.spec import COMMANDS
-from gossipd.daemon.handlers.environment import variables
+from gossipd.daemon.handlers.environment import event_variables
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
-from gossipd.serfcli.spec import ABOUT, CONNECTION
+from gossipd.serfcli.spec import COMMAND_HELP, CONNECTION_FLAGS
 from tests.support.manual import MAN, PAGES
 from tests.support.require import need_program
 from tests.unit.daemon.rpc.fakes import a_member
@@ -63,9 +63,9 @@ def test_commands_settings_and_flags_in_the_migration_page_exist():
     settings = {f"{section}.{key}" for section, keys in SETTINGS.items() for key in keys}
     known = {
         r"Ql gossipctl (\S+)": COMMANDS,
-        r"Ql serf (\S+)": ABOUT,
-        r"Cm ([a-z_.]+)": settings | {*KEYS},
-        r"Fl ([a-z0-9-]+)": {*AGENT_FLAGS, *CONNECTION},
+        r"Ql serf (\S+)": COMMAND_HELP,
+        r"Cm ([a-z_.]+)": settings | {*SERF_KEYS},
+        r"Fl ([a-z0-9-]+)": {*AGENT_FLAGS, *CONNECTION_FLAGS},
     }
     for pattern, names in known.items():
         named = set(re.findall(pattern, text))
@@ -78,7 +78,7 @@ def test_the_migration_page_lists_exactly_the_exit_codes_of_serf():
         serf.EXIT_OK,
         serf.EXIT_FAILED,
         serf.EXIT_UNKNOWN,
-        serf.INTERRUPTED,
+        serf.EXIT_INTERRUPTED,
     }
 
 
@@ -118,7 +118,7 @@ def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
     found = set()
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
     for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
-        found |= {name.decode() for name in variables(event, "a", {})}
+        found |= {name.decode() for name in event_variables(event, "a", {})}
     listed = re.findall(r"^\.It Ev (.*)$", (MAN / "gossipd-handlers.7").read_text(), re.M)
     assert set(" , ".join(listed).split(" , ")) == found | {"SERF_TAG_ Ns Ar NAME"}
 

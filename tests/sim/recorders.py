@@ -212,8 +212,8 @@ def ask_and_wait(
 
 def write_snapshot(host: Host) -> bytes:
     """Write the node's current snapshot to `host.disk` and return it. This also works after the process has died."""
-    host.core.serf.snapshot.clock(host.core.serf.clocks.member.time)
-    host.disk = host.core.serf.snapshot.text()()
+    host.core.serf.snapshot.record_member_clock(host.core.serf.clocks.member.time)
+    host.disk = host.core.serf.snapshot.serializer()()
     return host.disk
 
 

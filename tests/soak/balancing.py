@@ -259,7 +259,7 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
     def configure(self, members: list[dict[str, object]]) -> None:
         """Write the configuration for these members from the recipe's template, without reloading."""
         template = Template(f"{self.directory}/{self.program}.j2")
-        (self.directory / FILES[self.program]).write_text(template.fill_in(members))
+        (self.directory / FILES[self.program]).write_text(template.render(members))
 
     @contextmanager
     def running(self) -> Iterator[None]:

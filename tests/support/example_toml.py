@@ -54,7 +54,7 @@ def _handler_example() -> str:
 
 def _setting(key: str, setting: Setting, needs_restart: bool) -> str:
     """Return the description of one setting, followed by its default as a commented-out line."""
-    sentences = [setting.help, setting.kind.limits]
+    sentences = [setting.help, setting.value_type.limits]
     if needs_restart:
         sentences.append("Needs a restart.")
     return f"\n{_comment(' '.join(filter(None, sentences)))}#{key} = {setting.default_text()}\n"

@@ -34,7 +34,7 @@ def schemas(text: str) -> dict[str, Keys]:
 SCHEMAS = schemas(DOCUMENT.read_text())
 
 
-def wrong(value: Any, schema: str, variant: str = "all", where: str = "") -> list[str]:
+def schema_problems(value: Any, schema: str, variant: str = "all", where: str = "") -> list[str]:
     """Return a message for each way in which `value` differs from the named schema, or [] if it conforms.
 
     `variant` selects the keys that only some variants have. `where` is the path of `value`, for the messages.
@@ -79,7 +79,7 @@ def _single_type_problems(value: Any, type: str, where: str) -> list[str]:
             for problem in _type_problems(item, type.removeprefix("object of "), f"{where}.{key}")
         ]
     if type in SCHEMAS:
-        return wrong(value, type, value.get("type", "all") if type == "ANSWER" else "all", where)
+        return schema_problems(value, type, value.get("type", "all") if type == "ANSWER" else "all", where)
     if type == "number":
         conforms = isinstance(value, (int, float)) and not isinstance(value, bool)
     elif type == "moment":

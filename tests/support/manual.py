@@ -235,7 +235,7 @@ def _section(name: str, description: str, settings: dict[str, Setting]) -> str:
 
 def _setting(key: str, setting: Setting, needs_restart: bool) -> str:
     """Return the list item for a setting, with its default, help text and limits."""
-    words = [setting.help, setting.kind.limits, _by_profile(setting)]
+    words = [setting.help, setting.value_type.limits, _by_profile(setting)]
     if needs_restart:
         words.append("Needs a restart.")
     return f".It Cm {key} No = {_escaped(setting.default_text())}\n{_text(' '.join(filter(None, words)))}"
@@ -247,7 +247,8 @@ def _by_profile(setting: Setting) -> str:
     if not any(name in changes for changes in PROFILES.values()):
         return ""
     values = {profile: changes.get(name, setting.default) for profile, changes in PROFILES.items()}
-    return f"Default by profile: {', '.join(f'{name} {setting.kind.show(value)}' for name, value in values.items())}."
+    defaults = ", ".join(f"{name} {setting.value_type.show(value)}" for name, value in values.items())
+    return f"Default by profile: {defaults}."
 
 
 def _text(words: str) -> str:

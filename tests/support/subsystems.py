@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from gossipd.config.schema import Config
+from gossipd.core.guard import Guard
+from gossipd.daemon.access import Permission
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
 from gossipd.daemon.engine import Done, Engine
@@ -15,6 +17,11 @@ from gossipd.daemon.invitations import InvitationCommands
 from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.rpc.budget import Budget
+from gossipd.daemon.rpc.connection import BufferedBytes
+from gossipd.daemon.rpc.denials import permission_denied
+from gossipd.daemon.rpc.records import BodyCache
+from gossipd.daemon.rpc.session import Session
 from gossipd.daemon.settings import Settings
 from gossipd.daemon.state.snapshot import SnapshotWriter
 
@@ -38,6 +45,23 @@ class AlwaysReady:
 
     def not_ready_reason(self) -> str:
         return ""
+
+
+def a_session(backend: Any, peer: str, log: Any, **options: Any) -> Session:
+    """Return an administrator's RPC session that shares nothing, has no time limit, and raises unexpected errors."""
+    defaults = {
+        "auth_key": "",
+        "permission": Permission.ADMIN,
+        "describe_denial": permission_denied,
+        "delay_rejection": lambda reject: reject(),
+        "wake": lambda: None,
+        "notice": lambda level, notice: None,
+        "guard": Guard(),
+        "bodies": BodyCache(),
+        "buffered": BufferedBytes(),
+        "budget": Budget(lambda: 0.0),
+    }
+    return Session(backend, peer, log, **defaults | options)
 
 
 def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, connect: Any = connect_tcp) -> Backend:

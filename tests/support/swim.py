@@ -76,7 +76,7 @@ class Bench:
         self.delegate = RecordingDelegate()
         self.envelope = Envelope(None, self.config.label.encode(), self.config.compress, lambda n: bytes(n))
         self.memberlist = Memberlist(self.config, self.envelope, Random(seed))
-        self.states = self.memberlist.swim
+        self.states = self.memberlist.states
         self.prober = self.memberlist.prober
         self.gossiper = self.memberlist.gossiper
         self.out: list[Effect] = []
@@ -102,7 +102,7 @@ class Bench:
         self.memberlist.push_pulls.start(
             NON_MEMBER, state.join, lambda failure, now, out: results.append(str(failure or "")), now, self.out
         )
-        self.memberlist.exchanges.finished(self.exchanges("sync")[-1].id, state, None, now, self.out)
+        self.memberlist.exchanges.on_finished(self.exchanges("sync")[-1].id, state, None, now, self.out)
         return results
 
     def clear_broadcasts(self) -> None:

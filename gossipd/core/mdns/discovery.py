@@ -80,13 +80,13 @@ class SendResponse:
 
 
 @dataclass(slots=True)
-class Found:
+class PeersFound:
     """Reports the addresses of all peers that are currently announced. It replaces the previous report."""
 
     addresses: list[Address]
 
 
-Action = SendQuery | SendResponse | Found
+Action = SendQuery | SendResponse | PeersFound
 
 
 class Discovery:
@@ -218,7 +218,7 @@ class Discovery:
         """Send the periodic query, report the current peers, and schedule the next query."""
         self._timers.set(_Timer.QUERY, now + QUERY_PAUSE_ALONE_S)  # a fallback, in case the code below raises
         self._send_query(now, out)
-        out.append(Found(self.peers.addresses(now)))  # some records may have expired
+        out.append(PeersFound(self.peers.addresses(now)))  # some records may have expired
         alive, failed = self._count_members()
         # Every member responds to every query, so large clusters query less often.
         if alive and not failed:
@@ -277,4 +277,4 @@ class Discovery:
                 self._count("mdns address of no use")
             elif (host, server.port) != self.service.address:
                 self.peers.add(name, (host, server.port), server.ttl, source, link.interface, now)
-        out.append(Found(self.peers.addresses(now)))
+        out.append(PeersFound(self.peers.addresses(now)))

@@ -19,7 +19,7 @@ class Peer:
     name: str
     address: Address
     source: str  # the IP address that sent the latest response about this node
-    heard: float  # when that response arrived
+    last_seen_at: float  # when that response arrived
     expires: float
     interfaces: dict[str, float]  # when the latest response arrived on each interface
 
@@ -36,7 +36,7 @@ class Peers:
         interfaces = dict(previous.interfaces) if previous else {}
         interfaces[interface] = now
         expires = now + min(ttl, TTL_MAX_S)
-        self._peers[address] = Peer(name, address, source, heard=now, expires=expires, interfaces=interfaces)
+        self._peers[address] = Peer(name, address, source, last_seen_at=now, expires=expires, interfaces=interfaces)
         if len(self._peers) > PEERS_MAX:
             del self._peers[next(iter(self._peers))]
 
@@ -49,7 +49,7 @@ class Peers:
         self._peers = {address: peer for address, peer in self._peers.items() if peer.expires > now}
         return [*self._peers]
 
-    def listed(self, now: float) -> list[Peer]:
+    def current(self, now: float) -> list[Peer]:
         """Remove the expired peers, and return the others sorted by name and address."""
         peers = [self._peers[address] for address in self.addresses(now)]
         return sorted(peers, key=lambda peer: (peer.name, peer.address))

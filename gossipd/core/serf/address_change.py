@@ -142,14 +142,14 @@ class AddressChange:
         self._former.pop(local.address, None)  # Reinserting it makes it the newest entry.
         # Without members, this node may have had no network either, and another node may use the address. It must then
         # be pinged before an old record with it counts.
-        self._former[local.address] = now if self._memberlist.anyone_up() else -inf
+        self._former[local.address] = now if self._memberlist.any_other_up() else -inf
         if len(self._former) > FORMER_MAX:
             del self._former[next(iter(self._former))]
         local.move(addr, port)
         self._former.pop(local.address, None)
         self._roster.on_update(local, now, out)
         self._schedule_sync(now)
-        if self._memberlist.anyone_up():
+        if self._memberlist.any_other_up():
             self._start_handover(old_record, now, out)
 
     def is_own_address(self, address: Address) -> bool:

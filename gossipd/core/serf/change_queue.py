@@ -25,7 +25,7 @@ It is not called again before it has called `on_saved`.
 """
 
 
-def stays_in_memory(content: object, on_saved: OnSaved, now: float, out: list[Effect]) -> None:
+def save_nothing(content: object, on_saved: OnSaved, now: float, out: list[Effect]) -> None:
     """Report success without writing anything. This is the `Save` function of a node that has no file."""
     on_saved("", now, out)
 

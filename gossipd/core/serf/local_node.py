@@ -18,7 +18,7 @@ from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
-from gossipd.core.swim.broadcasts import Done
+from gossipd.core.swim.broadcasts import BroadcastDone
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
@@ -256,11 +256,11 @@ class LocalNode:
 
     # Waiting for broadcasts
 
-    def _wait_for_broadcast(self, on_sent: OnSent, now: float) -> Done:
+    def _wait_for_broadcast(self, on_sent: OnSent, now: float) -> BroadcastDone:
         """Return the callback to queue with a broadcast. `on_sent` runs once: after it, or after the timeout."""
         return partial(self._mark_sent, self._start_wait(on_sent, now))
 
-    def _wait_during_leave(self, on_sent: OnSent, now: float) -> Done:
+    def _wait_during_leave(self, on_sent: OnSent, now: float) -> BroadcastDone:
         """Return a callback as `_wait_for_broadcast` does, for a wait that `skip_leave_broadcast` can end early."""
         self._leave_wait = self._start_wait(on_sent, now)
         return partial(self._mark_sent, self._leave_wait)

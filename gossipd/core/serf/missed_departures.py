@@ -13,9 +13,10 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.timers import Timer, Timers
+from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import LEFT, Member, Status
-from gossipd.core.troubles import GONE
+from gossipd.core.troubles import MISSED_DEPARTURE_REASON
 
 SETTLE_S = 10.0
 """The wait between the first contact and the report. It covers the second push/pull, at most 5 s after a join."""
@@ -104,5 +105,6 @@ def _departed_record(name: str, address: Address, meta: bytes, now: float) -> Me
     Its incarnation is 0, which tells other code that the time of the departure is unknown.
     """
     record = Member(name, pack_ip(address[0]), address[1], meta, bytes(6), now)
-    record.reason = GONE
+    record.reason = MISSED_DEPARTURE_REASON
+    record.cause = Cause.MISSED_DEPARTURE
     return record

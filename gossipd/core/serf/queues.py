@@ -10,7 +10,7 @@ from gossipd.core.effects import WARNING, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
 from gossipd.core.serf.timers import Timer, Timers
-from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
+from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.memberlist import Memberlist
 
 
@@ -51,7 +51,12 @@ class Queues:
         return len(message) <= self._memberlist.gossip_bytes_max
 
     def send(
-        self, clock: LamportClock, message: bytes, now: float, on_done: Done | None = None, delay_s: float = 0.0
+        self,
+        clock: LamportClock,
+        message: bytes,
+        now: float,
+        on_done: BroadcastDone | None = None,
+        delay_s: float = 0.0,
     ) -> None:
         """Broadcast one of this node's own messages after `delay_s`, if it fits a packet.
 
@@ -80,7 +85,7 @@ class Queues:
         message: bytes,
         now: float,
         source: Address | None,
-        on_done: Done | None = None,
+        on_done: BroadcastDone | None = None,
         delay_s: float = 0.0,
     ) -> None:
         """Add a message to the queue of `clock`, trim that queue to its limit, and start the periodic depth check."""

@@ -74,7 +74,7 @@ class RestoredState:
     node: str | None = None  # The owner's name. Snapshots of Serf and of earlier gossipd versions have none.
     stopped: dict[str, bytes] = field(default_factory=dict)  # Metadata of members that stopped for a while.
 
-    def plausible(self) -> RestoredState:
+    def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
         clock, event_clock, query_clock = (
             time if time <= ADOPTED_MAX else 0 for time in (self.clock, self.event_clock, self.query_clock)
@@ -153,7 +153,7 @@ class SnapshotParser:
             self._partial_line = b""
             self._skipping_line = True
 
-    def end(self) -> RestoredState:
+    def finish(self) -> RestoredState:
         """Finish parsing after the last chunk, and return the snapshot's content."""
         restored = self._restored
         if self._skipped_members:
@@ -271,11 +271,11 @@ class _PinnedMember:
 class Snapshot:
     """The current content of the snapshot file, which is always written as a whole.
 
-    `version` increases with every change. `urgent` is the latest version that changed more than a Lamport time.
+    `version` increases with every change. `urgent_version` is the latest version that changed more than a Lamport time.
     """
 
     def __init__(self, restored: RestoredState, cluster: str = "") -> None:
-        self.version = self.urgent = 1
+        self.version = self.urgent_version = 1
         self._alive = dict(restored.alive)
         self._failed = dict(restored.failed)
         self._tags = dict(restored.tags)
@@ -301,7 +301,9 @@ class Snapshot:
         self._invited = True
         self._mark_urgent_change()
 
-    def member(self, kind: str, name: str, address: Address, meta: bytes = b"", expected_back: bool = False) -> None:
+    def record_member(
+        self, kind: str, name: str, address: Address, meta: bytes = b"", expected_back: bool = False
+    ) -> None:
         """Record a change of a member. `kind` is the kind of member event, before coalescing.
 
         A member that left or was reaped is dropped. If it is `expected_back`, it is retried after a restart instead.
@@ -324,14 +326,14 @@ class Snapshot:
     def _mark_urgent_change(self) -> None:
         """Increase the version, and mark it as one that should be written soon."""
         self.version += 1
-        self.urgent = self.version
+        self.urgent_version = self.version
 
     def _drop(self, name: str) -> None:
         """Remove a member's address and metadata. A pin stays."""
         for entries in self._alive, self._failed, self._tags, self._stopped:
             entries.pop(name, None)
 
-    def hold(self, name: str, address: Address, meta: bytes) -> None:
+    def pin(self, name: str, address: Address, meta: bytes) -> None:
         """Pin a departed member: keep it listed as alive while a handler for its departure waits to run.
 
         If this process ends first, the next one then reports the departure again. Pins are counted.
@@ -341,7 +343,7 @@ class Snapshot:
         self._pinned[name] = _PinnedMember(pins, format_address(address), meta)
         self._mark_urgent_change()
 
-    def release(self, name: str) -> None:
+    def unpin(self, name: str) -> None:
         """Remove one pin from a departed member, because a handler for its departure has started."""
         pinned = self._pinned.pop(name, None)
         if pinned is not None and pinned.pins > 1:
@@ -366,7 +368,7 @@ class Snapshot:
             self._query_clock = ltime
             self.version += 1
 
-    def clock(self, member_time: int) -> None:
+    def record_member_clock(self, member_time: int) -> None:
         """Record the member clock. `member_time` is its current time, and the file has the last used one."""
         if member_time - 1 > self._clock:
             self._clock = member_time - 1
@@ -378,7 +380,7 @@ class Snapshot:
         self._left_for_good = not returns
         self._mark_urgent_change()
 
-    def text(self) -> Callable[[], bytes]:
+    def serializer(self) -> Callable[[], bytes]:
         """Return a function that serializes the snapshot as it is now. It has a copy, so it may run in a thread."""
         pinned = {name: member for name, member in self._pinned.items() if _is_single_line(name)}
         return partial(

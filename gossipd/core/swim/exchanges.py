@@ -28,7 +28,7 @@ class Exchanges:
         self._callbacks[self._last_id] = done
         out.append(OpenExchange(self._last_id, to, request, deadline, purpose))
 
-    def finished(
+    def on_finished(
         self, id: int, message: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]
     ) -> None:
         """Pass the result of the exchange `id` to its callback. An unknown or repeated id is ignored."""

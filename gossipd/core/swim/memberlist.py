@@ -9,7 +9,7 @@ from random import Random
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
-from gossipd.core.swim.broadcasts import BroadcastQueue, Done
+from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue
 from gossipd.core.swim.claim_checks import ClaimChecks
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
@@ -49,21 +49,21 @@ class Memberlist:
 
     def __init__(self, config: SwimConfig, envelope: Envelope, rng: Random) -> None:
         self.config = config
-        self.swim = MemberStates(
+        self.states = MemberStates(
             config, rng, on_suspected_by_other=self._verify_suspicion, on_last_chance=self._send_last_chance
         )
         self.exchanges = Exchanges()
-        self.outbox = Outbox(config, envelope, self.swim.members, [self.swim.queue])
-        self.prober = Prober(config, self.swim, self.outbox, self.exchanges, rng)
-        self.claim_checks = ClaimChecks(config, self.swim, self.prober, rng, fetch_own_entry=self._fetch_own_entry)
-        self.push_pulls = PushPulls(config, self.swim, self.claim_checks, self.outbox, self.exchanges)
-        self.gossiper = Gossiper(config, self.swim, self.claim_checks, self.outbox, self.push_pulls, rng)
+        self.outbox = Outbox(config, envelope, self.states.members, [self.states.queue])
+        self.prober = Prober(config, self.states, self.outbox, self.exchanges, rng)
+        self.claim_checks = ClaimChecks(config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry)
+        self.push_pulls = PushPulls(config, self.states, self.claim_checks, self.outbox, self.exchanges)
+        self.gossiper = Gossiper(config, self.states, self.claim_checks, self.outbox, self.push_pulls, rng)
 
     def start(self, delegate: Delegate, now: float, out: list[Effect]) -> None:
         """Bind the layer above, create the local member, and start the timers."""
         self.outbox.add_queues(delegate.queues())
         self.gossiper.start(now)
-        self.swim.start(delegate, now, out)
+        self.states.start(delegate, now, out)
         self.prober.start(now)
 
     # Calls from one part to another that is constructed after it
@@ -85,12 +85,12 @@ class Memberlist:
     @property
     def members(self) -> MemberTable:
         """The table of all member records, including this node's."""
-        return self.swim.members
+        return self.states.members
 
     @property
     def local(self) -> Member:
         """This node's own record. It exists only after `start`."""
-        return self.swim.local
+        return self.states.local
 
     @property
     def gossip_bytes_max(self) -> int:
@@ -119,7 +119,7 @@ class Memberlist:
         now: float,
         *,
         source: Address | None = None,
-        on_done: Done | None = None,
+        on_done: BroadcastDone | None = None,
         delay_s: float = 0.0,
     ) -> None:
         """Broadcast a user message after `delay_s`, but not back to its `source`.
@@ -186,43 +186,43 @@ class Memberlist:
         self.config.cluster = name
         self.outbox.set_cluster_name(name)
 
-    def leave(self, done: Done, now: float, out: list[Effect]) -> None:
+    def leave(self, done: BroadcastDone, now: float, out: list[Effect]) -> None:
         """Broadcast this node's leave message.
 
         `done` is called when all copies have been sent, and also at once if no other member is up.
         """
-        self.swim.leave(now, out, done)
-        if not self.anyone_up():
+        self.states.leave(now, out, done)
+        if not self.any_other_up():
             done(now)
 
-    def update_meta(self, done: Done, now: float, out: list[Effect]) -> None:
+    def update_meta(self, done: BroadcastDone, now: float, out: list[Effect]) -> None:
         """Broadcast the delegate's new metadata. `done` is called as for `leave`."""
-        self.swim.announce(now, out, done)
-        if not self.anyone_up():
+        self.states.announce(now, out, done)
+        if not self.any_other_up():
             done(now)
 
     def announce(self, now: float, out: list[Effect]) -> None:
         """Broadcast this node's record with a higher incarnation, and send it directly to up to `COPIES_MAX`
         members.
         """
-        self.swim.announce(now, out)
-        self._send_directly(self.swim.own_alive(), out)
+        self.states.announce(now, out)
+        self._send_directly(self.states.own_alive(), out)
 
     def stop(self, out: list[Effect]) -> None:
         """Tell up to `COPIES_MAX` members directly that this node is stopping without leaving the cluster."""
-        alive = self.swim.stop()
+        alive = self.states.stop()
         for _ in range(STOP_COPIES):
             self._send_directly(alive, out)
 
     def handover_messages(self, known: Alive) -> tuple[Alive, Dead]:
         """Return the alive and leave messages that retire `known`, the record of this node at a former address."""
-        return self.swim.handover_messages(known)
+        return self.states.handover_messages(known)
 
     def broadcast_own(self, message: Alive | Dead, now: float, out: list[Effect]) -> None:
         """Broadcast a message about this node without applying it, and send it directly to up to `COPIES_MAX`
         members.
         """
-        self.swim.broadcast_own(message, now)
+        self.states.broadcast_own(message, now)
         self._send_directly(message, out)
 
     def _send_directly(self, message: Alive | Dead, out: list[Effect]) -> None:
@@ -230,10 +230,10 @@ class Memberlist:
         for member in self.members.pick(COPIES_MAX, lambda member: member.is_up and member is not self.local):
             self.outbox.send_alone([encode(message)], member.address, member, out)
 
-    def anyone_up(self) -> bool:
+    def any_other_up(self) -> bool:
         """Return True if any other member is alive or suspect."""
-        return self.swim.anyone_up()
+        return self.states.any_other_up()
 
     def up_count(self) -> int:
         """Return the number of members that are alive or suspect, including this node."""
-        return self.swim.members.up_count()
+        return self.states.members.up_count()

@@ -29,7 +29,7 @@ from random import Random
 from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, INFO, WARNING, Effect, Notice
 from gossipd.core.guard import Guard
-from gossipd.core.swim.broadcasts import BroadcastQueue, Done, retransmit_limit
+from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.causes import CAUSE_TEXT, Cause, classify
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
@@ -88,7 +88,7 @@ class MemberStates:
         self.members = MemberTable(rng)
         self.queue = BroadcastQueue(self._retransmit_limit, config.eager_delays_s if config.eager else ())
         self.health = 0  # Lifeguard's local health score. 0 is healthy, and higher is worse.
-        self.outcomes = ProbeHistory()
+        self.probe_history = ProbeHistory()
         self.suspicions: dict[str, Suspicion] = {}
         self.incarnation = 0  # The local node's incarnation.
         self.leaving = False
@@ -115,12 +115,12 @@ class MemberStates:
         self.incarnation = 1
         self._apply_alive(self.local, self.own_alive(delegate.node_meta()), now, out)
 
-    def announce(self, now: float, out: list[Effect], done: Done | None = None) -> None:
+    def announce(self, now: float, out: list[Effect], done: BroadcastDone | None = None) -> None:
         """Broadcast the local node's current metadata with a higher incarnation."""
         self.incarnation = _next_incarnation(self.incarnation)
         self._apply_alive(self.local, self.own_alive(self.delegate.node_meta()), now, out, done=done)
 
-    def leave(self, now: float, out: list[Effect], done: Done | None = None) -> None:
+    def leave(self, now: float, out: list[Effect], done: BroadcastDone | None = None) -> None:
         """Mark the local node as left, and broadcast its leave message. This cannot be undone."""
         self.leaving = True
         local = self.local
@@ -157,7 +157,7 @@ class MemberStates:
         """Add `delta` to the health score, within its limits. Each point lengthens a probe by one probe interval."""
         self.health = min(max(0, self.health + delta), self.config.awareness_max - 1)
 
-    def anyone_up(self) -> bool:
+    def any_other_up(self) -> bool:
         """Return True if any other member is alive or suspect."""
         return any(member is not self.local for member in self.members.up)
 
@@ -228,7 +228,7 @@ class MemberStates:
         now: float,
         out: list[Effect],
         source: Address | None = None,
-        done: Done | None = None,
+        done: BroadcastDone | None = None,
     ) -> None:
         """Update `member` from an accepted alive message, broadcast it, and tell the delegate of a join or update."""
         eager = source is not None or member is self.local
@@ -251,7 +251,7 @@ class MemberStates:
             member.set_state(ALIVE, now, "joined")
         elif member.state == SUSPECT:
             member.set_state(ALIVE, now, "refuted the suspicion")
-            self.outcomes.note_refutation(member.name)
+            self.probe_history.note_refutation(member.name)
             out.append(Notice(INFO, f"member no longer suspected name={member.name!r}", member.name))
         self._broadcast(member, encode(alive), now, source, eager, done)
         if was_gone:
@@ -413,11 +413,11 @@ class MemberStates:
         now: float,
         out: list[Effect],
         source: Address | None = None,
-        done: Done | None = None,
+        done: BroadcastDone | None = None,
     ) -> None:
         """Mark `member` as dead or left, broadcast the accepted message unchanged, and tell the delegate."""
         cause, why = self._explain_death(member, dead, now)
-        self.outcomes.forget(member.name)
+        self.probe_history.forget(member.name)
         self._end_suspicion(member)
         self._broadcast(member, encode(dead), now, source, done=done)
         member.incarnation = dead.incarnation
@@ -455,7 +455,7 @@ class MemberStates:
 
     def _observed_cause(self, member: Member) -> Cause | None:
         """Return the cause of death that this node's probes or the member's announced stop indicate, or None."""
-        cause = self.outcomes.cause_of_death(member.name)
+        cause = self.probe_history.cause_of_death(member.name)
         if cause is None and member.announced_stop:
             # Probes are not recorded during the time that the member has for its restart.
             return Cause.STOPPED
@@ -506,7 +506,7 @@ class MemberStates:
         now: float,
         source: Address | None,
         eager: bool = True,
-        done: Done | None = None,
+        done: BroadcastDone | None = None,
     ) -> None:
         """Queue an update about `member` in place of any earlier one, and increase the table's version.
 

@@ -95,7 +95,7 @@ class InvitationGrant:
     """The data that an invitee needs in order to join the cluster."""
 
     cluster: str  # the cluster's name, or "" if it has none
-    by: str  # the name of the inviting node
+    inviter_name: str  # the name of the inviting node
     keys: list[bytes] = field(repr=False)  # the primary key first; empty if the cluster is not encrypted
 
 
@@ -151,14 +151,14 @@ class Inviter:
             raise WireError(BAD_FIELD, "Name")
         return Request(take_bytes(fields, b"Key"), name, take_str(fields, b"Cluster", CLUSTER_MAX), frame)
 
-    def welcome(self, request: Request, grant: InvitationGrant) -> bytes:
+    def grant(self, request: Request, grant: InvitationGrant) -> bytes:
         """Return a reply with `grant` that only the sender of `request` can decrypt.
 
         Raises WireError if the public key in the request is unusable.
         """
         pair = KeyPair(self._entropy(32))
         key = derive_key(self._secret, pair.agree(request.key), _INFO + b"keys")
-        content = pack({"Cluster": grant.cluster, "By": grant.by, "Keys": grant.keys})
+        content = pack({"Cluster": grant.cluster, "By": grant.inviter_name, "Keys": grant.keys})
         box = seal_once(key, content, _sha256(request.frame))
         return self._seal_reply({"Key": pair.public, "Box": box})
 

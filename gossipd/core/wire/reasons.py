@@ -25,7 +25,7 @@ RESET = "closed by a reset"  # a stream ended with a network error, at any point
 KEY_REASONS = (DECRYPT_FAILED, PLAINTEXT_REFUSED, NO_KEY)
 """The reasons which mean that the peer's encryption key does not match ours, or that only one side has a key."""
 
-SERFS_WORDS = {
+SERF_ERROR_TEXTS = {
     NO_KEY: "Remote state is encrypted and encryption is not configured",
     PLAINTEXT_REFUSED: "Encryption is configured but remote state is not encrypted",
     DECRYPT_FAILED: "No installed keys could decrypt the message",

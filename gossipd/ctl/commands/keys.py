@@ -7,7 +7,7 @@ import sys
 from binascii import b2a_base64
 
 from gossipd.client.blocking import Client, ClientError, KeyResult
-from gossipd.config.fingerprint import DIGITS, fingerprint_of_text
+from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, printable, show, table, warn
@@ -32,7 +32,7 @@ def run(arguments: Arguments) -> int:
     if not (is_listing or is_change) or arguments.flag("force"):
         raise UsageError("keys needs rotate, list, install KEY, use KEY or remove KEY; only rotate takes --force")
     with connect(arguments) as client, Progress(lambda: "waiting for all members"):
-        if len(key) == DIGITS:  # no key in base64 is so short
+        if len(key) == FINGERPRINT_DIGITS:  # no key in base64 is so short
             key = _find_key(client, key)
         change = {"install": client.install_key, "use": client.use_key, "remove": client.remove_key}
         result = client.list_keys() if action == "list" else change[action](key)
@@ -68,10 +68,10 @@ def _read_key(arguments: Arguments) -> str:
 
     Text that contains whitespace is validated here, because it could be several keys instead of one wrapped key.
     """
-    from gossipd.config.source import decoded
+    from gossipd.config.source import decode_text
 
     try:
-        text = decoded(read_payload(arguments) or b"", "standard input").strip()
+        text = decode_text(read_payload(arguments) or b"", "standard input").strip()
     except ConfigError as error:
         raise UsageError(str(error)) from None
     return _canonical_key(text) if len(text.split()) > 1 else text

@@ -26,7 +26,7 @@ from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
 from gossipd.ctl.commands.status import headline, status_json
 from gossipd.ctl.connection import connect, is_local_daemon
-from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, past, since_option
+from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, read_events, since_option
 from gossipd.ctl.output import Exit, encode_json, printable, rfc3339, warn
 
 IDLE_TIMEOUT_S = 60.0  # after this long without a request, the page is taken to be closed and the server exits
@@ -87,7 +87,9 @@ def _read_changes(arguments: Arguments, silent: bool = False) -> list[dict[str, 
     try:
         # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
         options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since or "1h"))
-        newest_first = [change_json(*change) for change in past(*options, daemon_match(arguments), silent=silent)]
+        newest_first = [
+            change_json(*change) for change in read_events(*options, daemon_match(arguments), silent=silent)
+        ]
         return newest_first[::-1]
     except ValueError:
         if since and not silent:

@@ -83,7 +83,7 @@ def _is_selected(interface: str, names: Sequence[str], loopback: bool) -> bool:
     return is_loopback == loopback
 
 
-def open_group(bound: BoundLink) -> socket.socket:
+def open_group_socket(bound: BoundLink) -> socket.socket:
     """Open the socket that receives the link's multicast mDNS packets and sends from port 5353. Raises OSError.
 
     It is bound to the group's address instead of the wildcard, so that unicast packets for this host's port 5353 still
@@ -111,7 +111,7 @@ def open_group(bound: BoundLink) -> socket.socket:
     return sock
 
 
-def open_asker(bound: BoundLink) -> socket.socket:
+def open_query_socket(bound: BoundLink) -> socket.socket:
     """Open the socket that multicasts queries on the link and receives the unicast responses. Raises OSError."""
     sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
     try:
@@ -124,7 +124,7 @@ def open_asker(bound: BoundLink) -> socket.socket:
     return sock
 
 
-def group_of(bound: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:
+def group_address(bound: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:
     """Return the address of the mDNS multicast group on this link, in the form that `sendto` expects."""
     return (GROUP_V6, MDNS_PORT, 0, bound.index) if bound.link.v6 else (GROUP_V4, MDNS_PORT)
 

@@ -8,7 +8,7 @@ import trio
 
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.settings import Settings
-from gossipd.daemon.system.threads import load
+from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import open_tasks
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class DiscoverySupervisor:
 
     async def _run_driver(self) -> None:
         """Announce this node and search for others until the daemon ends, then withdraw the announcement."""
-        await load("gossipd.daemon.discovery.mdns")
+        await import_in_thread("gossipd.daemon.discovery.mdns")
         from gossipd.daemon.discovery.mdns import MdnsDriver
 
         await self._engine.has_address.wait()

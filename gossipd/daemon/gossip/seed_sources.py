@@ -6,10 +6,10 @@ import os
 from random import Random
 
 from gossipd.config.source import TEXT_BYTES_MAX, read_text
-from gossipd.config.value_types import seeds_in, split_seed
+from gossipd.config.value_types import parse_seed_lines, split_seed
 from gossipd.core.failures import PEER_TEXT_MAX
-from gossipd.daemon.handlers.environment import inherited
-from gossipd.daemon.handlers.process import Child
+from gossipd.daemon.handlers.environment import inheritable_variables
+from gossipd.daemon.handlers.process import ScriptProcess
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import GossipdError
 
@@ -29,9 +29,9 @@ async def expand_seed(seed: str) -> list[str]:
         if kind == "srv":
             entries = await in_thread(_service_records, rest)
         elif kind == "file":
-            entries = [text for _, text in seeds_in(await in_thread(read_text, rest, "replace"))]
+            entries = [text for _, text in parse_seed_lines(await in_thread(read_text, rest, "replace"))]
         elif kind == "exec":
-            entries = [text for _, text in seeds_in(await _command_output(rest))]
+            entries = [text for _, text in parse_seed_lines(await _command_output(rest))]
         else:
             return [rest]
     except OSError as error:
@@ -62,11 +62,11 @@ def _service_records(name: str) -> list[str]:
 
 async def _command_output(command: str) -> str:
     """Run a command and return its standard output. Its standard error is the daemon's. Raises GossipdError."""
-    environment = inherited(os.environb)
+    environment = inheritable_variables(os.environb)
     if credentials := os.environb.get(CREDENTIALS):  # The command shares our sandbox and may need a token from it.
         environment[CREDENTIALS] = credentials
     try:
-        child = Child(command, environment, b"", errors=STDERR, kept_bytes=TEXT_BYTES_MAX)
+        child = ScriptProcess(command, environment, b"", errors=STDERR, kept_bytes=TEXT_BYTES_MAX)
     except ValueError as error:
         raise GossipdError(str(error)) from None
     result = await child.finish(SOURCE_TIMEOUT_S, lambda: None)

@@ -138,14 +138,14 @@ class Seeds:
             case SeedState.THIS_NODE:
                 return "this node"
             case SeedState.FAILING:
-                wait_s = min(seed.next_lookup, self._rejoiner.next_attempt(seed.source)) - self._engine.clock()
+                wait_s = min(seed.next_lookup, self._rejoiner.next_attempt_at(seed.source)) - self._engine.clock()
                 when = f"in {wait_s:.0f}s" if wait_s >= 1 else "now"
                 return f"{self._error(seed)}, next attempt {when}"
 
     def _is_member(self, seed: Seed) -> bool:
         """Return True if a member is alive at one address of a host, or at every address of another kind of seed."""
         total = len(seed.source.addresses)
-        missing = len(self._rejoiner.empty(seed.source))
+        missing = len(self._rejoiner.vacant_addresses(seed.source))
         if seed.is_host:
             return missing < total
         return missing == 0 and total > 0
@@ -155,7 +155,7 @@ class Seeds:
         if self._is_member(seed):
             return ""
         errors = dict(seed.lookup_errors)
-        for address in self._rejoiner.empty(seed.source):
+        for address in self._rejoiner.vacant_addresses(seed.source):
             if failure := seed.source.addresses[address].last_failure:
                 errors[format_address(address)] = describe_failure(failure.cause)
         if not errors:
@@ -234,6 +234,6 @@ class Seeds:
         timeout_s = self._join.retry_max * self._join.retry_interval_s
         await trio.sleep(timeout_s)
         errors = [f"{seed.text}: {error}" for seed in self._seeds.values() if (error := self._error(seed))]
-        if errors and not self._rejoiner.met:
+        if errors and not self._rejoiner.has_met_member:
             log.error("no seed reached, giving up after_s=%.0f error=%r", timeout_s, "; ".join(errors[:FAILURES_SHOWN]))
             self._engine.life.stop(EXIT_GAVE_UP)

@@ -21,7 +21,7 @@ from gossipd.daemon.handlers.lookup import check_owner, choose_handler, find_han
 from gossipd.daemon.handlers.protocol import Request
 from gossipd.daemon.handlers.user import HandlerError, User
 from gossipd.daemon.state.files import replace_file
-from gossipd.daemon.validation import permissions_in, validate
+from gossipd.daemon.validation import resolve_permissions, validate
 from gossipd.errors import ConfigError
 
 log = logging.getLogger("gossipd.handlers")
@@ -79,7 +79,7 @@ class AcceptedHandlers:
         try:
             config = load(self._paths)
             validate(config)
-            permissions_in(config)
+            resolve_permissions(config)
             user = User(uid)
             return not all(user.may_read(os.stat(name)) for path in self._paths for name in config_files(path))
         except (ConfigError, OSError):

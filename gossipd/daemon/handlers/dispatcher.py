@@ -76,7 +76,7 @@ class Dispatcher:
         self._tasks = tasks
         self._executor = Executor(engine, launcher, save_snapshot)
         self._handlers: tuple[Handler, ...] = ()
-        self._confirmed: tuple[Handler, ...] = ()  # These were the handlers at the last successful `confirm`.
+        self._confirmed: tuple[Handler, ...] = ()  # These were the handlers at the last successful `confirm_handlers`.
         self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
         self._reconcilers: dict[Handler, Reconciler] = {}
         self._drop_warnings = Throttle()
@@ -86,7 +86,7 @@ class Dispatcher:
         engine.add_listener(self.on_event)
         engine.add_responder(self.may_respond)
 
-    def begin(self, handlers: Sequence[Handler]) -> None:
+    def start(self, handlers: Sequence[Handler]) -> None:
         """Install the initial handlers, and resume the queries that a previous daemon left unreported.
 
         No script runs before the caller's next checkpoint.
@@ -101,7 +101,7 @@ class Dispatcher:
         self._executor.check(handlers)
         self._update_reconcilers()
 
-    async def confirm(self) -> None:
+    async def confirm_handlers(self) -> None:
         """Tell the launcher to keep the current handlers even if the settings files become invalid.
 
         Raises HandlerError if the handler service cannot be reached.
@@ -123,7 +123,7 @@ class Dispatcher:
                 self._reconcilers[handler] = Reconciler(self._engine, handler, self._executor, self._readiness)
                 self._tasks.start(self._reconcilers[handler].run)
 
-    def run_for_members(self) -> None:
+    def run_members_handlers(self) -> None:
         """Request a run of every `members` handler, because the members or a template may have changed."""
         for reconciler in self._reconcilers.values():
             reconciler.request_run()
@@ -135,8 +135,8 @@ class Dispatcher:
         if self._closing.is_set():
             return
         if isinstance(event, MemberEvent):
-            self.run_for_members()
-        matching = [handler for handler in self._handlers if handler.wants(event)]
+            self.run_members_handlers()
+        matching = [handler for handler in self._handlers if handler.matches(event)]
         if isinstance(event, QueryEvent):
             self._on_query(event, matching)
         elif matching and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
@@ -215,7 +215,7 @@ class Dispatcher:
 
     def may_respond(self, query: QueryEvent) -> bool:
         """Return True if a handler matches the query and the dispatcher is not closing."""
-        return not self._closing.is_set() and any(handler.wants(query) for handler in self._handlers)
+        return not self._closing.is_set() and any(handler.matches(query) for handler in self._handlers)
 
     def _on_query(self, query: QueryEvent, matching: list[Handler]) -> None:
         """Queue a run of each matching handler, or decline the query if all of their backlogs are full."""

@@ -17,7 +17,7 @@ from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import Event, QueryEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.environment import standard_input, variables
+from gossipd.daemon.handlers.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launcher import Finish, Launcher
 from gossipd.daemon.handlers.log_text import abbreviate, describe_run, output_tail
 from gossipd.daemon.handlers.ordering import LONG_WAIT_S, RunOrder, Ticket
@@ -91,7 +91,7 @@ class Executor:
     async def _run_now(self, handler: Handler, event: Event) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
         self._engine.count("handler runs")
-        environment = variables(event, self._engine.node.name, self._engine.tags)
+        environment = event_variables(event, self._engine.node.name, self._engine.tags)
         token = event.token if isinstance(event, QueryEvent) else b""
         try:
             # Without this, a script that reboots the machine would run again for the same event after every boot.
@@ -110,7 +110,7 @@ class Executor:
             elif await self._was_killed_by_stop(result):
                 _log_stopped(handler, event, "gossipd")
             else:
-                self._conclude(handler, event, result)
+                self._log_result(handler, event, result)
         except ServiceStopped as error:
             _log_stopped(handler, event, "gossipd-handlers.service")
             return not_run(str(error))
@@ -160,7 +160,7 @@ class Executor:
 
     # Logging
 
-    def _conclude(self, handler: Handler, event: Event, result: ProcessResult) -> None:
+    def _log_result(self, handler: Handler, event: Event, result: ProcessResult) -> None:
         """Log a script's result, and count it if it is a failure or a timeout."""
         # `serf agent` builds Serf's log lines from these fields.
         extra = {"script": handler.script, "event": kind_and_name(event)[0], "outcome": result}

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
-from gossipd.daemon.handlers.environment import RPC_VARIABLE, inherited
+from gossipd.daemon.handlers.environment import RPC_VARIABLE, inheritable_variables
 from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult
-from gossipd.daemon.handlers.process import Child
+from gossipd.daemon.handlers.process import ScriptProcess
 from gossipd.daemon.handlers.user import HandlerError, User
 
 
@@ -23,7 +23,7 @@ class LocalLauncher(Launcher):
 
     def __init__(self, rpc_address: str = "") -> None:
         """Scripts receive `rpc_address`, unless it is empty, as the address at which gossipctl reaches the daemon."""
-        self._environment = inherited(os.environb)
+        self._environment = inheritable_variables(os.environb)
         if rpc_address:
             self._environment[RPC_VARIABLE] = os.fsencode(rpc_address)
 
@@ -43,7 +43,7 @@ class LocalLauncher(Launcher):
         user_variables = user.variables if user else {}
         environment = {**self._environment, **user_variables, **variables}
         try:
-            return Child(handler.script, environment, stdin, user=user).finish
+            return ScriptProcess(handler.script, environment, stdin, user=user).finish
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from None

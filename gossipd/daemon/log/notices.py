@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gossipd.core.addresses import format_address
 from gossipd.core.effects import DEBUG, Notice, Rejected
 from gossipd.core.failures import PEER_TEXT_MAX, ExchangeFailure, FailureKind
-from gossipd.core.guard import place_of
+from gossipd.core.guard import raise_location
 from gossipd.core.wire.reasons import (
     CLOSED,
     DECRYPT_FAILED,
@@ -140,7 +140,7 @@ class NodeLog:
 
     def internal_error(self, error: Exception, now: float) -> None:
         """Log an unexpected exception with its traceback, at most once a minute for each place in the code."""
-        place = place_of(error)
+        place = raise_location(error)
         suppressed = self._errors.admit(place, now)
         if suppressed is not None:
             log.error(

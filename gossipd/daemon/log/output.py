@@ -176,7 +176,7 @@ class StderrHandler(logging.Handler):
     def __init__(self, fd: int, format_record: FormatRecord) -> None:
         super().__init__()
         self._fd = fd
-        self._line = format_record
+        self._format_record = format_record
         self._poll = select.poll()
         self._poll.register(fd, select.POLLOUT)
         self._is_stalled = False
@@ -184,7 +184,7 @@ class StderrHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Format the record and write it as a line."""
-        self.write_line((self._line(record) + "\n").encode("utf-8", "backslashreplace"))
+        self.write_line((self._format_record(record) + "\n").encode("utf-8", "backslashreplace"))
 
     def write_line(self, line: bytes) -> None:
         """Write one or more complete lines, truncated to LINE_BYTES_MAX in total."""
@@ -236,7 +236,7 @@ class JournalHandler(StderrHandler):
     def emit(self, record: logging.LogRecord) -> None:
         """Send the record as one journal entry, including the fields that `journal_fields` attached to it."""
         fields = getattr(record, "fields", ())
-        self.write(journal_entry(self._program, self._line(record), record.levelno, fields))
+        self.write(journal_entry(self._program, self._format_record(record), record.levelno, fields))
 
     def _encode_notice(self, text: str) -> bytes:
         """Return a journal entry with the priority "warning" for a message from the handler itself."""
@@ -310,7 +310,7 @@ class LogRing(logging.Handler):
         self._base_level = level
         self._update_logger_level()
 
-    def listen(self, listener: LineListener, level: int) -> None:
+    def add_listener(self, listener: LineListener, level: int) -> None:
         """Call `listener` for each new line of `level` or above.
 
         The listener must not block. It also receives any lines that it logs itself.
@@ -318,7 +318,7 @@ class LogRing(logging.Handler):
         self._listeners[listener] = level
         self._update_logger_level()
 
-    def mute(self, listener: LineListener) -> None:
+    def remove_listener(self, listener: LineListener) -> None:
         """Stop calling `listener`. Do nothing if it is not registered."""
         self._listeners.pop(listener, None)
         self._update_logger_level()

@@ -20,7 +20,7 @@ from gossipd.core.addresses import (
 )
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.daemon.net.interfaces import address_on_interface, has_ipv6, interface_addresses, is_loopback_or_link_local
-from gossipd.daemon.net.sockets import plain_source
+from gossipd.daemon.net.sockets import from_sockaddr
 from gossipd.errors import ConfigError, GossipdError
 
 LOOPBACK = "127.0.0.1"
@@ -43,7 +43,7 @@ class Advertised:
     """The address that this node advertises, and where it came from."""
 
     address: Address
-    why: str  # This is a phrase for the log, such as "private address of eth0".
+    origin: str  # This is a phrase for the log, such as "private address of eth0".
 
 
 def node_name(config: Config) -> str:
@@ -51,7 +51,7 @@ def node_name(config: Config) -> str:
     return config.node.name or socket.gethostname()
 
 
-def without_own_name(config: Config) -> Config:
+def drop_loopback_advertise(config: Config) -> Config:
     """Return `config` without `network.advertise` if that is a host name that resolves to a loopback address.
 
     Debian's /etc/hosts maps the machine's own name to 127.0.1.1, and advertising that would make other members contact
@@ -173,4 +173,4 @@ def resolve(text: str, default_port: int) -> Address:
         raise GossipdError(f"address {text!r}: {error}") from None
     candidates = [(family, sockaddr) for family, _, _, _, sockaddr in results]
     _, best = min(candidates, key=lambda candidate: (is_loopback(str(candidate[1][0])), candidate[0] != socket.AF_INET))
-    return plain_source(best)
+    return from_sockaddr(best)

@@ -69,7 +69,7 @@ def interface_addresses() -> list[InterfaceAddress]:
     uses them, because they lead to containers on this machine. Deprecated addresses are included only if all others are
     loopback or link-local.
     """
-    routed = routed_hosts()
+    routed = default_route_sources()
     addresses = [
         (interface, host)
         for interface, host in _all_addresses()
@@ -222,7 +222,7 @@ def _read_ipv6_table() -> list[_Ipv6Entry]:
     ]
 
 
-def routed_hosts() -> list[str]:
+def default_route_sources() -> list[str]:
     """Return the source addresses of the IPv4 and IPv6 default routes, as far as these exist."""
     hosts = []
     for family, target in _ROUTE_PROBES.items():

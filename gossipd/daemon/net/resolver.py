@@ -10,7 +10,7 @@ import trio
 from gossipd.config.value_types import check_host
 from gossipd.core.addresses import Address, parse_address
 from gossipd.core.guard import Guard
-from gossipd.daemon.net.sockets import plain_source
+from gossipd.daemon.net.sockets import from_sockaddr
 from gossipd.daemon.tasks import open_tasks
 
 LOOKUP_TIMEOUT_S = 10.0  # This limit applies to all names of one join together.
@@ -83,4 +83,4 @@ async def resolve(text: str, default_port: int) -> Resolved:
         return LookupFailure(text, "no such host", host)
     except RuntimeError as error:  # The process cannot start another thread.
         return LookupFailure(text, str(error), host)
-    return list(dict.fromkeys(plain_source(name) for _, _, _, _, name in answers[:ADDRESSES_OF_NAME_MAX]))
+    return list(dict.fromkeys(from_sockaddr(name) for _, _, _, _, name in answers[:ADDRESSES_OF_NAME_MAX]))

@@ -98,7 +98,7 @@ class UdpPort:
         # Caching the bound methods saves a lookup for each packet.
         self._recvfrom = sock.recvfrom
         self._sendto = sock.sendto
-        self.address: Address = plain_source(sock.getsockname())
+        self.address: Address = from_sockaddr(sock.getsockname())
         self.has_errors = False  # This is True if the error queue may have entries for `refusals` to read.
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
@@ -127,7 +127,7 @@ class UdpPort:
             except OSError as error:
                 self._note_error(error)
                 continue
-            receive(data, plain_source(source) if v6 else source)
+            receive(data, from_sockaddr(source) if v6 else source)
         return BATCH_MAX
 
     def send(self, data: bytes, to: Address) -> str:
@@ -185,7 +185,7 @@ class UdpPort:
                 return
             for level, kind, data in ancillary:
                 if (level, kind) in _ERROR_MESSAGE_TYPES and destination and is_port_unreachable(data, destination[0]):
-                    yield plain_source(destination)
+                    yield from_sockaddr(destination)
         self.has_errors = True
 
     def close(self) -> None:
@@ -209,7 +209,7 @@ def is_port_unreachable(extended_error: bytes, destination: str) -> bool:
     return offender_ip == _pack_host(destination)
 
 
-def plain_source(sockaddr: Any) -> Address:
+def from_sockaddr(sockaddr: Any) -> Address:
     """Convert an address tuple of the socket module to (host, port).
 
     An IPv4-mapped address becomes plain IPv4, and the scope ID of a link-local address is appended to the host as `%N`.
@@ -241,7 +241,7 @@ class TcpListener:
     def __init__(self, sock: socket.socket) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
         sock.listen(BACKLOG)
-        self.address: Address = plain_source(sock.getsockname())
+        self.address: Address = from_sockaddr(sock.getsockname())
         self._sock = trio.socket.from_stdlib_socket(sock)
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
@@ -261,7 +261,7 @@ class TcpListener:
             if listening is self._sock:
                 raise
             return await self.accept()  # `move` has replaced the socket.
-        return trio.SocketStream(sock), plain_source(peer)
+        return trio.SocketStream(sock), from_sockaddr(peer)
 
     def close(self) -> None:
         self._sock.close()
@@ -323,7 +323,7 @@ def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[Udp
 
 def is_bound(sock: socket.socket, address: Address) -> bool:
     """Return True if `sock` is bound to `address`. Port 0 matches any port."""
-    host, port = plain_source(sock.getsockname())
+    host, port = from_sockaddr(sock.getsockname())
     return host == address[0] and address[1] in (0, port)
 
 

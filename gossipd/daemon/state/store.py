@@ -27,7 +27,7 @@ from gossipd.config.schema import Config
 from gossipd.config.source import MissingFile, read_json
 from gossipd.config.tags_file import read_tags, tags_text
 from gossipd.core.effects import Effect
-from gossipd.core.serf.change_queue import OnSaved, stays_in_memory
+from gossipd.core.serf.change_queue import OnSaved, save_nothing
 from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
 from gossipd.core.serf.tags import encode_tags
@@ -172,8 +172,8 @@ class StateStore:
         tags_path = config.node.tags_file or self._tags_path
         self._keyring_writer = keyring_writer(keyring_path)
         self._tags_writer = tags_writer(tags_path)
-        self.save_keys: SaveKeys = self._keyring_writer.save if keyring_path else stays_in_memory
-        self.save_tags: SaveTags = self._tags_writer.save if tags_path else stays_in_memory
+        self.save_keys: SaveKeys = self._keyring_writer.save if keyring_path else save_nothing
+        self.save_tags: SaveTags = self._tags_writer.save if tags_path else save_nothing
 
         self._applied_on_disk = self._read_applied()
         self._applied = self._applied_on_disk or applied_settings(config, AppliedSettings())
@@ -194,7 +194,7 @@ class StateStore:
         """
         keys = self._restore_keys()
         tags = self._restore_tags()
-        self.remember(self._config)
+        self.record_applied(self._config)
         return keys, tags
 
     def _restore_keys(self) -> tuple[bytes, ...]:
@@ -206,7 +206,7 @@ class StateStore:
             stored = read_keyring(self._keyring_path) if self._keyring_path else None
         except MissingFile:
             stored = None
-        primary = encryption.key if stored is None else self.new_key(self._config, stored)
+        primary = encryption.key if stored is None else self.new_primary_key(self._config, stored)
         if not primary:
             return stored or ()
         keys = (primary, *(key for key in stored or () if key != primary))
@@ -214,7 +214,7 @@ class StateStore:
             _write_or_log(self._keyring_path, keyring_text(keys))
         return keys
 
-    def new_key(self, config: Config, keyring: Collection[bytes]) -> bytes:
+    def new_primary_key(self, config: Config, keyring: Collection[bytes]) -> bytes:
         """Return the key in `config` if it should now become the primary key of `keyring`, and b"" otherwise.
 
         That requires that the setting has changed since it was last applied. A key that was removed from the keyring
@@ -279,7 +279,7 @@ class StateStore:
             log.warning("%s: ignored: %s", self._applied_path, error)
         return None
 
-    def remember(self, config: Config) -> None:
+    def record_applied(self, config: Config) -> None:
         """Record that the key and tags in `config` have been applied. This blocks while it writes the record."""
         self._applied = applied_settings(config, self._applied)
         self._write_applied()

@@ -95,7 +95,7 @@ class Notifier:
         extension_us = int((leave_s + STOP_EXTRA_S) * 1e6)
         self._notify(f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={extension_us}", timeout_s=SEND_TIMEOUT_S)
 
-    def hand_over(self, pid: int) -> None:
+    def set_main_pid(self, pid: int) -> None:
         """Tell systemd that the process `pid` is now the main process of the service."""
         self._notify(f"MAINPID={pid}", timeout_s=SEND_TIMEOUT_S)
 
@@ -138,7 +138,7 @@ class SocketStore:
         self._inherited = _take_inherited_sockets() if notifier else {}
 
     @property
-    def keeps(self) -> bool:
+    def is_persistent(self) -> bool:
         """True if the sockets will outlive this process, because a service manager holds copies."""
         return self._notifier is not None and self._notifier.has_manager
 
@@ -163,7 +163,7 @@ class SocketStore:
         self._notifier.store_socket(name, sock)
         return sock
 
-    def close_others(self) -> None:
+    def close_unused(self) -> None:
         """Close the inherited sockets that `get` was not asked for, and remove them from systemd's store."""
         while self._inherited and self._notifier:
             name, sock = self._inherited.popitem()

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import trio
 
-import gossipd.daemon.system.startup_imports  # noqa: F401 - This loads whatever `preload` does not.
+import gossipd.daemon.system.startup_imports  # noqa: F401 - This loads whatever `preload_cryptography` does not.
 
 PRELOAD_DELAY_S = 0.5  # This delay lets the clients that were waiting for the daemon be served first.
 IMPORT_RETRY_S = 5.0  # This is the pause after a failed import.
@@ -54,7 +54,7 @@ async def in_thread(work: Callable[..., T], *arguments: Any) -> T:
         raise OSError(errno.EAGAIN, f"cannot start a thread: {os.strerror(errno.EAGAIN)}") from None
 
 
-async def preload(encrypts: bool) -> None:
+async def preload_cryptography(encrypts: bool) -> None:
     """Import the CRYPTOGRAPHY_MODULES in the background soon after the start, if this node `encrypts` its traffic.
 
     They must be loaded before they are needed, for the reasons given in startup_imports.py.
@@ -62,11 +62,11 @@ async def preload(encrypts: bool) -> None:
     await trio.sleep(PRELOAD_DELAY_S)
     if encrypts:
         for module in CRYPTOGRAPHY_MODULES:
-            await load(module)
+            await import_in_thread(module)
     log.debug("modules loaded")
 
 
-async def load(module: str) -> None:
+async def import_in_thread(module: str) -> None:
     """Import `module` in a thread. After a failure, such as "too many open files", log it and retry until it works."""
     while True:
         try:

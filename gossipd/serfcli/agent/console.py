@@ -24,23 +24,23 @@ class Console(StderrHandler):
         super().__init__(fd, serf_line)
         self._held: list[str] | None = []  # None once the log is shown
 
-    def say(self, text: str) -> None:
+    def print_message(self, text: str) -> None:
         """Print a message or an error with the prefix "==> ". Only the first of several lines gets the prefix."""
-        self.put(MESSAGE_PREFIX + text if text else "")
+        self.print_line(MESSAGE_PREFIX + text if text else "")
 
-    def info(self, text: str) -> None:
+    def print_detail(self, text: str) -> None:
         """Print an indented line, such as a row of the banner or a log line."""
-        self.put(DETAIL_PREFIX + text if text else "")
+        self.print_line(DETAIL_PREFIX + text if text else "")
 
-    def put(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Print `text` and a newline, without a prefix."""
         self.write_line(to_bytes(text + "\n"))
 
     def emit(self, record: logging.LogRecord) -> None:
         """Print a log record, or hold it back if `show_log` has not been called yet."""
-        line = self._line(record)
+        line = self._format_record(record)
         if self._held is None:
-            self.info(line)
+            self.print_detail(line)
         elif len(self._held) < HELD_LINES_MAX:
             self._held.append(line)
 
@@ -49,4 +49,4 @@ class Console(StderrHandler):
         held = self._held or []
         self._held = None
         for line in held:
-            self.info(line)
+            self.print_detail(line)

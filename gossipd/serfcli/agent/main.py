@@ -14,7 +14,7 @@ from gossipd.daemon.system.pid1 import fork_if_pid1
 from gossipd.daemon.validation import validate
 from gossipd.errors import GossipdError
 from gossipd.serfcli.agent.console import Console
-from gossipd.serfcli.agent.settings import read
+from gossipd.serfcli.agent.settings import read_agent_settings
 from gossipd.serfcli.agent.syslog import SerfSyslogHandler
 from gossipd.serfcli.flags import FlagError
 from gossipd.serfcli.output import EXIT_FAILED, CommandFailed, print_err
@@ -39,9 +39,9 @@ def run_agent(argv: list[str]) -> int:
     except FlagError as error:
         if str(error):
             print_err(str(error))
-        console.say(command_usage("agent"))
+        console.print_message(command_usage("agent"))
     except GossipdError as error:
-        console.say(str(error))
+        console.print_message(str(error))
     return EXIT_FAILED
 
 
@@ -50,13 +50,13 @@ def _run_daemon(argv: list[str], console: Console, ring: LogRing) -> int:
 
     Raises FlagError for an invalid flag, and another GossipdError if the agent cannot start.
     """
-    settings = read(argv)
+    settings = read_agent_settings(argv)
     if settings.syslog_facility:
         logging.getLogger("gossipd").addHandler(SerfSyslogHandler(settings.syslog_facility))
     change_level(settings.config.log.level)
     validate(settings.config)
     fork_if_pid1()
-    console.say("Starting Serf agent...")
+    console.print_message("Starting Serf agent...")
     for notice in settings.config.notices:
         log.warning("%s", notice)
 

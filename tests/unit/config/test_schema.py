@@ -24,7 +24,7 @@ def test_discovery_uses_the_gossip_interface_only_if_that_is_a_name():
 def test_a_setting_taken_from_another_config_returns_to_its_default_if_that_does_not_set_it():
     new = config_of(node={"name": "new"}, log={"level": "debug", "format": "json"})
     running = config_of(node={"name": "old"}, log={"level": "error"})
-    result = new.with_those_of(running, {("node", "name"), ("log", "format")})
+    result = new.with_settings_from(running, {("node", "name"), ("log", "format")})
     assert (result.node.name, result.log.level, result.log.format) == ("old", "debug", "auto")
 
 
@@ -38,8 +38,8 @@ def test_the_origin_of_a_setting_is_its_file_and_line_or_its_flag(tmp_path):
     (tmp_path / "b.json").write_text('{\n\n"log_level": "warn"}')
     arguments = parse(["--config", f"{tmp_path}/a.toml", "--config", f"{tmp_path}/b.json", "--join", "h"])
     config = load(arguments.paths, arguments.flags)
-    assert config.source("node", "name") == f"{tmp_path}/a.toml:2"
-    assert config.source("log", "level") == f"{tmp_path}/b.json:3"
-    assert config.source("join", "seeds") == "--join"
-    assert config.source("rpc", "tcp") == ""  # This is Serf's default, which no file sets.
-    assert config.source("log", "format") == ""
+    assert config.origin("node", "name") == f"{tmp_path}/a.toml:2"
+    assert config.origin("log", "level") == f"{tmp_path}/b.json:3"
+    assert config.origin("join", "seeds") == "--join"
+    assert config.origin("rpc", "tcp") == ""  # This is Serf's default, which no file sets.
+    assert config.origin("log", "format") == ""

@@ -10,7 +10,7 @@ import pytest
 from gossipd.config.flags import parse
 from gossipd.config.loader import config_files, load
 from gossipd.config.schema import SETTINGS, Config
-from gossipd.config.serf_json import KEYS, MEANINGS, SERFS_RPC, SerfFile
+from gossipd.config.serf_json import SERF_KEYS, SERF_RPC_ADDRESS, SETTING_BY_SERF_KEY, SerfFile
 from gossipd.errors import ConfigError
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
@@ -53,12 +53,14 @@ def error_lines(read, tmp_path: Path):
 
 
 def test_every_key_of_serf_is_known():
-    assert sorted(KEYS) == sorted(SERF_KEYS_RECORDED)
+    assert sorted(SERF_KEYS) == sorted(SERF_KEYS_RECORDED)
 
 
 def test_every_serf_key_maps_to_an_existing_setting():
     assert [
-        setting for setting in MEANINGS.values() if setting.partition(".")[2] not in SETTINGS[setting.partition(".")[0]]
+        setting
+        for setting in SETTING_BY_SERF_KEY.values()
+        if setting.partition(".")[2] not in SETTINGS[setting.partition(".")[0]]
     ] == []
 
 
@@ -113,7 +115,7 @@ def test_a_usual_file(read):
 @pytest.mark.parametrize("content", ["null", "{}", ' \n{"node_name": ""} trailing nonsense {', '{"NODE_NAME": null}'])
 def test_an_empty_serf_file_changes_only_the_rpc_address(read, content):
     config = read(content)
-    assert config.rpc.tcp == SERFS_RPC == "127.0.0.1:7373"
+    assert config.rpc.tcp == SERF_RPC_ADDRESS == "127.0.0.1:7373"
     assert (config.node.name, config.core, config.handlers, config.notices) == ("", {}, (), ())
 
 
@@ -242,7 +244,7 @@ def test_a_serf_file_is_recognized_by_its_content(tmp_path, name, mark):
     (tmp_path / name).write_text(mark + json.dumps({"encrypt_key": KEY, "tags": {"role": "web"}}))
     config = load([str(tmp_path / name)])
     assert len(config.encryption.key) == 16 and config.serf_config().tags == {"role": "web"}
-    assert config.rpc.tcp == SERFS_RPC
+    assert config.rpc.tcp == SERF_RPC_ADDRESS
 
 
 def test_text_in_another_encoding_is_an_error_with_its_line_and_for_serfs_agent_a_warning(tmp_path):

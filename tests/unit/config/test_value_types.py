@@ -26,7 +26,7 @@ from gossipd.config.value_types import (
 )
 
 ADDRESSES = ListOf(AddressText(required=True), "a list of addresses")
-CLUSTER = SETTINGS["discovery"]["cluster"].kind
+CLUSTER = SETTINGS["discovery"]["cluster"].value_type
 ALL = [(f"{section}.{key}", setting) for section, settings in SETTINGS.items() for key, setting in settings.items()]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.event_filters import FILTERS_MAX, parse_filter, parse_filters, wanted
+from gossipd.core.event_filters import FILTERS_MAX, matches_event, parse_filter, parse_filters
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.errors import CommandError
 
@@ -32,7 +32,9 @@ ISOLATED, RECONNECTED = MemberEvent("isolated"), MemberEvent("reconnected")
 )
 def test_a_filter_list_matches_the_events_that_it_names(words, expected):
     filters = parse_filters(words)
-    assert [event for event in (JOINED, DEPLOY, LOAD, ISOLATED, RECONNECTED) if wanted(filters, event)] == expected
+    assert [
+        event for event in (JOINED, DEPLOY, LOAD, ISOLATED, RECONNECTED) if matches_event(filters, event)
+    ] == expected
 
 
 @pytest.mark.parametrize("words", ["bogus", "user,bogus", "user, query", "member-join:alpha", ",", "*:x", "User"])

@@ -454,9 +454,9 @@ def test_the_name_of_a_failed_member_may_be_used_at_another_host():
 def test_no_invitee_is_admitted_while_the_inviter_accepts_an_invitation_itself():
     inviter = InvitingNode(KEY)
     invitee = an_invitee(inviter.invite())
-    inviter.node.invitations.moving = True
+    inviter.node.invitations.accepting = True
     assert "is itself joining a cluster" in str(inviter.present(invitee))
-    inviter.node.invitations.moving = False
+    inviter.node.invitations.accepting = False
     assert isinstance(inviter.present(invitee), InvitationGrant)
 
 
@@ -464,10 +464,10 @@ def test_an_invitee_is_reported_as_about_to_join_only_shortly_after_its_admissio
     inviter = InvitingNode(KEY)
     invitations = inviter.node.invitations
     invitee = an_invitee(inviter.invite())
-    assert invitations.guest(inviter.now) == ""
+    assert invitations.recent_invitee(inviter.now) == ""
     inviter.present(invitee)
-    assert invitations.guest(inviter.now + SAME_NAME_S - 1) == "web2"
-    assert invitations.guest(inviter.now + SAME_NAME_S) == ""
+    assert invitations.recent_invitee(inviter.now + SAME_NAME_S - 1) == "web2"
+    assert invitations.recent_invitee(inviter.now + SAME_NAME_S) == ""
 
 
 def test_a_used_invitation_ages_while_the_machine_is_suspended():

@@ -15,9 +15,9 @@ from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.probe_history import LOST_MIN, ProbeHistory, ProbeResult
 from gossipd.core.swim.table import DEAD, Member
 from gossipd.core.troubles import (
-    CAUSES,
-    GONE,
+    EXPLANATIONS,
     KEY_MISMATCH_AGE_MAX_S,
+    MISSED_DEPARTURE_REASON,
     STALL_WINDOW_S,
     TOGETHER_S,
     Trouble,
@@ -97,13 +97,14 @@ def test_an_unknown_cause_is_shown_in_the_words_of_the_node_that_reported_it():
 
 def test_a_record_from_the_snapshot_is_reported_as_missing():
     record = member("cal")
-    record.reason = GONE
+    record.reason = MISSED_DEPARTURE_REASON
+    record.cause = Cause.MISSED_DEPARTURE
     (trouble,) = troubles(failed=[record])
     assert (trouble.cause, trouble.reason) == ("missing", "not seen since this node restarted")
 
 
 def test_every_known_cause_has_an_explanation():
-    assert set(CAUSES) == set(Cause) - {Cause.UNKNOWN}
+    assert set(EXPLANATIONS) == set(Cause) - {Cause.UNKNOWN}
 
 
 @pytest.mark.parametrize(
@@ -245,6 +246,6 @@ def test_a_name_is_quoted_in_commands(name, trouble_for):
     assert command == ["gossipctl", "forget", *separator, name]
 
 
-@pytest.mark.parametrize("cause", [cause for cause in CAUSES if cause is not Cause.LOCAL_FIREWALL])
+@pytest.mark.parametrize("cause", [cause for cause in EXPLANATIONS if cause is not Cause.LOCAL_FIREWALL])
 def test_a_name_is_also_quoted_where_it_only_identifies_the_machine(cause):
     assert "'$(reboot) {0}'" in explain("$(reboot) {0}", cause, 1.0).advice

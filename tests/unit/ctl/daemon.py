@@ -11,6 +11,7 @@ from typing import Any
 
 from gossipd.core.events import Event
 from gossipd.daemon.rpc.session import Session
+from tests.support.subsystems import a_session
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog
 
 
@@ -44,7 +45,7 @@ class FakeDaemon:
                 self._talk(connection)
 
     def _talk(self, connection: socket.socket) -> None:
-        session = Session(self.backend, "test", **self._options)
+        session = a_session(self.backend, "test", **self._options)
         while not session.closed and (data := connection.recv(65536)):
             session.receive(data, now=1.0)
             self._write(connection, session)

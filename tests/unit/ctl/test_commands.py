@@ -14,7 +14,7 @@ from gossipd import __version__
 from gossipd.client.blocking import Unreachable
 from gossipd.core.commands import ChangeKeys, ForceLeave, Forget, ForgetOutcome, KeyOutcome, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
-from gossipd.core.wire.reasons import KEY_REASONS, SERFS_WORDS
+from gossipd.core.wire.reasons import KEY_REASONS, SERF_ERROR_TEXTS
 from gossipd.ctl.commands import events
 from gossipd.ctl.spec import COMMANDS
 from gossipd.daemon.reload import Changes
@@ -205,7 +205,7 @@ def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, cod
 
 @pytest.mark.parametrize("reason", KEY_REASONS)
 def test_a_join_with_the_wrong_key_says_what_to_run(ctl, daemon, reason):
-    daemon.backend.join_outcome = 0, f"Failed to join 10.0.0.1: {SERFS_WORDS[reason]}"
+    daemon.backend.join_outcome = 0, f"Failed to join 10.0.0.1: {SERF_ERROR_TEXTS[reason]}"
     code, _, said = ctl("join", "10.0.0.1")
     assert code == 1 and "gossipctl invite" in said
 

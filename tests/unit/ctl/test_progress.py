@@ -20,7 +20,7 @@ from gossipd.core.commands import QueryAnswer
 from gossipd.core.events import UserEvent
 from gossipd.ctl.commands import events
 from gossipd.ctl.main import main
-from tests.support.jsondocs import wrong
+from tests.support.jsondocs import schema_problems
 from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import FakeDaemon, a_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend
@@ -142,7 +142,7 @@ def test_errors_are_json_if_json_output_was_requested(ctl, words, code, error):
     got, out, said = ctl(*words)
     assert (got, out) == (code, "")
     assert json.loads(said) == {"error": error, "exit_status": code} and said.count("\n") == 1
-    assert wrong(json.loads(said), "ERROR") == []
+    assert schema_problems(json.loads(said), "ERROR") == []
 
 
 def test_connection_errors_are_json_too(ctl, daemon, monkeypatch):

@@ -194,7 +194,12 @@ def test_a_member_that_is_slow_to_write_its_keys_is_waited_for(ctl, cluster, slo
     node = world.hosts["n3"].core
 
     def slow_disk(keys, kept, now, out):
-        node.serf._timers.set((kept, ""), now + slow_s)
+        world.at(now + slow_s, finish_write, kept)
+
+    def finish_write(on_saved):
+        effects = []
+        on_saved("", world.now, effects)
+        world.apply_effects(world.hosts["n3"], effects)
 
     node.serf.keys._changes._save = slow_disk
     assert ctl("keys", "rotate")[::2] == (0, "") and only_key(cluster) != OLD

@@ -18,7 +18,7 @@ import trio
 import trio.testing
 
 from gossipd.client.trio import Client
-from gossipd.config.handlers import parse_spec
+from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import (
     Config,
     LeaveSection,
@@ -78,7 +78,7 @@ async def running(config: Config) -> AsyncIterator[Outcome]:
 @in_real_time
 async def test_handlers_receive_coalesced_events_when_the_daemon_stops(tmp_path):
     out = tmp_path / "out"
-    handler = parse_spec(f"user=cat >>{out}; echo >>{out}")
+    handler = parse_handler_spec(f"user=cat >>{out}; echo >>{out}")
     config = replace(
         a_config(tmp_path, handlers=tuple(handler)), core={"serf.user_period_s": 60.0, "serf.user_quiescent_s": 60.0}
     )
@@ -103,7 +103,7 @@ async def test_a_leave_that_takes_too_long_is_cut_off(tmp_path, caplog):
 async def test_a_join_is_refused_while_handlers_delay_the_shutdown_and_the_shutdown_is_unaffected(tmp_path):
     go, done = tmp_path / "go", tmp_path / "done"
     script = f"until test -e {go}; do sleep 0.02; done; touch {done}"
-    async with running(a_config(tmp_path, handlers=tuple(parse_spec(f"user={script}")))) as outcome:
+    async with running(a_config(tmp_path, handlers=tuple(parse_handler_spec(f"user={script}")))) as outcome:
         caller = await Caller(await trio.open_unix_socket(str(tmp_path / "ann.sock"))).hello()
         await caller.ask("event", {"Name": "deploy", "Payload": b"", "Coalesce": False})
         os.kill(os.getpid(), signal.SIGINT)

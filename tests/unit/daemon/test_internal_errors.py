@@ -15,6 +15,7 @@ from gossipd.core.commands import Leave, QueryAnswer, QueryOutcome, SendEvent, S
 from gossipd.core.effects import Emit, Reply, SendDatagram
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.mdns.discovery import Discovery
+from gossipd.core.serf.timers import Timer
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.gossiper import PUSH_PULL
 from gossipd.core.swim.prober import TICK
@@ -46,10 +47,10 @@ FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "ack": (lambda daemon: daemon.engine.node.prober, "on_ack"),
     "refused port": (lambda daemon: daemon.engine.node.prober, "on_port_refused"),
     "user message": (lambda daemon: daemon.engine.node.serf, "on_user_message"),
-    "push/pull": (lambda daemon: daemon.engine.node._membership.push_pulls, "_merge"),
-    "entry of a push/pull": (lambda daemon: daemon.engine.node._membership.push_pulls, "_apply"),
-    "user state of a push/pull": (lambda daemon: daemon.engine.node._membership.push_pulls, "_merge_user_state"),
-    "state for a push/pull": (lambda daemon: daemon.engine.node._membership.push_pulls, "local_state"),
+    "push/pull": (lambda daemon: daemon.engine.node._memberlist.push_pulls, "_merge"),
+    "entry of a push/pull": (lambda daemon: daemon.engine.node._memberlist.push_pulls, "_apply"),
+    "user state of a push/pull": (lambda daemon: daemon.engine.node._memberlist.push_pulls, "_merge_user_state"),
+    "state for a push/pull": (lambda daemon: daemon.engine.node._memberlist.push_pulls, "local_state"),
     "stream decoder": (lambda daemon: daemon.engine.node, "stream_decoder"),
     "sealing of streams": (lambda daemon: daemon.engine.node, "_seal_reply"),
     "sending": (lambda daemon: daemon.port, "send"),
@@ -58,7 +59,7 @@ FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "end of a probe": (lambda daemon: daemon.engine.node.prober, "_on_interval_end"),
     "last chance of a suspect": (lambda daemon: daemon.engine.node._swim, "on_last_chance"),
     "death": (lambda daemon: daemon.engine.node._swim, "_apply_dead"),
-    "burst of gossip": (lambda daemon: daemon.engine.node._membership.outbox, "send_many"),
+    "burst of gossip": (lambda daemon: daemon.engine.node._memberlist.outbox, "send_many"),
     "gossip round": (lambda daemon: daemon.engine.node._swim.queue, "select"),
     "periodic push/pull": (lambda daemon: daemon.engine.node.gossiper._push_pulls, "start"),
     "reaping": (lambda daemon: daemon.engine.node.serf.roster, "_expire_intents"),
@@ -89,8 +90,8 @@ def unset_timers(node: Any) -> list[bool]:
         for timers, key in (
             (node.prober._timers, (TICK, 0)),
             (node.gossiper._timers, PUSH_PULL),
-            (node.serf._timers, node.serf.roster.reap),
-            (node.serf._timers, node.serf.roster.reconnect),
+            (node.serf._timers, Timer.REAP),
+            (node.serf._timers, Timer.RECONNECT),
         )
     ]
 
@@ -227,7 +228,7 @@ async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_pat
             if method_name == "_members":
                 await victim.send("members")
             else:
-                daemon.happen()
+                daemon.emit_member_join()
             assert await victim.read() is None
         assert (await other.ask("members"))["Error"] == ""
         assert daemon.engine.counters["internal error"] == 1
@@ -235,7 +236,7 @@ async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_pat
 
 @in_real_time
 async def test_a_handler_whose_result_raises_goes_on_with_the_next_event(tmp_path, monkeypatch):
-    monkeypatch.setattr(Executor, "_conclude", broken)
+    monkeypatch.setattr(Executor, "_log_result", broken)
     engine, output = handlers_engine(), tmp_path / "ran"
     async with running(engine, f"user=echo $SERF_USER_EVENT >>{output}"):
         emit(engine, user("a"), user("b"))

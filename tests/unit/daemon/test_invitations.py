@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.config.schema import Config, EncryptionSection, Given, JoinSection
+from gossipd.config.schema import Config, EncryptionSection, ExplicitValue, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
 from gossipd.core.commands import Join
@@ -497,14 +497,14 @@ async def test_a_key_rotation_in_progress_reaches_a_machine_that_is_accepted_mea
         one, two = start(1, keys=(OLD, NEW)), start(2)  # a rotation has installed the new key
         await trio.sleep(1)
         ring, invitations = one.engine.node.keyring, one.engine.node.invitations
-        line, answer = (await one.invite())["Line"], invitations.answer
+        line, answer = (await one.invite())["Line"], invitations.reply_to
 
         def then_use(*arguments: Any) -> bytes:
             response = answer(*arguments)
             ring.replace([NEW, OLD])  # the rotation's next step comes before the join
             return response
 
-        invitations.answer = then_use  # type: ignore[method-assign]
+        invitations.reply_to = then_use  # type: ignore[method-assign]
         assert (await two.accept(line))["Members"] == 2
         ring.replace([NEW])  # the rotation's last step
         await trio.sleep(300)
@@ -550,7 +550,7 @@ async def test_accepting_into_a_cluster_that_the_settings_exclude_changes_nothin
     async with machines() as start:
         one, two = start(1), start(2, cluster="lab", admit_unnamed=False)
         shop = start(3, cluster="shop", admit_unnamed=False)
-        unnamed = start(4, Config(given={("network", "cluster"): Given("", SideFileSource("x.toml"))}))
+        unnamed = start(4, Config(explicit={("network", "cluster"): ExplicitValue("", SideFileSource("x.toml"))}))
         await trio.sleep(1)
         assert await two.accept((await one.invite())["Line"]) == (
             "cannot join 127.0.0.1:7946: node n2 is in cluster lab, which admits no nodes without a cluster name"
@@ -603,7 +603,9 @@ def test_the_invitations_address_cannot_contain_shell_syntax(address):
 async def test_the_advice_to_leave_first_names_the_seeds_that_would_rejoin_the_old_cluster():
     async with machines() as start:
         one, old = start(1), start(2)
-        settings = Config(given={("join", "seeds"): Given(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml"))})
+        settings = Config(
+            explicit={("join", "seeds"): ExplicitValue(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml"))}
+        )
         new = start(3, settings)
         await trio.sleep(1)
         assert (await new.accept((await old.invite())["Line"]))["Members"] == 2
@@ -642,7 +644,7 @@ async def test_an_inviter_does_not_move_to_another_cluster_until_its_invitee_has
     async with started(2) as (one, two):
         line = (await two.invite())["Line"]
         request = Invitee(read_secret(line.rpartition("/")[2]), "n3", "", bytes).request
-        two.engine.node.invitations.answer(request, ("127.0.0.3", 1), trio.current_time(), [])
+        two.engine.node.invitations.reply_to(request, ("127.0.0.3", 1), trio.current_time(), [])
         to_one = (await one.invite())["Line"]
         assert await two.accept(to_one) == "n3 is joining this machine: try again in a few seconds"
         await trio.sleep(SAME_NAME_S)

@@ -144,10 +144,10 @@ def test_settings_are_compared_by_their_effective_values(tmp_path):
         return load([str(tmp_path / "x.toml")])
 
     wan = config('network.profile = "wan"')
-    assert config("").differing(config('swim.probe_interval = "1s"\nnode.tags = {}')) == []
-    assert config("").differing(wan) == [("network", "profile")]
-    assert wan.differing(config('network.profile = "wan"\nswim.probe_interval = "5000ms"')) == []
-    assert wan.differing(config('network.profile = "wan"\nswim.gossip_nodes = 3')) == [("swim", "gossip_nodes")]
+    assert config("").changed_settings(config('swim.probe_interval = "1s"\nnode.tags = {}')) == []
+    assert config("").changed_settings(wan) == [("network", "profile")]
+    assert wan.changed_settings(config('network.profile = "wan"\nswim.probe_interval = "5000ms"')) == []
+    assert wan.changed_settings(config('network.profile = "wan"\nswim.gossip_nodes = 3')) == [("swim", "gossip_nodes")]
 
 
 @in_virtual_time

@@ -53,7 +53,7 @@ def console(logger: logging.Logger) -> Iterator[tuple[Console, Callable[[], list
 def test_log_lines_are_held_back_but_messages_are_not(console):
     handler, written = console
     agent.info("one")
-    handler.say("Starting")
+    handler.print_message("Starting")
     assert written() == ["==> Starting"]
     handler.show_log()
     agent.info("two")

@@ -9,19 +9,19 @@ import pytest
 
 from gossipd.config.schema import Config
 from gossipd.errors import ConfigError
-from gossipd.serfcli.agent.settings import OPEN_RPC, read
+from gossipd.serfcli.agent.settings import OPEN_RPC_WARNING, read_agent_settings
 from gossipd.serfcli.output import CommandFailed
 
 KEY, KEY_BYTES = "AAECAwQFBgcICQoLDA0ODw==", bytes(range(16))
 
 
 def config(*argv: str) -> Config:
-    return read(list(argv)).config
+    return read_agent_settings(list(argv)).config
 
 
 def error_for(*argv: str) -> str:
     with pytest.raises((ConfigError, CommandFailed)) as caught:
-        read(list(argv))
+        read_agent_settings(list(argv))
     return str(caught.value)
 
 
@@ -89,7 +89,7 @@ def test_later_files_and_flags_win_but_nothing_is_taken_back(tmp_path):
         retry_join=["r"],
     )
     (tmp_path / "3.txt").write_text("not read")
-    agent = read([f"-config-dir={tmp_path}", "-join=z", "-tag=c=3", "-event-handler=user=b.sh"])
+    agent = read_agent_settings([f"-config-dir={tmp_path}", "-join=z", "-tag=c=3", "-event-handler=user=b.sh"])
     settings = agent.config
     assert (settings.node.name, settings.leave.on_terminate, settings.join.retry_max) == ("two", True, 3)
     assert settings.serf_config().tags == {"a": "1", "b": "2", "c": "3"}
@@ -131,15 +131,17 @@ def test_an_invalid_value_is_reported_with_its_flag(flags, text):
 
 def test_an_empty_or_malformed_address_is_tried_like_any_other():
     """Its join fails. Without it, `-join=$SEED` would start a lone node if the variable is not set."""
-    agent = read(["-join=", "-retry-join=", "-retry-join=foo bar"])
+    agent = read_agent_settings(["-join=", "-retry-join=", "-retry-join=foo bar"])
     assert (agent.start_join, agent.config.join.seeds) == ([""], ("", "foo bar"))
 
 
 def test_a_public_rpc_address_without_a_key_is_only_a_warning(tmp_path):
     file = a_file(tmp_path / "x", rpc_auth="s3cret")
     assert config("-rpc-addr=0.0.0.0:7373", file).notices == config("-rpc-addr=127.0.0.1:7373").notices == ()
-    assert config("-rpc-addr=0.0.0.0:7373").notices == (f"-rpc-addr: {OPEN_RPC}",)
-    assert config(a_file(tmp_path / "y", rpc_addr=":7373")).notices == (f"{tmp_path}/y:1: rpc_addr: {OPEN_RPC}",)
+    assert config("-rpc-addr=0.0.0.0:7373").notices == (f"-rpc-addr: {OPEN_RPC_WARNING}",)
+    assert config(a_file(tmp_path / "y", rpc_addr=":7373")).notices == (
+        f"{tmp_path}/y:1: rpc_addr: {OPEN_RPC_WARNING}",
+    )
 
 
 def test_an_advertised_address_without_a_port_gets_serfs_port():
@@ -148,13 +150,16 @@ def test_an_advertised_address_without_a_port_gets_serfs_port():
 
 def test_the_log_goes_to_syslog_if_that_is_asked_for(tmp_path):
     file = a_file(tmp_path / "x", syslog_facility="LOCAL3", statsd_addr="127.0.0.1:8125")
-    assert read([file]).syslog_facility == "" and read(["-syslog"]).syslog_facility == "LOCAL0"
-    agent = read([file, "-syslog"])
+    assert (
+        read_agent_settings([file]).syslog_facility == ""
+        and read_agent_settings(["-syslog"]).syslog_facility == "LOCAL0"
+    )
+    agent = read_agent_settings([file, "-syslog"])
     assert agent.syslog_facility == "LOCAL3"
     assert agent.config.notices == (f"{tmp_path}/x:1: statsd_addr: ignored, gossipd sends nothing to statsd",)
 
 
 def test_the_last_syslog_facility_wins(tmp_path):
     first = a_file(tmp_path / "a", syslog_facility="LOCAL3", enable_syslog=True)
-    agent = read([first, a_file(tmp_path / "b", syslog_facility="LOCAL4")])
+    agent = read_agent_settings([first, a_file(tmp_path / "b", syslog_facility="LOCAL4")])
     assert (agent.syslog_facility, agent.config.notices) == ("LOCAL4", ())

@@ -76,7 +76,7 @@ class _Sighting:
 class NameConflict:
     """Holds votes on this node's name, one at a time, and votes in the conflicts of other nodes.
 
-    `lost` is the message that says why this node has lost its name. It is empty while the node has its name.
+    `lost_reason` is the message that says why this node has lost its name. It is empty while the node has its name.
     """
 
     def __init__(
@@ -101,9 +101,9 @@ class NameConflict:
         self._last_empty_vote_at = 0.0  # In monotonic seconds.
         self._conflict_seen = False  # True if another node has claimed our name since the last lost vote.
         self._sightings: dict[str, _Sighting] = {}  # By host.
-        self.lost = ""
+        self.lost_reason = ""
 
-    def rivals(self, now: float) -> dict[str, tuple[str, float]]:
+    def conflicting_hosts(self, now: float) -> dict[str, tuple[str, float]]:
         """Return the hosts that recently claimed a member's name, each with that name and the time of the first claim.
 
         Hosts whose last claim is older than SIGHTING_KEPT_S are forgotten.
@@ -196,22 +196,24 @@ class NameConflict:
             out.append(Notice(WARNING, "name conflict: no votes, keeping the name"))
         elif vote.in_favor > vote.responses // 2:
             self._empty_votes = 0
-            self.lost = ""
+            self.lost_reason = ""
             out.append(Notice(INFO, f"name conflict won: {tally}"))
         else:
             self._lose_name(vote, tally, now, out)
 
     def _lose_name(self, vote: _Vote, tally: str, now: float, out: list[Effect]) -> None:
         """Record that this node has lost its name, emit `NameLost`, and start the long pause before the next vote."""
-        self.lost = f"lost the name {self._memberlist.config.name!r} to {format_address(vote.other_address)}: {tally}"
+        self.lost_reason = (
+            f"lost the name {self._memberlist.config.name!r} to {format_address(vote.other_address)}: {tally}"
+        )
         self._conflict_seen = False
         self._timers.set(Timer.CONFLICT_COOLDOWN, now + LOST_COOLDOWN_S)
-        out.append(NameLost(self.lost))
+        out.append(NameLost(self.lost_reason))
 
     def end_cooldown(self, now: float, out: list[Effect]) -> None:
         """Take a lost name back if the conflicting node was not seen during the pause. New votes are possible again."""
-        if self.lost and not self._conflict_seen:
-            self.lost = ""
+        if self.lost_reason and not self._conflict_seen:
+            self.lost_reason = ""
             out.append(Notice(INFO, "name conflict resolved: the other node is gone"))
 
     def _survives_empty_vote(self, vote: _Vote, now: float) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from time import time
 
 from gossipd.client.blocking import Client, Member, Query
-from gossipd.client.filters import whole
+from gossipd.client.filters import anchored
 from gossipd.ctl.output import printable
 
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
@@ -158,7 +158,7 @@ def _filter_by_tags(members: list[Member], tags: dict[str, str]) -> tuple[list[M
 
     for tag, expression in tags.items():
         try:
-            regex = Regex(whole(expression))
+            regex = Regex(anchored(expression))
             members = [member for member in members if regex.search(member.tags.get(tag, ""))]
         except RegexError as error:
             return [], f"expression {expression!r}: {error}"

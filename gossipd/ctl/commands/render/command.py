@@ -29,7 +29,7 @@ from gossipd.ctl.commands.render.managed_file import (
 )
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, json_line, warn
-from gossipd.panic_threshold import Failure, serving_members, without_displaced
+from gossipd.panic_threshold import Failure, serving_members, without_left_or_displaced
 
 
 def _jinja2_install_command() -> str:
@@ -81,7 +81,7 @@ def _show_difference(arguments: Arguments, template: Template, path: str) -> Non
     from difflib import unified_diff
 
     before = (read_if_exists(path) or b"").decode(errors="backslashreplace")
-    after = _render_without_rejected(_select_members(arguments, path)[0], template.fill_in)
+    after = _render_without_rejected(_select_members(arguments, path)[0], template.render)
     sys.stdout.writelines(unified_diff(before.splitlines(True), after.splitlines(True), path, "new"))
 
 
@@ -89,7 +89,7 @@ def _update_file(arguments: Arguments, template: Template, path: str) -> None:
     """Render and check the text, replace the file at `path` if it differs, and record the failed members."""
 
     def render_and_check(members: list[Record]) -> str:
-        text = template.fill_in(members)
+        text = template.render(members)
         file.check(text.encode())
         return text
 
@@ -126,7 +126,7 @@ def _select_members(arguments: Arguments, path: str) -> tuple[list[Record], dict
     """
     selected, everyone = _fetch_members(arguments)
     if arguments.flag("failed"):
-        chosen = without_displaced(selected, everyone)
+        chosen = without_left_or_displaced(selected, everyone)
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))

@@ -231,7 +231,7 @@ class Template:
         self._path = path
         self._environment = Environment(os.path.dirname(path) or ".")
 
-    def fill_in(self, members: list[Record]) -> str:
+    def render(self, members: list[Record]) -> str:
         """Render the template for `members`.
 
         Raises TemplateBug if the template is wrong, and Rejected if it might work with other members.

@@ -46,7 +46,7 @@ class Host:
 
     @property
     def found(self) -> list[Address]:
-        return [peer.address for peer in self.machine.peers.listed(self.now)]
+        return [peer.address for peer in self.machine.peers.current(self.now)]
 
     def run(self, until: float) -> list[Action]:
         """Advance the clock to `until`, and return the actions up to then."""

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipd.core.mdns import discovery
-from gossipd.core.mdns.discovery import Found, SendQuery, SendResponse
+from gossipd.core.mdns.discovery import PeersFound, SendQuery, SendResponse
 from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
 from gossipd.core.mdns.service import HOST_ADDRESSES_MAX, SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
@@ -100,7 +100,7 @@ def test_a_new_link_is_announced_on_and_queried_at_once_unless_it_flaps():
         host.run(110.0 + flap / 100)
     assert len([at for at in host.when(SendResponse) if at >= 110.0]) <= 2
     host.machine.set_links([], 120.0)
-    assert {type(action) for action in host.run(400.0)} == {Found}
+    assert {type(action) for action in host.run(400.0)} == {PeersFound}
 
 
 def test_a_loopback_address_is_announced_and_joined_on_loopback_only():
@@ -215,10 +215,10 @@ def test_questions_about_other_names_are_ignored(question):
 
 def test_all_members_that_are_found_are_joined_until_their_records_expire():
     host = Host()
-    assert host.receive(announcement_of(2)) == [Found([("192.0.2.2", 7946)])]
-    assert host.receive(announcement_of(3)) == [Found([("192.0.2.2", 7946), ("192.0.2.3", 7946)])]
-    assert of_type(host.run(119.0), Found)[-1].addresses == host.found != []
-    assert of_type(host.run(200.0), Found)[-1].addresses == host.found == []
+    assert host.receive(announcement_of(2)) == [PeersFound([("192.0.2.2", 7946)])]
+    assert host.receive(announcement_of(3)) == [PeersFound([("192.0.2.2", 7946), ("192.0.2.3", 7946)])]
+    assert of_type(host.run(119.0), PeersFound)[-1].addresses == host.found != []
+    assert of_type(host.run(200.0), PeersFound)[-1].addresses == host.found == []
 
 
 @pytest.mark.parametrize(
@@ -234,7 +234,7 @@ def test_a_serf_agents_answer_is_understood(name, cluster, link, source, expecte
     host = Host(link, cluster=cluster)
     host.receive(bytes.fromhex(answer["hex"]), (source, 5353), link, to_group=False)
     assert host.found == [expected]
-    (peer,) = host.machine.peers.listed(1.0)
+    (peer,) = host.machine.peers.current(1.0)
     assert peer.name in ("alpha", "alpha6") and peer.interfaces == {"eth0": 0.0} and peer.source == source
 
 
@@ -257,7 +257,7 @@ def test_an_announcement_and_a_goodbye_are_understood_in_any_letter_case_and_wit
             replace(node().address_record, name=(b"host", b"local")),
         )
     )
-    assert [peer.name for peer in host.machine.peers.listed(1.0)] == ["Bob 1.example"]
+    assert [peer.name for peer in host.machine.peers.current(1.0)] == ["Bob 1.example"]
     host.receive(packet(replace(node().ptr_record, name=name[2:], target=name, ttl=0)))
     assert host.found == []
 
@@ -411,5 +411,5 @@ def test_no_packet_raises_or_yields_an_address_that_is_not_unicast(data, changes
     host = Host()
     host.receive(bytes(changed))
     host.run(1.0)
-    for peer in host.machine.peers.listed(1.0):
+    for peer in host.machine.peers.current(1.0):
         assert peer.address[1] > 0 and 0 < int(peer.address[0].split(".")[0]) < 224

@@ -78,7 +78,7 @@ def test_members_that_invent_old_records_do_not_make_it_leave_all_the_time(bench
 
 def test_only_the_last_addresses_are_remembered(bench: MovedNode) -> None:
     for number in range(FORMER_MAX + 1):
-        bench.serf.moved(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
+        bench.serf.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
     assert not bench.serf.address_change.is_own_address(
         (FORMER, 7946)
     ) and not bench.serf.address_change.is_own_address((OURS, 7946))
@@ -87,7 +87,7 @@ def test_only_the_last_addresses_are_remembered(bench: MovedNode) -> None:
 
 def test_an_address_that_it_had_without_members_is_pinged_before_a_report_counts(bench: MovedNode) -> None:
     """A copied machine boots without network, with the address of the original in its snapshot."""
-    bench.serf.moved(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     bench.memberlist.acks_pings = True
     bench.reported(OURS)
     assert bench.count_leaves() == 0
@@ -95,7 +95,7 @@ def test_an_address_that_it_had_without_members_is_pinged_before_a_report_counts
 
 def test_queries_ask_for_responses_to_the_new_address(bench: MovedNode) -> None:
     bench.member_joins("peer")
-    bench.serf.moved(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     bench.run_command(StartQuery("load"))
     (query,) = [message for message in map(decode, bench.drain_broadcasts()) if isinstance(message, QueryMessage)]
     assert query.addr == bytes([10, 0, 1, 1])

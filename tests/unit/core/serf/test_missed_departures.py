@@ -8,7 +8,7 @@ from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.missed_departures import ALONE_MAX_S, SETTLE_S
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags, encode_tags
-from gossipd.core.troubles import GONE
+from gossipd.core.troubles import MISSED_DEPARTURE_REASON
 from tests.support.serf import SerfBench, replay
 
 WEB = encode_tags({"role": "web"}, 5)
@@ -37,7 +37,7 @@ def test_a_member_that_is_not_found_again_is_reported_and_listed_as_failed(coale
     b = bench.member("b")
     assert (bench.tags("b"), b.reason, b.port, [bench.status(name) for name in "abcd"]) == (
         {"role": "web"},
-        GONE,
+        MISSED_DEPARTURE_REASON,
         7946,
         ["alive", "failed", "failed", ""],
     )
@@ -70,7 +70,7 @@ def test_alone_it_waits_longer_and_the_next_start_does_not_repeat_the_event():
     assert bench.take_summaries() == []
     bench.run_until(bench.now + 2.0)
     assert bench.take_summaries() == ["member-failed:a/failed", "member-failed:b/failed"]
-    again = SerfBench(restored=replay(bench.serf.snapshot.text()()))
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
     again.run_until(again.now + 100.0)
     assert again.take_summaries() == [] and [again.status(name) for name in "abcd"] == [
         "failed",
@@ -85,7 +85,7 @@ def test_a_reaped_member_does_not_come_back_as_failed():
     bench.member_joins("a")
     bench.run_until(bench.now + 200.0)
     assert sorted(bench.take_summaries())[-2:] == ["member-reap:b/failed", "member-reap:c/failed"]
-    restored = replay(bench.serf.snapshot.text()())
+    restored = replay(bench.serf.snapshot.serializer()())
     assert not {"b", "c"} & restored.tags.keys()
 
 
@@ -98,7 +98,7 @@ def test_after_a_restart_those_that_are_not_alive_are_known_at_once_with_their_t
     bench.receive_message(encode_leave(LeaveIntent(8, "leaves")))
     for name in "crashes", "stops", "leaves":
         bench.member_goes_down(name)
-    again = SerfBench(restored=replay(bench.serf.snapshot.text()()))
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
     again.member_joins("alive")
 
     def unlisted():

@@ -17,7 +17,7 @@ A, B, C = ("10.0.0.1", 7946), ("10.0.0.2", 7946), ("10.0.0.3", 7946)
 
 def saved_state(bench: SerfBench) -> RestoredState:
     assert bench.serf.snapshot is not None
-    return replay(bench.serf.snapshot.text()())
+    return replay(bench.serf.snapshot.serializer()())
 
 
 def make_bench(**settings: object) -> SerfBench:
@@ -179,22 +179,22 @@ def test_only_some_of_very_many_are_pinged_at_once():
 def test_an_address_from_elsewhere_is_tried_while_no_member_is_alive_there():
     bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=20.0)
     member = bench.member_joins("a")
-    bench.serf.search.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
+    bench.serf.rejoiner.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
     assert attempts_within(bench, 19.0) == []
-    assert {*attempts_within(bench, 60.0)} == {B} == {*bench.serf.search.empty(seed)}
+    assert {*attempts_within(bench, 60.0)} == {B} == {*bench.serf.rejoiner.vacant_addresses(seed)}
     assert (
         seed.addresses[B].last_failure.cause.kind is FailureKind.REFUSED
         and seed.addresses[B].failures == seed.failures > 3
     )
-    assert 15.0 < bench.serf.search.next_attempt(seed) - bench.now + 20.0 < 45.0
-    bench.serf.search.offer(seed, [], bench.now, bench.out)
+    assert 15.0 < bench.serf.rejoiner.next_attempt_at(seed) - bench.now + 20.0 < 45.0
+    bench.serf.rejoiner.offer(seed, [], bench.now, bench.out)
     assert attempts_within(bench, 60.0) == []
-    assert seed not in bench.serf.search._sources  # noqa: SLF001
+    assert seed not in bench.serf.rejoiner._sources  # noqa: SLF001
 
 
 def test_the_first_contact_is_a_join_with_an_intent():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
-    bench.serf.search.offer(seed, [B], bench.now, bench.out)
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     bench.member_joins("b")
     finish_join(bench, 1)
@@ -204,18 +204,18 @@ def test_the_first_contact_is_a_join_with_an_intent():
 
 def test_a_translated_address_counts_as_occupied_until_a_member_departs():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
-    bench.serf.search.offer(seed, [B], bench.now, bench.out)
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     finish_join(bench, 1)
-    assert seed.addresses[B].last_failure.cause.kind is FailureKind.ONLY_THIS_NODE and bench.serf.search.empty(
-        seed
-    ) == [B]
+    assert seed.addresses[
+        B
+    ].last_failure.cause.kind is FailureKind.ONLY_THIS_NODE and bench.serf.rejoiner.vacant_addresses(seed) == [B]
     bench.member_joins("a")
     bench.run_until(bench.now + 1.0)
     finish_join(bench, 1)
-    assert bench.serf.search.empty(seed) == []
+    assert bench.serf.rejoiner.vacant_addresses(seed) == []
     bench.member_goes_down("a")
-    assert bench.serf.search.empty(seed) == [B]
+    assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
 
 
 # another cluster
@@ -245,17 +245,17 @@ def test_a_node_that_returns_to_its_own_cluster_forgets_nobody():
     bench.member_joins("d")
     bench.member_goes_down("d")
     assert adopt_cluster(bench).alive["web1"] == "10.0.0.2:7946"
-    assert bench.status("d") == "failed" and len(bench.serf.search.known) == 4
+    assert bench.status("d") == "failed" and len(bench.serf.rejoiner.known) == 4
 
 
 def test_nothing_changes_until_the_keys_are_written():
     disk = SlowDisk()
     bench = SerfBench(restored=RestoredState({"a": "10.0.0.1:7946"}), save_keys=disk.save)
     bench.run_command(AdoptCluster([bytes(32)], "shop", "web1", B))
-    assert bench.out == [] and list(bench.serf.search.known) == ["a"] and bench.memberlist.config.cluster == ""
+    assert bench.out == [] and list(bench.serf.rejoiner.known) == ["a"] and bench.memberlist.config.cluster == ""
     disk.writes[0][1]("No space left on device", bench.now, bench.out)
     assert bench.out == [Reply(1, error="No space left on device")]
-    assert list(bench.serf.search.known) == ["a"] and bench.memberlist.config.cluster == ""
+    assert list(bench.serf.rejoiner.known) == ["a"] and bench.memberlist.config.cluster == ""
 
 
 # Back-off, pings and replay
@@ -265,18 +265,18 @@ def test_a_successful_attempt_clears_the_failures_of_its_address_and_source():
     bench = SerfBench()
     seed = AddressSource("joined seed=x")
     bench.member_joins("a")
-    bench.serf.search.offer(seed, [B], bench.now, bench.out)
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
     attempts_within(bench, 2.0)
     assert seed.addresses[B].failures > 0
-    bench.run_until(bench.serf.search.next_attempt(seed))
+    bench.run_until(bench.serf.rejoiner.next_attempt_at(seed))
     finish_join(bench, 1)
     assert (seed.addresses[B].failures, seed.addresses[B].last_failure, seed.failures) == (0, None, 0)
 
 
 def test_a_source_can_exclude_its_addresses_from_the_pings():
     bench = SerfBench()
-    bench.serf.search.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
-    bench.serf.search.offer(AddressSource("discovered", pinged=False), [B], bench.now, bench.out)
+    bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
+    bench.serf.rejoiner.offer(AddressSource("discovered", pinged=False), [B], bench.now, bench.out)
     bench.run_until(bench.now + PING_PAUSE_S)
     assert [addresses for addresses, _ in bench.memberlist.pinged] == [[A]]
 

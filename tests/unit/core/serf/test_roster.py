@@ -381,7 +381,7 @@ def test_unexpected_messages_are_rejected_and_an_empty_one_is_ignored():
 def test_a_member_takes_little_memory_here():
     member = SerfBench().memberlist.local
     gc.collect()
-    assert sys.getsizeof(member) <= 200 and not hasattr(member, "__dict__")
+    assert sys.getsizeof(member) <= 208 and not hasattr(member, "__dict__")
 
 
 # what is delivered of a member

@@ -42,7 +42,7 @@ def test_a_file_of_serf_restores_what_it_restores_there(vector, rejoin):
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda v: v["name"])
 def test_a_file_written_anew_says_the_same(vector):
     before = replay(vector["text"].encode())
-    after = replay(Snapshot(before).text()())
+    after = replay(Snapshot(before).serializer()())
     assert (after.alive, after.failed, after.clock, after.event_clock, after.query_clock, after.warnings) == (
         before.alive,
         before.failed,
@@ -56,42 +56,42 @@ def test_a_file_written_anew_says_the_same(vector):
 def test_members_and_clocks_are_kept_in_lines_that_serf_reads_too():
     snapshot = Snapshot(RestoredState(event_clock=3, query_clock=4))
     for name, end in (("a", MEMBER_UPDATE), ("b", MEMBER_FAILED), ("c", MEMBER_LEAVE)):
-        snapshot.member(MEMBER_JOIN, name, HERE, b"\xff\x80")
-        snapshot.member(end, name, HERE, b"\xff\x81")
-    snapshot.clock(2)
+        snapshot.record_member(MEMBER_JOIN, name, HERE, b"\xff\x80")
+        snapshot.record_member(end, name, HERE, b"\xff\x81")
+    snapshot.record_member_clock(2)
     snapshot.record_event_time(2)  # an older one
-    assert snapshot.text()() == (
+    assert snapshot.serializer()() == (
         b"alive: a 10.0.0.1:7946\n# failed: b 10.0.0.1:7946\n"
         b"# tags: a ff81\n# tags: b ff81\n"
         b"event-clock: 3\nquery-clock: 4\nclock: 1\n"
     )
     for name in "ab":
         snapshot.forget(name)
-    assert replay(snapshot.text()()).peers("me") == {}
+    assert replay(snapshot.serializer()()).peers("me") == {}
 
 
 def test_a_member_whose_end_still_waits_for_a_script_is_alive_to_the_next_start():
     snapshot = Snapshot(RestoredState())
-    snapshot.member(MEMBER_JOIN, "a", HERE, b"\xff\x80")
-    snapshot.member(MEMBER_FAILED, "a", HERE, b"\xff\x80")
+    snapshot.record_member(MEMBER_JOIN, "a", HERE, b"\xff\x80")
+    snapshot.record_member(MEMBER_FAILED, "a", HERE, b"\xff\x80")
     for _ in range(2):
-        snapshot.hold("a", HERE, b"\xff\x80")
-    snapshot.release("a")
-    restored = replay(snapshot.text()())
+        snapshot.pin("a", HERE, b"\xff\x80")
+    snapshot.unpin("a")
+    restored = replay(snapshot.serializer()())
     assert (restored.alive, restored.failed, restored.tags) == ({"a": "10.0.0.1:7946"}, {}, {"a": b"\xff\x80"})
-    snapshot.release("a")
-    assert replay(snapshot.text()()).failed == {"a": "10.0.0.1:7946"}
+    snapshot.unpin("a")
+    assert replay(snapshot.serializer()()).failed == {"a": "10.0.0.1:7946"}
 
 
 @pytest.mark.parametrize("returns", [False, True])
 def test_members_are_kept_unless_the_node_leaves_for_good_or_wants_to_rejoin(returns):
     snapshot = Snapshot(RestoredState({"a": "10.0.0.1:7946"}, clock=3, event_clock=5))
     snapshot.leave(returns)
-    snapshot.member(MEMBER_LEAVE, "a", HERE)
+    snapshot.record_member(MEMBER_LEAVE, "a", HERE)
     snapshot.record_event_time(99)  # its handler must not run again after the start
-    restored = replay(snapshot.text()())
+    restored = replay(snapshot.serializer()())
     assert (restored.alive, restored.event_clock) == (({"a": "10.0.0.1:7946"}, 99) if returns else ({}, 0))
-    assert replay(snapshot.text()(), rejoin_after_leave=True).alive == {"a": "10.0.0.1:7946"}
+    assert replay(snapshot.serializer()(), rejoin_after_leave=True).alive == {"a": "10.0.0.1:7946"}
 
 
 @pytest.mark.parametrize("returns", [False, True])
@@ -107,27 +107,27 @@ def test_a_member_that_left_is_remembered_only_if_it_will_return(returns):
 @pytest.mark.parametrize("name", ["a\nleave", "a\rb"])
 def test_no_name_can_forge_a_line(name):
     snapshot = Snapshot(RestoredState())
-    snapshot.member(MEMBER_JOIN, name, HERE)
-    snapshot.member(MEMBER_FAILED, name, HERE)
-    assert snapshot.text()().splitlines() == [b"event-clock: 0", b"query-clock: 0", b"clock: 0"]
+    snapshot.record_member(MEMBER_JOIN, name, HERE)
+    snapshot.record_member(MEMBER_FAILED, name, HERE)
+    assert snapshot.serializer()().splitlines() == [b"event-clock: 0", b"query-clock: 0", b"clock: 0"]
 
 
 def test_a_name_that_came_with_an_invitation_is_known_as_such_until_the_settings_name_one_or_the_node_leaves():
     snapshot = Snapshot(RestoredState())
     snapshot.record_invitation("shop")
-    restored = replay(snapshot.text()())
+    restored = replay(snapshot.serializer()())
     assert (restored.cluster, restored.invited) == ("shop", True)
-    assert replay(Snapshot(restored, "shop").text()()).invited
-    assert not replay(Snapshot(restored, "bakery").text()()).invited
+    assert replay(Snapshot(restored, "shop").serializer()()).invited
+    assert not replay(Snapshot(restored, "bakery").serializer()()).invited
     snapshot.leave()
-    assert replay(snapshot.text()()).cluster == ""
+    assert replay(snapshot.serializer()()).cluster == ""
 
 
 @given(st.binary(max_size=200))
 def test_any_file_can_be_read_and_written_anew(text):
     restored = replay(text)
     restored.peers("me")
-    again = replay(Snapshot(restored).text()())
+    again = replay(Snapshot(restored).serializer()())
     assert (again.clock, again.event_clock, again.query_clock) == (
         restored.clock,
         restored.event_clock,
@@ -136,8 +136,8 @@ def test_any_file_can_be_read_and_written_anew(text):
 
 
 def saved_state(bench: SerfBench) -> RestoredState:
-    bench.serf.snapshot.clock(bench.serf.clocks.member.time)
-    return replay(bench.serf.snapshot.text()())
+    bench.serf.snapshot.record_member_clock(bench.serf.clocks.member.time)
+    return replay(bench.serf.snapshot.serializer()())
 
 
 def test_a_node_notes_events_and_queries_that_passed_its_filters():
@@ -233,7 +233,7 @@ def test_a_snapshot_says_the_same_in_pieces_of_any_size(lines, size, rejoin, end
         ):
             for piece in pieces:
                 reading.feed(piece)
-        found = [reading.end() for reading in readings]
+        found = [reading.finish() for reading in readings]
     assert found[0].ends_in_newline == (not text or text.endswith(b"\n"))
     for one in found:
         one.warnings.clear()  # they may call the same line too long or something else
@@ -244,7 +244,7 @@ def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_ro
     reading = SnapshotParser(members_max=3)
     reading.feed(b"".join(b"alive: n%d 10.0.0.1:1\n" % number for number in range(5)))
     reading.feed(b"# failed: n0 10.0.0.1:2\nnot-alive: n1\nalive: n7 10.0.0.1:3\nalive: n8 10.0.0.1:4\n")
-    restored = reading.end()
+    restored = reading.finish()
     assert restored.alive == {"n2": "10.0.0.1:1", "n7": "10.0.0.1:3"} and restored.failed == {"n0": "10.0.0.1:2"}
     assert restored.warnings == ["more than 3 members, 3 lines ignored"]
 
@@ -255,7 +255,7 @@ def test_a_line_without_end_takes_no_memory_and_causes_one_warning():
         reading.feed(bytes(1 << 20))
         assert len(reading._partial_line) <= LINE_BYTES_MAX
     reading.feed(b"clock: 7\nclock: 8\n")
-    restored = reading.end()
+    restored = reading.finish()
     assert restored.clock == 8 and restored.warnings_count == 1 and "too long" in restored.warnings[0]
 
 

@@ -147,7 +147,7 @@ def merges(bench: SerfBench, *ltimes: int, names=("a",), clock=None, **how) -> l
 
 
 def restarted(bench: SerfBench, name: str = "me") -> SerfBench:
-    return SerfBench(name=name, restored=replay(bench.serf.snapshot.text()()))
+    return SerfBench(name=name, restored=replay(bench.serf.snapshot.serializer()()))
 
 
 @pytest.mark.parametrize(

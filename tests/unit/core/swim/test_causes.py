@@ -49,7 +49,7 @@ def test_our_dead_message_begins_with_the_cause(
     bea, _ = bench.add("bea", "cal")
     bench.states.on_alive(alive("bea", 2, stopping=stopping), NON_MEMBER, 0.0, bench.out)
     bench.states.on_suspect(Suspect(2, "bea", "cal"), NON_MEMBER, 1.0, bench.out)
-    bench.states.outcomes.add("bea", last_probe, 7.0)
+    bench.states.probe_history.add("bea", last_probe, 7.0)
     bench.states.advance(10.0, bench.out)
     bench.gossiper.advance(10.0, bench.out)
     assert bench.sent(Dead)[0] == Dead(2, "bea", "me", f"{prefix}no response for 9.0 s, suspected by cal")
@@ -67,7 +67,7 @@ def test_our_dead_message_begins_with_the_cause(
 def test_our_own_evidence_overrides_only_a_report_of_silence(why: str, cause: Cause, shown: str) -> None:
     bench = Bench()
     bea, _ = bench.add("bea", "cal")
-    bench.states.outcomes.add("bea", ProbeResult.KEY_MISMATCH, 1.0)
+    bench.states.probe_history.add("bea", ProbeResult.KEY_MISMATCH, 1.0)
     bench.states.on_dead(Dead(1, "bea", "cal", why), NON_MEMBER, 2.0, bench.out)
     assert (bea.cause, bea.reason) == (cause, f"declared dead by cal: {shown}")
     bench.gossiper.advance(2.0, bench.out)

@@ -42,7 +42,7 @@ class ClaimBench(Bench):
         (exchange,) = self.exchanges("sync")
         assert exchange.to == member.address
         entry = PushPullEntry(member.name, addr or member.addr, port, meta, incarnation, ALIVE, member.vsn)
-        self.memberlist.exchanges.finished(exchange.id, PushPull(False, [entry]), None, 11.0, self.out)
+        self.memberlist.exchanges.on_finished(exchange.id, PushPull(False, [entry]), None, 11.0, self.out)
         self.out.clear()
 
 
@@ -137,7 +137,7 @@ def test_a_checking_push_pull_applies_only_the_peers_own_entry() -> None:
         ],
         b"upper",
     )
-    bench.memberlist.exchanges.finished(exchange.id, state, None, 11.0, bench.out)
+    bench.memberlist.exchanges.on_finished(exchange.id, state, None, 11.0, bench.out)
     assert bench.bea.meta == b"new" and bench.member("cal").meta == b""
     assert bench.states.members.get("dan") is None and bench.delegate.states == []
 
@@ -161,7 +161,7 @@ def test_the_list_of_another_member_does_not_decide_a_far_incarnation() -> None:
     bench.memberlist.push_pulls.start(cal.address, False, lambda failure, now, out: None, 10.0, bench.out)
     (exchange,) = bench.exchanges("sync")
     entry = PushPullEntry("bea", bench.bea.addr, 7946, b"forged", 5000, ALIVE, bench.bea.vsn)
-    bench.memberlist.exchanges.finished(exchange.id, PushPull(False, [entry]), None, 10.0, bench.out)
+    bench.memberlist.exchanges.on_finished(exchange.id, PushPull(False, [entry]), None, 10.0, bench.out)
     assert bench.bea.incarnation == 1
 
 

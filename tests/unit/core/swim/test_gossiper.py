@@ -315,8 +315,8 @@ def test_a_join_reports_how_many_replied_and_why_the_others_did_not() -> None:
         bench.out,
     )
     first, second = bench.exchanges("sync")
-    bench.memberlist.exchanges.finished(first.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
-    bench.memberlist.exchanges.finished(second.id, None, ExchangeFailure.parse("refused"), 0.2, bench.out)
+    bench.memberlist.exchanges.on_finished(first.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    bench.memberlist.exchanges.on_finished(second.id, None, ExchangeFailure.parse("refused"), 0.2, bench.out)
     assert results == [(1, ["Failed to join 10.0.0.2: dial tcp 10.0.0.2:2: connect: connection refused"])]
 
 
@@ -332,7 +332,7 @@ def test_a_join_reports_failures_in_the_order_given_and_counts_a_repeated_addres
             bench.out,
         )
     first, second, third, fourth = bench.exchanges("sync")
-    finished = bench.memberlist.exchanges.finished
+    finished = bench.memberlist.exchanges.on_finished
     finished(second.id, None, ExchangeFailure.parse("connect: no route to host"), 0.1, bench.out)
     finished(first.id, None, ExchangeFailure.parse("timeout"), 0.1, bench.out)
     finished(third.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
@@ -346,7 +346,7 @@ def test_a_node_that_joined_syncs_once_more_soon_after() -> None:
     bench = gossip_only()
     bench.memberlist.join([("10.0.0.1", 1)], lambda *_: None, 0.0, bench.out)
     (exchange,) = bench.exchanges("sync")
-    bench.memberlist.exchanges.finished(exchange.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
+    bench.memberlist.exchanges.on_finished(exchange.id, PushPull(True, [entry("bea")]), None, 0.1, bench.out)
     bench.run(1.9)
     assert len(bench.exchanges("sync")) == 1
     bench.run(5.2)
@@ -359,7 +359,7 @@ def test_push_pull_happens_at_its_interval() -> None:
     for _ in range(4):
         bench.run(bench.gossiper.next_deadline())
         exchange = bench.exchanges("sync")[-1]
-        bench.memberlist.exchanges.finished(
+        bench.memberlist.exchanges.on_finished(
             exchange.id, PushPull(False, [entry("bea")]), "", exchange.deadline - 10.0, bench.out
         )
     started = [e.deadline - 10.0 for e in bench.exchanges("sync")]

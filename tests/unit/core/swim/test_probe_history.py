@@ -90,7 +90,7 @@ def test_a_death_that_another_node_reports_without_a_reason_gets_what_our_probes
     """Serf's agents send no reason, and their message may arrive before any suspicion."""
     bench = Bench(verify_suspicions=False)
     (bea,) = bench.add("bea")
-    bench.states.outcomes.add("bea", ProbeResult.STUCK, 4.0)
+    bench.states.probe_history.add("bea", ProbeResult.STUCK, 4.0)
     bench.states.on_dead(Dead(1, "bea", "dan"), NON_MEMBER, 5.0, bench.out)
     assert (bea.cause, bea.reason) == (Cause.OVERLOADED, f"declared dead by dan: {CAUSE_TEXT[Cause.OVERLOADED]}")
-    assert "bea" not in bench.states.outcomes.recent
+    assert "bea" not in bench.states.probe_history.recent

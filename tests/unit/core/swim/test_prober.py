@@ -102,17 +102,17 @@ def test_a_probe_that_ends_after_the_death_of_its_target_is_not_kept_for_its_ret
     bench, bea, _, sent = probing("cal")
     bench.states.on_dead(Dead(bea.incarnation, "bea", "cal"), bench.member("cal").address, sent + 0.1, bench.out)
     advance_to(bench, sent + 1.0)
-    assert bea.state == DEAD and "bea" not in bench.states.outcomes.recent
+    assert bea.state == DEAD and "bea" not in bench.states.probe_history.recent
 
 
 def test_a_member_that_crashed_and_runs_again_is_in_no_trouble() -> None:
     bench, bea, _, sent = probing("cal", "dan", "eve")
     bench.prober.on_port_refused(bea.address, sent + 0.01, bench.out)
     advance_to(bench, sent + 1.0)
-    assert bench.states.outcomes.impairment("bea") is Cause.PORT_REFUSED
+    assert bench.states.probe_history.impairment("bea") is Cause.PORT_REFUSED
     restarted = alive("bea", bea.incarnation + 1, addr=bea.addr)
     bench.states.on_alive(restarted, bea.address, sent + 1.5, bench.out)
-    assert bea.state == ALIVE and bench.states.outcomes.impairment("bea") is None
+    assert bea.state == ALIVE and bench.states.probe_history.impairment("bea") is None
 
 
 def test_a_tcp_ack_from_another_cluster_does_not_prevent_the_suspicion() -> None:
@@ -120,7 +120,7 @@ def test_a_tcp_ack_from_another_cluster_does_not_prevent_the_suspicion() -> None
         bench, bea, ping, sent = probing("cal", cluster="shop", admit_unnamed=False)
         advance_to(bench, sent + 0.5)
         exchange = bench.exchanges("ping")[0]
-        bench.memberlist.exchanges.finished(exchange.id, Ack(ping.seq, cluster=cluster), None, sent + 0.6, bench.out)
+        bench.memberlist.exchanges.on_finished(exchange.id, Ack(ping.seq, cluster=cluster), None, sent + 0.6, bench.out)
         advance_to(bench, sent + 1.0)
         assert bea.state == state
 
@@ -352,7 +352,7 @@ def test_a_refused_tcp_connection_is_evidence_too_but_never_the_only_one() -> No
     for others, state in (((), SUSPECT), (("cal",), DEAD)):
         bench, bea, ping, sent = probing(*others)
         advance_to(bench, sent + 0.5)
-        bench.memberlist.exchanges.finished(
+        bench.memberlist.exchanges.on_finished(
             bench.exchanges("ping")[0].id, None, ExchangeFailure.parse("refused"), sent + 0.5, bench.out
         )
         refuse_by(bench, ping, 1, sent + 0.51)
@@ -488,7 +488,7 @@ def test_a_ping_is_not_repeated_for_every_refused_gossip_packet() -> None:
 
 
 def results_of(bench: Bench, name: str) -> list[ProbeResult]:
-    return list(bench.states.outcomes.recent[name].results)
+    return list(bench.states.probe_history.recent[name].results)
 
 
 def test_an_ack_improves_the_health_score_by_one() -> None:
@@ -519,7 +519,7 @@ def test_the_failure_of_the_tcp_ping_becomes_the_result_of_the_probe(
 ) -> None:
     bench, bea, _, sent = probing()
     advance_to(bench, sent + 0.5)
-    bench.memberlist.exchanges.finished(bench.exchanges("ping")[0].id, reply, failure, sent + 0.9, bench.out)
+    bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, reply, failure, sent + 0.9, bench.out)
     advance_to(bench, sent + 1.0)
     assert results_of(bench, "bea") == [result] and bea.state == SUSPECT
 
@@ -532,9 +532,9 @@ def test_a_member_that_only_helpers_reach_is_probed_again_until_the_cause_is_kno
         advance_to(bench, 0.5 * number)
         bench.prober.on_ack(Ack(bench.sent(Ping, bea.address)[-1].seq), cal.address, 0.5 * number, bench.out)
     assert len(bench.sent(Ping, bea.address)) == LOST_MIN
-    assert bench.states.outcomes.impairment("bea") is Cause.INBOUND_UDP_LOST
+    assert bench.states.probe_history.impairment("bea") is Cause.INBOUND_UDP_LOST
     bench.prober.on_ping(Ping(7, "me", bea.addr, bea.port, "bea"), bea.address, 2.0, bench.out)
-    assert bench.states.outcomes.impairment("bea") is Cause.OUTBOUND_UDP_LOST
+    assert bench.states.probe_history.impairment("bea") is Cause.OUTBOUND_UDP_LOST
 
 
 def test_a_tcp_ack_improves_the_health_score_and_starts_another_probe() -> None:
@@ -543,7 +543,7 @@ def test_a_tcp_ack_improves_the_health_score_and_starts_another_probe() -> None:
     ping, sent = probe_of(bench, "bea")
     bench.states.change_health(+2)
     advance_to(bench, sent + 0.5)
-    bench.memberlist.exchanges.finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, bench.out)
+    bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, bench.out)
     advance_to(bench, sent + 1.0)
     assert results_of(bench, "bea") == [ProbeResult.TCP_ONLY] and bench.states.health == 1
     assert len(bench.sent(Ping, bea.address)) > 1

@@ -277,10 +277,10 @@ def test_announced_lengths_are_not_trusted(bomb):
 
 
 def test_unpack_front_returns_the_second_struct_as_the_rest():
-    assert codec.unpack_front(b"\x81\xa1a\x01\x06rest") == ({b"a": 1}, b"\x06rest")
-    assert codec.unpack_front(b"\x92\x01\x02\x06rest", (b"a", b"b")) == ({b"a": 1, b"b": 2}, b"\x06rest")
-    assert codec.unpack_front(b"\xc0") == ({}, b"")
-    fields, rest = codec.unpack_front(b"\x82\xa1a\x01\xa1b\x81\x90\xc0rest")
+    assert codec.unpack_map_and_rest(b"\x81\xa1a\x01\x06rest") == ({b"a": 1}, b"\x06rest")
+    assert codec.unpack_map_and_rest(b"\x92\x01\x02\x06rest", (b"a", b"b")) == ({b"a": 1, b"b": 2}, b"\x06rest")
+    assert codec.unpack_map_and_rest(b"\xc0") == ({}, b"")
+    fields, rest = codec.unpack_map_and_rest(b"\x82\xa1a\x01\xa1b\x81\x90\xc0rest")
     assert (fields[b"a"], rest) == (1, b"rest")
 
 

@@ -89,10 +89,10 @@ def test_an_invitee_gets_the_name_and_keys_of_the_cluster():
     invitee, inviter = an_invitee(), an_inviter()
     request = inviter.read(invitee.request)
     assert (request.name, request.cluster, len(request.key)) == ("web2", "shop", 32)
-    response = inviter.welcome(request, GRANT)
+    response = inviter.grant(request, GRANT)
     assert invitee.read(response) == GRANT
     assert (len(invitee.request), len(response)) < (200, 300)
-    assert invitee.read(inviter.welcome(request, InvitationGrant("", "web1", []))) == InvitationGrant("", "web1", [])
+    assert invitee.read(inviter.grant(request, InvitationGrant("", "web1", []))) == InvitationGrant("", "web1", [])
 
 
 def test_a_refusal_says_why():
@@ -129,7 +129,7 @@ def test_the_formats_are_those_of_the_specification():
 def test_a_recorded_exchange_and_the_secret_do_not_reveal_the_keys():
     """The secret reveals only the name of the invitee."""
     invitee, inviter = an_invitee(), an_inviter()
-    response = inviter.welcome(inviter.read(invitee.request), GRANT)
+    response = inviter.grant(inviter.read(invitee.request), GRANT)
     opened = _ring(SECRET, b"reply").decrypt(response[5:], response[:5])
     assert not any(key in opened for key in GRANT.keys) and b"web1" not in opened
     attacker = an_invitee(seed=3)  # with a key pair of its own, and the recorded request
@@ -140,7 +140,7 @@ def test_a_recorded_exchange_and_the_secret_do_not_reveal_the_keys():
 
 def test_a_change_of_any_byte_is_noticed():
     invitee, inviter = an_invitee(), an_inviter()
-    response = inviter.welcome(inviter.read(invitee.request), GRANT)
+    response = inviter.grant(inviter.read(invitee.request), GRANT)
     for read, frame in ((inviter.read, invitee.request), (invitee.read, response)):
         for at in range(len(frame)):
             with pytest.raises(WireError):
@@ -151,7 +151,7 @@ def test_a_change_of_any_byte_is_noticed():
 
 def test_a_stream_cannot_be_reflected_or_given_to_another_invitee():
     invitee, inviter, other = an_invitee(), an_inviter(), an_invitee(seed=3)
-    response = inviter.welcome(inviter.read(invitee.request), GRANT)
+    response = inviter.grant(inviter.read(invitee.request), GRANT)
     for read, frame in ((invitee.read, invitee.request), (inviter.read, response), (other.read, response)):
         with pytest.raises(WireError):
             read(frame)
@@ -196,14 +196,14 @@ def test_a_public_key_that_agrees_with_anything_is_refused(key):
     inviter = an_inviter()
     request = inviter.read(sealed(REQUEST, pack({"Key": key, "Name": "eve"})))
     with pytest.raises(WireError):
-        inviter.welcome(request, GRANT)
+        inviter.grant(request, GRANT)
 
 
 @pytest.mark.parametrize("keys", [7, [7], [b"short"], [[]], {"a": "b"}])
 def test_an_invitee_accepts_only_aes_keys(keys):
     invitee, inviter = an_invitee(), an_inviter()
     with pytest.raises(WireError):
-        invitee.read(inviter.welcome(inviter.read(invitee.request), InvitationGrant("", "web1", keys)))
+        invitee.read(inviter.grant(inviter.read(invitee.request), InvitationGrant("", "web1", keys)))
 
 
 @pytest.mark.parametrize(
@@ -231,6 +231,6 @@ def test_neither_secret_nor_keys_are_shown():
 @pytest.mark.parametrize("name", ["x\nleave", "x y", " ", "\n"])
 def test_a_cluster_name_that_could_forge_snapshot_lines_is_refused(name):
     invitee, inviter = an_invitee(), an_inviter()
-    response = inviter.welcome(inviter.read(invitee.request), InvitationGrant(name, "web1", []))
+    response = inviter.grant(inviter.read(invitee.request), InvitationGrant(name, "web1", []))
     with pytest.raises(WireError):
         invitee.read(response)

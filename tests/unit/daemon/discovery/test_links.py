@@ -8,7 +8,7 @@ from ipaddress import ip_network
 import pytest
 
 from gossipd.daemon.discovery import links
-from gossipd.daemon.discovery.links import BoundLink, find_links, group_of, open_asker, open_group
+from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
 from gossipd.daemon.net import interfaces
 from gossipd.daemon.net.interfaces import IFF_MULTICAST, IFF_RUNNING, IFF_UP
 
@@ -54,10 +54,10 @@ def test_families_and_names_select_the_links():
 
 def test_a_query_reaches_every_socket_on_the_port_and_the_response_reaches_the_querier():
     bound = loopback()
-    with open_group(bound) as first, open_group(bound) as second, open_asker(bound) as querier:
+    with open_group_socket(bound) as first, open_group_socket(bound) as second, open_query_socket(bound) as querier:
         for sock in (first, second, querier):
             sock.settimeout(5.0)
-        querier.sendto(b"question", group_of(bound))
+        querier.sendto(b"question", group_address(bound))
         received = [sock.recvfrom(100) for sock in (first, second)]
         assert [data for data, _ in received] == [b"question"] * 2
         first.sendto(b"answer", received[0][1])
@@ -67,10 +67,10 @@ def test_a_query_reaches_every_socket_on_the_port_and_the_response_reaches_the_q
 
 def test_packets_for_the_hosts_own_port_5353_are_left_to_others():
     bound = loopback()
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as avahi, open_asker(bound) as sender:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as avahi, open_query_socket(bound) as sender:
         avahi.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         avahi.bind(("0.0.0.0", 5353))
-        with open_group(bound) as ours:
+        with open_group_socket(bound) as ours:
             avahi.settimeout(5.0)
             for number in range(20):
                 sender.sendto(b"%d" % number, ("127.0.0.1", 5353))
@@ -82,7 +82,7 @@ def test_packets_for_the_hosts_own_port_5353_are_left_to_others():
 def test_a_link_that_is_gone_is_an_os_error():
     bound = BoundLink(loopback().link, 999_999, "127.0.0.1")
     with pytest.raises(OSError):
-        open_group(bound)
+        open_group_socket(bound)
 
 
 @pytest.mark.parametrize("missing", [0, IFF_UP, IFF_RUNNING, IFF_MULTICAST])

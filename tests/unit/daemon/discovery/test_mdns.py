@@ -102,7 +102,7 @@ async def test_daemons_without_seeds_find_each_other_and_report_their_peers(tmp_
 
 @in_real_time
 async def test_a_socket_that_cannot_be_opened_is_logged_and_retried(tmp_path, monkeypatch, caplog):
-    real, failed = links.open_group, []
+    real, failed = links.open_group_socket, []
 
     def open_group(bound_link):
         if len(failed) < 2:

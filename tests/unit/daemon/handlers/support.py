@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import trio
 
-from gossipd.config.handlers import Handler, parse_spec
+from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.core.commands import Command
 from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import Event, QueryEvent, UserEvent
@@ -140,12 +140,14 @@ async def running(
     save: Any = trio.lowlevel.checkpoint,
 ) -> AsyncIterator[Dispatcher]:
     """Run a dispatcher with these handlers, and close it when the block ends. Strings are in Serf's notation."""
-    handlers = [handler for spec in specs for handler in ([spec] if isinstance(spec, Handler) else parse_spec(spec))]
+    handlers = [
+        handler for spec in specs for handler in ([spec] if isinstance(spec, Handler) else parse_handler_spec(spec))
+    ]
     async with trio.open_nursery() as nursery:
         dispatcher = await nursery.start(
             run_handlers, engine, launcher or LocalLauncher(), readiness or AlwaysReady(), save
         )
-        dispatcher.begin(handlers)
+        dispatcher.start(handlers)
         yield dispatcher
         await dispatcher.close()
 

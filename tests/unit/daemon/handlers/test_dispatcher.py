@@ -189,7 +189,7 @@ async def test_the_launcher_learns_of_accepted_settings_if_there_are_or_just_wer
     async with running(an_engine(), launcher=launcher) as dispatcher:
         for handlers in [], [table("x")], [], []:
             dispatcher.replace(handlers)
-            await dispatcher.confirm()
+            await dispatcher.confirm_handlers()
             counts.append(launcher.accepted_settings)
     assert counts == [0, 1, 2, 2]
 

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.handlers import Handler, parse_spec
+from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.swim.table import Member
-from gossipd.daemon.handlers.environment import REASONS_MAX, describe, standard_input, variable_name, variables
+from gossipd.daemon.handlers.environment import (
+    REASONS_MAX,
+    event_variables,
+    scripts_by_filter,
+    standard_input,
+    variable_name,
+)
 from gossipd.errors import ConfigError
 from tests.support.members import build_member
 from tests.unit.daemon.rpc.fakes import a_member
@@ -22,7 +28,7 @@ def member(name: str = "bea", addr: bytes = bytes((192, 0, 2, 11)), **tags: str)
 
 
 def filters(spec: str) -> list[tuple[str, str]]:
-    return [event_filter for handler in parse_spec(spec) for event_filter in handler.filters]
+    return [event_filter for handler in parse_handler_spec(spec) for event_filter in handler.filters]
 
 
 @pytest.mark.parametrize(
@@ -39,7 +45,7 @@ def filters(spec: str) -> list[tuple[str, str]]:
     ],
 )
 def test_a_spec_is_split_at_the_first_equals_sign(spec, expected, script):
-    assert filters(spec) == expected and {handler.script for handler in parse_spec(spec)} == {script}
+    assert filters(spec) == expected and {handler.script for handler in parse_handler_spec(spec)} == {script}
 
 
 @pytest.mark.parametrize(
@@ -56,17 +62,17 @@ def test_a_spec_is_split_at_the_first_equals_sign(spec, expected, script):
 )
 def test_a_bad_filter_is_refused_with_serfs_words(spec, message):
     with pytest.raises(ConfigError) as refusal:
-        parse_spec(spec)
+        parse_handler_spec(spec)
     assert str(refusal.value) == f"Invalid event script: {message}"
 
 
 def test_each_filter_of_a_spec_runs_the_script_for_itself():
-    assert [handler.wants(DEPLOY) for handler in parse_spec("*,user,query=x.sh")] == [True, True, False]
+    assert [handler.matches(DEPLOY) for handler in parse_handler_spec("*,user,query=x.sh")] == [True, True, False]
 
 
 def test_a_handler_with_several_filters_runs_once():
     handler = Handler((("user", "deploy"), ("query", ""), ("member-join", "")), "x.sh")
-    assert [handler.wants(event) for event in (DEPLOY, LOAD, JOINED, MemberEvent("member-leave"))] == [
+    assert [handler.matches(event) for event in (DEPLOY, LOAD, JOINED, MemberEvent("member-leave"))] == [
         True,
         True,
         True,
@@ -75,8 +81,12 @@ def test_a_handler_with_several_filters_runs_once():
 
 
 def test_stats_name_handlers_as_serf_does():
-    handlers = (*parse_spec("user:deploy,member-join=a"), *parse_spec("b"), *parse_spec("member-join=c"))
-    assert describe(handlers) == {"user:deploy": "a", "*:": "b", "member-join:": "c"}
+    handlers = (
+        *parse_handler_spec("user:deploy,member-join=a"),
+        *parse_handler_spec("b"),
+        *parse_handler_spec("member-join=c"),
+    )
+    assert scripts_by_filter(handlers) == {"user:deploy": "a", "*:": "b", "member-join:": "c"}
 
 
 @pytest.mark.parametrize(
@@ -88,8 +98,8 @@ def test_stats_name_handlers_as_serf_does():
     ],
 )
 def test_the_environment_has_the_event_the_node_and_its_tags_and_a_role_even_when_empty(event, expected):
-    assert variables(event, "ann", {}) == {**expected, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b""}
-    assert variables(event, "ann", {"role": "web", "dc": ""}) == {
+    assert event_variables(event, "ann", {}) == {**expected, b"SERF_SELF_NAME": b"ann", b"SERF_SELF_ROLE": b""}
+    assert event_variables(event, "ann", {"role": "web", "dc": ""}) == {
         **expected,
         b"SERF_SELF_NAME": b"ann",
         b"SERF_SELF_ROLE": b"web",
@@ -101,13 +111,13 @@ def test_the_environment_has_the_event_the_node_and_its_tags_and_a_role_even_whe
 def test_the_environment_of_a_failure_says_why():
     silent = a_member("web2", 1, reason="no response")
     failed = MemberEvent("member-failed", [silent, a_member("web3", 2)])
-    assert variables(failed, "ann", {})[b"GOSSIPD_REASON"] == b"web2: no response"
-    many = variables(MemberEvent("member-failed", [silent] * 9999), "ann", {})
+    assert event_variables(failed, "ann", {})[b"GOSSIPD_REASON"] == b"web2: no response"
+    many = event_variables(MemberEvent("member-failed", [silent] * 9999), "ann", {})
     assert len(many[b"GOSSIPD_REASON"]) == REASONS_MAX
 
 
 def test_names_and_values_are_bytes_in_the_environment():
-    expected = variables(UserEvent("d\udcff", None, 1, False), "n\t\udcfe\n", {"z": "\udc80ä"})
+    expected = event_variables(UserEvent("d\udcff", None, 1, False), "n\t\udcfe\n", {"z": "\udc80ä"})
     assert expected[b"SERF_USER_EVENT"] == b"d\xff" and expected[b"SERF_SELF_NAME"] == b"n\t\xfe\n"
     assert expected[b"SERF_TAG_Z"] == b"\x80\xc3\xa4"
 
@@ -134,8 +144,8 @@ def test_a_tag_becomes_the_variable_that_serf_makes_of_it(tag, name):
 
 
 def test_if_several_tags_map_to_one_variable_the_last_by_name_wins():
-    assert variables(JOINED, "a", {"a-b": "1", "A_B": "2"})[b"SERF_TAG_A_B"] == b"1"
-    assert variables(JOINED, "a", {"A_B": "2", "a-b": "1"})[b"SERF_TAG_A_B"] == b"1"
+    assert event_variables(JOINED, "a", {"a-b": "1", "A_B": "2"})[b"SERF_TAG_A_B"] == b"1"
+    assert event_variables(JOINED, "a", {"A_B": "2", "a-b": "1"})[b"SERF_TAG_A_B"] == b"1"
 
 
 @pytest.mark.parametrize(
@@ -172,5 +182,5 @@ def test_members_are_read_as_lines_of_name_address_role_and_tags(listed, line):
 
 
 def test_the_environment_holds_no_nul():
-    expected = variables(UserEvent("a\0b", b"", 1, False), "bea", {"t\0": "\0x"})
+    expected = event_variables(UserEvent("a\0b", b"", 1, False), "bea", {"t\0": "\0x"})
     assert (expected[b"SERF_USER_EVENT"], expected[b"SERF_TAG_T_"]) == (b"ab", b"x")

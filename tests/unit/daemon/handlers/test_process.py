@@ -20,8 +20,8 @@ from gossipd.daemon.handlers.process import (
     FLOOD_PAUSE_S,
     OUTPUT_BYTES_MAX,
     READ_BYTES,
-    Child,
     ProcessResult,
+    ScriptProcess,
 )
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.support import alive, until_exists
@@ -53,7 +53,7 @@ async def jump(seconds: float) -> None:
 
 
 async def run(script: str, stdin: bytes = b"", timeout_s: float = TIMEOUT_S) -> ProcessResult:
-    return await Child(script, ENVIRONMENT, stdin).finish(timeout_s, lambda: None)
+    return await ScriptProcess(script, ENVIRONMENT, stdin).finish(timeout_s, lambda: None)
 
 
 async def run_until_timeout(script: str, is_ready: Callable[[], object]) -> ProcessResult:
@@ -101,7 +101,7 @@ async def test_a_script_gets_exactly_the_given_environment_and_no_other_descript
     with open("/dev/null") as ours:
         result = await run(f"ls -l /proc/self/fd/{ours.fileno()}; true")
         assert b"/dev/null" not in result.output
-    environment = await Child("exec env", {b"X": b"\xff\t\n"}, b"").finish(TIMEOUT_S, lambda: None)
+    environment = await ScriptProcess("exec env", {b"X": b"\xff\t\n"}, b"").finish(TIMEOUT_S, lambda: None)
     assert environment.output.replace(b"PWD=" + os.getcwdb() + b"\n", b"") == b"X=\xff\t\n\n"
 
 
@@ -183,7 +183,7 @@ async def test_a_program_that_has_closed_its_output_may_clean_up_after_the_shell
 @with_movable_clock
 async def test_a_script_is_reported_once_when_it_has_used_three_quarters_of_its_timeout(tmp_path):
     reports = []
-    child = Child(until_exists(tmp_path / "go"), ENVIRONMENT, b"")
+    child = ScriptProcess(until_exists(tmp_path / "go"), ENVIRONMENT, b"")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(child.finish, TIMEOUT_S, lambda: reports.append("close"))
         await jump(0.7 * TIMEOUT_S)
@@ -198,7 +198,7 @@ async def test_a_script_is_reported_once_when_it_has_used_three_quarters_of_its_
 @in_real_time
 async def test_a_cancellation_after_the_exit_does_not_discard_the_result(tmp_path, monkeypatch):
     monkeypatch.setattr(process, "EOF_GRACE_S", inf)
-    child = Child(f"({until_exists(tmp_path / 'go')}) & exit 3", ENVIRONMENT, b"")
+    child = ScriptProcess(f"({until_exists(tmp_path / 'go')}) & exit 3", ENVIRONMENT, b"")
     results = []
 
     async def finish() -> None:
@@ -233,7 +233,7 @@ async def test_no_descriptor_or_zombie_remains_after_children_that_ended_or_coul
     await run("exec sleep 30", b"x" * 100_000, timeout_s=0.05)
     for environment in ({b"A": b"\0"}, {b"A": b"x" * 10_000_000}):
         with pytest.raises((ValueError, OSError)):
-            Child("true", environment, b"x" * 100_000)
+            ScriptProcess("true", environment, b"x" * 100_000)
     assert sorted(os.listdir("/proc/self/fd")) == before
     with pytest.raises(ChildProcessError):
         os.waitpid(-1, os.WNOHANG)

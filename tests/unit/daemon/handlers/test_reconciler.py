@@ -95,7 +95,7 @@ async def test_a_reload_runs_the_script_again_unless_it_removes_the_handler():
         await trio.sleep(10)
         dispatcher.replace([members_handler()])
         await trio.sleep(10)
-        dispatcher.run_for_members()
+        dispatcher.run_members_handlers()
         await trio.sleep(10)
         dispatcher.replace([])
         emit(engine, JOIN)

@@ -675,7 +675,7 @@ def test_a_record_that_others_could_change_is_not_used(tmp_path, config, not_roo
 async def test_the_daemon_tells_the_service_when_it_has_accepted_its_settings(tmp_path):
     async with serving(tmp_path, table("echo ran")) as path:
         async with dispatcher_using(path, an_engine(), Handler(ANY, "echo ran")) as dispatcher:
-            await dispatcher.confirm()
+            await dispatcher.confirm_handlers()
         (tmp_path / "config/site.toml").write_text("oops")
         assert (await run_in_service(path, "echo ran")).output == b"ran\n"
 

@@ -356,13 +356,13 @@ def test_debug_lines_are_recorded_only_while_a_listener_wants_them(logger):
         received.append("other")
 
     logger.debug("before")
-    ring.listen(listener, logging.DEBUG)
-    ring.listen(other, logging.ERROR)
+    ring.add_listener(listener, logging.DEBUG)
+    ring.add_listener(other, logging.ERROR)
     logger.debug("during")
-    ring.mute(listener)
+    ring.remove_listener(listener)
     logger.debug("after")
     logger.error("error")
-    ring.mute(other)
+    ring.remove_listener(other)
     logger.error("nobody")
     assert [line.partition(": ")[2] or line for line in received] == ["during", "other"]
     assert [line.partition(": ")[2] for line in ring.recent(0)] == ["during", "error", "nobody"]
@@ -379,7 +379,7 @@ def test_a_listener_at_level_0_receives_debug_lines(logger):
     logger.parent = logging.Logger("parent", logging.WARNING)
     levels: list[int] = []
     try:
-        ring.listen(lambda level, line: levels.append(level), 0)
+        ring.add_listener(lambda level, line: levels.append(level), 0)
         logger.debug("detail")
     finally:
         logger.parent = logging.getLogger("gossipd")

@@ -18,9 +18,9 @@ from gossipd.daemon.net.advertise import (
     advertised_address,
     advertised_bytes,
     bind_address,
+    drop_loopback_advertise,
     node_name,
     resolve,
-    without_own_name,
 )
 from gossipd.daemon.net.interfaces import (
     interface_addresses,
@@ -102,17 +102,17 @@ def hosts(monkeypatch):
     ],
 )
 def test_a_name_that_resolves_to_loopback_is_not_advertised(hosts, caplog, bind, advertise, remaining):
-    assert without_own_name(a_config(bind, advertise)).network.advertise == remaining
+    assert drop_loopback_advertise(a_config(bind, advertise)).network.advertise == remaining
     assert ("resolves to 127.0.1.1" in caplog.text) == (remaining != advertise)
 
 
 def test_a_translated_port_needs_an_address_that_others_reach(hosts):
     with pytest.raises(GossipdError, match="use this machine's IP address instead of its name"):
-        without_own_name(a_config(advertise="web1:80"))
+        drop_loopback_advertise(a_config(advertise="web1:80"))
 
 
 def test_a_bind_name_that_resolves_to_loopback_causes_a_warning(hosts, caplog):
-    without_own_name(a_config("web1"))
+    drop_loopback_advertise(a_config("web1"))
     assert "network.bind: web1 resolves to 127.0.1.1, so other machines cannot reach this node" in caplog.text
 
 
@@ -132,7 +132,7 @@ def test_a_bind_name_that_resolves_to_loopback_causes_a_warning(hosts, caplog):
 def test_a_wildcard_takes_a_private_address_of_the_machine_or_else_the_first_public_one(machine, kind, host):
     machine(("lo", "127.0.0.1"), ("eth0", host), ("eth1", "203.0.113.5"))
     advertised = advertised_address(a_config(), ("0.0.0.0", 7946))
-    assert (advertised.address, advertised.why) == ((host, 7946), f"{kind} address of eth0")
+    assert (advertised.address, advertised.origin) == ((host, 7946), f"{kind} address of eth0")
     machine(("eth1", "203.0.113.5"), ("eth0", host))
     assert advertised_address(a_config(), ("0.0.0.0", 1)).address[0] == (host if kind == "private" else "203.0.113.5")
 
@@ -176,7 +176,7 @@ def test_a_machine_without_ipv6_has_no_ipv6_addresses(monkeypatch):
 def test_addresses_of_default_routes_come_first(monkeypatch):
     monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("docker0", "172.17.0.1"), ("eth0", "10.0.0.5")])
     monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [("eth0", "fd00::5")])
-    monkeypatch.setattr(interfaces, "routed_hosts", lambda: ["10.0.0.5"])
+    monkeypatch.setattr(interfaces, "default_route_sources", lambda: ["10.0.0.5"])
     assert interface_addresses() == [("eth0", "10.0.0.5"), ("docker0", "172.17.0.1"), ("eth0", "fd00::5")]
 
 
@@ -190,7 +190,7 @@ def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, t
     table.write_text("".join(f"{row} 02 40 00 {flag}     eth0\n" for row, flag in zip(rows, flags, strict=True)))
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(table))
     monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("lo", "127.0.0.1")])
-    monkeypatch.setattr(interfaces, "routed_hosts", lambda: [])
+    monkeypatch.setattr(interfaces, "default_route_sources", lambda: [])
     found = advertised_address(a_config("[::]"), ("::", 7946))
     assert found and found.address == (chosen, 7946)
     assert len(ipv6_addresses()) == 2, "this machine has both"
@@ -267,7 +267,7 @@ def test_an_interface_that_is_not_there_is_refused_by_name(name):
 def test_the_address_of_an_interface_is_advertised(addresses):
     addresses(*ETH0)
     found = advertised_address(a_config(interface="eth0"), ("192.0.2.5", 7946))
-    assert found and found.address == ("192.0.2.5", 7946) and found.why == "address of eth0"
+    assert found and found.address == ("192.0.2.5", 7946) and found.origin == "address of eth0"
 
 
 # --- addresses that come and go
@@ -372,5 +372,5 @@ def test_the_address_of_a_bridge_counts_only_if_a_default_route_uses_it(addresse
     (tmp_path / "docker0").touch()
     (tmp_path / "br0").touch()
     monkeypatch.setattr(interfaces, "_BRIDGE_PATH", f"{tmp_path}/{{}}")
-    monkeypatch.setattr(interfaces, "routed_hosts", lambda: ["10.0.0.5"])
+    monkeypatch.setattr(interfaces, "default_route_sources", lambda: ["10.0.0.5"])
     assert interface_addresses() == [("br0", "10.0.0.5"), ("eth0", "10.0.1.5")]

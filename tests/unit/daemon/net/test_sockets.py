@@ -23,7 +23,7 @@ from gossipd.daemon.net.sockets import (
     UdpPort,
     bind_gossip,
     connect_tcp,
-    plain_source,
+    from_sockaddr,
 )
 from gossipd.errors import GossipdError
 from tests.support.require import need
@@ -264,7 +264,7 @@ def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, expecte
     ],
 )
 def test_socket_names_become_addresses(name, address):
-    assert plain_source(name) == address
+    assert from_sockaddr(name) == address
 
 
 # --- binding ---------------------------------------------------------------------------------------------------------

@@ -12,9 +12,9 @@ from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Done, OnPartialResult
 from gossipd.daemon.reload import Changes
-from gossipd.daemon.rpc.session import Session
 from gossipd.errors import CommandError
 from tests.support.members import build_member
+from tests.support.subsystems import a_session
 
 VERSIONS = bytes((1, 5, 2, 2, 5, 5))
 
@@ -88,7 +88,7 @@ class NoLog:
     def listen(self, listener: Callable[[int, str], None], level: int) -> None:
         pass
 
-    def mute(self, listener: Callable[[int, str], None]) -> None:
+    def remove_listener(self, listener: Callable[[int, str], None]) -> None:
         pass
 
 
@@ -206,7 +206,7 @@ class Client:
         self.backend = backend or FakeBackend()
         self.woken = 0
         self.notices: list[str] = []
-        self.session = Session(
+        self.session = a_session(
             self.backend,
             "test",
             wake=self._wake,  # type: ignore[arg-type]

@@ -324,7 +324,7 @@ class FakeLog:
     def listen(self, listener, level):
         self.listeners[listener] = level
 
-    def mute(self, listener):
+    def remove_listener(self, listener):
         self.listeners.pop(listener, None)
 
     def emit(self, level, line):

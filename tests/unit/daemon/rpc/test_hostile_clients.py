@@ -37,7 +37,7 @@ async def test_500_streams_all_get_everything_in_order(tmp_path):
         for caller in callers:
             assert (await caller.ask("stream", {"Type": "member-join"}))["Error"] == ""
         for members in (1, 2, 3):
-            daemon.happen(members)
+            daemon.emit_member_join(members)
         for caller in callers:
             received = []
             for _ in range(3):
@@ -252,7 +252,7 @@ async def test_a_client_that_does_not_read_and_one_that_is_gone_keep_no_event_fr
             assert (await caller.ask("stream", {"Type": "member-join"}))["Error"] == ""
         slow, gone, *readers = callers
         for members in range(1, events):
-            daemon.happen(members)
+            daemon.emit_member_join(members)
             if members == events // 2:
                 await gone.stream.aclose()
             for caller in readers:

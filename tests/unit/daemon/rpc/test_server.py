@@ -102,7 +102,7 @@ class Daemon:
         """Return a new client that has completed the handshake."""
         return await (await self.connect()).hello()
 
-    def happen(self, members: int = 1) -> None:
+    def emit_member_join(self, members: int = 1) -> None:
         """Make the node emit a member-join event with this number of members."""
         self.node.on_datagram = lambda data: [Emit(MemberEvent(MEMBER_JOIN, self.node.members() * members))]
         self.engine.receive(b"x", BEA)
@@ -230,7 +230,7 @@ async def test_a_client_that_never_reads_is_closed_and_others_do_not_notice(tmp_
         await stalled.ask("stream", {"Type": "*"})
         await good.ask("stream", {"Type": "*"})
         for _ in range(STREAM_RECORDS_MAX):
-            daemon.happen(members=20)
+            daemon.emit_member_join(members=20)
             await good.read()
             assert len((await good.read())["Members"]) == 20
         assert trio.current_time() == 0.0
@@ -278,7 +278,7 @@ async def test_a_client_that_does_not_take_its_last_reply_delays_the_end_for_a_m
         stalled = await daemon.caller()
         await stalled.ask("stream", {"Type": "*"})
         for _ in range(STREAM_RECORDS_MAX):
-            daemon.happen(members=20)
+            daemon.emit_member_join(members=20)
         await trio.testing.wait_all_tasks_blocked()
         nursery.start_soon(daemon.server.close)
         await trio.testing.wait_all_tasks_blocked()
@@ -428,7 +428,7 @@ async def test_a_client_is_disconnected_only_if_its_permission_is_lowered(tmp_pa
     async with a_daemon(tmp_path, permissions=connect_as_reader(monkeypatch)) as daemon:
         caller = await daemon.caller()
         daemon.listener.change_permissions(Permissions(own_uid=0, users={ANN: granted}))
-        daemon.server.close_unentitled()
+        daemon.server.close_clients_that_lost_permissions()
         await trio.testing.wait_all_tasks_blocked()
         assert bool(daemon.server.clients) is stays
         await caller.stream.aclose()

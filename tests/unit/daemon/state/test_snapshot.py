@@ -67,7 +67,7 @@ class Daemon:
         self.writer = SnapshotWriter(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
 
     def joins(self, name: str) -> None:
-        self.snapshot.member(MEMBER_JOIN, name, ("10.0.0.1", 7946))
+        self.snapshot.record_member(MEMBER_JOIN, name, ("10.0.0.1", 7946))
 
     def on_disk(self) -> RestoredState:
         """Return the state that a restart would restore from the file."""

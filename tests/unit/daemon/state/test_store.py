@@ -185,7 +185,9 @@ async def test_the_record_of_applied_settings_is_written_when_a_full_disk_has_ro
     with monkeypatch.context() as full:
         full.setattr("gossipd.daemon.state.store.replace_file", no_space)
         saved.restore()
-        saved.remember(Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "db"}}))  # a reload
+        saved.record_applied(
+            Config(encryption=EncryptionSection(key=A), core={"serf.tags": {"role": "db"}})
+        )  # a reload
     async with trio.open_nursery() as nursery:
         saved.start(Tasks(nursery, Guard()), Engine())
         await trio.sleep(RETRY_S + 1)

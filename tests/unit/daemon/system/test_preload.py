@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import trio
 
 from gossipd.daemon.system import threads
-from gossipd.daemon.system.threads import CRYPTOGRAPHY_MODULES, IMPORT_RETRY_S, PRELOAD_DELAY_S, preload
+from gossipd.daemon.system.threads import CRYPTOGRAPHY_MODULES, IMPORT_RETRY_S, PRELOAD_DELAY_S, preload_cryptography
 from tests.project.test_layers import MODULES, within
 from tests.support.paths import ROOT
 from tests.support.virtual import in_virtual_time
@@ -70,9 +70,9 @@ async def test_cryptography_is_preloaded_only_with_encryption_and_a_failed_impor
         loaded.append(module)
 
     monkeypatch.setattr(threads, "in_thread", in_thread)
-    await preload(encrypts=False)
+    await preload_cryptography(encrypts=False)
     assert loaded == []
     started = trio.current_time()
-    await preload(encrypts=True)
+    await preload_cryptography(encrypts=True)
     assert loaded == list(CRYPTOGRAPHY_MODULES)
     assert round(trio.current_time() - started, 3) == PRELOAD_DELAY_S + 2 * IMPORT_RETRY_S

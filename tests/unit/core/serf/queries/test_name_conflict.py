@@ -57,7 +57,7 @@ def test_the_majority_decides(known, stays):
     bench = SerfBench()
     claim_name(bench)
     votes(bench, *known)
-    assert (bench.take_effects(NameLost) == []) is stays and (bench.serf.conflict.lost == "") is stays
+    assert (bench.take_effects(NameLost) == []) is stays and (bench.serf.name_conflict.lost_reason == "") is stays
 
 
 def test_the_loser_says_why():
@@ -74,10 +74,10 @@ def test_a_loser_that_stays_has_another_vote_when_it_meets_the_conflicting_node_
     claim_name(bench)
     assert len(bench.take_effects(NameLost)) == 1 and bench.drain_broadcasts() == []
     bench.run_until(bench.now + 121.0)
-    assert bench.serf.conflict.lost != ""
+    assert bench.serf.name_conflict.lost_reason != ""
     claim_name(bench)
     votes(bench, OURS)
-    assert bench.serf.conflict.lost == ""
+    assert bench.serf.name_conflict.lost_reason == ""
 
 
 def test_a_loser_that_stays_has_its_name_again_when_the_conflicting_node_is_gone():
@@ -85,7 +85,9 @@ def test_a_loser_that_stays_has_its_name_again_when_the_conflicting_node_is_gone
     claim_name(bench)
     votes(bench, HIGHER)
     bench.run_until(bench.now + 121.0)
-    assert bench.serf.conflict.lost == "" and "the other node is gone" in bench.take_effects(Notice)[-1].text
+    assert (
+        bench.serf.name_conflict.lost_reason == "" and "the other node is gone" in bench.take_effects(Notice)[-1].text
+    )
 
 
 def test_unreadable_responses_are_no_votes():
@@ -135,7 +137,7 @@ def test_only_members_vote():
         bench = SerfBench()
         claim_name(bench)
         votes(bench, HIGHER, HIGHER, HIGHER, members=members)
-        assert bool(bench.serf.conflict.lost) is members
+        assert bool(bench.serf.name_conflict.lost_reason) is members
 
 
 def test_one_vote_at_a_time():
@@ -218,8 +220,10 @@ def test_a_conflicting_host_is_reported_with_its_first_claim_until_its_last_clai
     claim_name(bench, name="a")
     bench.now += 30.0
     claim_name(bench, name="a")
-    assert bench.serf.conflict.rivals(bench.now + SIGHTING_KEPT_S - 1) == {"127.0.48.1": ("a", first_claim)}
-    assert bench.serf.conflict.rivals(bench.now + SIGHTING_KEPT_S) == {}
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S - 1) == {
+        "127.0.48.1": ("a", first_claim)
+    }
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S) == {}
 
 
 def test_a_vote_for_another_port_on_the_same_host_counts_against_this_node():
