@@ -158,7 +158,7 @@ def in_a_shell(agent: Gossipd, line: str) -> subprocess.CompletedProcess[str]:
     [
         ("| head -2", 0, ""),
         ("2>&1 | true", 0, ""),
-        (">/dev/full", 1, "gossipctl: cannot write: No space left on device\n"),
+        (">/dev/full", 1, "gossipctl: cannot write to standard output: No space left on device\n"),
     ],
 )
 def test_a_deploy_finishes_even_if_its_output_is_not_read(lab, output, code, said):
