@@ -319,7 +319,7 @@ def test_any_number_of_peers_with_mismatched_settings_use_bounded_memory():
     engine = an_engine()
     for number in range(5000):
         engine._record_rejection(Rejected("wrong label", (f"10.0.{number >> 8}.{number & 255}", 7946)))
-    assert len(engine.log._hints._held) + len(engine.log._hints._last) <= 2 * KINDS_MAX + 2
+    assert len(engine.log._hints._suppressed) + len(engine.log._hints._admitted_at) <= 2 * KINDS_MAX + 2
 
 
 def test_a_notice_is_logged_at_its_level_with_the_name_of_its_member(caplog):
