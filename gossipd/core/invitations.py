@@ -180,8 +180,8 @@ class Invitations:
     def _refusal(self, invitation: Invitation, request: Request, host: str, now: float) -> str:
         """Return the reason for refusing a request from `host`, or "" if the invitee is admitted.
 
-        The invitee displays the text after "ADDRESS refused: ". An invitee that was already admitted may repeat its
-        request, for example because the reply was lost.
+        The text is sent to the invitee, which displays it, so it is part of the protocol and keeps its wording. An
+        invitee that was already admitted may repeat its request, for example because the reply was lost.
         """
         if invitation.revoked:
             return "this invitation was revoked"
@@ -189,22 +189,19 @@ class Invitations:
         is_repeat = earlier_use is not None
         in_grace_period = earlier_use is not None and now < earlier_use.at + KEY_CHANGE_GRACE_S
         if not self._has_key_of(invitation) and not in_grace_period:
-            return (
-                "the cluster's keys have changed since this invitation was created. "
-                "On the inviting machine, run: gossipctl invite"
-            )
+            return "the keys of the cluster have changed since: this needs a new invitation"
         last = invitation.last_use()
         if last is not None and len(invitation.uses) >= invitation.uses_max and not is_repeat:
-            return f"this invitation was already used by {last.name} from {last.host}, {now - last.at:.0f} s ago"
+            return f"this invitation was used already, by {last.name} from {last.host}, {now - last.at:.0f} s ago"
         if now >= invitation.expires:
             return f"this invitation expired {now - invitation.expires:.0f} s ago"
         if not is_repeat and (conflict := self._name_conflict(invitation, request.name, host, now)):
             return conflict
         if self.accepting:
-            return "the inviting machine is itself joining a cluster: try again in a few seconds"
+            return "this machine is joining a cluster itself: try again in a few seconds"
         cluster = self._config.cluster
         if request.cluster and cluster and request.cluster != cluster:
-            return f"the cluster is named {cluster!r}, but network.cluster on this machine is {request.cluster!r}"
+            return f"this is cluster {cluster!r}, and the settings of this machine say {request.cluster!r}"
         return ""
 
     def _name_conflict(self, invitation: Invitation, name: str, host: str, now: float) -> str:
@@ -221,7 +218,7 @@ class Invitations:
             return ""
         member_host = unpack_ip(member.addr)
         if name == self._config.name and (member_host == host or is_loopback(host)):
-            return "this invitation was created on this machine: run the command on the new machine instead"
+            return "this line was made here: type it on the new machine"
         if member_host != host:
             return _name_taken(name, member_host)
         return ""
@@ -268,4 +265,4 @@ class Invitations:
 
 def _name_taken(name: str, host: str) -> str:
     """Return the refusal for an invitee whose name is in use at `host`."""
-    return f"a member named {name!r} already exists at {host}: set a different node.name on this machine"
+    return f"there is a member {name!r} already, at {host}: set node.name on this machine"

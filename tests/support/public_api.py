@@ -71,7 +71,7 @@ def _parameters(function: object) -> list[str]:
     for parameter in parameters:
         is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
         is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
-        is_optional = is_variadic or parameter.default is not parameter.vacant_addresses
+        is_optional = is_variadic or parameter.default is not parameter.empty
         if parameter.name != "self":
             names.append(f"{'' if is_positional else '*'}{parameter.name}{'=' if is_optional else ''}")
     return names

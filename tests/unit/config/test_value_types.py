@@ -248,7 +248,7 @@ def test_the_wrong_part_of_a_value_is_named(kind, value, end):
 
 @pytest.mark.parametrize(("name", "setting"), ALL, ids=[name for name, _ in ALL])
 def test_every_help_text_is_made_of_sentences(name, setting):
-    assert setting.help[0].isupper() and setting.help[-1] in ".:" and setting.kind.expected
+    assert setting.help[0].isupper() and setting.help[-1] in ".:" and setting.value_type.expected
 
 
 @given(st.dictionaries(st.text(min_size=1), st.text()))

@@ -97,7 +97,7 @@ def test_an_invitee_gets_the_keys_and_the_invitation_is_used_up():
     assert inviter.present(an_invitee(invitation)) == InvitationGrant("shop", "web1", [KEY, OTHER_KEY])
     assert inviter.take_notices() == ["invitation used id=1 name='web2' source=10.0.0.6 uses=1/1"]
     inviter.now += 12
-    refusal = "this invitation was already used by web2 from 10.0.0.6, 12 s ago"
+    refusal = "this invitation was used already, by web2 from 10.0.0.6, 12 s ago"
     assert inviter.present(an_invitee(invitation, "web3"), ("10.0.0.7", 1)) == refusal
     assert inviter.take_notices() == [f"invitation refused id=1 name='web3' source=10.0.0.7: {refusal}"]
     assert inviter.node.invitations.counters == {"invitations used": 1, "invitations refused": 1}
@@ -126,7 +126,7 @@ def test_twenty_uses_are_twenty_machines():
     for number in range(20):
         assert isinstance(inviter.present(an_invitee(invitation, f"n{number}")), InvitationGrant)
         assert (len(invitation.uses), invitation.is_open(inviter.now)) == (number + 1, number < 19)
-    assert "already used by n19" in str(inviter.present(an_invitee(invitation, "n20")))
+    assert "used already, by n19" in str(inviter.present(an_invitee(invitation, "n20")))
 
 
 def test_a_lost_response_costs_no_use():
@@ -172,7 +172,7 @@ def test_a_name_that_a_living_member_has_elsewhere_is_refused_and_costs_no_use()
     invitation = inviter.invite()
     inviter.add_member("debian", 9)
     assert inviter.present(an_invitee(invitation, "debian")) == (
-        "a member named 'debian' already exists at 10.0.0.9: set a different node.name on this machine"
+        "there is a member 'debian' already, at 10.0.0.9: set node.name on this machine"
     )
     assert isinstance(inviter.present(an_invitee(invitation, "debian"), ("10.0.0.9", 1)), InvitationGrant), (
         "installed again"
@@ -183,11 +183,11 @@ def test_a_name_that_a_living_member_has_elsewhere_is_refused_and_costs_no_use()
 def test_a_clone_of_the_inviter_is_told_apart_from_the_inviter_itself():
     inviter = InvitingNode(KEY)
     invitation = inviter.invite()
-    made_here = "this invitation was created on this machine: run the command on the new machine instead"
+    made_here = "this line was made here: type it on the new machine"
     assert inviter.present(an_invitee(invitation, "web1"), ("10.0.0.5", 1)) == made_here
     assert inviter.present(an_invitee(invitation, "web1"), ("127.0.0.1", 1)) == made_here
     assert inviter.present(an_invitee(invitation, "web1")) == (
-        "a member named 'web1' already exists at 10.0.0.5: set a different node.name on this machine"
+        "there is a member 'web1' already, at 10.0.0.5: set node.name on this machine"
     )
     assert not invitation.uses
 
@@ -198,7 +198,7 @@ def test_a_clone_of_the_inviter_is_told_apart_from_the_inviter_itself():
 def test_a_machine_whose_settings_name_another_cluster_is_refused(ours, theirs, refused):
     inviter = InvitingNode(KEY, cluster=ours)
     answer = inviter.present(an_invitee(inviter.invite(), cluster=theirs))
-    expected = "the cluster is named 'shop', but network.cluster on this machine is 'lab'"
+    expected = "this is cluster 'shop', and the settings of this machine say 'lab'"
     assert answer == (expected if refused else InvitationGrant(ours, "web1", [KEY]))
 
 
@@ -208,13 +208,13 @@ def test_reasons_for_refusal_are_checked_in_order():
     invitation = inviter.invite()
     inviter.add_member("debian", 9)
     clone = an_invitee(invitation, "debian", "lab")
-    assert "already exists at" in str(inviter.present(clone))
+    assert "there is a member" in str(inviter.present(clone))
     inviter.now += 700
     assert "expired" in str(inviter.present(clone))
     invitation = inviter.invite()
     inviter.present(an_invitee(invitation))
     inviter.now += 700
-    assert "already used" in str(inviter.present(an_invitee(invitation, "debian", "lab")))
+    assert "used already" in str(inviter.present(an_invitee(invitation, "debian", "lab")))
 
 
 # Limits
@@ -390,10 +390,7 @@ def test_a_key_change_ends_invitations_but_a_recent_invitee_gets_the_new_keys():
     ring.replace([OTHER_KEY])
     assert inviter.present(web2) == InvitationGrant("shop", "web1", [OTHER_KEY])
     assert inviter.node.invitations.all_open(inviter.now) == []
-    refusal = (
-        "the cluster's keys have changed since this invitation was created. "
-        "On the inviting machine, run: gossipctl invite"
-    )
+    refusal = "the keys of the cluster have changed since: this needs a new invitation"
     assert inviter.present(an_invitee(invitation, "web4")) == refusal
     inviter.now += KEY_CHANGE_GRACE_S
     assert inviter.present(web2) == refusal, "the old key may have been stolen"
@@ -405,7 +402,7 @@ def test_of_two_clones_that_come_at_once_the_second_one_is_refused():
     assert isinstance(inviter.present(an_invitee(invitation, "debian")), InvitationGrant)
     clone = an_invitee(invitation, "debian", seed=6)
     assert inviter.present(clone, ("10.0.0.7", 1)) == (
-        "a member named 'debian' already exists at 10.0.0.6: set a different node.name on this machine"
+        "there is a member 'debian' already, at 10.0.0.6: set node.name on this machine"
     )
     assert isinstance(inviter.present(an_invitee(invitation, "debian", seed=7)), InvitationGrant), (
         "the first one, after a restart"
@@ -455,7 +452,7 @@ def test_no_invitee_is_admitted_while_the_inviter_accepts_an_invitation_itself()
     inviter = InvitingNode(KEY)
     invitee = an_invitee(inviter.invite())
     inviter.node.invitations.accepting = True
-    assert "is itself joining a cluster" in str(inviter.present(invitee))
+    assert "is joining a cluster itself" in str(inviter.present(invitee))
     inviter.node.invitations.accepting = False
     assert isinstance(inviter.present(invitee), InvitationGrant)
 

@@ -13,7 +13,7 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeyp
     """A page that stays open overnight must cause almost no load."""
     now, reads = [100.0], []
     monkeypatch.setattr(web, "monotonic", lambda: now[0])
-    monkeypatch.setattr(web, "past", lambda *options, silent: reads.append(now[0]) or [])
+    monkeypatch.setattr(web, "read_events", lambda *options, silent: reads.append(now[0]) or [])
     arguments = parse(["web"])
     with web.Server(arguments) as server:
 

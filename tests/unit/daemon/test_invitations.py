@@ -152,7 +152,7 @@ async def test_only_one_of_several_concurrent_machines_gets_a_single_use_invitat
         winner = next(name for name in one.sees() if name != "n1")
         assert (
             refused
-            == [f"127.0.0.1:7946 refused: this invitation was already used by {winner} from 127.0.0.1, 0 s ago"] * 2
+            == [f"127.0.0.1:7946 refused: this invitation was used already, by {winner} from 127.0.0.1, 0 s ago"] * 2
         )
 
 
@@ -250,10 +250,7 @@ async def test_an_invitation_is_refused_on_the_machine_that_created_it():
     """The machine is tested both alone and with other members."""
     async with started(2) as (one, two):
         made = await one.invite()
-        made_here = (
-            "127.0.0.1:7946 refused: this invitation was created on this machine: "
-            "run the command on the new machine instead"
-        )
+        made_here = "127.0.0.1:7946 refused: this line was made here: type it on the new machine"
         assert await one.accept(made["Line"]) == made_here
         assert (await two.accept(made["Line"]))["Members"] == 2
         assert await one.accept((await one.invite())["Line"]) == made_here
@@ -393,7 +390,7 @@ async def test_the_cluster_name_comes_with_the_invitation(caplog):
         assert one.sees() == two.sees() == alive(1, 2)
         assert (await two.accept((await one.invite())["Line"]))["Cluster"] == "shop"
         assert await lab.accept((await one.invite())["Line"]) == (
-            "127.0.0.1:7946 refused: the cluster is named 'shop', but network.cluster on this machine is 'lab'"
+            "127.0.0.1:7946 refused: this is cluster 'shop', and the settings of this machine say 'lab'"
         )
 
 
@@ -539,8 +536,7 @@ async def test_an_invitation_is_invalid_after_its_machine_moved_to_another_clust
         await two.accept((await shop.invite())["Line"])
         assert two.commands.all_open() == {"Invitations": []}
         assert await stranger.accept(line) == (
-            "127.0.0.2:7946 refused: the cluster's keys have changed since this invitation was created. "
-            "On the inviting machine, run: gossipctl invite"
+            "127.0.0.2:7946 refused: the keys of the cluster have changed since: this needs a new invitation"
         )
 
 
@@ -571,7 +567,7 @@ async def test_machines_that_accept_each_other_concurrently_report_it_and_can_re
         async with trio.open_nursery() as nursery:
             nursery.start_soon(accept, one, lines[1])
             nursery.start_soon(accept, two, lines[0])
-        busy = "refused: the inviting machine is itself joining a cluster: try again in a few seconds"
+        busy = "refused: this machine is joining a cluster itself: try again in a few seconds"
         assert busy in "".join(answer for answer in answers if isinstance(answer, str))
         await two.accept(lines[0])
         await trio.sleep(5)

@@ -145,6 +145,6 @@ def test_a_full_syslog_queue_drops_lines_instead_of_blocking(logger, devlog, cap
 
 
 def test_syslog_gets_control_characters_and_invalid_utf8_escaped(logger, devlog):
-    logger.addHandler(SerfSyslogHandler("LOG_LOCAL0"))
+    logger.handlers[:] = [SerfSyslogHandler("LOG_LOCAL0")]  # pytest-xdist cannot transfer a captured surrogate.
     agent.info("%s", "é\udcff\n")
     assert devlog.recv(1000).endswith("agent: é\\udcff\\n\n".encode())

@@ -110,7 +110,7 @@ async def test_a_socket_that_cannot_be_opened_is_logged_and_retried(tmp_path, mo
             raise OSError(98, "Address already in use")
         return real(bound_link)
 
-    monkeypatch.setattr(discovery, "open_group", open_group)
+    monkeypatch.setattr(discovery, "open_group_socket", open_group)
     scan_every(0.05, monkeypatch)
     config = a_config(tmp_path, "ann", replace(LO, ipv6=False))
     async with running(config):

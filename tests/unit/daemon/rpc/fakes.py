@@ -85,7 +85,7 @@ class NoLog:
     def recent(self, level: int) -> list[str]:
         return []
 
-    def listen(self, listener: Callable[[int, str], None], level: int) -> None:
+    def add_listener(self, listener: Callable[[int, str], None], level: int) -> None:
         pass
 
     def remove_listener(self, listener: Callable[[int, str], None]) -> None:

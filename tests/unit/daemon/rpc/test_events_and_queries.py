@@ -321,7 +321,7 @@ class FakeLog:
     def recent(self, level):
         return [line for number, line in self.lines if number >= level]
 
-    def listen(self, listener, level):
+    def add_listener(self, listener, level):
         self.listeners[listener] = level
 
     def remove_listener(self, listener):

@@ -183,7 +183,7 @@ class RecordedBackend(FakeBackend):
 class RecordedLog(NoLog):
     """A log through which the test emits the recorded agent's lines."""
 
-    def listen(self, listener: Any, level: int) -> None:
+    def add_listener(self, listener: Any, level: int) -> None:
         self.listener = listener
 
 
