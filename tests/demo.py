@@ -116,14 +116,16 @@ def run_steps(lab: Lab) -> None:
 
     headline("bea leaves: its status is 'left', not 'failed'")
     gossipctl(bea, "leave")
-    assert bea.wait_for_end(STEP_S) == 0, "bea did not exit with status 0"
+    assert bea.wait_for_exit(STEP_S) == 0, "bea did not exit with status 0"
     wait_until_all_see([ana, cal], {**alive([ana, cal]), "bea": "left"}, STEP_S)
     gossipctl(ana, "members")
 
     headline("The others leave, too")
     for agent in (ana, cal):
         agent.signal(signal.SIGINT)
-    assert [agent.wait_for_end(STEP_S) for agent in (ana, cal)] == [0, 0], "ana and cal did not both exit with status 0"
+    assert [agent.wait_for_exit(STEP_S) for agent in (ana, cal)] == [0, 0], (
+        "ana and cal did not both exit with status 0"
+    )
     say(f"done in {time.monotonic() - started:.0f} s, nothing is left running", GREEN)
 
     headline("Next: start two nodes yourself, in this directory")

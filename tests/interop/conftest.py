@@ -24,5 +24,5 @@ def cluster() -> Iterator[SimpleNamespace]:
         lab.gossipd("g2", key=KEY, tags={"role": "db", "dc": "east"}, options=HANDLERS)
         lab.serf("s1", key=KEY, tags={"role": "web", "dc": "west"})
         lab.serf("s2", key=KEY, tags={"role": "db"}, options=HANDLERS)
-        lab.gather(*lab.agents.values())
+        lab.start_cluster(*lab.agents.values())
         yield SimpleNamespace(**lab.agents)

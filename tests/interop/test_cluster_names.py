@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_see, wait_until_together
+from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_alive, wait_until_all_see
 
 
 def in_cluster(lab: Lab, cluster: str, name: str, host: str = "") -> Gossipd:
@@ -14,7 +14,7 @@ def test_a_serf_agent_can_join_two_named_clusters_without_merging_them(lab):
     a, b, s = in_cluster(lab, "shop", "a"), in_cluster(lab, "bakery", "b"), lab.serf("s")
     lab.start(a, b, s)
     s.join(a.gossip)
-    wait_until_together(a, s)
+    wait_until_all_alive(a, s)
     s.join(b.gossip)
     wait_until(lambda: s.statuses() == {"a": "alive", "b": "alive", "s": "alive"}, "Serf knows both")
     wait_until(lambda: "another cluster" in a.log_text() + b.log_text(), "they notice each other")
@@ -24,7 +24,7 @@ def test_a_serf_agent_can_join_two_named_clusters_without_merging_them(lab):
 
 def test_a_node_moves_to_another_cluster_by_its_settings_alone(lab):
     a, b, x = in_cluster(lab, "shop", "a"), in_cluster(lab, "bakery", "b"), in_cluster(lab, "shop", "x")
-    lab.gather(a, x)
+    lab.start_cluster(a, x)
     b.start()
     code, _, error = x.ctl("join", b.gossip)
     assert code and "another cluster: node b is in cluster bakery, not in shop" in error
@@ -34,5 +34,5 @@ def test_a_node_moves_to_another_cluster_by_its_settings_alone(lab):
     x = in_cluster(lab, "bakery", "x", x.host)
     x.start([b.gossip])
     wait_until_all_see([a], {"a": "alive", "x": "failed"})
-    wait_until_together(b, x)
+    wait_until_all_alive(b, x)
     assert "this node is now in cluster bakery" in x.log_text()

@@ -22,7 +22,7 @@ def watches() -> Iterator[list[Watch]]:
     """Start two gossipd and two Serf agents, and watch the user events of each."""
     with Lab() as lab:
         agents: list[Agent] = [lab.gossipd("g1"), lab.gossipd("g2"), lab.serf("s1"), lab.serf("s2")]
-        lab.gather(*agents)
+        lab.start_cluster(*agents)
         yield [agent.watch("user") for agent in agents]
 
 

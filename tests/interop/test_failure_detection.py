@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from tests.support.processes import Serf, wait_until, wait_until_together
+from tests.support.processes import Serf, wait_until, wait_until_all_alive
 
 PROBES = 4
 FAILED_PROBE = "Suspect s2 has failed"
@@ -20,11 +20,11 @@ def test_a_serf_agent_that_gossipd_helps_to_probe_a_hanging_member_stays_healthy
     helpers = [lab.gossipd(name, settings=RARELY_PROBES) for name in ("g1", "g2")]
     prober, hanging = lab.serf("s1"), lab.serf("s2")
     agents = [*helpers, prober, hanging]
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
 
     scores = []
     for _ in range(PROBES):
-        wait_until_together(*agents)
+        wait_until_all_alive(*agents)
         wait_until(lambda: health_score(prober) == 0, "s1 is healthy")
         failed = prober.log_text().count(FAILED_PROBE)
         hanging.signal(signal.SIGSTOP)
@@ -37,12 +37,12 @@ def test_a_serf_agent_that_gossipd_helps_to_probe_a_hanging_member_stays_healthy
 def test_a_serf_agent_treats_a_stop_notice_as_an_ordinary_alive_message(lab):
     """The agent keeps the notice's incarnation. The restarted node learns that incarnation and refutes it."""
     stopping, agent = lab.gossipd("g1", options=["--log-level", "debug"]), lab.serf("s1")
-    lab.gather(stopping, agent)
+    lab.start_cluster(stopping, agent)
     with stopping.quick_restart():
         # If s1 probed g1 during the restart, g1 would find a suspicion in place of its notice.
         agent.pause()
         stopping.signal(signal.SIGTERM)
-        stopping.wait_for_end()
+        stopping.wait_for_exit()
     agent.resume()
     stopping.join(agent.gossip)
     stopping.wait_for_log("refuting claim='alive'")

@@ -12,7 +12,7 @@ import pytest
 from gossipd.config.fingerprint import fingerprint_of_text
 from tests.interop.conftest import KEY
 from tests.support.jsondocs import schema_problems
-from tests.support.processes import GOSSIPCTL, ROOT, Agent, wait_until, wait_until_all_see, wait_until_together
+from tests.support.processes import GOSSIPCTL, ROOT, Agent, wait_until, wait_until_all_alive, wait_until_all_see
 
 OTHER_KEY = "EBESExQVFhcYGRobHB0eHw=="
 ALL = ["g1", "g2", "s1", "s2"]
@@ -122,13 +122,13 @@ def test_join_force_leave_and_leave_work_with_a_serf_agent(lab):
     code, _, errors = one.ctl("join", "127.0.0.1:1")
     assert code == 1 and "refused" in errors
     assert one.ctl("force-leave", "nosuch")[0] == 3
-    wait_until_together(one, two, three)
+    wait_until_all_alive(one, two, three)
     three.signal(signal.SIGINT)
-    three.wait_for_end(SEEN_S)
+    three.wait_for_exit(SEEN_S)
     wait_until_all_see([one, two], {"one": "alive", "two": "alive", "three": "left"})
     assert one.ctl("force-leave", "--prune", "three")[0] == 0
     assert one.ctl("leave") == (0, "left the cluster permanently\n", "")
-    assert one.wait_for_end(SEEN_S) == 0
+    assert one.wait_for_exit(SEEN_S) == 0
     wait_until_all_see([two], {"one": "left", "two": "alive"}, SEEN_S)
     code, output, errors = one.ctl("members")
     assert (code, output) == (6, "") and "refused" in errors

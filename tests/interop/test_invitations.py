@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.client.blocking import ClientError
 from gossipd.core.wire.invitation import secret_text
-from tests.support.processes import wait_until, wait_until_together
+from tests.support.processes import wait_until, wait_until_all_alive
 
 KEY = b64encode(bytes(range(32))).decode()
 
@@ -33,10 +33,10 @@ def test_an_invitation_that_points_to_a_serf_agent_fails_and_changes_nothing(lab
 def test_a_gossipd_invites_into_a_cluster_of_serf_agents(lab, key):
     agents = [lab.serf("s1", key=key), lab.serf("s2", key=key), lab.gossipd("web1", key=key)]
     newcomer = lab.gossipd("web2")
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     newcomer.start()
     with agents[2].client() as inviter, newcomer.client() as client:
         accepted = client.accept(inviter.invite().line)
     assert (accepted.members, accepted.encrypted) == (4, bool(key))
-    wait_until_together(*agents, newcomer)
+    wait_until_all_alive(*agents, newcomer)
     assert not [line for agent in agents[:2] for line in agent.complaints() if "[ERR]" in line]

@@ -9,7 +9,7 @@ import time
 from base64 import b64encode
 from collections.abc import Callable
 
-from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until, wait_until_gossip_ends, wait_until_together
+from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until, wait_until_all_alive, wait_until_gossip_ends
 from tests.support.require import ROUNDS, need_program
 
 # A rotation that finds several keys first waits 30 s, in case another rotation is under way.
@@ -35,7 +35,7 @@ class Cluster:
             else lab.serf(name, options=[f"-keyring-file={path}"])
             for name, path in self.files.items()
         ]
-        lab.gather(*self.agents)
+        lab.start_cluster(*self.agents)
 
     def agent(self, name: str) -> Agent:
         return next(agent for agent in self.agents if agent.name == name)
@@ -110,10 +110,10 @@ def test_keys_are_rotated_from_either_side_and_survive_a_restart(lab):
         for asked in ("g1", "s1"):
             assert cluster.listed(asked) == {new: "[4/4]"}
     assert len({path.read_bytes() for path in cluster.files.values()}) == 1, "both kinds write the same bytes"
-    wait_until_together(*cluster.agents)
+    wait_until_all_alive(*cluster.agents)
     for agent in cluster.agents:
         agent.kill()
-    lab.gather(*cluster.agents)
+    lab.start_cluster(*cluster.agents)
 
 
 def test_a_rotation_includes_serf_agents_and_stops_if_a_member_is_missing(lab):
@@ -121,7 +121,7 @@ def test_a_rotation_includes_serf_agents_and_stops_if_a_member_is_missing(lab):
     assert cluster.rotate("g1") == (0, "")
     new = cluster.only_key()
     assert new != FIRST
-    wait_until_together(*cluster.agents)
+    wait_until_all_alive(*cluster.agents)
     cluster.agent("s2").kill()
     code, errors = cluster.rotate("g2")
     assert code == 4 and errors.startswith("gossipctl: s2: ")
@@ -142,7 +142,7 @@ def test_a_process_killed_during_a_rotation_returns_with_its_keyring_file(lab):
         wait_until_gossip_ends(*cluster.agents)
         victim.start()
         victim.join(*(agent.gossip for agent in cluster.agents if agent is not victim))
-        wait_until_together(*cluster.agents)
+        wait_until_all_alive(*cluster.agents)
 
         assert cluster.rotate("g1") == (0, ""), (victim, code, errors)
         cluster.only_key()

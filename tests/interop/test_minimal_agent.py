@@ -13,7 +13,7 @@ PROGRAM = ROOT / "docs/examples/minimal_agent.py"
 def test_the_example_joins_prints_events_and_leaves(lab, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     agents = [lab.gossipd("ana"), lab.serf("bea")]
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     example = lab.spawn("mini", [sys.executable, str(PROGRAM), "mini", free_host(), agents[1].host])
     output = lab.directory / "mini.log"
 

@@ -171,7 +171,7 @@ def test_agents_that_leave_are_seen_as_left_by_both_kinds(clusters):
     for agent in (plain.g2, plain.s2):
         plain.lab.spawn(f"leave-{agent.name}", leave_command(agent))
     for cluster in clusters:
-        assert [agent.wait_for_end(LEAVE_S) for agent in (cluster.g2, cluster.s2)] == [0, 0]
+        assert [agent.wait_for_exit(LEAVE_S) for agent in (cluster.g2, cluster.s2)] == [0, 0]
         cluster.wait_until_all_see(LEAVE_S, g2="left", s2="left")
     for watch in watches:
         wait_until(lambda watch=watch: len(watch.told()) == 2, f"{watch} tells of both", EVENT_S)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
-from tests.support.processes import Lab, wait_until_together
+from tests.support.processes import Lab, wait_until_all_alive
 
 VOTE_S = 40.0  # A vote takes 3.2 s.
 # How long gossipd is watched after the other agent has exited. By then gossipd's own vote has ended.
@@ -29,13 +29,13 @@ def other_lab() -> Iterator[Lab]:
 def test_a_newcomer_with_a_members_name_exits_and_logs_why(lab, other_lab, old, new):
     resident, newcomer = lab.agent(old, "x"), other_lab.agent(new, "x")
     cluster = [resident, lab.gossipd("g"), lab.serf("s1"), lab.serf("s2")]
-    lab.gather(*cluster)
+    lab.start_cluster(*cluster)
     newcomer.start([cluster[1].gossip])
-    code = newcomer.wait_for_end(VOTE_S)
+    code = newcomer.wait_for_exit(VOTE_S)
     assert code == (EXIT_NAME_LOST if new == "gossipd" else SERF_LOST)
     if new == "gossipd":
         assert "name conflict: lost the name 'x' to " in newcomer.log_text()
-    wait_until_together(*cluster)
+    wait_until_all_alive(*cluster)
     assert all(agent.members()["x"].address == resident.gossip for agent in cluster)
 
 
@@ -45,6 +45,6 @@ def test_without_voters_the_serf_agent_exits_and_gossipd_keeps_the_name(lab, oth
     ours.start()
     theirs.start()
     (ours if gossipd_joins else theirs).join((theirs if gossipd_joins else ours).gossip)
-    assert theirs.wait_for_end(3 * VOTE_S) == SERF_LOST
+    assert theirs.wait_for_exit(3 * VOTE_S) == SERF_LOST
     time.sleep(OBSERVE_S)
     assert ours.running and ours.statuses() == {"x": "alive"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tests.support.netns import Network
-from tests.support.processes import wait_until, wait_until_together
+from tests.support.processes import wait_until, wait_until_all_alive
 from tests.support.require import ROUNDS, need_iptables
 
 FAIL_S = 90.0
@@ -18,7 +18,7 @@ def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
     kinds = {"g1": "gossipd", "g2": "gossipd", "s1": "serf", "s2": "serf"}
     net = lab.keep(Network(kinds))
     agents = [lab.agent(kind, name, net[name].host, net[name].inside) for name, kind in kinds.items()]
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     g1, s1 = agents[0], agents[2]
     watches = [agent.watch("member-failed") for agent in (g1, s1)]
 
@@ -36,5 +36,5 @@ def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
         wait_until(lambda lines=lines: g1.log_text().count(CONCLUSION) > lines, "the log says why", FAIL_S)
         for agent in (g1, s1):
             net[agent.name].run("iptables", "-F", "OUTPUT")
-        wait_until_together(*agents)
+        wait_until_all_alive(*agents)
     assert [watch.told() for watch in watches] == [[], []]

@@ -41,7 +41,7 @@ def agent(lab: Lab, kind: str, name: str, role: str, handlers: tuple[str, ...] =
 def ann(request: pytest.FixtureRequest, lab: Lab) -> Agent:
     """Start two agents of one kind, and return the first."""
     ann, bea = agent(lab, request.param, "ann", "web"), agent(lab, request.param, "bea", "db")
-    lab.gather(ann, bea)
+    lab.start_cluster(ann, bea)
     return ann
 
 

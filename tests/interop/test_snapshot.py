@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from gossipd.core.serf.snapshot import RestoredState
-from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_together
+from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_all_alive
 from tests.support.serf import replay
 
 
@@ -54,18 +54,18 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
     """Node x switches between Serf and gossipd twice, and is never given the addresses of the others."""
     g, s = lab.gossipd("g"), lab.serf("s")
     x: Agent = first(lab)
-    lab.gather(g, s, x)
+    lab.start_cluster(g, s, x)
     send_events(lab, s, 3)
     for kind in (as_gossipd if first is as_serf else as_serf, first):
         wait_until(lambda x=x: clocks(x)["event_time"] >= 4, "x has heard the events")
         before = clocks(x)
         x.signal(signal.SIGTERM)  # Serf writes what it holds back
-        x.wait_for_end()
+        x.wait_for_exit()
         until_written(lab, {"g", "s", "x"}, 3)
         assert remembered(lab).warnings == []
         x = kind(lab, x.host)
         x.start()
-        wait_until_together(g, s, x)
+        wait_until_all_alive(g, s, x)
         after = clocks(x)
         assert all(after[name] >= before[name] for name in before), (before, after)
         assert "nrecognized" not in x.log_text()
@@ -74,7 +74,7 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
 def test_serf_skips_what_only_gossipd_writes(lab):
     """Failed members: gossipd remembers them in lines that Serf takes for comments."""
     g, s, x = lab.gossipd("g"), lab.serf("s"), as_gossipd(lab)
-    lab.gather(g, s, x)
+    lab.start_cluster(g, s, x)
     wait_until(lambda: set(remembered(lab).alive) == {"g", "s", "x"}, "all three are in the snapshot")
     s.kill()
     wait_until(lambda: set(remembered(lab).failed) == {"s"}, "s is remembered as failed")
@@ -98,7 +98,7 @@ def test_after_a_leave_neither_kind_rejoins_by_the_others_snapshot(lab):
         wait_until(lambda x=x: x.statuses().get("g") == "alive", "they meet")
         with x.client() as client:
             client.leave()
-        assert x.wait_for_end() == 0
+        assert x.wait_for_exit() == 0
         assert remembered(lab).alive == {} and "\nleave\n" in the_file(lab).read_text()
         x = reader(lab, x.host)
         x.start()

@@ -20,14 +20,14 @@ def cluster() -> Iterator[dict[str, Agent]]:
             "g1": lab.gossipd("g1", tags={"role": "web"}),
             "s1": lab.serf("s1", tags={"role": "db"}),
         }
-        lab.gather(*agents.values())
+        lab.start_cluster(*agents.values())
         yield agents
 
 
 @pytest.fixture(params=["gossipd by its socket", "gossipd by TCP", "Serf by TCP"])
 def where(request, cluster) -> Where:
     agent = cluster["s1" if request.param.startswith("Serf") else "g1"]
-    return agent, agent.rpc if request.param.endswith("TCP") else agent.rpc_own
+    return agent, agent.rpc if request.param.endswith("TCP") else agent.client_address
 
 
 def run(test, *args):  # type: ignore[no-untyped-def]

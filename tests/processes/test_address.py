@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from tests.support.netns import Namespace, Network
-from tests.support.processes import Agent, Gossipd, Lab, wait_until, wait_until_together
+from tests.support.processes import Agent, Gossipd, Lab, wait_until, wait_until_all_alive
 
 # A new address is known everywhere after 2 s. The deadline is below the 30 s between periodic push/pulls.
 MOVED_S = 25.0
@@ -26,7 +26,7 @@ def wait_until_known_at(agents: Sequence[Agent], name: str, host: str) -> None:
             f"{agent} knows {name} at {host}",
             MOVED_S,
         )
-    wait_until_together(*agents, within_s=MOVED_S)
+    wait_until_all_alive(*agents, within_s=MOVED_S)
 
 
 def test_a_node_keeps_its_name_when_its_address_changes(lab: Lab) -> None:
@@ -36,7 +36,7 @@ def test_a_node_keeps_its_name_when_its_address_changes(lab: Lab) -> None:
         agents: list[Agent] = [ann, bea, cal]
         lab.start(*agents)
         ann.join(net["b"].host, net["c"].host)
-        wait_until_together(*agents)
+        wait_until_all_alive(*agents)
         snapshot = lab.directory / "ann.snapshot"
         wait_until(lambda: snapshot.exists() and b"cal" in snapshot.read_bytes(), "ann has a snapshot", MOVED_S)
         watch = bea.watch("*")
@@ -75,7 +75,7 @@ def test_machines_with_only_link_local_addresses_form_a_cluster(lab: Lab) -> Non
         ]
         lab.start(ann, bea)
         ann.join(hosts[1])
-        wait_until_together(ann, bea)
+        wait_until_all_alive(ann, bea)
         wait_until(lambda: "purpose=sync" in ann.log_text().partition("joined")[2], "a push/pull followed", MOVED_S)
         assert "invalid argument" not in ann.log_text() + bea.log_text()
 

@@ -30,7 +30,7 @@ class Target:
     def __init__(self, lab: Lab) -> None:
         settings = {"swim": {"tcp_timeout": f"{STREAM_S:g}s"}}
         self.agent, self.peer = (lab.gossipd(name, settings=settings) for name in ("target", "peer"))
-        lab.gather(self.agent, self.peer)
+        lab.start_cluster(self.agent, self.peer)
         self.gossip = self.agent.host, GOSSIP_PORT
         self.rss_bytes = self.agent.rss_bytes()
 

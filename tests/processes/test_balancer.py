@@ -60,7 +60,7 @@ def change(rng: random.Random, webs: list[Agent], lb: Agent) -> None:
         web.launch([lb.gossip])
     else:
         web.signal(rng.choice((signal.SIGKILL, signal.SIGTERM)))
-        web.wait_for_end()
+        web.wait_for_exit()
 
 
 @pytest.mark.parametrize("seed", range(2, 2 + ROUNDS))
@@ -88,7 +88,7 @@ def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kin
             time.sleep(rng.uniform(0.0, 0.4))
         if number:
             lb.signal(number)
-            lb.wait_for_end()
+            lb.wait_for_exit()
             change(rng, webs, lb)  # the balancer must learn of this change too
             lb.start()
 

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests.support.processes import GOSSIPCTL, ROOT, TOGETHER_S, Gossipd, Lab, wait_until, wait_until_together
+from tests.support.processes import GOSSIPCTL, ROOT, TOGETHER_S, Gossipd, Lab, wait_until, wait_until_all_alive
 
 # The timeout of a query that must end early.
 LONG_QUERY_S = 30
@@ -26,7 +26,7 @@ def cluster(lab: Lab, scripts: dict[str, str]) -> list[Gossipd]:
             with agent.config.open("a") as config:
                 config.write(f'[[handler]]\non = ["query:deploy"]\nrun = {json.dumps(script)}\n')
         agents.append(agent)
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     return agents
 
 
@@ -126,7 +126,7 @@ def test_serfs_members_are_unknown_and_stop_a_rolling_deploy(lab):
     web1, web2 = cluster(lab, {"web1": "echo 1", "web2": "echo 2"})
     old = lab.serf("old")
     old.start([web1.gossip])
-    wait_until_together(web1, web2, old)
+    wait_until_all_alive(web1, web2, old)
     code, out, err = web1.ctl("query", "deploy")
     assert (code, summary(out)["unknown"], summary(out)["answered"]) == (0, "old", "web1, web2")
     code, out, err = web1.ctl("query", "--batch=1", "deploy")
@@ -188,12 +188,12 @@ def test_a_member_without_the_handler_stops_a_deploy_only_if_the_handler_is_requ
 def test_a_member_that_left_stops_a_deploy_even_after_a_restart_until_it_is_forgotten(lab):
     web1, web2, _ = cluster(lab, dict.fromkeys(["web1", "web2", "web3"], "true"))
     web2.signal(signal.SIGINT)
-    web2.wait_for_end(TOGETHER_S)
+    web2.wait_for_exit(TOGETHER_S)
     wait_until(lambda: web1.statuses()["web2"] == "left", "web1 sees the leave")
     for restart in False, True:
         if restart:
             web1.signal(signal.SIGTERM)
-            web1.wait_for_end(TOGETHER_S)
+            web1.wait_for_exit(TOGETHER_S)
             web1.start()
             wait_until(lambda: "web3" in web1.members(), "web1 is back", TOGETHER_S)
         code, out, err = web1.ctl("query", "--batch=1", "deploy")
@@ -227,7 +227,7 @@ def test_after_a_lost_terminal_the_daemons_log_says_where_the_deploy_stopped(lab
 @pytest.mark.parametrize("kind", ["gossipd", "serf"])
 def test_filters_of_the_python_client_match_whole_values(lab, kind):
     agents = [lab.agent(kind, role, tags={"role": role}) for role in ("web", "webcache", "olddb", "db")]
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     with agents[0].client() as client:
         for expression, expected in ("web", ["web"]), ("web|db", ["db", "web"]), (r"\Qdb", ["db"]), ("", []):
             assert [member.name for member in client.members(tags={"role": expression})] == expected

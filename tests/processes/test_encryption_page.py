@@ -12,7 +12,7 @@ import pytest
 
 from gossipd.client.blocking import JoinFailed
 from tests.support.pages import commands_in, text_of
-from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_together
+from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_alive
 
 RESTART = "systemctl restart gossipd"
 CHANGES = ("gossipctl reload", RESTART)
@@ -31,12 +31,12 @@ class Machine:
             os.makedirs(place)
         (home / "etc/gossipd.toml").touch()  # the package has one
         self.node: Gossipd = lab.gossipd(name, options=["--config", self.places["/etc/gossipd"]])
-        self._environment = {**os.environ, "GOSSIPCTL_RPC": self.node.rpc_own, "PYTHONPATH": str(ROOT)}
+        self._environment = {**os.environ, "GOSSIPCTL_RPC": self.node.client_address, "PYTHONPATH": str(ROOT)}
 
     def type(self, command: str) -> str:
         if command == RESTART:
             self.node.signal(signal.SIGTERM)
-            self.node.wait_for_end(WITHIN_S)
+            self.node.wait_for_exit(WITHIN_S)
             self.start()
             return ""
         for there, here in self.places.items():
@@ -92,7 +92,7 @@ def test_the_commands_on_the_page_print_what_it_shows(lab):
         machine.start()
     for machine in machines[1:]:
         machine.node.join(machines[0].node.gossip)
-    wait_until_together(*(machine.node for machine in machines))
+    wait_until_all_alive(*(machine.node for machine in machines))
     outsider.start()
     follow("From plain to encrypted", machines)
     follow("Change the key", machines)

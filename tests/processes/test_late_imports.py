@@ -16,7 +16,7 @@ from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ping
 from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.secure import Keyring
-from tests.support.processes import GOSSIP_PORT, ROOT, WAIT_S, Gossipd, Lab, wait_until, wait_until_together
+from tests.support.processes import GOSSIP_PORT, ROOT, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
 
 KEY, NEW_KEY = bytes(range(32)), bytes(range(32, 64))
 
@@ -108,7 +108,7 @@ def test_a_daemon_keeps_working_after_its_program_files_are_removed(lab):
     wait_until(lambda: "modules loaded" in ann.log_text(), "all is loaded", WAIT_S)
     gone.touch()
     bea.start([ann.gossip])
-    wait_until_together(ann, bea)
+    wait_until_all_alive(ann, bea)
     use_everything(ann, bea, output)
     with socket.create_connection((ann.host, 7373)) as sock:
         sock.sendall(
@@ -134,5 +134,5 @@ def test_a_daemon_recovers_from_running_out_of_file_descriptors(lab):
     assert ann.running, ann.log_tail()
     resource.prlimit(ann.pid, resource.RLIMIT_NOFILE, usual)
     bea.start([ann.gossip])
-    wait_until_together(ann, bea)
+    wait_until_all_alive(ann, bea)
     use_everything(ann, bea, output)

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.machines import Machines
 from tests.support.manual import MAN
-from tests.support.processes import Agent, Lab, Watch, wait_until, wait_until_together
+from tests.support.processes import Agent, Lab, Watch, wait_until, wait_until_all_alive
 
 # The deadline for a cluster to be whole again, which takes 1 to 5 s. It is below the 30 s after which a periodic
 # push/pull or reconnect would repair the cluster anyway.
@@ -94,7 +94,7 @@ def test_a_restart_causes_no_event(lab):
     """Row "restart"."""
     watch, victim, machines = watched(lab)
     victim.signal(signal.SIGTERM)
-    victim.wait_for_end(LEAVE_S)
+    victim.wait_for_exit(LEAVE_S)
     victim.start()
     machines.wait_until_whole(WHOLE_S)
     watch.catch_up(machines.agents[1])
@@ -119,7 +119,7 @@ def test_stop_is_a_leave_and_start_a_join(cluster):
     """Row "stop, reboot"."""
     cluster.victim.signal(signal.SIGINT)
     cluster.expect("member-leave", within_s=LEAVE_S)
-    assert cluster.victim.wait_for_end(LEAVE_S) == 0
+    assert cluster.victim.wait_for_exit(LEAVE_S) == 0
     cluster.victim.start()
     cluster.expect("member-leave", "member-join", within_s=WHOLE_S)
 
@@ -129,7 +129,7 @@ def test_a_member_that_left_does_not_rejoin_by_itself(cluster):
     with cluster.victim.client() as client:
         client.leave()
     cluster.expect("member-leave", within_s=LEAVE_S)
-    assert cluster.victim.wait_for_end(LEAVE_S) == 0
+    assert cluster.victim.wait_for_exit(LEAVE_S) == 0
     cluster.victim.start()
     time.sleep(OBSERVE_S)
     assert cluster.victim.statuses() == {"g4": "alive"}
@@ -172,7 +172,7 @@ def test_sites_that_have_forgotten_each_other_find_each_other_by_their_seeds(lab
     machines.split("g3", "g4")
     west, east = machines.agents[:2], machines.agents[2:]
     for site in (west, east):
-        wait_until_together(*site)
+        wait_until_all_alive(*site)
     wait_until(lambda: sorted(watch.told()) == ["member-reap g3", "member-reap g4"], "both are reaped", WHOLE_S)
     machines.unite()
     machines.wait_until_whole(WHOLE_S)

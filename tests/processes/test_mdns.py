@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
 from tests.support.bridge import FIND_S, Bridge, discovered, seen
-from tests.support.processes import wait_until, wait_until_all_see, wait_until_together
+from tests.support.processes import wait_until, wait_until_all_alive, wait_until_all_see
 from tests.support.require import need_iptables
 
 
@@ -17,7 +17,7 @@ def test_gossipd_and_serf_find_each_other_without_a_seed(lab, options):
     net = Bridge(lab, "abcd", **options)
     agents = [net.gossipd("g1", "a"), net.serf("s1", "b"), net.gossipd("g2", "c"), net.serf("s2", "d")]
     lab.start(*agents)
-    wait_until_together(*agents)
+    wait_until_all_alive(*agents)
 
 
 @pytest.mark.parametrize("finder", ["gossipd", "serf"])
@@ -34,7 +34,7 @@ def test_discovery_works_in_each_direction_alone(lab, finder):
         agent.start()
         if agent is ours:
             wait_until(lambda: discovered(ours)["links"], "it listens", FIND_S)
-    wait_until_together(ours, theirs)
+    wait_until_all_alive(ours, theirs)
     if finder == "gossipd":
         ours.wait_for_log("joined a discovered node")
     else:
@@ -45,7 +45,7 @@ def test_gossipctl_discover_lists_nodes_with_their_interfaces(lab):
     net = Bridge(lab, "abc")
     g1, g2, s1 = agents = net.gossipd("g1", "a"), net.gossipd("g2", "b"), net.serf("s1", "c")
     lab.start(*agents)
-    wait_until_together(*agents)
+    wait_until_all_alive(*agents)
     wait_until(lambda: seen(g1).keys() >= {"g2", "s1"}, "g1 has heard both", FIND_S)
     assert {name: (one["address"], one["interfaces"], one["status"]) for name, one in seen(g1).items()} == {
         "g2": ("10.47.0.2:7946", ["eth0"], "member"),
@@ -58,10 +58,10 @@ def test_a_daemon_sends_an_mdns_goodbye_on_both_leave_and_stop(lab, number):
     net = Bridge(lab, "ab")
     g1, g2 = net.gossipd("g1", "a"), net.gossipd("g2", "b")
     lab.start(g1, g2)
-    wait_until_together(g1, g2)
+    wait_until_all_alive(g1, g2)
     wait_until(lambda: list(seen(g1)) == ["g2"], "g1 has heard g2", FIND_S)
     g2.signal(number)
-    g2.wait_for_end()
+    g2.wait_for_exit()
     wait_until(lambda: not seen(g1, "--wait", "0"), "the goodbye is heard", FIND_S)
 
 
@@ -73,11 +73,11 @@ def test_a_link_that_comes_later_is_used_at_once_and_a_partition_heals(lab):
     lab.start(g1, g2)
     wait_until(lambda: "no discovery on interfaces" in g2.log_text(), "a missing interface is told", FIND_S)
     net["b"].run("ip", "link", "set", "eth0", "up")
-    wait_until_together(g1, g2)
+    wait_until_all_alive(g1, g2)
     net["b"].run("ip", "link", "set", "eth0", "down")
     wait_until_all_see([g1], {"g1": "alive", "g2": "failed"}, FIND_S)
     net["b"].run("ip", "link", "set", "eth0", "up")
-    wait_until_together(g1, g2)
+    wait_until_all_alive(g1, g2)
 
 
 def test_an_interface_that_is_made_later_is_used_and_one_that_is_removed_is_not(lab):
@@ -88,7 +88,7 @@ def test_an_interface_that_is_made_later_is_used_and_one_that_is_removed_is_not(
     lab.start(g1, g2)
     assert g1.statuses() == {"g1": "alive"} and "no network interface" in g1.ctl("discover")[2]
     net.second_network("eth1", "10.48.0")
-    wait_until_together(g1, g2)
+    wait_until_all_alive(g1, g2)
     net.remove_network("eth1")
     wait_until(lambda: not discovered(g1)["links"], "it does not listen there any more", FIND_S)
     net.second_network("eth1", "10.48.0")

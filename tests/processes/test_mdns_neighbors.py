@@ -14,7 +14,7 @@ import pytest
 from gossipd.core.mdns.messages import AAAA, PTR, A, Packet, Question, Record, decode, encode
 from gossipd.core.mdns.service import ServiceRecords
 from tests.support.bridge import FIND_S, GROUP, GROUP_V6, Bridge, seen
-from tests.support.processes import ROOT, spawn, wait_until, wait_until_together
+from tests.support.processes import ROOT, spawn, wait_until, wait_until_all_alive
 from tests.support.require import need_program
 
 AVAHI, RESOLVED = ROOT / ".venv/avahi", ROOT / ".venv/resolved"
@@ -107,7 +107,7 @@ def test_gossipd_shares_the_mdns_port_with_another_responder(lab, program, first
         if first == "neighbor":
             g1.start()
         g2.start()
-        wait_until_together(g1, g2)
+        wait_until_all_alive(g1, g2)
         assert len(sharers(net, "a")) == 2
         wait_until(lambda: list(seen(g1)) == ["g2"] and list(seen(g2)) == ["g1"], "they have heard each other", FIND_S)
         wait_until(it_answers, "it still answers", FIND_S)

@@ -27,7 +27,7 @@ SEEN_BY_ALL = {"one": "alive", "two": "failed", "three": "alive", "four": "alive
 def net(lab) -> Network:
     need_iptables("a firewall's REJECT is no crash")
     net = lab.keep(Network(NAMES))
-    lab.gather(*(lab.gossipd(name, net[name].host, net[name].inside, settings=SETTINGS) for name in NAMES))
+    lab.start_cluster(*(lab.gossipd(name, net[name].host, net[name].inside, settings=SETTINGS) for name in NAMES))
     return net
 
 

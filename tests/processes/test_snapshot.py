@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.disks import small_disk
-from tests.support.processes import Gossipd, Lab, wait_until, wait_until_together
+from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_alive
 from tests.support.serf import replay
 
 # The CPU time that a start with a snapshot of 200 MB may take. It usually takes 2 s.
@@ -36,7 +36,7 @@ def test_a_huge_snapshot_is_read_cheaply_then_compacted_and_stays_locked(lab):
     peak = Path(f"/proc/{a.pid}/status").read_text().partition("VmHWM:")[2]
     assert int(peak.split()[0]) < HUGE_MEMORY_KB
     b.launch()
-    assert b.wait_for_end() == 1
+    assert b.wait_for_exit() == 1
     assert b.log_text() == f"gossipd: {path}: in use by another process (pid {a.pid})\n"
 
 
@@ -68,7 +68,7 @@ def test_a_cluster_that_died_node_by_node_recovers_from_the_last_snapshot(lab):
     """When the last one dies, it knows the others as failed only."""
     snapshots = [lab.directory / f"{name}.snapshot" for name in "abc"]
     a, b, c = agents = [a_gossipd(lab, path.stem, path) for path in snapshots]
-    lab.gather(*agents)
+    lab.start_cluster(*agents)
     a.kill()
     b.kill()
     wait_until(lambda: set(replay(snapshots[2].read_bytes()).failed) == {"a", "b"}, "c remembers them")
@@ -76,7 +76,7 @@ def test_a_cluster_that_died_node_by_node_recovers_from_the_last_snapshot(lab):
     for path in snapshots[:2]:
         path.unlink()
     lab.start(*agents)
-    wait_until_together(*agents)
+    wait_until_all_alive(*agents)
 
 
 def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_runs_those_that_it_missed(lab):
@@ -93,7 +93,7 @@ def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_r
         return path.read_text().split()
 
     a, original, clone = machine("a"), machine("original"), machine("clone")
-    lab.gather(a, original)
+    lab.start_cluster(a, original)
     snapshot = lab.directory / "original.snapshot"
     wait_until(lambda: "a" in replay(snapshot.read_bytes()).alive, "a is in the original's snapshot")
     a.ctl("event", "first")
@@ -106,7 +106,7 @@ def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_r
         "the event is no longer gossiped",
     )
     lab.start(original, clone)
-    wait_until_together(a, original, clone)
+    wait_until_all_alive(a, original, clone)
     a.ctl("event", "new")
     assert ran("clone", "new") == ["new"]
     assert ran("original", "new") == ["first", "missed", "new"]

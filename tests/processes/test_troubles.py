@@ -16,7 +16,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.support.netns import Network
-from tests.support.processes import TOGETHER_S, Agent, Gossipd, Lab, wait_until_together
+from tests.support.processes import TOGETHER_S, Agent, Gossipd, Lab, wait_until_all_alive
 from tests.support.require import need_iptables
 
 KEY, OTHER_KEY = "MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="
@@ -49,7 +49,7 @@ class Cluster(Network):
 
     def stop(self, name: str) -> None:
         self.agents[name].signal(signal.SIGTERM)
-        self.agents[name].wait_for_end()
+        self.agents[name].wait_for_exit()
 
     def restart(self, name: str, key: str = KEY) -> None:
         self.stop(name)
@@ -57,7 +57,7 @@ class Cluster(Network):
 
     def rename_clone(self) -> None:
         """Wait until the clone has exited, and start it under a new name, as its log advises."""
-        self.agents[SPARE].wait_for_end(TOGETHER_S)
+        self.agents[SPARE].wait_for_exit(TOGETHER_S)
         self.gossipd("g4", machine=SPARE).launch()
 
     def close_udp(self, name: str, *rule: str) -> None:
@@ -157,7 +157,7 @@ def clusters() -> Iterator[list[Cluster]]:
         for cluster in found:
             cluster.agents["s1"].join(cluster["g1"].host)
         for cluster in found:
-            wait_until_together(*cluster.agents.values())
+            wait_until_all_alive(*cluster.agents.values())
         yield found
 
 
@@ -202,7 +202,7 @@ def test_a_restart_is_no_trouble(clusters):
     # The others wait only 6 s for a member that has announced its stop.
     with cluster.agents["g3"].quick_restart():
         cluster.stop("g3")
-    wait_until_together(*cluster.agents.values())
+    wait_until_all_alive(*cluster.agents.values())
     wait_for({("restart", name, cluster): [] for name in OBSERVERS}, 0.0)
     for name, length in before.items():
         news = cluster.agents[name].log_text()[length:]

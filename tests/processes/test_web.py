@@ -24,7 +24,7 @@ def members() -> Iterator[list[Gossipd]]:
         found = [lab.gossipd(name, tags={"role": f"<b>{name[:1]}</b>"}) for name in ("ana", "bea", "cleo")]
         found.append(lab.gossipd("hostile"))
         found[-1].name = HOSTILE
-        lab.gather(*found)
+        lab.start_cluster(*found)
         yield found
 
 

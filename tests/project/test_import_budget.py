@@ -10,7 +10,7 @@ import pytest
 from gossipd.core.commands import ChangeKeys, KeyOutcome
 from gossipd.core.serf.coordinates import Coordinate
 from tests.support.paths import ROOT
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member
 
 INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | {
@@ -114,14 +114,14 @@ def gossipctl(daemon, line):
 def test_json_output_adds_only_the_json_package_and_its_dependencies(tmp_path):
     script = "import json, sys; print(*sys.modules)"
     with_json = subprocess.run([sys.executable, "-IS", "-c", script], capture_output=True, text=True, check=True)
-    with a_daemon(tmp_path / "rpc.sock") as daemon:
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, "members -o json")
     assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT - set(with_json.stdout.split()) == set()
 
 
 @pytest.mark.parametrize("format", ["table", "wide"])
 def test_gossipctl_members_imports_only_the_allowed_modules(tmp_path, format):
-    with a_daemon(tmp_path / "rpc.sock") as daemon:
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, f"members -o {format}")
     assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT == set()
 
@@ -129,7 +129,7 @@ def test_gossipctl_members_imports_only_the_allowed_modules(tmp_path, format):
 def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):
     """The launcher does not search the directory where Fedora installs msgpack, nor Debian's after `make install`."""
     names = [f"web-{number:03}" for number in range(250)]
-    with a_daemon(tmp_path / "rpc.sock") as daemon:
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         daemon.backend.member_list = [a_member(name, host) for host, name in enumerate(names)]
         shown, imported = gossipctl(daemon, "members -o name")
     assert shown.split() == names and "msgpack" not in imported
@@ -149,7 +149,7 @@ def test_serf_members_imports_only_the_allowed_modules(tmp_path):
 
 @pytest.mark.parametrize("line", ["event x", "query x --node alpha", "rtt beta", "keys list", "keygen"])
 def test_other_commands_avoid_slow_imports(tmp_path, line):
-    with a_daemon(tmp_path / "rpc.sock") as daemon:
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         daemon.backend.coordinates = {"alpha": Coordinate(), "beta": Coordinate()}
         daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
         _, imported = gossipctl(daemon, line)

@@ -355,14 +355,14 @@ class Cluster:
         time.sleep(STOP_S)
         for server in old:
             server.stop(signal.SIGTERM)
-            server.agent.wait_for_end(WAIT_S)
+            server.agent.wait_for_exit(WAIT_S)
 
     def flap(self, times: int) -> None:
         """Make one agent after another leave and rejoin immediately. Their HTTP servers keep running."""
         for number in range(times):
             agent = self.servers[number % len(self.servers)].agent
             agent.signal(signal.SIGINT)
-            agent.wait_for_end(WAIT_S)
+            agent.wait_for_exit(WAIT_S)
             agent.launch(self._seeds)
             self.servers[(number - 1) % len(self.servers)].agent.ready()  # At least one agent is always a member.
         for server in self.servers:
@@ -374,7 +374,7 @@ class Cluster:
             balancer.restarted = time.time()
             balancer.agent.signal(signal.SIGTERM)
         for balancer in self.balancers:
-            balancer.agent.wait_for_end(WAIT_S)
+            balancer.agent.wait_for_exit(WAIT_S)
             balancer.agent.launch(self._seeds)
         for balancer in self.balancers:
             balancer.agent.ready()

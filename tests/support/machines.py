@@ -43,7 +43,7 @@ class Machines(Network):
 
     def gather(self) -> None:
         """Start all agents, and wait until they see each other and gossipd's snapshots list every member."""
-        self.lab.gather(*self.agents)
+        self.lab.start_cluster(*self.agents)
         for agent in self.agents:
             if agent.kind == "gossipd":
                 snapshot = self.lab.directory / f"{agent.name}.snapshot"

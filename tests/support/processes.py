@@ -191,7 +191,7 @@ class Agent:
         return f"{self.host if self.host.startswith('127.') else '127.0.0.1'}:{RPC_PORT}"
 
     @property
-    def rpc_own(self) -> str:
+    def client_address(self) -> str:
         """The address that `client` and `ctl` connect to."""
         return self.rpc
 
@@ -249,9 +249,9 @@ class Agent:
         """Send SIGKILL if the process is running, and wait until it has exited."""
         if self.running:
             self.signal(signal.SIGKILL)
-            self.wait_for_end()
+            self.wait_for_exit()
 
-    def wait_for_end(self, within_s: float = WAIT_S) -> int:
+    def wait_for_exit(self, within_s: float = WAIT_S) -> int:
         """Wait until the process has exited, and return its exit status."""
         assert self.process is not None
         try:
@@ -263,14 +263,14 @@ class Agent:
 
     def client(self, timeout_s: float = 30.0) -> Client:
         with self.place():
-            return Client(self.rpc_own, timeout_s=timeout_s)
+            return Client(self.client_address, timeout_s=timeout_s)
 
     def ctl(self, *words: str, payload: str = "") -> tuple[int, str, str]:
         """Run gossipctl against this agent with `payload` as stdin. Return its exit status, stdout and stderr."""
         with self.place():
             done = subprocess.run(
                 [*GOSSIPCTL, *words],
-                env={**os.environ, "GOSSIPCTL_RPC": self.rpc_own},
+                env={**os.environ, "GOSSIPCTL_RPC": self.client_address},
                 cwd=ROOT,
                 input=payload,
                 capture_output=True,
@@ -360,7 +360,7 @@ class Gossipd(Agent):
         )
 
     @property
-    def rpc_own(self) -> str:
+    def client_address(self) -> str:
         return str(self.socket)
 
     def argv(self, join: Iterable[str]) -> list[str]:
@@ -555,12 +555,12 @@ class Lab:
         for agent in agents:
             agent.ready()
 
-    def gather(self, *agents: Agent) -> None:
+    def start_cluster(self, *agents: Agent) -> None:
         """Start the agents, join them to the first one, and wait until each of them lists all as alive."""
         self.start(*agents)
         for agent in agents[1:]:
             agent.join(agents[0].gossip)
-        wait_until_together(*agents)
+        wait_until_all_alive(*agents)
 
     def keep(self, context: AbstractContextManager[T]) -> T:
         """Enter `context` now, and leave it when the lab closes, after all agents have been killed."""
@@ -592,7 +592,7 @@ def wait_until_all_see(agents: Iterable[Agent], expected: Mapping[str, str], wit
             time.sleep(POLL_S)
 
 
-def wait_until_together(*agents: Agent, within_s: float = TOGETHER_S) -> None:
+def wait_until_all_alive(*agents: Agent, within_s: float = TOGETHER_S) -> None:
     """Wait until every agent lists exactly these agents, all of them alive."""
     wait_until_all_see(agents, alive(agents), within_s)
 

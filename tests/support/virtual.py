@@ -21,7 +21,7 @@ async def until(condition: Callable[[], object]) -> None:
             await trio.sleep(0.002)
 
 
-async def at_once(work: Callable[..., Any], *arguments: Any) -> Any:
+async def call_without_thread(work: Callable[..., Any], *arguments: Any) -> Any:
     """Call `work` directly. Use this to replace `in_thread`, because virtual time would jump while a thread works."""
     return work(*arguments)
 

@@ -14,7 +14,7 @@ from gossipd.client.session import WAITING_MAX, Records
 from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, Respond, StartQuery
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 
 
@@ -298,7 +298,10 @@ def test_a_full_stream_queue_drops_new_records():
 
 
 def test_a_query_that_never_ends_times_out(tmp_path):
-    with a_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon, Client(daemon.path, timeout_s=0.05) as client:
+    with (
+        running_fake_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon,
+        Client(daemon.path, timeout_s=0.05) as client,
+    ):
         with pytest.raises(TimedOut):
             list(client.query("load", timeout_s=0.05))
 

@@ -23,7 +23,7 @@ from gossipd.core.commands import (
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
 from tests.support.paths import ROOT
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 DOCUMENT = ROOT / "docs" / "python-client.md"
@@ -44,7 +44,7 @@ def daemon(tmp_path):
         ChangeKeys: (KeyOutcome(3, 3, 0, {"beta": "has it"}, done=["alpha"]), ""),
     }
     backend.coordinates = {name: Coordinate() for name in ("web-1", "db-3")}
-    with a_daemon(tmp_path / "rpc.sock", backend, log=Log()) as running:
+    with running_fake_daemon(tmp_path / "rpc.sock", backend, log=Log()) as running:
         running.hangs_up = False
         running.events = [
             MemberEvent("member-failed", [a_member("gamma", 13, "failed")]),

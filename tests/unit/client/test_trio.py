@@ -18,7 +18,7 @@ from gossipd.client.trio import Client, ClientError, ConnectionLost, Query, Stre
 from gossipd.core.commands import Respond, SendEvent
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 OK = {"Error": "", "Seq": 1}
@@ -132,7 +132,7 @@ def test_lines_of_the_log(tmp_path):
             assert isinstance(lines, Stream)
             assert [await lines.__anext__(), await lines.__anext__()] == ["level 30", "two\nlines"]
 
-    with a_daemon(tmp_path / "log.sock", log=Log()) as daemon:
+    with running_fake_daemon(tmp_path / "log.sock", log=Log()) as daemon:
         run(main)(daemon.path)
 
 
@@ -162,7 +162,7 @@ def test_a_query_that_never_ends_times_out_and_leaves_the_connection_usable(tmp_
                     pass
             assert await client.stats() and not query._records.wanted
 
-    with a_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon:
+    with running_fake_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon:
         run(main)(daemon)
 
 
@@ -279,7 +279,7 @@ def test_a_rejected_session_raises_on_entering(tmp_path):
             with pytest.raises(ClientError, match="^Authentication required$"):
                 await client.list_keys()
 
-    with a_daemon(tmp_path / "s", auth_key="sesame") as daemon:
+    with running_fake_daemon(tmp_path / "s", auth_key="sesame") as daemon:
         run(main)(daemon.path)
 
 

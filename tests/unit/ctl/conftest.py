@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from gossipd.ctl.main import main
-from tests.unit.ctl.daemon import FakeDaemon, a_daemon
+from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
 
 Ctl = Callable[..., tuple[int, str, str]]
 
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
-    with a_daemon(tmp_path / "rpc.sock") as running:
+    with running_fake_daemon(tmp_path / "rpc.sock") as running:
         yield running
 
 

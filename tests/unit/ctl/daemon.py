@@ -65,7 +65,7 @@ class FakeDaemon:
 
 
 @contextmanager
-def a_daemon(path: Path, backend: FakeBackend | None = None, **options: Any) -> Iterator[FakeDaemon]:
+def running_fake_daemon(path: Path, backend: FakeBackend | None = None, **options: Any) -> Iterator[FakeDaemon]:
     """Run a FakeDaemon on the socket `path` for the duration of the block."""
     daemon = FakeDaemon(path, backend or FakeBackend(), **options)
     try:

@@ -16,7 +16,7 @@ from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutc
 from gossipd.core.serf.coordinates import Coordinate, distance_ns
 from gossipd.core.serf.tags import encode_tags
 from gossipd.ctl.commands.tags import encoded_size
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
@@ -236,7 +236,7 @@ def test_silent_members_are_computed_for_a_serf_agent(ctl, tmp_path, monkeypatch
     backend = FakeBackend([*FakeBackend().member_list, a_member("gone", 15, "failed")])
     backend.parts = ANSWERS
     monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
-    with a_daemon(tmp_path / "serf.sock", backend) as serf:
+    with running_fake_daemon(tmp_path / "serf.sock", backend) as serf:
         code, out, _ = ctl("query", "load", "-o", "json", *words, "--rpc-socket", serf.path)
     assert (json.loads(out)["silent"], code) == (expected, 0 if expected == [] else 4)
 
@@ -381,7 +381,7 @@ class Log(NoLog):
 
 
 def test_monitor_shows_the_log_until_the_daemon_disconnects(ctl, tmp_path):
-    with a_daemon(tmp_path / "log.sock", log=Log()) as daemon:
+    with running_fake_daemon(tmp_path / "log.sock", log=Log()) as daemon:
         code, out, err = ctl("monitor", "--level", "warning", "--rpc-socket", daemon.path)
     assert (code, out) == (6, "2026/11/23 05:01:48 [ERR] x: level 30\ntwo\nlines \\x1b[2J\n")
     assert "closed the connection" in err

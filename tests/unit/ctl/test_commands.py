@@ -21,7 +21,7 @@ from gossipd.daemon.reload import Changes
 from gossipd.daemon.rpc import session
 from gossipd.errors import how_to_get_access
 from tests.support.require import need_root
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member, three_members
 
 SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0, reason="beta: no ack", rtt_s=0.00042)
@@ -596,7 +596,7 @@ def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
 
 
 def test_the_rpc_auth_key_is_required_and_checked(ctl, tmp_path, monkeypatch):
-    with a_daemon(tmp_path / "locked.sock", auth_key="s3cret") as locked:
+    with running_fake_daemon(tmp_path / "locked.sock", auth_key="s3cret") as locked:
         where = "--rpc-socket", locked.path
         assert ctl("members", *where) == (1, "", "gossipctl: Authentication required\n")
         assert ctl("members", *where, "--rpc-auth", "x") == (1, "", "gossipctl: Invalid authentication token\n")

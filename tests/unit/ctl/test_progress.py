@@ -22,7 +22,7 @@ from gossipd.ctl.commands import events
 from gossipd.ctl.main import main
 from tests.support.jsondocs import schema_problems
 from tests.support.paths import ROOT
-from tests.unit.ctl.daemon import FakeDaemon, a_daemon
+from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend
 
 LAUNCHER = ROOT / "packaging/bin/gossipctl"
@@ -32,7 +32,7 @@ CLEAR = "\r\x1b[K"
 @pytest.fixture
 def slow_daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
     """A daemon that accepts commands and never finishes them."""
-    with a_daemon(tmp_path / "slow.sock", FakeBackend(slow=True)) as daemon:
+    with running_fake_daemon(tmp_path / "slow.sock", FakeBackend(slow=True)) as daemon:
         yield daemon
 
 

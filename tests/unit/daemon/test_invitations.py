@@ -30,7 +30,7 @@ from gossipd.daemon.invitations import (
 )
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
-from tests.support.virtual import at_once, in_virtual_time
+from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.test_cluster import Daemon
 
 OLD, NEW = b"o" * 32, b"n" * 32
@@ -41,7 +41,7 @@ AGAIN = (
 
 @pytest.fixture(autouse=True)
 def no_threads(monkeypatch: Any) -> None:
-    monkeypatch.setattr("gossipd.daemon.invitations.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.invitations.in_thread", call_without_thread)
 
 
 class Machine(Daemon):

@@ -20,7 +20,7 @@ from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import ConfigError
 from tests.support.subsystems import a_backend
-from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
+from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
 from tests.unit.daemon.test_engine import an_engine
 
 
@@ -79,7 +79,7 @@ async def test_files_that_hang_fail_the_reload():
 
 @in_virtual_time
 async def test_a_disk_that_hangs_fails_the_reload_and_the_next_one_is_tried(monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
     reloader, _ = a_reloader(tagged)  # The fake node never replies.
     for _ in range(2):
         with pytest.raises(ConfigError, match="cannot write the tags or the key: timed out after 10 s"):
@@ -88,7 +88,7 @@ async def test_a_disk_that_hangs_fails_the_reload_and_the_next_one_is_tried(monk
 
 @in_virtual_time
 async def test_tags_that_are_stored_but_not_broadcast_fail_the_reload_only_if_the_node_is_ending(monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
     reloader, settings = a_reloader(tagged, engine=replying(error="timeout", applied=True))
     assert (await reloader.reload()).applied == ["node.tags"]
     ending = replying(error="timeout", applied=True)
@@ -152,7 +152,7 @@ def test_settings_are_compared_by_their_effective_values(tmp_path):
 
 @in_virtual_time
 async def test_a_reload_reports_warnings_and_tags_that_a_client_has_changed(tmp_path, monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.reload.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
     path = tmp_path / "x.toml"
     path.write_text('node.tags = {role = "web", dc = "eu"}\n[[handler]]\non = ["user:x"]\nrun = "/nowhere/x.sh"\n')
     reloader, settings = a_reloader(

@@ -24,7 +24,7 @@ from gossipd.daemon.state.files import LockedFile, state_file
 from gossipd.daemon.state.snapshot import SnapshotWriter, read_snapshot
 from gossipd.errors import GossipdError
 from tests.support.serf import replay
-from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
+from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
 
 QUICK = SerfConfig(snapshot_flush_s=0.01, snapshot_recovery_s=0.02)
 NEVER = SerfConfig(snapshot_flush_s=3600.0)
@@ -34,7 +34,7 @@ NO_SPACE = OSError(28, "No space left on device")
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
     """Write without threads, so that the tests can run in virtual time."""
-    monkeypatch.setattr(module, "in_thread", at_once)
+    monkeypatch.setattr(module, "in_thread", call_without_thread)
 
 
 class AFile(LockedFile):

@@ -32,7 +32,7 @@ from gossipd.daemon.state.store import (
 )
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import ConfigError
-from tests.support.virtual import at_once, in_real_time, in_virtual_time, until
+from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
 
 A, B, C = bytes(32), bytes([1] * 32), bytes([2] * 32)
 
@@ -180,7 +180,7 @@ def test_nothing_is_kept_without_a_state_directory_and_by_serf_agent(state, monk
 
 @in_virtual_time
 async def test_the_record_of_applied_settings_is_written_when_a_full_disk_has_room_again(state, monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
     saved = StateStore(Config(encryption=EncryptionSection(key=A)), True)
     with monkeypatch.context() as full:
         full.setattr("gossipd.daemon.state.store.replace_file", no_space)
@@ -229,7 +229,7 @@ async def failure_of(file: ChangeWriter[Any], content: object) -> str:
 
 @in_virtual_time
 async def test_changes_are_written_in_serfs_format_and_only_the_owner_may_read_the_keys(tmp_path, monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
     keys, tags = tmp_path / "keys", tmp_path / "tags"
     for path in (keys, tags):
         path.touch()
@@ -243,7 +243,7 @@ async def test_changes_are_written_in_serfs_format_and_only_the_owner_may_read_t
 
 @in_virtual_time
 async def test_a_change_that_cannot_be_written_fails_with_the_reason(monkeypatch, caplog):
-    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", at_once)
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
     monkeypatch.setattr("gossipd.daemon.state.store.replace_file", no_space)
     assert await failure_of(keyring_writer("/k"), [A]) == "cannot write /k: No space left on device"
     assert await failure_of(tags_writer("/t"), {}) == "Failed to write tags file: open /t: no space left on device"
