@@ -49,7 +49,8 @@ class TimerQueue(Generic[K]):
 
     def next_deadline(self) -> float:
         """Return the earliest deadline, or inf if no timer is set."""
-        heap, due = self._heap, self._due
+        heap = self._heap
+        due = self._due
         while heap:
             at, count, key = heap[0]
             if due.get(key) == (at, count):

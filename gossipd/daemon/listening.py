@@ -75,4 +75,4 @@ class ListeningSockets:
         self.udp.close()
         self.tcp.close()
         for listener in self.rpc:
-            listener.close(stays=may_restart and self._store.is_persistent)
+            listener.close(keep_file=may_restart and self._store.is_persistent)

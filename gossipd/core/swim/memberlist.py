@@ -29,7 +29,10 @@ _USER_TYPE = bytes([USER])
 PingDone = Callable[[bool, float, list[Effect]], None]
 """Called once with (acknowledged, now, out) when a ping ends."""
 EXTRA_COPIES = 1
-"""The copies of a user message beyond memberlist's limit, with which one in a hundred misses one of fifty members."""
+"""The number of times that a user message is sent beyond memberlist's retransmit limit.
+
+With memberlist's limit alone, one message in a hundred misses a member in a cluster of fifty.
+"""
 COPIES_MAX = 64
 """The most members to which this node sends a message about itself directly, in addition to gossip."""
 STOP_COPIES = 2

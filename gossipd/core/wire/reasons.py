@@ -22,6 +22,9 @@ TOO_DEEP = "too deep"  # layers or containers are nested too deeply
 CLOSED = "closed"  # a stream ended before its first byte
 RESET = "closed by a reset"  # a stream ended with a network error, at any point
 
+UNKNOWN_VERSION = "encryption version"
+"""A DECRYPT_FAILED has this detail, followed by the number, if the first byte is not a known version."""
+
 KEY_REASONS = (DECRYPT_FAILED, PLAINTEXT_REFUSED, NO_KEY)
 """The reasons which mean that the peer's encryption key does not match ours, or that only one side has a key."""
 

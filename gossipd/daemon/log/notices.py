@@ -17,6 +17,7 @@ from gossipd.core.wire.reasons import (
     OTHER_CLUSTER,
     PLAINTEXT_REFUSED,
     RESET,
+    UNKNOWN_VERSION,
     WRONG_LABEL,
 )
 from gossipd.daemon.log.member_events import journal_fields
@@ -43,7 +44,7 @@ log = logging.getLogger("gossipd.node")
 
 def mismatch_hint(reason: str, detail: str) -> str:
     """Return which setting probably differs from a peer whose message was rejected for `reason`, or "" if none."""
-    if reason == DECRYPT_FAILED and detail.startswith("encryption version"):
+    if reason == DECRYPT_FAILED and detail.startswith(UNKNOWN_VERSION):
         return _HINTS[PLAINTEXT_REFUSED]  # The supposed version is the type byte of a plaintext message.
     return _HINTS.get(reason, "")
 
