@@ -80,4 +80,4 @@ class AddressMonitor:
             self._rebind(address)
         previous = format_address(engine.node.address) if engine.has_address.is_set() else "none"
         log.info("this node's address changed to %s (was %s)", format_address(address), previous)
-        engine.moved(advertised_bytes(address, is_bound_to_wildcard), address[1])
+        engine.on_address_changed(advertised_bytes(address, is_bound_to_wildcard), address[1])

@@ -46,7 +46,7 @@ class Frontend:
     accepts_own_address = False
     """A join by gossipctl that reaches only this node counts as a success."""
 
-    fixed: Collection[tuple[str, str]] = NEEDS_RESTART
+    restart_only: Collection[tuple[str, str]] = NEEDS_RESTART
     """A reload does not change these settings."""
 
     def __init__(self, read: Callable[[], Config]) -> None:

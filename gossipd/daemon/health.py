@@ -77,7 +77,7 @@ class Health:
         return troubles
 
     def _with_start_times(self, troubles: list[Trouble], now: float) -> list[Trouble]:
-        """Give each trouble that claims to begin `now` the time at which its cause was first seen."""
+        """Replace each `since` that equals `now`, which marks an unknown start, with when its cause was first seen."""
         self._first_seen = {
             trouble.cause: self._first_seen.get(trouble.cause, now) for trouble in troubles if trouble.since == now
         }
@@ -119,7 +119,7 @@ class Health:
         return text
 
     def _trouble_summary(self) -> str:
-        """Return the first few troubles for the status line, each after "; ". Seeds are omitted, as they come last."""
+        """Return the first few troubles for the status line, each after "; ". `status_line` appends the seeds."""
         troubles = [trouble for trouble in self.troubles() if trouble.cause != TroubleCause.SEEDS]
         parts = [
             f"{_first_few(trouble.members) or 'this machine'}: {trouble.reason}" for trouble in troubles[:NAMES_MAX]

@@ -130,7 +130,7 @@ class InvitationCommands:
         done(result, error)
 
     async def _change_keyring(self, command: Command) -> None:
-        """Run a command that changes the keyring. Raises CommandError if the keyring cannot be written."""
+        """Run a command that changes the keyring. Raises CommandError if it fails, as it does on a full disk."""
         reply = await self._engine.run_command(command)
         if reply.error:
             raise CommandError(reply.error)

@@ -128,7 +128,7 @@ class Daemon:
         self.now += STEPS_S[choice % len(STEPS_S)]
         for machine in (self.node.prober, self.node.gossiper, self.node.serf):
             if machine.next_deadline() <= self.now:
-                self.engine.resume(machine.advance)
+                self.engine.run_in_core(machine.advance)
         while self._open:
             self.engine.exchange_done(
                 self._open.pop().id, None, ExchangeFailure.parse(FAILURES[choice % len(FAILURES)])

@@ -29,7 +29,7 @@ POLL_INTERVAL_S = 1.0
 
 
 class MissedDepartures:
-    """Adds the members of the snapshot that are not found again to the roster.
+    """Adds the members in the snapshot to the roster as departed if they do not reappear.
 
     Such a member is listed as left if a peer says that it left, and as failed otherwise.
     """

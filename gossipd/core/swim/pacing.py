@@ -1,6 +1,7 @@
-"""The pacing of bursts: how long the gossiper waits before it sends more eager copies.
+"""The pacing of bursts: how long the gossiper waits before it sends again between gossip rounds.
 
-A burst sends the eager copies that are due to a few peers (gossiper.py). An immediate burst gives the lowest latency,
+A burst sends a few peers the eager copies that are due: those sent before the next round (gossiper.py).
+An immediate burst gives the lowest latency,
 but under load it wastes packets: fifty events a second would cost three times as many, most of them with a single
 message. The pacer therefore keeps two clocks, so that updates about members never wait behind user messages.
 
@@ -43,7 +44,7 @@ BURST_SHARE = 0.75
 to this node and needs no copy."""
 BACKLOG_PACKETS = 3
 """Gossip rounds continue under sustained load if more than this many packets of messages are waiting after a burst."""
-LONG_SHARE = 1 / 3
+LARGE_MESSAGE_FRACTION = 1 / 3
 """Gossip rounds also continue if a waiting message takes more than this share of a packet."""
 
 
@@ -95,5 +96,5 @@ def bursts_can_replace_rounds(waiting_lengths: Sequence[int], packet_room: int) 
     """Return True if waiting messages of these sizes will fit beside the new messages of the next bursts."""
     return (
         sum(waiting_lengths) <= BACKLOG_PACKETS * packet_room
-        and max(waiting_lengths, default=0) <= LONG_SHARE * packet_room
+        and max(waiting_lengths, default=0) <= LARGE_MESSAGE_FRACTION * packet_room
     )

@@ -22,7 +22,7 @@ from gossipd.ctl.output import Exit, printable, show, warn
 from gossipd.ctl.progress import Progress
 
 ATTEMPTS_MAX = 3  # for each step, because packets get lost
-LISTINGS_MAX = 20  # bounds the loops that list keys; a response holds only about 20 keys, so one listing may not do
+LISTINGS_MAX = 20  # bounds the loops that list keys; a response holds only about 20 keys, so one may be incomplete
 DEFAULT_QUERY_TIMEOUT_S = 3.2  # used if the daemon reports none; this is the default for up to 9 members
 QUERY_OVERHEAD_S = 1.0  # allowed per query for the RPC request and for listing the members
 ABSENCE_REASONS = {"failed": "has failed", "left": "has left, or is stopped"}  # by member status
@@ -33,7 +33,7 @@ STOPPED_MESSAGE = (
 LEFT_BEHIND_MESSAGE = "it may have only the old key; to readmit it, run: gossipctl invite"
 CONCURRENT_MESSAGE = "another key change is in progress: run the command again when it has finished"
 TOO_SLOW_MESSAGE = (
-    "installing the new key took {:.0f} s, but its queries take {:.0f} s at most: gossipctl or the daemon "
+    "installing the new key took {:.0f} s, but should take at most {:.0f} s: gossipctl or the daemon "
     "here was stalled. The old keys are still valid; run the command again"
 )
 
@@ -175,7 +175,7 @@ def rotate(client: Client, key: str, arguments: Arguments) -> int:
     show(
         arguments,
         {"error": error, "fingerprint": fingerprint, "missing": missing},
-        "" if error else f"the key of the cluster is {fingerprint} now, and all others are removed\n",
+        "" if error else f"the cluster's key is now {fingerprint}; all other keys were removed\n",
     )
     for name, reason in missing.items():
         warn(f"{printable(name)}: {reason}" if error else f"{printable(name)}: {reason}; {LEFT_BEHIND_MESSAGE}")

@@ -83,5 +83,5 @@ class IncomingStreams:
 
 
 def _slowest(streams: list[IncomingStream], now: float) -> IncomingStream:
-    """Return the stream that has transferred the fewest bytes for its age. The oldest one wins a tie."""
+    """Return the stream that has transferred the fewest bytes for its age. On a tie, return the oldest."""
     return max(streams, key=lambda stream: (now - stream.arrived) / (1 + stream.transferred_bytes))

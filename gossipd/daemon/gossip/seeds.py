@@ -87,7 +87,7 @@ class Seeds:
             seed.source.pause_max_s = join.retry_interval_s
             self._seeds[text] = seed
         for removed in previous.values():
-            self._engine.resume(partial(self._rejoiner.offer, removed.source, ()))
+            self._engine.run_in_core(partial(self._rejoiner.offer, removed.source, ()))
         self._rejoiner.replay = join.replay
         self._scope.cancel()
 
@@ -178,7 +178,7 @@ class Seeds:
                 with self._engine.guard:
                     # If the look-up fails, the previous addresses may still be right.
                     addresses = await self._resolve(seed) or [*seed.source.addresses]
-                    self._engine.resume(partial(self._rejoiner.offer, seed.source, addresses))
+                    self._engine.run_in_core(partial(self._rejoiner.offer, seed.source, addresses))
             longest_s = self._join.retry_interval_s
             if not self._engine.node.live_addresses():
                 longest_s = min(longest_s, ALONE_PAUSE_S)

@@ -53,7 +53,10 @@ class RunOrder:
     """Serializes runs that share a key, first in, first out."""
 
     def __init__(self, on_long_wait: Callable[[str, str], None]) -> None:
-        """`on_long_wait(waiting_script, running_script)` is called once for a run that has waited for LONG_WAIT_S."""
+        """`on_long_wait(waiting_script, running_script)` is called once for a run that has waited for LONG_WAIT_S.
+
+        It is not called for a run that waits for the same script, because that is only a backlog of events.
+        """
         self._queues: dict[Hashable, list[_Run]] = {}
         self._on_long_wait = on_long_wait
 
@@ -79,7 +82,9 @@ class RunOrder:
                 with trio.move_on_after(LONG_WAIT_S):
                     await run.ready.wait()
             if run.blocked_queues:
-                self._on_long_wait(run.script, self._blocker_of(run).script)
+                blocker = self._blocker_of(run)
+                if blocker.script != run.script:
+                    self._on_long_wait(run.script, blocker.script)
                 await run.ready.wait()
             yield
         finally:

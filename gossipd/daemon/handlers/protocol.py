@@ -44,15 +44,12 @@ RESULT = "result"  # Wait for the result of the query with this token.
 REPORTED = "reported"  # Drop the result with this token, because the query's sender has it. There is no reply.
 ACCEPT = "accept"  # Record the configured handlers, because the daemon has accepted its settings files.
 
-# This text is protocol: `decode_reply` recognizes it. An older daemon logs it like any other error.
-_STOPPED_ERROR = "gossipd-handlers.service was stopped before the script finished"
-
 
 class ServiceStopped(HandlerError):
     """An ordinary stop of the handler service killed a script, or came before the script could start."""
 
     def __init__(self) -> None:
-        super().__init__(_STOPPED_ERROR)
+        super().__init__("gossipd-handlers.service was stopped before the script finished")
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +137,9 @@ def decode_tokens(body: bytes) -> list[bytes]:
 def encode_reply(result: ProcessResult | HandlerError) -> bytes:
     """Return a reply with a script's result or with an error, including the length prefix."""
     if isinstance(result, HandlerError):
-        return _framed(pack({"Error": str(result)[:ERROR_CHARACTERS_MAX]}))
+        # An older daemon ignores "Stopped", and logs the error like any other.
+        stopped = {"Stopped": True} if isinstance(result, ServiceStopped) else {}
+        return _framed(pack({"Error": str(result)[:ERROR_CHARACTERS_MAX], **stopped}))
     return _framed(
         pack(
             {
@@ -162,9 +161,10 @@ def decode_reply(body: bytes) -> ProcessResult:
     """
     try:
         fields = unpack_map(body)
+        if take_bool(fields, b"Stopped"):
+            raise ServiceStopped()
         if b"Error" in fields:
-            message = take_str(fields, b"Error")
-            raise ServiceStopped() if message == _STOPPED_ERROR else HandlerError(message)
+            raise HandlerError(take_str(fields, b"Error"))
         return ProcessResult(
             status=take_uint(fields, b"Status") - take_uint(fields, b"Signal"),
             output=take_bytes(fields, b"Output"),

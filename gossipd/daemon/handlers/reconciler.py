@@ -13,8 +13,8 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 4. Run the script, after any earlier runs of the same script or queue.
 5. Wait until `interval` has passed since step 3. A burst of changes thus causes one run at once and one afterwards.
 
-No run starts once the daemon has begun to leave or stop. It accepts no RPC clients by then, so a script that runs
-`gossipctl render` could only fail. The first run after the next start catches up.
+No further run is queued once the daemon has begun to leave or stop. It accepts no RPC clients by then, so a script
+that runs `gossipctl render` could only fail. The first run after the next start catches up.
 """
 
 from __future__ import annotations

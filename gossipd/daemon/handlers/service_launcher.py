@@ -126,7 +126,11 @@ class ServiceLauncher(Launcher):
 
 
 async def _finish(stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
-    """Wait for the reply to a run and close the connection, as `Finish` describes. The service enforces the timeout."""
+    """Wait for the reply to a run and close the connection, as `Finish` describes. The service enforces the timeout.
+
+    The time until `on_near_timeout` includes any wait in the service's queue, which only occurs after a restart of the
+    daemon or when the service is full.
+    """
     with stream.socket, trio.move_on_after(BACKLOG_ALLOWANCE_S + timeout_s):
         with trio.move_on_after(NEAR_TIMEOUT_FRACTION * timeout_s) as scope:
             await trio.lowlevel.wait_readable(stream.socket.fileno())

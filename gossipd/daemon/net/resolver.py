@@ -9,6 +9,7 @@ import trio
 
 from gossipd.config.value_types import check_host
 from gossipd.core.addresses import Address, parse_address
+from gossipd.core.failures import PEER_TEXT_MAX
 from gossipd.core.guard import Guard
 from gossipd.daemon.net.sockets import from_sockaddr
 from gossipd.daemon.tasks import open_tasks
@@ -35,7 +36,7 @@ class LookupFailure:
     @property
     def description(self) -> str:
         """A short explanation for people, which does not repeat the name."""
-        return "the name service does not respond" if self.timed_out else self.error
+        return "the name service does not respond" if self.timed_out else self.error[:PEER_TEXT_MAX]
 
 
 Resolved = list[Address] | LookupFailure

@@ -16,7 +16,7 @@ SLICE_S = 0.01
 EXPENSIVE_S = 0.002
 """A request that takes longer than this is expensive. It ends the time slice and draws on the token bucket."""
 BURST_S = 1.0
-"""The capacity of the token bucket: the expensive work that a user can have done without being slowed down."""
+"""The capacity of the token bucket: the seconds of expensive work that a user may cause before being throttled."""
 USERS_KEPT = 64
 """When there are this many budgets, the full ones are dropped, as a new budget would be the same."""
 
@@ -56,7 +56,10 @@ class Budget:
         self._tokens_s = min(BURST_S, self._tokens_s + elapsed_s)
 
     def charge(self) -> None:
-        """Charge the time since the last `refill` or `charge`. Call this after handling each request."""
+        """Charge the time since the last `refill` or `charge` to the time slice. Call this after each request.
+
+        An expensive request also ends the time slice and draws its cost from the token bucket.
+        """
         cost_s = self._take_elapsed_s()
         self._slice_used_s += cost_s
         if cost_s > EXPENSIVE_S:

@@ -116,7 +116,7 @@ class ChangeWriter(Generic[T]):
             failure = self._describe_failure("internal error")  # This remains if the guard catches an exception.
             with engine.guard:
                 failure = await self._try_to_write(content)
-            engine.resume(partial(on_saved, failure))
+            engine.run_in_core(partial(on_saved, failure))
 
     async def _try_to_write(self, content: T) -> str:
         """Replace the file atomically and log the result. Return the error for the client, or "" on success."""

@@ -12,7 +12,7 @@ import pytest
 from gossipd.config.keyring import read_keyring
 from gossipd.config.loader import load
 from gossipd.config.serf_json import SerfFile
-from gossipd.config.source import TEXT_BYTES_MAX, read_text
+from gossipd.config.source import TEXT_BYTES_MAX, decode_text, read_text
 from gossipd.config.tags_file import read_tags
 from gossipd.errors import ConfigError
 
@@ -148,3 +148,9 @@ def test_toml_lines_may_end_in_crlf_or_cr(tmp_path, end):
 def test_a_path_with_a_nul_is_an_error_and_no_traceback():
     with pytest.raises(ConfigError, match="is not a valid path"):
         read_text("a\0b")
+
+
+@pytest.mark.parametrize("mark", [b"", b"\xef\xbb\xbf"], ids=["plain", "with a byte order mark"])
+def test_invalid_utf8_is_reported_on_its_own_line(mark):
+    with pytest.raises(ConfigError, match="^file:2: is not UTF-8"):
+        decode_text(mark + b"a=1\n\xff\n", "file")

@@ -92,7 +92,7 @@ def only_key(cluster: Cluster) -> bytes:
 def test_all_members_end_with_the_same_new_key(ctl, cluster):
     code, out, err = ctl("keys", "rotate")
     assert (code, err) == (0, "") and only_key(cluster) != OLD
-    assert out == f"the key of the cluster is {fingerprint(only_key(cluster))} now, and all others are removed\n"
+    assert out == f"the cluster's key is now {fingerprint(only_key(cluster))}; all other keys were removed\n"
     assert [command.action for command in cluster.commands] == [
         "list",
         "install",

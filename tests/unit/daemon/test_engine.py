@@ -397,9 +397,9 @@ async def test_an_overdue_timer_is_reported_as_late():
     engine, _ = a_timed_engine()
     engine.node.next_deadline = lambda: 7.0
     await trio.sleep(6.0)
-    assert engine.late_s() < 0
+    assert engine.timer_lag_s() < 0
     await trio.sleep(3.0)
-    assert engine.late_s() == 2.0
+    assert engine.timer_lag_s() == 2.0
 
 
 def a_timed_engine() -> tuple[Any, FakeMachine]:

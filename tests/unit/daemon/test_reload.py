@@ -199,7 +199,7 @@ async def test_a_lost_name_conflict_follows_the_reloaded_settings(tmp_path):
     async with running(tmp_path, 'node.on_name_conflict = "stay"') as daemon:
         for setting, ends in (("stay", False), ("exit", True)):
             await daemon.reload(f'node.on_name_conflict = "{setting}"')
-            daemon.running.engine.resume(lambda now, out: out.append(NameLost("another one has it")))
+            daemon.running.engine.run_in_core(lambda now, out: out.append(NameLost("another one has it")))
             assert daemon.running.engine.life.end_requested.is_set() is ends
 
 

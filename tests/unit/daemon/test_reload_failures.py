@@ -32,7 +32,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict):
     reloader = Reloader(
         settings=settings,
         read=read,
-        fixed=NEEDS_RESTART,
+        restart_only=NEEDS_RESTART,
         engine=engine,
         store=StateStore(Config(), False),
         seeds=backend.seeds,

@@ -6,7 +6,7 @@ import pytest
 
 from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.effects import Effect, Rejected
-from gossipd.core.swim.claim_checks import NEW_MEMBER_PINGS, OLD_ADDRESS_PINGS, RETRIES_AT_ONCE, TRUSTED_AT_ONCE
+from gossipd.core.swim.claim_checks import NEW_MEMBER_PINGS, OLD_ADDRESS_PINGS, RETRY_BURST, TRUSTED_AT_ONCE
 from gossipd.core.swim.pings import PINGS_MAX
 from gossipd.core.swim.push_pull import CHECKS_AT_ONCE, CHECKS_PER_S
 from gossipd.core.swim.state import INCARNATION_MAX
@@ -279,7 +279,7 @@ def test_hosts_that_are_named_in_a_flood_get_hardly_more_than_one_ping_for_each_
     for number in range(PINGS_MAX):
         receive_alive(bench, alive(f"x{number}"))
     bench.run(5.0)
-    assert len(pings(bench)) <= PINGS_MAX + RETRIES_AT_ONCE + 5 * 50
+    assert len(pings(bench)) <= PINGS_MAX + RETRY_BURST + 5 * 50
 
 
 def test_a_genuine_new_member_is_accepted_during_a_flood_of_forged_ones() -> None:

@@ -214,6 +214,14 @@ async def test_a_node_that_has_met_a_member_never_gives_up_on_its_seeds(monkeypa
 
 
 @in_virtual_time
+async def test_the_error_for_a_long_invalid_seed_is_cut():
+    async with daemons(1, "[" + "x" * 5000) as (daemon,):
+        await trio.sleep(1.0)
+        (state,) = daemon.backend.seeds.report().values()
+        assert state.startswith("address '[xxx") and len(state) < 250
+
+
+@in_virtual_time
 async def test_a_seed_that_fails_is_resolved_less_and_less_often_up_to_a_limit():
     names = Names()
     trio.socket.set_custom_hostname_resolver(names)

@@ -371,6 +371,16 @@ async def test_scripts_that_take_seconds_and_wait_for_each_other_log_nothing(cap
 
 
 @in_virtual_time
+async def test_a_backlog_of_one_quick_script_is_no_warning(caplog):
+    engine = an_engine()
+    async with running(engine, "quick", launcher=FakeLauncher(quick=Script(1))):
+        for _ in range(64):
+            emit(engine, user("x"))
+        await trio.sleep(100)
+    assert logged(caplog) == [] and engine.counters == {"handler runs": 64}
+
+
+@in_virtual_time
 async def test_warnings_about_a_slow_script_are_repeated_only_every_ten_minutes(caplog):
     engine = an_engine()
     async with running(engine, "slow", "next", launcher=FakeLauncher(slow=Script(50))):

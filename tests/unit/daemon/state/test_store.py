@@ -206,7 +206,7 @@ def no_space(*arguments: object, **options: object) -> None:
 class Engine:
     guard = Guard()
 
-    def resume(self, step: Callable[..., None]) -> None:
+    def run_in_core(self, step: Callable[..., None]) -> None:
         step(0.0, [])
 
 
