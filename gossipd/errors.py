@@ -48,5 +48,5 @@ def how_to_get_access(right: str, group: str) -> str:
     group that grants this permission and no higher one, or "" if there is none.
     """
     if group:
-        return f"add it to the group {group} (usermod -aG {group} USER) and log in again, or run this as root"
+        return f"add the user to the group {group} (usermod -aG {group} USER) and log in again, or run this as root"
     return f'add it to "{right}" under [rpc] in a file in /etc/gossipd and run "gossipctl reload", or run this as root'

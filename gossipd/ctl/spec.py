@@ -62,7 +62,8 @@ COMMANDS = {
             description=(
                 "Lists the troubles that this node sees, each with its duration and advice on how to fix it. A failed "
                 "member is listed for four days by default, or until you run `gossipctl forget`. Exit status 0: the "
-                "cluster is healthy. Exit status 4: there is a trouble."
+                "cluster is healthy. Exit status 4: something is wrong. A pending restart and a non-member with "
+                "another key are listed, but do not change the exit status."
             ),
             examples=(
                 ("gossipctl status", "show what is wrong, why, and what to run"),

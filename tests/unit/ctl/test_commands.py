@@ -571,7 +571,7 @@ def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_pa
     (tmp_path / "run").chmod(mode)
     os.chown(tmp_path / "run", -1, gid)
     monkeypatch.setattr("gossipd.ctl.connection.Client", refuse)
-    error = f"this user is not allowed to use {tmp_path}/run/rpc.sock"
+    error = f"{tmp_path}/run/rpc.sock: permission denied for this user"
     assert ctl("members") == (6, "", f"gossipctl: {error}: {how_to_get_access('read', group)}\n")
     assert json.loads(ctl("members", "-o", "json")[2]) == {"error": error, "exit_status": 6}
 

@@ -245,7 +245,7 @@ def test_a_user_without_access_to_the_socket_is_told_which_group_has_it(ctl, sto
     monkeypatch.setattr("gossipd.client.blocking.Client._connect_unix", refuse)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     code, _, said = ctl("accept", LINE)
-    assert code == 6 and "this user is not allowed to use" in said and not stopped.exists()
+    assert code == 6 and "permission denied for this user" in said and not stopped.exists()
 
 
 def test_a_serf_agent_does_not_support_invitations(ctl, monkeypatch):

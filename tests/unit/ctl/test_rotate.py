@@ -168,7 +168,7 @@ def test_a_failed_member_is_named_and_nothing_changes_unless_forced(ctl, cluster
     assert cluster.rings() == dict.fromkeys(cluster.world.hosts, [OLD])
     assert json.loads(ctl("keys", "rotate", "-o", "json")[1])["missing"] == {"n3": "has failed"}
     code, out, err = ctl("keys", "rotate", "--force")
-    assert code == 4 and "all others are removed" in out
+    assert code == 4 and "all other keys were removed" in out
     assert err == "gossipctl: n3: has failed; it may have only the old key; to readmit it, run: gossipctl invite\n"
     assert cluster.rings().pop("n3") == [OLD]
     assert {len(ring) for ring in cluster.rings().values()} == {1} and cluster.rings()["n0"] != [OLD]
