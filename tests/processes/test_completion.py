@@ -18,7 +18,7 @@ from tests.support import shells
 from tests.support.processes import ROOT
 from tests.support.require import need_program
 from tests.support.shells import ALL, Shell
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 
 SCRIPTS = {"bash": ["gossipctl"], "zsh": ["_gossipctl"], "fish": ["gossipctl.fish", "gossipd.fish"]}
@@ -112,7 +112,7 @@ def test_file_arguments_complete_to_files(shell, tmp_path):
 
 def test_members_come_from_the_daemon_that_the_line_names(shell, tmp_path):
     path = tmp_path / "other.sock"
-    with a_daemon(path, FakeBackend([a_member("web-1", 1), a_member("db-1", 2)])):
+    with running_fake_daemon(path, FakeBackend([a_member("web-1", 1), a_member("db-1", 2)])):
         for where in (f"--rpc-socket {path}", f"--rpc-socket='{path}'"):
             assert offered(shell, f"gossipctl {where} force-leave ") == {"web-1", "db-1"}
         assert shell.words(f"gossipctl query --rpc-socket {path} --node d{TAB}")[-2:] == ["--node", "db-1"]
@@ -121,7 +121,7 @@ def test_members_come_from_the_daemon_that_the_line_names(shell, tmp_path):
 
 def test_member_names_are_quoted_and_never_executed(shell, tmp_path):
     members = [a_member(name, number) for number, name in enumerate([*ODD, *NOT_TO_BE_TYPED])]
-    with a_daemon(tmp_path / "rpc.sock", FakeBackend(members)):
+    with running_fake_daemon(tmp_path / "rpc.sock", FakeBackend(members)):
         assert offered(shell, "gossipctl rtt ") == set(ODD)
         for typed, name in (
             ("a\\ ", "a b"),

@@ -10,7 +10,7 @@ from pathlib import Path
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import web
 from tests.support.browser import Browser
-from tests.unit.ctl.daemon import a_daemon
+from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member
 
 RTT_MS = {
@@ -58,23 +58,23 @@ def draw(path: Path) -> None:
             "Cause": "split",
             "Members": list(FAILED),
             "Since": now - 130,
-            "Reason": "stopped responding together",
-            "Advice": "check what they share: a switch, a router, power",
+            "Reason": "stopped responding at about the same time",
+            "Advice": "check what they have in common, such as a switch, a router or a power supply",
         },
         {
             "Cause": "udp there",
             "Members": ["dr2"],
             "Since": now - 1500,
-            "Reason": "UDP from here does not arrive there",
-            "Advice": "let UDP port 7946 through the firewall of dr2",
+            "Reason": "does not receive this node's UDP packets",
+            "Advice": "allow UDP port 7946 in the firewall of dr2",
         },
     ]
     changes = [
         (now - 1500, {"event": "trouble", "member": "dr2", "reason": troubles[1]["Reason"]}),
         *((now - 130, {"event": "member-failed", "member": name, "reason": FAILURE_REASON}) for name in FAILED),
     ]
-    web.past = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
-    with tempfile.TemporaryDirectory() as directory, a_daemon(Path(directory) / "rpc.sock") as daemon:
+    web.read_events = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
+    with tempfile.TemporaryDirectory() as directory, running_fake_daemon(Path(directory) / "rpc.sock") as daemon:
         daemon.backend.name = "web1"
         daemon.backend.member_list = members
         daemon.backend.troubles = troubles
