@@ -51,6 +51,13 @@ def test_a_closed_pipe_ends_commands_that_run_forever(daemon, line, read):
     assert process.wait(10) == 0 and process.stderr.read() == ""
 
 
+@pytest.mark.parametrize(("names", "code"), [(["alpha"], 1), (["alpha", "nosuch"], 4)])
+def test_a_failed_write_changes_the_exit_status_only_if_the_command_succeeded(daemon, names, code):
+    with open("/dev/full", "w") as full, start(daemon, "members", *names, stdout=full) as process:
+        _, err = process.communicate(timeout=10)
+    assert process.returncode == code and "cannot write to standard output" in err
+
+
 @pytest.mark.parametrize(
     ("line", "code", "said"),
     [

@@ -6,6 +6,7 @@ import json
 import os
 import signal
 from base64 import b64encode
+from itertools import chain, repeat
 from random import Random
 
 import pytest
@@ -203,6 +204,25 @@ def test_a_member_that_is_slow_to_write_its_keys_is_waited_for(ctl, cluster, slo
 
     node.serf.keys._changes._save = slow_disk
     assert ctl("keys", "rotate")[::2] == (0, "") and only_key(cluster) != OLD
+
+
+@pytest.mark.parametrize(("second", "code"), [("n3", 0), ("n2", 4)], ids=["another member", "the same member"])
+def test_a_member_needs_to_confirm_a_step_in_only_one_of_its_attempts(ctl, cluster, monkeypatch, second, code):
+    submit = cluster.submit
+    unheard = chain(["n2"], repeat(second))
+
+    def lose_a_confirmation(command, done, part=None):
+        def finish(outcome, error):
+            if command.action == "install":
+                outcome.done.remove(next(unheard))
+            done(outcome, error)
+
+        submit(command, finish, part)
+
+    monkeypatch.setattr(cluster, "submit", lose_a_confirmation)
+    assert ctl("keys", "rotate")[0] == code
+    attempts = [command.action for command in cluster.commands].count("install")
+    assert attempts == (rotate.ATTEMPTS_MAX if code else 2)
 
 
 def test_a_stalled_rotation_says_so_and_does_not_blame_another_key_change(ctl, cluster):

@@ -57,6 +57,21 @@ def test_stopping_by_a_signal_exits_with_0(gossipd, tmp_path, number):
     assert "node ann at 127.0.0.1:" in log and "stopped exit_code=0" in log
 
 
+@pytest.mark.parametrize("keys", [[], ["clock_interval"], ["clock_interval", "compact_size"]])
+def test_each_warning_about_the_settings_is_logged_once_at_the_start(gossipd, tmp_path, keys):
+    settings = tmp_path / "site.toml"
+    settings.write_text("[snapshot]\n" + "".join(f"{key} = 1\n" for key in keys))
+    with subprocess.Popen(
+        [*gossipd, "--config", str(settings)], cwd=ROOT, stderr=subprocess.PIPE, text=True
+    ) as process:
+        wait_for(str(tmp_path / "rpc.sock"), process)
+        process.terminate()
+        _, log = process.communicate(timeout=20)
+    warnings = [line for line in log.splitlines() if "no longer has any effect" in line]
+    assert len(warnings) == len(keys)
+    assert all(f"snapshot.{key}" in line for key, line in zip(keys, warnings, strict=True))
+
+
 def test_a_daemon_runs_with_closed_standard_streams(gossipd, tmp_path):
     close = 'exec "$@" <&- >&- 2>&-'
     with subprocess.Popen(["/bin/sh", "-c", close, "sh", *gossipd], cwd=ROOT) as process:

@@ -154,6 +154,21 @@ async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
         assert shown["dns:all"].startswith("127.0.0.99:7946: connection refused, next attempt ")
 
 
+@pytest.mark.parametrize(
+    ("host", "state"), [("127.0.0.1", "this node"), ("127.0.0.9", "connection refused")], ids=["own", "down"]
+)
+@in_virtual_time
+async def test_the_error_of_a_look_up_is_forgotten_once_the_name_resolves(host, state):
+    names = Names()
+    trio.socket.set_custom_hostname_resolver(names)
+    async with daemons(1, "late") as (first,):
+        await seconds_until(lambda: first.backend.seeds.failing())
+        assert not first.backend.seeds.report()["late"].startswith(state)
+        names.names["late"] = [host]
+        await trio.sleep(100.0)
+        assert first.backend.seeds.report()["late"].startswith(state)
+
+
 @in_virtual_time
 async def test_an_address_that_leads_back_to_the_node_itself_does_not_count_as_reached():
     network = MemoryNetwork()

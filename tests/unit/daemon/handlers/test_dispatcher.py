@@ -395,6 +395,24 @@ async def test_warnings_about_a_slow_script_are_repeated_only_every_ten_minutes(
     ]
 
 
+@pytest.mark.parametrize(
+    ("events", "blamed"),
+    [(["slow", "a", "b"], ["slow"]), (["slow", "a", "slower", "a"], ["slow", "slower"])],
+    ids=["one holds up two", "two hold up one"],
+)
+@in_virtual_time
+async def test_each_script_that_holds_up_others_is_logged_once_whichever_scripts_wait(caplog, events, blamed):
+    engine, launcher = an_engine(), FakeLauncher(slow=Script(40), slower=Script(45))
+    async with running(engine, *(f"user:{name}={name}" for name in dict.fromkeys(events)), launcher=launcher):
+        for name in events:
+            if name == "slower":
+                await trio.sleep(60)
+            emit(engine, user(name))
+        await trio.sleep(60)
+    warnings = [message.partition(" waiting=")[0] for message in logged(caplog) if "holds up" in message]
+    assert warnings == [f"handler holds up others script={name!r}" for name in blamed]
+
+
 @in_virtual_time
 async def test_a_long_script_is_abbreviated_in_the_message_but_not_in_the_fields_for_serf_agent(caplog):
     script = "set -e\n" + "gossipctl render --check 'haproxy -c'\n" * 10 + "  /etc/haproxy/haproxy.cfg\n"

@@ -42,6 +42,7 @@ from gossipd.daemon.handlers.service import HandlerService
 from gossipd.daemon.handlers.service_launcher import (
     BACKLOG_ALLOWANCE_S,
     CONNECTION_LOST,
+    NO_REPLY,
     SEND_TIMEOUT_S,
     ServiceLauncher,
 )
@@ -306,6 +307,23 @@ async def test_a_service_that_hangs_holds_an_event_only_for_a_limited_time(tmp_p
     ]
 
 
+@pytest.mark.parametrize("cancelled", [False, True], ids=["timed out", "cancelled"])
+@in_virtual_time
+async def test_the_connection_is_closed_if_a_request_cannot_be_sent_in_full(monkeypatch, cancelled):
+    """The other end of the socket never reads, so nothing is in flight when the clock jumps."""
+    ours, theirs = trio.socket.socketpair()
+
+    async def connect(path):
+        return trio.SocketStream(ours)
+
+    monkeypatch.setattr(trio, "open_unix_socket", connect)
+    with ours, theirs:
+        with trio.move_on_after(1) if cancelled else pytest.raises(HandlerError, match=NO_REPLY):
+            await ServiceLauncher("sock", "").start(Handler(ANY, "true"), {}, bytes(1_000_000))
+        assert trio.current_time() == (1 if cancelled else SEND_TIMEOUT_S)
+        assert ours.fileno() == -1
+
+
 @in_real_time
 async def test_a_stop_of_the_service_cancels_running_and_queued_scripts_without_a_failure(tmp_path, caplog):
     caplog.set_level(logging.INFO)
@@ -362,6 +380,23 @@ async def test_after_an_upgrade_the_next_request_is_left_to_the_new_program(tmp_
             nursery.start_soon(old.run)
             await ServiceLauncher(str(tmp_path / "sock"), "").start(Handler(ANY, "true"), {}, b"")
         assert sock.accept()  # it is still there
+
+
+@pytest.mark.parametrize("change", ["none", "rewritten", "replaced", "removed"])
+def test_an_upgrade_is_noticed_even_if_the_program_keeps_its_size(tmp_path, monkeypatch, change):
+    program, other = tmp_path / "service.py", tmp_path / "other.py"
+    for path in (program, other):
+        path.write_text("old")
+        os.utime(path, (1000, 1000))
+    monkeypatch.setattr(service, "__file__", str(program))
+    before = service.program_id()
+    if change == "rewritten":
+        program.write_text("new")
+    elif change == "replaced":
+        other.replace(program)
+    elif change == "removed":
+        program.unlink()
+    assert (service.program_id() == before) == (change == "none")
 
 
 @in_real_time

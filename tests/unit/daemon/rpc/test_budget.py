@@ -53,6 +53,18 @@ class Bench:
             await trio.lowlevel.checkpoint()
 
 
+@pytest.mark.parametrize("cost_s", [STEP_S, BURST_S / 2])
+@in_virtual_time
+async def test_waiting_starts_a_new_time_slice_even_if_no_time_has_passed(cost_s):
+    now = 0.0
+    budget = Budget(lambda: now)
+    now += cost_s
+    budget.charge()
+    assert not budget.has_room
+    await budget.wait_for_room()
+    assert budget.has_room
+
+
 @in_virtual_time
 async def test_after_an_expensive_request_all_others_get_a_turn_before_the_next_of_the_same_user():
     async with trio.open_nursery() as nursery:

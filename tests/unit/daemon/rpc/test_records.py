@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from dataclasses import fields
 
+import msgpack
 import pytest
 
-from gossipd.core.commands import ForgetOutcome, QueryOutcome
+from gossipd.core.commands import ForgetOutcome, QueryAnswer, QueryOutcome, ScriptResult
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.troubles import Trouble
 from gossipd.daemon.reload import Changes
-from gossipd.daemon.rpc.records import struct
+from gossipd.daemon.rpc.records import response_body, struct
 
 
 @pytest.mark.parametrize(
@@ -35,3 +36,18 @@ def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
 def test_an_object_without_a_table_of_keys_is_a_bug():
     with pytest.raises(TypeError, match="no RPC keys are defined for object"):
         struct(object())
+
+
+@pytest.mark.parametrize(
+    ("answer", "kind", "payload", "status"),
+    [
+        (QueryAnswer("a", ack=True), "ack", None, None),
+        (QueryAnswer("a", ack=True, running=True), "running", None, None),
+        (QueryAnswer("a", b"out"), "response", b"out", None),
+        (QueryAnswer("a", result=ScriptResult(0, 1.0)), "result", None, 0),
+        (QueryAnswer("a", b"out", result=ScriptResult(3, 1.0)), "result", b"out", 3),
+    ],
+)
+def test_each_kind_of_answer_to_a_query_has_its_own_type(answer, kind, payload, status):
+    record = msgpack.unpackb(response_body(answer, with_results=True), raw=True)
+    assert (record[b"Type"].decode(), record[b"Payload"], record.get(b"Status")) == (kind, payload, status)

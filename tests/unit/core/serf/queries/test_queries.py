@@ -125,6 +125,19 @@ def test_script_results_are_repeated_and_sent_only_if_the_query_asks_for_them():
     assert decode(encode_response(end)) == end
 
 
+@pytest.mark.parametrize(("timeout_s", "at_once"), [(0.2, 1), (0.999, 1), (1.0, 0), (60.0, 0)])
+def test_running_scripts_are_reported_at_once_only_if_the_query_is_short(timeout_s, at_once):
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "bea", results=True, timeout_ns=int(timeout_s * 1e9)))
+    (event,) = bench.events()
+    bench.run_command(Report(event.token))
+    running = QueryResponse(1, 7, "me", ACK_FLAG, running=True)
+    bench.run_until(bench.now)
+    assert [sent for _, sent in bench.take_datagrams()] == at_once * [running]
+    bench.run_until(bench.now + 0.5)
+    assert [sent for _, sent in bench.take_datagrams()] == [running]
+
+
 def test_a_report_needs_nothing_but_the_token_so_that_a_restart_does_no_harm():
     bench = with_peers("bea")
     bench.receive_message(query_of(bench, "bea", results=True))
