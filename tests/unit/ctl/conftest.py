@@ -11,6 +11,7 @@ import pytest
 
 from gossipd.ctl.main import main
 from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
+from tests.unit.ctl.machine import FakeMachine
 
 Ctl = Callable[..., tuple[int, str, str]]
 
@@ -35,3 +36,11 @@ def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
         return code, out, err
 
     return run
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: Any) -> FakeMachine:
+    """Hide the real journalctl and systemctl, and return the means to install fake ones."""
+    fake = FakeMachine(tmp_path / "programs")
+    monkeypatch.setenv("PATH", str(fake.directory))
+    return fake

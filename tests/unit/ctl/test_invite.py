@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 from typing import Any
@@ -314,3 +315,28 @@ def test_an_invitation_may_be_wrapped_anywhere(command, address, wrap):
 )
 def test_words_before_a_numeric_address_are_not_part_of_it(text):
     assert extract_invitation(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"
+
+
+# JSON output and invalid arguments
+
+
+def test_the_json_of_invite_has_the_values_of_the_invitation(ctl):
+    common = {"number": 3, "expires": "2023-11-14T23:05:30.000Z"}
+    made = {"command": COMMAND.strip(), "line": LINE, "uses": 5, "encrypted": True, "new_key": False}
+    assert json.loads(ctl("invite", "--uses=5", "--json")[1]) == common | made
+    listed = {"uses": 20, "used": 1, "last_used_by": "web2", "last_used_from": "10.0.0.6"}
+    assert json.loads(ctl("invite", "list", "--json")[1]) == {"invitations": [common | listed]}
+    assert json.loads(ctl("invite", "revoke", "3", "--json")[1]) == {"revoked": 1}
+
+
+@pytest.mark.parametrize("flag", ["Encrypted", "Already", "Udp", "Kept"])
+def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag):
+    flags = {name: name == flag for name in ("Encrypted", "Already", "Udp", "Kept")}
+    daemon.backend.invitations.accepted |= flags | {"Cluster": ""}
+    expected = {"cluster": None, "members": 3} | {name.lower(): value for name, value in flags.items()}
+    assert json.loads(ctl("accept", LINE, "--json")[1]) == expected
+
+
+@pytest.mark.parametrize("words", ["revoke 0", "revoke", "lst", "--uses=0", "--uses=1001", "--ttl=86401s"])
+def test_invalid_arguments_neither_create_nor_revoke_an_invitation(ctl, daemon, words):
+    assert ctl("invite", *words.split())[:2] == (2, "") and daemon.backend.invitations.asked == []

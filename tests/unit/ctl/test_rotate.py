@@ -319,3 +319,19 @@ def test_key_commands_accept_a_fingerprint(ctl, cluster):
         "",
         f"gossipctl: no member has a key with the fingerprint {fingerprint(OLD)}\n",
     )
+
+
+def test_with_several_keys_a_rotation_first_waits_as_long_as_another_could_take(ctl, cluster, monkeypatch):
+    waits = []
+    monkeypatch.setattr(rotate, "sleep", waits.append)
+    cluster.stats = lambda: {"agent": {"name": "n0"}, "gossipd": {"query_timeout_s": "9"}}
+    for host in cluster.world.hosts.values():
+        host.core.keyring.add(NEW)
+    code, out, _ = ctl("keys", "rotate", "--json")
+    assert (code, waits) == (0, [70.0])  # three attempts at each of two steps, and one query more, at 10 s each
+    assert json.loads(out) == {"error": "", "fingerprint": fingerprint(only_key(cluster)), "missing": {}}
+
+
+def test_a_forced_rotation_continues_after_a_stall(ctl, cluster):
+    cluster.after_submit = lambda: cluster.world.run_for(60.0 if len(cluster.commands) == 2 else 0.0)
+    assert ctl("keys", "rotate", "--force")[::2] == (0, "") and only_key(cluster) != OLD
