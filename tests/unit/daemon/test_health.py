@@ -1,14 +1,19 @@
-"""The troubles that the daemon adds to those of the core."""
+"""The troubles that the daemon adds to those of the core, their log lines, and the status line."""
 
 from __future__ import annotations
 
+import logging
+import time
 from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.daemon.health import Health
+from gossipd.daemon.lifecycle import Lifecycle
+from tests.support.virtual import in_virtual_time
 
 
 def causes(*of_core: TroubleCause, members: int = 1, failing: bool = True, waiting_for: str = "") -> list[str]:
@@ -46,3 +51,81 @@ def test_a_node_without_an_address_does_not_blame_its_seeds():
 
 def test_an_unrelated_trouble_does_not_hide_the_failing_seeds():
     assert causes(TroubleCause.OVERLOAD) == ["overload", "seeds"]
+
+
+class Machine:
+    """Plays every part that `Health` asks. By default it is a member of a healthy, encrypted cluster of three."""
+
+    def __init__(self, **state) -> None:
+        self.now, self.members, self.keyring, self.isolated_since = 10.0, 3, ["key"], None
+        self.of_core, self.down, self.seeds, self.changed = [], [], [], []
+        self.write_error = self.waiting_for = ""
+        vars(self).update(state)
+        self.node, self.guard, self.life = self, nullcontext(), Lifecycle()
+        self.log = SimpleNamespace(key_mismatches=lambda now: {})
+        self.clock, self.wall = lambda: self.now, lambda moment: moment + 1000
+        self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
+        self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
+        self.failing = self.other_nodes = lambda: self.seeds
+        self.health = Health(self, self, self, self, self)
+
+
+def overloaded(*members: str) -> Trouble:
+    return Trouble(TroubleCause.OVERLOAD, members, 1.0, "slow", "wait")
+
+
+def test_each_trouble_of_this_machine_has_its_reason_and_advice():
+    machine = Machine(write_error="disk full", changed=["node.name", "rpc.tcp"], waiting_for="eth0")
+    restart = "node.name, rpc.tcp: changed, but not in effect until a restart"
+    assert machine.health.troubles() == [
+        Trouble(TroubleCause.DISK, (), 10.0, "disk full", "run: df -h"),
+        Trouble(TroubleCause.RESTART, (), 10.0, restart, "run: systemctl restart gossipd"),
+        Trouble(TroubleCause.ADDRESS, (), 10.0, "waiting for eth0", "run: ip addr"),
+    ]
+
+
+def test_a_trouble_without_a_known_start_dates_from_when_it_last_appeared():
+    machine, starts = Machine(of_core=[overloaded("bea")]), []
+    for machine.now, machine.write_error in ((10.0, "full"), (20.0, "full"), (30.0, ""), (40.0, "full")):
+        starts.append([trouble.since for trouble in machine.health.troubles()])
+    assert starts == [[10.0, 1.0], [10.0, 1.0], [1.0], [40.0, 1.0]]
+
+
+@pytest.mark.parametrize(
+    ("state", "line"),
+    [
+        ({}, "3 members"),
+        ({"seeds": ["a"]}, "3 members"),
+        ({"keyring": [], "down": ["bea"]}, "3 members, no encryption key, 1 failed"),
+        ({"down": ["bea", "cid"]}, "alone, 2 failed"),
+        ({"members": 1, "seeds": [*"abc"]}, "alone, waiting for a, b, c"),
+        ({"members": 1, "seeds": [*"abcde"]}, "alone, waiting for a, b, c and 2 more"),
+        ({"waiting_for": "eth0"}, "waiting for eth0"),
+        ({"write_error": "full", "of_core": [overloaded("a", "b")]}, "3 members; this machine: full; a, b: slow"),
+        ({"of_core": [*map(overloaded, "abc")]}, "3 members; a: slow; b: slow; c: slow"),
+        ({"of_core": [*map(overloaded, "abcd")]}, "3 members; a: slow; b: slow; c: slow; 1 more"),
+    ],
+)
+def test_the_status_line_sums_up_the_cluster(state, line):
+    assert Machine(**state).health.status_line() == line
+
+
+def test_the_status_line_of_an_isolated_node_gives_the_time_of_day_instead_of_the_troubles():
+    line = Machine(isolated_since=0.0, of_core=[overloaded("bea")]).health.status_line()
+    assert line == f"isolated, no member has responded since {time.strftime('%T', time.localtime(1000))}: 3 members"
+
+
+@in_virtual_time
+async def test_a_trouble_is_logged_once_when_it_begins_and_ends_unless_it_is_logged_elsewhere(caplog):
+    caplog.set_level(logging.INFO, "gossipd")
+    elsewhere = ("crash", "down", "split", "isolated", "unknown", "seeds")
+    machine = Machine(of_core=[overloaded("bea"), *(Trouble(TroubleCause(c), (), 1.0, "", "") for c in elsewhere)])
+    with trio.fail_after(15.5):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(machine.health.log_changes)
+            await trio.sleep(6)
+            assert caplog.messages == ["trouble name=bea why='slow' advice='wait'"]
+            machine.of_core = []
+            await trio.sleep(5)
+            machine.life.stop()
+    assert caplog.messages[1:] == ["trouble-over name=bea why='slow' advice='wait'"]

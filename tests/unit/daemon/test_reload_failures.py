@@ -14,7 +14,7 @@ from gossipd.config.source import ConfigSource
 from gossipd.core.effects import Reply
 from gossipd.core.guard import Guard
 from gossipd.daemon.check import read_settings
-from gossipd.daemon.reload import FILE_TIMEOUT_S, WAITING_MAX, Reloader
+from gossipd.daemon.reload import FILE_TIMEOUT_S, WAITING_MAX, Changes, Reloader
 from gossipd.daemon.settings import Settings
 from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.tasks import open_tasks
@@ -24,7 +24,7 @@ from tests.support.virtual import call_without_thread, in_real_time, in_virtual_
 from tests.unit.daemon.test_engine import an_engine
 
 
-def a_reloader(read, tasks=None, engine=None, tags=dict):
+def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.checkpoint):
     """Return a reloader and its settings. The node is a fake, and there are no handlers or state files."""
     engine = engine or an_engine()
     backend = a_backend(engine)
@@ -37,7 +37,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict):
         store=StateStore(Config(), False),
         seeds=backend.seeds,
         discovery=backend.discovery,
-        dispatcher=SimpleNamespace(run_for_members=list, confirm=trio.lowlevel.checkpoint, replace=list),
+        dispatcher=SimpleNamespace(run_members_handlers=list, confirm_handlers=confirm, replace=list),
         set_permissions=lambda permissions: None,
         tasks=tasks,
     )
@@ -167,3 +167,39 @@ async def test_a_reload_reports_warnings_and_tags_that_a_client_has_changed(tmp_
     ]
     changed = {row["Name"]: row["Changed"] for row in settings.report()}
     assert changed["node.tags"] == "a client has set role=db, no dc"
+
+
+@pytest.mark.parametrize(
+    ("applied", "needs_restart", "text"),
+    [
+        ([], [], "nothing changed"),
+        (["a", "b"], [], "applied: a, b"),
+        (["a"], ["b", "c"], "applied: a; needs a restart: b, c"),
+    ],
+)
+def test_the_summary_of_a_reload_names_only_the_groups_that_have_changes(applied, needs_restart, text):
+    assert str(Changes(applied, needs_restart)) == text
+
+
+@in_virtual_time
+async def test_handlers_that_the_service_does_not_confirm_are_a_warning_and_the_reload_succeeds(monkeypatch, caplog):
+    async def confirm():
+        raise ConfigError("no reply")
+
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
+    replies = []
+    async with open_tasks(Guard()) as tasks:
+        a_reloader(Config, tasks, confirm=confirm)[0].start_reload(lambda *reply: replies.append(reply))
+    assert replies == [(Changes([], [], ["no reply"]), "")]
+    assert [record.message for record in caplog.records if record.levelname != "INFO"] == ["no reply"]
+
+
+@in_virtual_time
+async def test_each_invalid_setting_has_a_log_line_of_its_own(monkeypatch, caplog):
+    def read():
+        raise ConfigError("first\nsecond")
+
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
+    async with open_tasks(Guard()) as tasks:
+        a_reloader(read, tasks)[0].start_reload()
+    assert caplog.messages == ["settings not reloaded: first", "settings not reloaded: second"]

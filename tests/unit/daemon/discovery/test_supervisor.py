@@ -1,0 +1,62 @@
+"""Starting, restarting and stopping discovery, with a fake driver."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from gossipd.core.guard import Guard
+from gossipd.daemon.discovery import mdns, supervisor
+from gossipd.daemon.lifecycle import Lifecycle
+from tests.support.virtual import call_without_thread, in_virtual_time
+
+
+@in_virtual_time
+async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_withdraws_at_the_end(monkeypatch):
+    announced, loops = [], []
+
+    class Driver:
+        def __init__(self, engine, settings, tasks) -> None:
+            self.cluster = settings.config.discovery.cluster
+            announced.append(self.cluster)
+
+        async def loop(self, name: str) -> None:
+            loops.append(name)
+            try:
+                await trio.sleep_forever()
+            finally:
+                loops.remove(name)
+
+        async def run_timers(self) -> None:
+            await self.loop("timers")
+
+        async def watch_interfaces(self) -> None:
+            await self.loop("interfaces")
+
+        def report(self, send_query: bool):
+            return self.cluster, send_query
+
+        def withdraw(self) -> None:
+            announced.remove(self.cluster)
+
+    monkeypatch.setattr(mdns, "MdnsDriver", Driver)
+    monkeypatch.setattr(supervisor, "import_in_thread", lambda name: call_without_thread(str))
+    engine = SimpleNamespace(life=Lifecycle(), has_address=trio.Event(), guard=Guard())
+    section = SimpleNamespace(cluster="a")
+    discovery = supervisor.DiscoverySupervisor(engine, SimpleNamespace(config=SimpleNamespace(discovery=section)))
+    with trio.fail_after(1):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(discovery.run)
+            await wait_all_tasks_blocked()
+            assert discovery.report(True) == {"Cluster": "a", "Links": [], "Seen": []}
+            engine.has_address.set()
+            await wait_all_tasks_blocked()
+            assert (discovery.report(True), discovery.report(False)) == (("a", True), ("a", False))
+            for section.cluster, expected in (("", []), ("b", ["b"]), ("c", ["c"])):
+                discovery.restart()
+                await wait_all_tasks_blocked()
+                assert (announced, sorted(loops)) == (expected, ["interfaces", "timers"] if expected else [])
+            engine.life.stop()
+    assert announced == loops == discovery.report(False)["Seen"] == []

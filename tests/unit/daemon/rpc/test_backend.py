@@ -1,0 +1,62 @@
+"""The replies that combine several subsystems, each of which is a fake."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from types import SimpleNamespace as Fake
+
+from gossipd.config.schema import Config
+from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.daemon.rpc.backend import Backend
+
+QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4", "query_timeout_s": "16", "status": "3 members"}
+
+
+def a_quiet_backend() -> Backend:
+    node = Fake(name="ann", flaps=4, name_conflict="", keeps_tags=False, isolated_since=None, query_timeout_s=16.0)
+    node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
+    node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
+    engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
+    engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
+    parts = {
+        "engine": engine,
+        "settings": Fake(config=Config()),
+        "health": Fake(status_line=lambda: "3 members"),
+        "seeds": Fake(report=dict),
+        "address": Fake(waiting_for=""),
+        "readiness": Fake(not_ready_reason=str),
+    }
+    return Backend(**{field.name: parts.get(field.name) for field in fields(Backend)})
+
+
+def test_the_statistics_of_a_quiet_daemon_have_sorted_counters_and_no_conditions():
+    stats = a_quiet_backend().stats()
+    assert [*stats] == ["agent", "runtime", "serf", "tags", "event_handlers", "gossipd"]
+    assert (stats["agent"], stats["tags"]) == ({"name": "ann"}, {"role": "web"})
+    assert [*stats["gossipd"].items()] == [*QUIET.items()]
+
+
+def test_each_condition_of_the_daemon_appears_in_the_statistics():
+    backend = a_quiet_backend()
+    vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0)
+    backend.address.waiting_for = "eth0"
+    backend.readiness.not_ready_reason = lambda: "a join"
+    backend.seeds.report = lambda: {"db": "joined"}
+    stats = backend.stats()
+    assert stats["seeds"] == {"db": "joined"}
+    assert stats["gossipd"] == QUIET | {
+        "name_conflict": "lost",
+        "keeps_tags": "true",
+        "waiting_for": "eth0",
+        "isolated_s": "5",
+        "files_wait_until": "a join",
+    }
+
+
+def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
+    backend = a_quiet_backend()
+    backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent", "look")]
+    body = backend.health_body()
+    (trouble,) = body.pop("Troubles")
+    assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"]}
+    assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")

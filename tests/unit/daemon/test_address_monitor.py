@@ -1,0 +1,91 @@
+"""How a node follows the addresses of a fake machine. net/test_advertise.py covers the detection itself."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config
+from gossipd.daemon import address_monitor
+from gossipd.errors import GossipdError
+from tests.support.virtual import in_virtual_time
+
+FIRST, SECOND, BRIDGE = "10.0.0.1", "10.0.0.2", "172.17.0.1"
+
+
+class Machine:
+    """A machine and its engine, whose node starts at FIRST. Every address except BRIDGE has a default route."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, bound: str = "0.0.0.0") -> None:
+        self.ips, self.moves, self.error = [FIRST], [], None
+        self.node, self.port = SimpleNamespace(address=(FIRST, 7946)), SimpleNamespace(address=(bound, 7946))
+        self.has_address = trio.Event()
+        self.has_address.set()
+        self.monitor = address_monitor.AddressMonitor(self, Config(), self.rebind)
+        monkeypatch.setattr(address_monitor, "is_local_ip", lambda ip: ip in self.ips)
+        monkeypatch.setattr(address_monitor, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
+        monkeypatch.setattr(address_monitor, "advertised_address", self.detect)
+
+    def detect(self, config, bound):
+        return SimpleNamespace(address=(self.ips[0], 7946)) if self.ips else None
+
+    def rebind(self, address) -> None:
+        if self.error:
+            raise self.error
+        self.port.address = address
+
+    def on_address_changed(self, packed: bytes, port: int) -> None:
+        self.node.address = ".".join(map(str, packed[-4:])), port
+        self.moves.append((self.node.address[0], len(packed)))
+
+    async def has(self, *ips: str) -> None:
+        """Change the machine's addresses and wait for two polls."""
+        self.ips = ips
+        await trio.sleep(2)
+
+    @asynccontextmanager
+    async def monitored(self):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.monitor.run)
+            await trio.sleep(0.5)
+            yield self
+            nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_node_leaves_a_fallback_address_for_one_with_a_route_and_then_stays(monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "gossipd")
+    async with Machine(monkeypatch).monitored() as machine:
+        for ips in ((SECOND, FIRST), (BRIDGE,), (SECOND, BRIDGE), (FIRST, SECOND)):
+            await machine.has(*ips)
+    assert machine.moves == [(BRIDGE, 16), (SECOND, 16)]
+    assert machine.port.address == ("0.0.0.0", 7946)
+    assert caplog.messages[0] == f"this node's address changed to {BRIDGE}:7946 (was {FIRST}:7946)"
+
+
+@in_virtual_time
+async def test_a_lost_address_is_logged_once_and_announced_again_when_it_returns(monkeypatch, caplog):
+    async with Machine(monkeypatch).monitored() as machine:
+        await machine.has()
+        assert machine.monitor.waiting_for == "a network address"
+        await machine.has(FIRST)
+    assert (machine.monitor.waiting_for, machine.moves) == ("", [(FIRST, 16)])
+    assert caplog.text.count("waiting for a network address") == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "waiting_for"), [(GossipdError("in use"), "a network address: in use"), (OSError("no descriptors"), "")]
+)
+@in_virtual_time
+async def test_the_node_moves_only_when_its_sockets_have_moved(monkeypatch, error, waiting_for):
+    async with Machine(monkeypatch, bound=FIRST).monitored() as machine:
+        machine.error = error
+        await machine.has(SECOND)
+        assert (machine.monitor.waiting_for, machine.moves) == (waiting_for, [])
+        machine.error = None
+        await machine.has(SECOND)
+    assert (machine.port.address, machine.moves) == ((SECOND, 7946), [(SECOND, 4)])

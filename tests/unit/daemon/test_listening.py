@@ -1,0 +1,90 @@
+"""Binding, moving and closing all listening sockets together, with fake sockets."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from gossipd.config.loader import load
+from gossipd.config.source import ConfigSource
+from gossipd.daemon import listening
+from gossipd.errors import GossipdError
+
+TCP = "127.0.0.1:7373"
+
+
+class Socket:
+    def __init__(self, name: str, path: str = "") -> None:
+        self.name, self.path, self.address = name, path, None
+        self.is_open = self.has_file = True
+
+    def move(self, address, store) -> None:
+        if address == self.address:
+            raise GossipdError("in use")
+        self.address = address
+
+    def close(self, keep_file: bool = False) -> None:
+        self.is_open, self.has_file = False, keep_file
+
+
+class Host:
+    """Hands out sockets, except those named in `taken`, and plays the store of inherited sockets."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.sockets, self.taken, self.is_persistent, self.has_unused = [], (), False, True
+        monkeypatch.setattr(listening, "bind_gossip", lambda *_: (self.bind("udp"), self.bind("tcp")))
+        monkeypatch.setattr(listening, "bind_rpc_tcp", lambda address, *_: self.bind(address))
+        monkeypatch.setattr(listening, "bind_rpc_unix", lambda *_: self.bind("unix", "rpc.sock"))
+
+    def bind(self, name: str, path: str = "") -> Socket:
+        if name in self.taken:
+            raise GossipdError(f"{name} is taken")
+        self.sockets.append(Socket(name, path))
+        return self.sockets[-1]
+
+    def close_unused(self) -> None:
+        self.has_unused = False
+
+    def listen(self, **rpc: str) -> listening.ListeningSockets:
+        config = load([], ConfigSource({"network": {"bind": "127.0.0.1:7946"}, "rpc": rpc}))
+        return listening.ListeningSockets(config, self, False)
+
+
+@pytest.fixture
+def host(monkeypatch):
+    return Host(monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("taken", "rpc"), [("udp", {}), (TCP, {"tcp": TCP}), ("unix", {}), ("unix", {"tcp": TCP, "socket": "/a/rpc.sock"})]
+)
+def test_a_failure_to_bind_leaves_no_socket_open(host, taken, rpc):
+    host.taken = [taken]
+    with pytest.raises(GossipdError, match=f"{taken} is taken"):
+        host.listen(**rpc)
+    assert not host.has_unused and not any(socket.is_open for socket in host.sockets)
+
+
+def test_clients_are_sent_to_the_unix_socket_or_to_tcp_if_its_default_path_is_taken(host, caplog):
+    assert host.listen(tcp=TCP).rpc_address == os.path.abspath("rpc.sock")
+    host.taken = ["unix"]
+    assert host.listen(tcp=TCP).rpc_address == TCP
+    assert caplog.messages == ["unix is taken: clients must use TCP"]
+
+
+def test_a_move_completes_one_that_had_moved_only_tcp(host):
+    sockets = host.listen()
+    sockets.tcp.address = ("10.0.0.1", 7946)
+    for address in (("10.0.0.1", 7946), ("10.0.0.2", 7946)):
+        sockets.move(address)
+        assert sockets.tcp.address == sockets.udp.address == address
+
+
+@pytest.mark.parametrize("may_restart", [False, True])
+@pytest.mark.parametrize("is_persistent", [False, True])
+def test_the_file_of_the_socket_remains_only_if_systemd_holds_it_for_a_restart(host, may_restart, is_persistent):
+    host.is_persistent = is_persistent
+    host.listen(tcp=TCP).close(may_restart)
+    assert [socket.is_open for socket in host.sockets] == [False] * 4
+    assert host.sockets[-1].has_file == (may_restart and is_persistent)
