@@ -1,8 +1,8 @@
 """An incremental MessagePack decoder for the RPC server and the clients.
 
 It is used like the `Unpacker` of the `msgpack` package, which it replaces for two reasons. Importing the package would
-add about 35 % to the CPU time of `gossipctl members`. And versions 1.0.3 (Debian 12) to 1.2.0 leak the decoded part of
-an object that is never completed, so a client could exhaust the daemon's memory.
+add about 35 % to the CPU time of `gossipctl members`. Also, versions 1.0.3 (Debian 12) to 1.2.0 leak the decoded part
+of an object that is never completed, so a client could exhaust the daemon's memory.
 """
 
 from __future__ import annotations

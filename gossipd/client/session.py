@@ -139,7 +139,8 @@ class Session:
         if reply is None:
             if seq not in self._streams and not error:
                 raise ValueError("a reply without a request")
-            # An error with an unknown number is ignored: Serf reads the body of a rejected request as another request.
+            # An error with an unknown sequence number is ignored. Serf sends one when it reads the body of a rejected
+            # request as another request.
             return self._streams.get(seq)
         if error:
             self._streams.pop(seq, None)

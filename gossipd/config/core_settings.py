@@ -13,7 +13,11 @@ from gossipd.core.swim.config import SwimConfig
 DATAGRAM_BYTES_MAX = 65507
 """The largest payload of a UDP datagram over IPv4."""
 PACKET_BYTES_MIN = 1232
-"""With its headers, this fills the 1280 bytes that every IPv6 link carries. It holds an alive message with all tags."""
+"""The lower limit for `network.packet_size`.
+
+With the IP and UDP headers, such a packet fills the 1280 bytes that every IPv6 link carries. It has room for an alive
+message with all tags.
+"""
 LABEL_BYTES_MAX = 255
 """The size limit for `encryption.label`, whose length is sent as one byte."""
 CLUSTER_NAME_BYTES_MAX = 64

@@ -25,7 +25,7 @@ LINE_SHOWN_MAX = 80
 """The number of characters of the offending line that an error message quotes."""
 _TABLE_HEADER = re.compile(r"^[ \t]*\[+[ \t]*([\w.-]+)", re.MULTILINE)
 _MAY_BE_SECRET = re.compile("key|auth", re.IGNORECASE)
-"""A line is not quoted if it or the line above it matches this."""
+"""An error message does not quote a line if that line or the one above it matches this pattern."""
 _WRONG_QUOTES = "“”„‟‘’‚‛«»`´'"
 _UNQUOTED_WORD = re.compile(r"[^\s,;=\[\]{}\"'#]+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
@@ -72,7 +72,7 @@ def json_syntax_error(path: str, text: str, error: Exception, secret: bool = Fal
 def _error_at(path: str, text: str, position: int, parser_message: str, secret: bool) -> ConfigError:
     """Build the error `FILE:LINE: QUOTED LINE: ADVICE` for the character offset `position` in `text`.
 
-    The line is not quoted if `secret` is true or if it may contain a key.
+    The line is not quoted if `secret` is true or if it may contain an encryption or RPC key.
     """
     position = min(position, len(text.rstrip()))
     before = text[:position].rstrip()

@@ -333,7 +333,7 @@ class SeedList(ListOf):
         )
 
     def read(self, value: object) -> tuple[object, ...]:
-        """Return the seeds, one for each item of the result, or raise ValueError if one is invalid."""
+        """Return the individual seeds, splitting items that hold several. Raises ValueError if one is invalid."""
         if not isinstance(value, list):
             raise ValueError(self.expected)
         return super().read([seed for item in value for seed in self._split_item(item)])

@@ -37,7 +37,7 @@ REMOTE_EXECUTION = ("exec", "run", "ssh", "shell")
 
 
 def suggest_command(words: list[str]) -> str:
-    """Return an error message that says what to run instead of the unknown command in `words`, or "" if unknown."""
+    """Return an error message that suggests a replacement for the unknown command in `words`, or "" if none fits."""
     word, *arguments = words
     if word in REMOTE_EXECUTION:
         return (

@@ -7,7 +7,7 @@ from subprocess import run
 from gossipd.ctl.journal import NO_ACCESS, decode_field, may_read_system_journal, read_entries
 
 LINES_MAX = 10  # how many journal lines are quoted at most
-RECENT_S = 5.0  # errors logged longer than this before the process exited did not cause the exit
+RECENT_S = 5.0  # only errors logged within this time before the process exited count as its cause
 ERROR_PRIORITY = 3  # syslog's LOG_ERR
 _PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
 

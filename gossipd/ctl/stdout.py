@@ -1,6 +1,6 @@
 """Keeps write errors on standard output from interrupting a command.
 
-A deployment must not stop halfway just because `head` has read enough.
+For example, a deployment with `gossipctl query --batch` must not stop halfway because its output is piped into `head`.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ def run(arguments: Arguments) -> int:
         if count < len(addresses):
             warn(f"{len(addresses) - count} of {len(addresses)} addresses could not be contacted")
             return Exit.PARTIAL
-        # A join can succeed with the node itself: Serf's agent allows it, and gossipd does it through NAT.
+        # The join may have reached only this node. Serf's agent allows that, and with gossipd it can happen behind NAT.
         if len(client.members(status="alive")) < 2:
             warn("no other member is alive yet: if you gave this machine's own address, join another machine")
     return Exit.OK

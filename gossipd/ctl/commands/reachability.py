@@ -17,7 +17,7 @@ def run(arguments: Arguments) -> int:
     """Send the ping query, show which members acknowledged it and when, and return the exit status."""
     query: Query | None = None
     with connect(arguments) as client, Progress(lambda: f"{len(query.acked)} reached" if query else "sending query"):
-        client.stats()  # connects before the time is measured
+        client.stats()  # completes the handshake, so that it is not included in the measured times
         started = monotonic()
         query = client.query(PING_QUERY, timeout_s=arguments.seconds("timeout", 0.0))
         reached = [(answer.node, elapsed_ms(started)) for answer in query]

@@ -1,8 +1,8 @@
 """`gossipctl keys rotate`: replaces all encryption keys of the cluster with a new one.
 
 The rotation has three steps: install the new key, make it the one in use, and remove the others. Each step starts only
-when all members have confirmed the previous one, so the members can decrypt each other's messages wherever the rotation
-stops. Keys left by an interrupted rotation are simply old keys to the next one.
+when all members have confirmed the previous one, so the members can decrypt each other's messages even if the rotation
+stops early. The next rotation removes the keys that an interrupted one has left behind, like any other old keys.
 
 Nothing locks the cluster against a concurrent rotation. Instead, a rotation lists the keys after installing its own,
 and backs off if it sees another new one. If several keys exist at the start, it first waits long enough for a rotation
@@ -21,8 +21,9 @@ from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.output import Exit, printable, show, warn
 from gossipd.ctl.progress import Progress
 
-ATTEMPTS_MAX = 3  # for each step, because packets get lost
-LISTINGS_MAX = 20  # bounds the loops that list keys; a response holds only about 20 keys, so one may be incomplete
+ATTEMPTS_MAX = 3  # how often each step is attempted, because packets may be lost
+# Bounds the loops that list keys. A single listing may be incomplete, because a response holds only about 20 keys.
+LISTINGS_MAX = 20
 DEFAULT_QUERY_TIMEOUT_S = 3.2  # used if the daemon reports none; this is the default for up to 9 members
 QUERY_OVERHEAD_S = 1.0  # allowed per query for the RPC request and for listing the members
 ABSENCE_REASONS = {"failed": "has failed", "left": "has left, or is stopped"}  # by member status
@@ -94,7 +95,7 @@ class Rotation:
         raise ClientError(CONCURRENT_MESSAGE)
 
     def _install_new_key(self, initial_keys: set[str]) -> None:
-        """Install the new key on all members. If another rotation may be running, remove it and raise ClientError."""
+        """Install the new key on all members. If another rotation may be running, undo that and raise ClientError."""
         started = monotonic()
         self._run_step("installing the new key", self._client.install_key, self._key)
         # Of two concurrent rotations, at least the one that installs its key last sees the other's key here.

@@ -1,6 +1,6 @@
 """`gossipctl web`: shows the cluster on a web page, served on the loopback interface or written to a file.
 
-The page is `web.html`. It has the first data embedded, and then polls /data. Other users of the machine are kept out by
+The page is `web.html`. It embeds the initial data, and polls /data for updates. Other local users are kept out by
 a random key in the URL, which the first request exchanges for a cookie.
 """
 
@@ -204,7 +204,7 @@ class RequestHandler(BaseHTTPRequestHandler):
             self._serve(url.path)
 
     def _serve(self, path: str) -> None:
-        """Reply with the current page for "/" or its JSON data for "/data", or with 503 if the daemon fails."""
+        """Reply with the current page for "/" or its JSON data for "/data", or with 503 if fetching the data fails."""
         try:
             data = _fetch_data(self.server.arguments)
             data["changes"] = self.server.changes(data)

@@ -80,7 +80,7 @@ class QueryRunner:
         return text
 
     def run(self, nodes: list[str], tags: dict[str, str], batch_label: str = "") -> QueryResult:
-        """Send the query to the members that `nodes` and `tags` select, and print each response until it ends.
+        """Send the query to the members that `nodes` and `tags` select, and print the responses as they arrive.
 
         The query is resumed if the daemon restarts. `batch_label`, such as "batch 2 of 4", appears in the daemon's log.
         Raises ClientError if the query cannot be sent, or if the connection fails before it can be resumed.
@@ -140,7 +140,7 @@ class QueryRunner:
         return resumed
 
     def _show_answer(self, answer: Answer) -> None:
-        """Print an acknowledgement, response or result at once; with -o json, keep the latter two for the end."""
+        """Print an acknowledgement, response or result immediately. With -o json, save all but acks for the end."""
         if answer.running:
             return
         if self._format == "json":

@@ -9,7 +9,7 @@ from gossipd.client.filters import anchored
 from gossipd.ctl.output import printable
 
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
-LABEL_WIDTH_MIN = 8  # the least width of the first column of the summary
+LABEL_WIDTH_MIN = 8  # the minimum width of the first column of the summary
 
 
 class QuerySummary:

@@ -87,7 +87,7 @@ class ManagedFile:
         _remove_if_exists(self._new_path)
         if self._uncommitted:
             self._roll_back()
-            if self._interrupted:  # keep the marker, because the earlier run's reload is still due
+            if self._interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
                 _create_file(self._old_path, read_if_exists(self._path) or b"", self._path)
 
     def check(self, text: bytes) -> None:
@@ -114,7 +114,7 @@ class ManagedFile:
         if text == self._before and not self._interrupted:
             return False
         self._install(text)
-        self._uncommitted = False  # after an interruption from here on, the text stays and the next run reloads
+        self._uncommitted = False  # if this run is interrupted from now on, the text stays and the next run reloads
         status = _run_shell(self._reload_command) if self._reload_command else 0
         if status:
             self._roll_back()

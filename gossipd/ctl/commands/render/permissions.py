@@ -35,7 +35,7 @@ class FilePermissions(NamedTuple):
     def apply(self, descriptor: int) -> None:
         """Give these permissions to an open file that is still private.
 
-        Raises OSError if that fails. The order of the steps ensures that no other user has gained access by then.
+        Raises OSError if that fails. The steps are ordered so that a failure gives no other user access to the file.
         """
         os.fchown(descriptor, self.uid, self.gid)
         present = FilePermissions.of(descriptor).attributes

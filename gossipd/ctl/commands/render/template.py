@@ -146,7 +146,7 @@ class Environment(jinja2.Environment):
         return self._look_up(obj, argument, super().getitem)
 
     def _look_up(self, obj: Any, key: Any, fallback: Callable[[Any, Any], Any]) -> Any:
-        """Evaluate `obj.key` or `obj[key]`. Tags and fields are only ever items; other objects go to `fallback`."""
+        """Evaluate `obj.key` or `obj[key]`. On Tags and Fields, both look up a key. Other objects use `fallback`."""
         _reject_unknown_names(obj, key)
         if isinstance(obj, Tags):
             return obj[key] if key in obj else Missing(obj.describe_missing(key))
