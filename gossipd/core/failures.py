@@ -1,6 +1,6 @@
 """The ways in which a TCP exchange or a join can fail.
 
-Code decides by `ExchangeFailure.kind` and `ExchangeFailure.reason`. Text is produced only for display: `str(failure)`
+Code branches on `ExchangeFailure.kind` and `ExchangeFailure.reason`. Text is produced only for display: `str(failure)`
 for the log, and `JoinFailure.serf_text` for RPC clients, some of which parse Serf's sentences.
 """
 

@@ -30,7 +30,7 @@ TTL_MAX_S = 86400.0
 REMEMBERED_S = 3600.0
 """How long an ended invitation is kept, so that a late invitee is told why it is refused."""
 KEY_CHANGE_GRACE_S = 30.0
-"""How long after its admission an invitee may fetch the current keys again, although the keys have changed."""
+"""How long after its admission an invitee may fetch the current keys again, even if the keys have changed."""
 SAME_NAME_S = 10.0
 """How long the name of an admitted invitee is reserved, which gives it time to appear in the member list."""
 SUSPEND_MIN_S = 1.0
@@ -207,8 +207,8 @@ class Invitations:
     def _name_conflict(self, invitation: Invitation, name: str, host: str, now: float) -> str:
         """Return the reason why an invitee at `host` cannot have the node name `name`, or "" if it can.
 
-        A name is taken if a live member on another host has it, or an invitee that this invitation has just admitted
-        from another host. The inviting node cannot accept its own invitation.
+        A name is taken if a live member on another host has it, or if this invitation has just admitted an invitee with
+        that name from another host. The inviting node cannot accept its own invitation.
         """
         for use in invitation.uses.values():
             if use.name == name and use.host != host and now < use.at + SAME_NAME_S:

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 K = TypeVar("K", bound=Hashable)
 
 STALE_ENTRIES_MAX = 64
-"""How many cancelled entries the heap may hold beyond twice the live ones before it is rebuilt."""
+"""The heap is rebuilt when it has more entries than twice the number of live timers plus this value."""
 
 
 class TimerQueue(Generic[K]):

@@ -28,9 +28,7 @@ def case_forms(c: str) -> str:
 
 @cache
 def _known_classes() -> dict[str, tuple[str, ...]]:
-    """Return the encoded tables that make up each class, by name. For example, `L` consists of `Lu`, `Ll` and
-    others.
-    """
+    """Return the encoded tables of each class, by name. For example, `L` consists of `Lu`, `Ll` and others."""
     from gossipd.re2.unicode_tables import CATEGORIES, SCRIPTS
 
     known: dict[str, tuple[str, ...]] = {"Any": ("0 110000",)}

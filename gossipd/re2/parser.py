@@ -348,9 +348,7 @@ class Parser:
     # single characters and assertions
 
     def _parse_atom(self, c: str) -> Instruction:
-        """Return the instruction for the character, class or assertion that begins with `c`, which has been
-        consumed.
-        """
+        """Return the instruction for the character, class or assertion that begins with the consumed character `c`."""
         if c == "[":
             return self._parse_bracket_class()
         if c == "\\":
@@ -456,9 +454,7 @@ class Parser:
         return predicates * (FOLD_WORK if self._ignore_case else 1)
 
     def _parse_range_end(self, low: str) -> str:
-        """Parse the rest of a range that starts at `low`, and return its last character: `low` itself if no range
-        follows.
-        """
+        """Parse the rest of a range that starts at `low`, and return its last character, or `low` if none follows."""
         if not self._peek("-") or self._peek("-]"):
             return low
         self._position += 1

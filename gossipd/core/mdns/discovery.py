@@ -29,7 +29,7 @@ from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.errors import WireError
 
 ANNOUNCEMENTS = 3
-"""How often the records are announced: after 0, 1 and 3 s (RFC 6762 §8.3)."""
+"""How many times the records are announced: after 0, 1 and 3 s (RFC 6762 §8.3)."""
 FIRST_QUERY_S = (0.02, 0.12)
 """The range of the random delay before the first query, for machines that start together (RFC 6762 §5.2)."""
 QUERY_PAUSE_S = 1.0
@@ -92,8 +92,8 @@ Action = SendQuery | SendResponse | PeersFound
 class Discovery:
     """The state machine of mDNS discovery. Its methods append the actions for the daemon to `out`.
 
-    `members` returns the number of other members that are alive, and the number that have failed. `families` has False
-    if the gossip sockets use IPv4, and True if they use IPv6. Addresses of another family are ignored. `count` is
+    `members` returns the number of other members that are alive, and the number that have failed. `families` contains
+    False if the gossip sockets use IPv4, and True if they use IPv6. Addresses of another family are ignored. `count` is
     called with the reason whenever a packet or an address is rejected.
     """
 
@@ -238,9 +238,7 @@ class Discovery:
     # --- received queries ---
 
     def _receive_query(self, packet: Packet, source: Address, link: Link, now: float, out: list[Action]) -> None:
-        """Respond to a query about this node: by delayed multicast if it came from port 5353, and otherwise by
-        unicast.
-        """
+        """Respond to a query about this node: by delayed multicast if it came from port 5353, else by unicast."""
         records = dict.fromkeys(record for question in packet.questions for record in self.service.answer(question))
         if not records or link not in self._links_to_announce_on() or self._is_known_answer(packet, records):
             return

@@ -42,14 +42,14 @@ REPEAT_S = 1.0
 """The pause before the last step of a handover is repeated."""
 
 HANDOVER_PAUSE_S = 1.5
-"""How long after the start of a handover old records cause no new one. The members agree within this time."""
+"""The minimum time between the start of a handover and another that an old record causes. It lets the members agree."""
 
 RECLAIMS_PER_S = 0.1
 RECLAIMS_BURST = 3
 """The rate limit for handovers that peers cause. Old records can be forged, and all members see each handover."""
 
 PINGS = 3
-"""The number of pings to a former address, so that one lost packet does not decide."""
+"""The number of pings to a former address, so that one lost packet does not decide the result."""
 
 SILENCE_VALID_S = 5.0
 """How long a former address counts as unused after it did not respond. Later it is pinged again."""
@@ -96,7 +96,7 @@ class AddressChange:
         self._former: dict[Address, float] = {} if snapshot_address is None else {snapshot_address: -inf}
         self._pinging: set[Address] = set()
         self._pending_record: Alive | None = None  # An old record that waits for the result of the pings.
-        self._next_handover = 0.0  # The earliest time for one, in monotonic seconds.
+        self._next_handover = 0.0  # The earliest time for the next handover, in monotonic seconds.
         self._sync_rounds_left = 0
         self._reclaim_limit = TokenBucket(RECLAIMS_PER_S, RECLAIMS_BURST)
         self._leave_message: Dead | None = None  # For step 3 of the latest handover. None before the first one.
@@ -120,7 +120,7 @@ class AddressChange:
     def sync_with_members(self, now: float, out: list[Effect]) -> None:
         """Push/pull with some live members, so that those that still have an old record of this node reveal it.
 
-        The join alone is not enough: that member may have started as late as this node, and know only the new address.
+        A join is not enough: the contacted member may have started as late as this node, and know only the new address.
         """
         local = self._memberlist.local
         others = self._memberlist.members.pick(
@@ -203,7 +203,7 @@ class AddressChange:
     def _reclaim_name(self, old_record: Alive, now: float, out: list[Effect]) -> None:
         """Start a handover from a record that a peer reported, if the rate limit allows it.
 
-        While another handover is still spreading, only schedule a new look for old records.
+        While another handover is still spreading, only schedule another search for old records.
         """
         if now < self._next_handover:
             self._timers.set(Timer.OLD_RECORD_SYNC, self._next_handover)

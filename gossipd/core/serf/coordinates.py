@@ -22,7 +22,7 @@ CE = 0.25  # Vivaldi's c_e, which limits how much one sample changes the error e
 CC = 0.25  # Vivaldi's c_c, which limits how far one sample moves the coordinate.
 ADJUSTMENT_SAMPLES = 20  # The number of samples from which the adjustment term is computed.
 HEIGHT_MIN = 1e-5  # In seconds.
-LATENCY_SAMPLES = 3  # The number of round trips to each node of which the median is used.
+LATENCY_SAMPLES = 3  # The median of this many round trips to each node is used.
 GRAVITY_RHO = 150.0  # The distance from the origin, in seconds, at which gravity pulls by one second per update.
 ZERO = 1e-6  # Smaller values count as zero, and are never used as divisors.
 RTT_NS_MAX = 10_000_000_000  # Longer round trips are ignored.
@@ -125,7 +125,7 @@ class Coordinates:
         self.enabled = enabled
         self.coordinate = ORIGIN
         self.ack_payload = encode_coordinate(ORIGIN) if enabled else b""
-        self.resets = 0  # How often the coordinate became invalid and started again at the origin.
+        self.resets = 0  # How many times the coordinate became invalid and started again at the origin.
         self._peers: dict[str, bytes] = {}  # The coordinates stay encoded, which takes a quarter of the memory.
         self._latencies: dict[str, tuple[float, ...]] = {}  # The latest round trips to each node, in seconds.
         self._window = [0.0] * ADJUSTMENT_SAMPLES  # A ring of the differences between measured and estimated times.
@@ -186,9 +186,7 @@ class Coordinates:
         return sorted(latencies)[len(latencies) // 2]
 
     def _vivaldi_step(self, peer: Coordinate, rtt_s: float) -> Coordinate:
-        """Return this node's coordinate after one Vivaldi step, which brings its distance to `peer` closer to
-        `rtt_s`.
-        """
+        """Return this node's coordinate after one Vivaldi step, which moves its distance to `peer` toward `rtt_s`."""
         coordinate = self.coordinate
         dist = _seconds(distance_ns(coordinate, peer))
         rtt_s = max(rtt_s, ZERO)

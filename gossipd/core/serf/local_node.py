@@ -124,7 +124,7 @@ class LocalNode:
     def broadcast_handover_intent(self, now: float) -> None:
         """Broadcast a leave intent about this node without leaving, as a step of an address change.
 
-        The caller takes it back with a join intent soon afterwards (see address_change.py).
+        The caller overrides it with a join intent soon afterwards (see address_change.py).
         """
         name = self._memberlist.config.name
         ltime = self._clock.increment()
@@ -233,7 +233,7 @@ class LocalNode:
         self._tag_changes.submit(lambda: self._tags_after(command), on_saved, now, out)
 
     def _tags_after(self, command: SetTags) -> Mapping[str, str]:
-        """Return the tags that `command` would produce. Raise CommandError if they are too long or the node leaves."""
+        """Return the tags after `command`. Raise CommandError if they are too long or this node is leaving."""
         if self._roster.leaving:
             raise CommandError(TAGS_NOT_SENT, "this node is leaving or has left")
         tags = {key: value for key, value in self.tags.items() if key not in command.deleted} | command.tags

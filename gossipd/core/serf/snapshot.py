@@ -11,7 +11,7 @@ This module does no I/O. The format is Serf's, with one entry per line:
 
 gossipd adds these lines, which Serf skips as comments:
 
-    # node: NAME                The node whose history this is. An empty name means that it is not the writer's.
+    # node: NAME                The node whose history this is. The name is empty if the history is another node's.
     # failed: NAME HOST:PORT    A member failed or stopped for a while. It is retried after a restart, so that a cluster
                                 whose nodes stopped one after another comes together again.
     # tags: NAME HEX            The metadata of an alive or failed member.
@@ -263,7 +263,7 @@ class SnapshotParser:
 class _PinnedMember:
     """A member that has departed, but whose departure handlers have not all started."""
 
-    pins: int  # How often it was pinned and not yet unpinned.
+    pins: int  # How many times it was pinned and not yet unpinned.
     address: str
     meta: bytes
 

@@ -39,7 +39,7 @@ class StateSync:
         self._events = events
         self._forgetter = forgetter
         self._rng = rng
-        self._next_catch_up = -math.inf  # The earliest time for one, in monotonic seconds.
+        self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
     def catch_up(self, source: Address, now: float, out: list[Effect]) -> None:
         """Push/pull with the member at `source`, which has sent a Lamport time far ahead of this node's clock.

@@ -30,7 +30,7 @@ HELD_S = 10.0
 """The longest time that user events are held during a join."""
 
 HELD_MAX = 1000
-"""The number of user events that are held during a join. With one more, all are delivered, including old ones."""
+"""The number of user events that are held during a join. If one more arrives, all are delivered, even old ones."""
 
 Receive = Callable[[bytes, Address, float, list[Effect], bool], None]
 """Called with (message, source, now, out, plaintext) to handle an encoded user event. It may raise WireError."""
@@ -87,7 +87,7 @@ class UserEvents:
         self._queues.send(self._clock, message, now)
 
     def receive(self, event: UserEventMessage, now: float, out: list[Effect]) -> bool:
-        """Pass a new event on for delivery, and return True so that it is rebroadcast. Return False for any other."""
+        """Pass a new event on for delivery and return True, or return False if it is a duplicate or outdated."""
         size = _event_bytes(event.name, event.payload) + EVENT_MEMORY_BYTES
         key = event.name, event.payload or b""  # A missing payload and an empty one make the same event.
         if not self.recent.add(self._config.event_buffer, event.ltime, key, event.payload, size):

@@ -1,9 +1,8 @@
 """The causes of a member's failure, and the sentences that stand for them on the wire.
 
-Code compares `Cause` values, never text.
-A dead message carries its cause as the first words of `Dead.why`, and other nodes, including
-those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are therefore part of
-the protocol and must not change. The wording that `gossipctl status` displays is in core/troubles.py.
+Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, and other
+nodes, including those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are
+therefore part of the protocol and must not change. The wording that `gossipctl status` displays is in core/troubles.py.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ class Isolation:
             self._states.delegate.on_isolation(False, now - self.since, now, out)
 
     def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:
-        """Begin a search if nothing was heard from any member since the failed probe `started`.
+        """Begin a search if nothing was heard from any member since `started`, when the failed probe began.
 
         If the probe's ping could not leave this machine, pings from other members do not prevent the search.
         """

@@ -36,7 +36,7 @@ With memberlist's limit alone, one message in a hundred misses a member in a clu
 COPIES_MAX = 64
 """The most members to which this node sends a message about itself directly, in addition to gossip."""
 STOP_COPIES = 2
-"""How often the announcement of a stop is sent. The process then ends, so it cannot retransmit later."""
+"""How many times the announcement of a stop is sent. The process then ends, so it cannot retransmit later."""
 JOINS_AFTER_PINGS = 3
 """The most addresses that `ping_and_join` joins. One is not enough, because it may belong to another cluster."""
 GOSSIP_BYTES_MIN = 1300
@@ -110,7 +110,7 @@ class Memberlist:
             return limit() + EXTRA_COPIES
 
         def spread() -> int:
-            """Return two thirds of the members. Drawing the last few at random would take many rounds."""
+            """Return two thirds of the member count. Drawing the last few at random would take many rounds."""
             return self.up_count() * 2 // 3
 
         return BroadcastQueue(raised_limit, self.config.eager_delays_s if self.config.eager else (), spread)
@@ -205,9 +205,7 @@ class Memberlist:
             done(now)
 
     def announce(self, now: float, out: list[Effect]) -> None:
-        """Broadcast this node's record with a higher incarnation, and send it directly to up to `COPIES_MAX`
-        members.
-        """
+        """Broadcast this node's record with a higher incarnation, and also send it directly to some members."""
         self.states.announce(now, out)
         self._send_directly(self.states.own_alive(), out)
 
@@ -222,9 +220,7 @@ class Memberlist:
         return self.states.handover_messages(known)
 
     def broadcast_own(self, message: Alive | Dead, now: float, out: list[Effect]) -> None:
-        """Broadcast a message about this node without applying it, and send it directly to up to `COPIES_MAX`
-        members.
-        """
+        """Broadcast a message about this node without applying it, and also send it directly to some members."""
         self.states.broadcast_own(message, now)
         self._send_directly(message, out)
 

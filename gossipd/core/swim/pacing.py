@@ -1,9 +1,9 @@
 """The pacing of bursts: how long the gossiper waits before it sends again between gossip rounds.
 
-A burst sends a few peers the eager copies that are due: those sent before the next round (gossiper.py).
-An immediate burst gives the lowest latency,
-but under load it wastes packets: fifty events a second would cost three times as many, most of them with a single
-message. The pacer therefore keeps two clocks, so that updates about members never wait behind user messages.
+A burst sends the eager copies that are due to a few peers, without waiting for the next round (gossiper.py). An
+immediate burst gives the lowest latency, but under load it wastes packets: fifty events a second would need three times
+as many packets, most of them with a single message. The pacer therefore leaves a gap between bursts. It keeps separate
+gaps for updates about members and for user messages, so that updates never wait behind user messages.
 
 Updates about members may leave `eager_gather_s` after the previous burst. The gap is `BUSY_FACTOR` times as long while
 several updates are waiting for each burst and do not yet fill a packet.

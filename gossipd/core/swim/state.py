@@ -516,7 +516,7 @@ class MemberStates:
         self.queue.add(message, now, member.name, reached=[source] if source else [], on_done=done, eager=eager)
 
     def _retransmit_limit(self) -> int:
-        """Return how often each update is sent at the cluster's current size."""
+        """Return how many times each update is sent at the cluster's current size."""
         return retransmit_limit(self.config.retransmit_mult, len(self.members))
 
 

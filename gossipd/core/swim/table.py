@@ -134,9 +134,7 @@ class Member:
         return port == self.port and (addr == self.addr or plain_ip(addr) == plain_ip(self.addr))
 
     def knows(self, incarnation: int, addr: bytes, port: int) -> bool:
-        """Return True if an alive message with these fields is old news: same address, and the same or a recent
-        incarnation.
-        """
+        """Return True if an alive message has the known address, and the known or a slightly older incarnation."""
         return 0 <= self.incarnation - incarnation <= INCARNATION_LEAP and addr == self.addr and port == self.port
 
     def set_state(self, state: MemberState, now: float, reason: str, cause: Cause | None = None) -> None:
@@ -202,8 +200,9 @@ class MemberTable:
         self._rng = rng
 
     def __len__(self) -> int:
-        """Return the number of records in any state, including this node's. This is the cluster size in all
-        formulas.
+        """Return the number of records in any state, including this node's.
+
+        This is the cluster size for suspicion timeouts, the push/pull interval and the retransmit limit of updates.
         """
         return len(self._by_name)
 

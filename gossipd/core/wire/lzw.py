@@ -76,9 +76,7 @@ def compress(plain: bytes) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:
-    """Return the decompressed `data`. Raises WireError if it is invalid, or expands to nothing or beyond `limit`
-    bytes.
-    """
+    """Decompress `data`. Raises WireError if it is invalid, or if the result is empty or exceeds `limit` bytes."""
     decompressor = Decompressor(data, limit)
     while not decompressor.done:
         decompressor.step(_CODES_PER_STEP)

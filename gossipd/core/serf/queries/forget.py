@@ -42,8 +42,8 @@ PRUNE_AGAIN_MAX = 32
 PRUNE_AGAIN_DELAY_S = 2.0
 """A prune is repeated after a random delay of one to two times this value.
 
-The delay lets a member that is alive after all join first. It is random so that, of several nodes that noticed the same
-member, one goes first.
+If the member is in fact alive, the delay gives it time to join. The delay is random so that, if several nodes noticed
+the same member, one of them goes first.
 """
 
 
@@ -171,7 +171,7 @@ class Forgetter:
             self._timers.set(Timer.PRUNE_AGAIN, now + PRUNE_AGAIN_DELAY_S * (1 + self._rng.random()))
 
     def prune_again(self, now: float, out: list[Effect]) -> None:
-        """Broadcast the missed prunes again, except where the member has joined or another node was first."""
+        """Broadcast the missed prunes again, unless the member has joined or another node has pruned it again."""
         missed_prunes = self._missed_prunes
         self._missed_prunes = {}
         for name, ltime in missed_prunes.items():

@@ -83,9 +83,7 @@ class Keys:
         self._changes = ChangeQueue("keys", save)
 
     def on_query(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
-        """Respond to a key query: at once for a listing or a rejected change, and otherwise when the change is
-        saved.
-        """
+        """Respond to a key query: at once for a listing or a rejected change, and otherwise after saving."""
         action = ACTION_BY_QUERY[received.query.name]
         if action == LIST:
             response: KeyResponse | None = self._list_keys(received, out)
