@@ -1,4 +1,4 @@
-"""The behaviour in which `gossipd` and `serf agent` differ: event log lines, initial joins, signals, exit status."""
+"""The points in which `gossipd` and `serf agent` differ: event log lines, initial joins, signals and exit status."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ class Frontend:
     """The behaviour of `gossipd`. `serf agent` overrides it in a subclass."""
 
     keeps_state = True
-    """Keys and tags that clients change survive a restart, even if the settings name no files for them."""
+    """If True, keys and tags that clients change survive a restart, even if the settings name no files for them."""
 
     rpc_needs_key = True
-    """RPC clients on other hosts are accepted only if the settings have an RPC key."""
+    """If True, RPC clients on other hosts are accepted only if the settings have an RPC key."""
 
     accepts_own_address = False
-    """A join by gossipctl that reaches only this node counts as a success."""
+    """If True, a join by gossipctl that reaches only this node counts as a success."""
 
     restart_only: Collection[tuple[str, str]] = NEEDS_RESTART
     """A reload does not change these settings."""
@@ -58,7 +58,7 @@ class Frontend:
         log_member_event(event)
 
     def on_started(self, daemon: RunningDaemon) -> None:
-        """Start to join the cluster. This is called once all subsystems are running."""
+        """Start joining the cluster. This is called once all subsystems are running."""
         daemon.tasks.start_loop(daemon.seeds.run)
 
     def launcher(self, rpc_address: str) -> Launcher:

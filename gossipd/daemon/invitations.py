@@ -77,11 +77,11 @@ class InvitationCommands:
         self._inviter_address: Address | None = None
 
     def invite(self, uses: int, ttl_s: int, address: str, done: Done) -> None:
-        """Start to create an invitation. `address` is where others reach this machine, or "" for the advertised one."""
+        """Start creating an invitation. `address` is where others reach this machine, or "" for the advertised one."""
         self._tasks.start(self._run, partial(self._invite, uses, ttl_s, address), done)
 
     def accept(self, line: str, done: Done) -> None:
-        """Start to join the cluster of an invitation. `line` is the ADDRESS/SECRET that `invite` printed."""
+        """Start joining the cluster of an invitation. `line` is the ADDRESS/SECRET that `invite` printed."""
         self._tasks.start(self._run, partial(self._accept, line), done)
 
     def all_open(self) -> dict[str, Any]:
@@ -174,9 +174,9 @@ class InvitationCommands:
         (resolved,) = await resolve_all([format_address(address)], DEFAULT_PORT, engine.guard)
         if isinstance(resolved, LookupFailure):
             raise CommandError(f"{address[0]}: {resolved.description}")
-        # If the line leads only to this node, it is sent there anyway, and the refusal explains the error.
+        # If the line leads only to this node, the request is sent anyway, and the refusal explains the error.
         addresses = [candidate for candidate in resolved if not is_own_endpoint(engine, candidate)] or resolved
-        if self.may_have_cluster():  # Just after a start, the members may be about to be found.
+        if self.may_have_cluster():  # Just after a start, the other members may not have been found yet.
             with trio.move_on_after(PING_TIMEOUT_S):
                 while not self._other_members():
                     await trio.sleep(POLL_INTERVAL_S)

@@ -21,7 +21,7 @@ class ListeningSockets:
     """The UDP and TCP sockets for gossip, and the RPC listeners."""
 
     def __init__(self, config: Config, store: SocketStore, rpc_needs_key: bool) -> None:
-        """Bind the sockets, or take them from `store`. Raises GossipdError, and then leaves none of them bound."""
+        """Bind the sockets, or take them from `store`. On failure, close them all and raise GossipdError."""
         self._store = store
         self.rpc: list[RpcListener] = []
         try:

@@ -1,6 +1,4 @@
-"""The commands and flags of the `serf` command, and its usage texts. The flags of `serf agent` are in
-agent/flags.py.
-"""
+"""The commands, flags and usage texts of `serf`. The flags of `serf agent` are in agent/flags.py."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list
 
 
 def _is_selected(interface: str, names: Sequence[str], loopback: bool) -> bool:
-    """Return True if `interface` is running, can carry mDNS, and is selected by `find_links`'s arguments."""
+    """Return True if `interface` is running, can carry mDNS, and is selected as `find_links` describes."""
     flags = interface_flags(interface)
     if not flags & IFF_UP or not flags & IFF_RUNNING:
         return False

@@ -24,8 +24,9 @@ class IncomingStream:
 class IncomingStreams:
     """The open incoming streams, oldest first.
 
-    When a limit is reached, the slowest stream is closed, because honest peers send their request as soon as they
-    connect. A stream from a member's host is closed only to make room for another member.
+    When there are too many streams, the slowest is closed, because honest peers send their request as soon as they
+    connect. When they use too much memory, the largest is closed. A stream from a member's host is closed only to make
+    room for another member.
     """
 
     def __init__(self, member_hosts: Callable[[], Set[str]]) -> None:
@@ -39,9 +40,7 @@ class IncomingStreams:
         return incoming in self._streams
 
     def admit(self, incoming: IncomingStream) -> bool:
-        """Add a stream, and close another one to make room if necessary. Return False if no stream may be closed for
-        it.
-        """
+        """Add a stream, closing another one if necessary. Return False if there is no room and none may be closed."""
         same_host = [other for other in self._streams if other.host == incoming.host]
         if len(same_host) >= STREAMS_PER_SOURCE_MAX:
             self._dismiss(_slowest(same_host, incoming.arrived))

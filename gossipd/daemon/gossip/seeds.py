@@ -36,7 +36,7 @@ log = logging.getLogger("gossipd.gossiper")
 
 
 class SeedState(Enum):
-    """How far this node has got with one seed."""
+    """This node's progress in joining one seed."""
 
     JOINING = auto()
     """The first look-up or the first attempt to join has not finished."""
@@ -173,7 +173,7 @@ class Seeds:
         backoff_s = FIRST_PAUSE_S
         failures = 0
         while True:
-            # A list of nodes may grow, so only a single host that is a member needs no look-up.
+            # The look-up is skipped only for a single host that is a member, because a list of nodes may grow.
             if not (seed.is_host and self._is_member(seed)):
                 with self._engine.guard:
                     # If the look-up fails, the previous addresses may still be right.

@@ -28,9 +28,7 @@ log = logging.getLogger("gossipd.handlers")
 
 
 class AcceptedHandlers:
-    """Finds the handler for a request in the settings files or, while those are invalid, among the last accepted
-    handlers.
-    """
+    """Finds a request's handler in the settings files or, while those are invalid, among the last accepted handlers."""
 
     def __init__(self, paths: Sequence[str], record_path: str) -> None:
         """`paths` are the settings files and directories.
@@ -86,9 +84,7 @@ class AcceptedHandlers:
             return True
 
     def _read_record(self) -> list[Handler]:
-        """Return the stored handlers, or none if their file is missing, invalid or writable by users other than
-        root.
-        """
+        """Return the stored handlers, or [] if their file is missing, invalid or writable by users other than root."""
         try:
             with suppress(MissingFile):
                 records = read_json(self._record_path)

@@ -169,9 +169,7 @@ class Dispatcher:
             self._unfinished[handler.script] -= 1
 
     def _admit(self, handler: Handler) -> bool:
-        """Add a run to the script's backlog and return True, or count a dropped event and return False if it is
-        full.
-        """
+        """Add a run to the script's backlog and return True. If it is full, count a dropped event and return False."""
         if self._unfinished[handler.script] <= EVENTS_MAX:  # One of them is running, not waiting.
             self._unfinished[handler.script] += 1
             return True
@@ -225,7 +223,7 @@ class Dispatcher:
             if self._admit(handler)
         ]
         if runs:
-            # A query has a token if its sender wants the scripts' results rather than a response in Serf's manner.
+            # A query has a token if its sender wants the scripts' results rather than Serf's plain response.
             self._tasks.start(self._run_and_report if query.token else self._run_and_respond, query, runs)
         elif matching:
             self._engine.decline(query, self.may_respond)

@@ -18,8 +18,8 @@ run starts when it is at the head of all of them. Any two runs have the same ord
 there is no deadlock. A run that finishes or is cancelled removes only itself. Cancelling a waiting run therefore never
 lets its successors overtake the runs ahead of it.
 
-The daemon and the handler service each have a `RunOrder`. The service's preserves the order across a restart of the
-daemon.
+The daemon and the handler service each have a `RunOrder`. The one in the service preserves the order across a
+restart of the daemon.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs a `members` handler, whose script receives the whole member list and brings something, such as a file, in line.
+"""Runs a `members` handler, whose script receives the whole member list and updates, for example, a file from it.
 
 Theory of operation
 -------------------

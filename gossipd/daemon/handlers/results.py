@@ -16,8 +16,8 @@ POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all script
 def candidate_responses(results: Sequence[ProcessResult | None], in_order: bool) -> Iterator[tuple[int, bytes]]:
     """Yield the index and output of each script that succeeded and printed something.
 
-    `results` is in the order of the settings, which decides in Serf too, and has None for a script that is still
-    running. If `in_order` is True, nothing after the first such script is yielded.
+    `results` is in the order of the handlers in the settings, which also determines the response in Serf. It has None
+    for a script that is still running. If `in_order` is True, nothing after the first such script is yielded.
     """
     for index, result in enumerate(results):
         if result is None and in_order:

@@ -222,7 +222,7 @@ class StderrHandler(logging.Handler):
 
 
 class JournalHandler(StderrHandler):
-    """Sends each record to journald as one datagram, with its priority and fields. It drops records like its base."""
+    """Sends each record to journald as one datagram, with its priority and fields. It never blocks for long."""
 
     def __init__(self, path: str, program: str, format_record: FormatRecord = journal_message) -> None:
         """Connect to journald's socket at `path`. `program` is the identifier in the journal. Raises OSError."""

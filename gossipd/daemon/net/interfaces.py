@@ -159,7 +159,10 @@ def _read_flags(sock: socket.socket, ifreq: bytes) -> int:
 
 
 def ipv4_addresses() -> list[InterfaceAddress]:
-    """Return the IPv4 addresses of the interfaces that are up, in the kernel's order. A name may be like "eth0:1"."""
+    """Return the IPv4 addresses of the interfaces that are up, in the kernel's order.
+
+    The name of an interface may include an alias, as in "eth0:1".
+    """
     table = array("B", bytes(IPV4_ADDRESSES_MAX * _IFREQ_BYTES))
     pointer, size = table.buffer_info()
     addresses = []
@@ -223,7 +226,7 @@ def _read_ipv6_table() -> list[_Ipv6Entry]:
 
 
 def default_route_sources() -> list[str]:
-    """Return the source addresses of the IPv4 and IPv6 default routes, as far as these exist."""
+    """Return the source addresses of the IPv4 and IPv6 default routes, if there are such routes."""
     hosts = []
     for family, target in _ROUTE_PROBES.items():
         try:

@@ -102,7 +102,7 @@ class UdpPort:
         self.has_errors = False  # This is True if the error queue may have entries for `refusals` to read.
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
-        """Replace the socket with one that is bound to `address`. Raises GossipdError, and then keeps the old one."""
+        """Replace the socket with one bound to `address`. On failure, keep the old one and raise GossipdError."""
         old_socket = self._sock
         self._adopt(_get_bound_socket(socket.SOCK_DGRAM, address, store))
         trio.lowlevel.notify_closing(old_socket)
@@ -245,7 +245,7 @@ class TcpListener:
         self._sock = trio.socket.from_stdlib_socket(sock)
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
-        """Replace the socket with one that listens on `address`. Raises GossipdError, and then keeps the old one."""
+        """Replace the socket with one listening on `address`. On failure, keep the old one and raise GossipdError."""
         old_socket = self._sock
         replacement = bind_tcp(address, store)
         self._sock = replacement._sock

@@ -57,7 +57,7 @@ def permission_denied(command: str, needed: Permission, user: str = "this user",
 
     `user` is a phrase such as "user deploy". `group` names a Unix group that grants the permission, if there is one.
     """
-    # The prefix is protocol: it tells gossipd.client that the reply has no body.
+    # The prefix is part of the protocol: it tells gossipd.client that the reply has no body.
     return f"Permission denied: {user} may not {ACTIONS[command]}: {how_to_get_access(needed.setting, group)}"
 
 

@@ -4,7 +4,7 @@ A running daemon must not import anything on its event loop: an import blocks, i
 and after a package upgrade the files may be gone. Code that gossipctl shares with the daemon imports some modules
 inside functions, so that gossipctl starts faster. Those imports find the modules already loaded because of this one.
 
-The slow exceptions (cryptography, dnspython and mDNS) are imported in threads, and only if they are needed. The test
+The slow modules (cryptography, dnspython and mDNS) are instead imported in threads, and only if they are needed.
 tests/unit/daemon/system/test_preload.py fails if a module is missing here.
 """
 

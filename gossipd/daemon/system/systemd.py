@@ -1,8 +1,7 @@
-"""Talks to systemd: readiness and status notifications, the watchdog, and the store that keeps sockets over a restart.
+"""The interface to systemd: readiness and status notifications, the watchdog, and keeping sockets across a restart.
 
-The messages are those of sd_notify(3). They are hand-written because the sdnotify package cannot pass file descriptors,
-so it is used only to open the socket. The python3-systemd bindings could, but installing them with pip requires a
-compiler.
+The messages are those of sd_notify(3). They are hand-written because the sdnotify package, which only opens the socket
+here, cannot pass file descriptors. The python3-systemd bindings can, but installing them with pip requires a compiler.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ class Notifier:
         """Report that the daemon has started, with `status` as its first status line.
 
         The sockets are bound at this point. Readiness does not wait for a join, because the first node of a cluster has
-        no member to join. If the message cannot be sent, `run` repeats it, since systemd would otherwise kill us.
+        no member to join. If the message cannot be sent, `run` repeats it, or the start would time out.
         """
         if not self._notify(f"READY=1\nSTATUS={escape_unprintable(status)}", timeout_s=SEND_TIMEOUT_S):
             self._is_ready_pending = True
@@ -75,7 +74,7 @@ class Notifier:
     async def feed_watchdog(self, late_s: Callable[[], float]) -> None:
         """Notify systemd's watchdog periodically while the protocol's timers run on time. Return if it is disabled.
 
-        `late_s()` returns how long the most overdue timer is overdue. Beyond TIMER_LATE_MAX_S the notifications stop.
+        `late_s()` returns how far the timers are behind, in seconds. Beyond TIMER_LATE_MAX_S the notifications stop.
         systemd then aborts this process, and faulthandler writes a traceback that shows where it was stuck.
         """
         timeout_s = _watchdog_timeout_s() if self.has_manager else 0.0

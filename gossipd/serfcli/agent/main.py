@@ -1,6 +1,4 @@
-"""The main function of `serf agent`, which reads Serf's settings and runs the daemon with a frontend that imitates
-Serf.
-"""
+"""The main function of `serf agent`: reads Serf's settings and runs the daemon with a frontend that imitates Serf."""
 
 from __future__ import annotations
 
