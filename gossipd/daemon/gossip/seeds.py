@@ -69,7 +69,7 @@ class Seeds:
 
     def __init__(self, engine: Engine, join: JoinSection, default_port: int) -> None:
         self._engine = engine
-        self._rejoiner = engine.node.search
+        self._rejoiner = engine.node.rejoiner
         self._default_port = default_port
         self._rng = Random()
         self._scope = trio.CancelScope()  # It contains the tasks for the current settings.

@@ -175,9 +175,9 @@ def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monke
         address=("127.0.0.1", 7946),
         failed=lambda: ["bea", "cal"],
         member_count=lambda: alive + 3,
-        search=SimpleNamespace(offer=lambda source, addresses, delay_s: delays.append(delay_s)),
+        rejoiner=SimpleNamespace(offer=lambda source, addresses, delay_s: delays.append(delay_s)),
     )
-    engine = SimpleNamespace(node=node, port=node, count=[].append, resume=lambda step: step())
+    engine = SimpleNamespace(node=node, port=node, count=[].append, run_in_core=lambda step: step())
     monkeypatch.setattr(discovery, "Random", lambda: SimpleNamespace(random=lambda: draw))
     driver = discovery.MdnsDriver(engine, SimpleNamespace(config=Config(discovery=LO)), tasks=None)
     driver.offer_addresses([("127.0.0.2", 7946)])
