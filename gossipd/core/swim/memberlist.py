@@ -140,6 +140,10 @@ class Memberlist:
         """Send a user message directly to `to`, in a packet of its own."""
         self.outbox.send_alone([_USER_TYPE + message], to, None, out)
 
+    def send_own_alive(self, to: Address, out: list[Effect]) -> None:
+        """Send this node's alive message directly to `to`, which need not be a member."""
+        self.outbox.send_alone([encode(self.states.own_alive())], to, None, out)
+
     def ping(self, name: str, to: Address, done: PingDone, now: float, out: list[Effect]) -> None:
         """Ping the node `name` at `to`, which need not be a member, and tell `done` whether it acknowledged."""
 
