@@ -120,7 +120,7 @@ class Scenario:
     play: Callable[[Run], None]
     nodes: int
     seconds: float  # The virtual duration of its main phase, or the limit on it.
-    long: bool = False  # True if a run takes more than about a second of CPU time. A sweep gives it fewer seeds.
+    long: bool = False  # True if a run takes well over a second of CPU time. A sweep gives it fewer seeds.
 
     @property
     def description(self) -> str:

@@ -8,6 +8,8 @@ import pytest
 
 from tests.sim.real import real_world
 from tests.sim.recorders import EventRecorder
+from tests.sim.run import Settings
+from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
 from tests.sim.world import World
 
@@ -107,9 +109,23 @@ def test_two_halves_that_had_seen_each_other_fail_come_back_as_one_cluster(seed:
 # Name conflicts
 
 
-@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_the_less_known_of_two_nodes_with_one_name_stops(seed: int) -> None:
     passing_run("namesakes-meet", seed=seed)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed: int) -> None:
+    passing_run("namesakes-told", seed=seed)
+
+
+def test_without_a_challenge_the_loser_would_keep_the_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossipd.core.serf.queries.name_conflict.CHALLENGES_BURST", 0)
+    assert play("namesakes-told", Settings()).problems == ["the rival is still there"]
+
+
+def test_forged_messages_do_not_end_a_namesake_in_another_cluster() -> None:
+    passing_run("namesakes-apart")
 
 
 @pytest.mark.parametrize("seed", [1, 2])

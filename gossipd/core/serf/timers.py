@@ -90,6 +90,8 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """Repeat the prunes that a peer has missed."""
     CONFLICT_COOLDOWN = auto()
     """The pause before the next vote on this node's name has ended."""
+    CONFLICT_CHALLENGE = auto()
+    """Send this node's alive message to the nodes against which it has won its name."""
 
 
 class SubjectTimer(NamedTuple):

@@ -7,6 +7,11 @@ an outdated or forged message causes no vote.
 If the other node responds, this node sends an internal query. Each member responds with the address that it has for the
 name, and the two contenders abstain. This node keeps the name if more than half of the responses have its own address.
 
+A vote decides only about the node that holds it, and the other contender may not have noticed the conflict. The winner
+therefore sends it a *challenge*, which is simply the winner's own alive message. The other node, whether it runs
+gossipd or Serf, then holds a vote of its own. There is no challenge unless a member has voted for the other node,
+because a forged message could otherwise direct one at a namesake that does not belong to this cluster.
+
 Without other members there are no responses, and the two contenders must not both stop. The one with the lower address
 keeps the name. The other one loses it only after a second such vote, because a contender that runs Serf stops by itself
 in the meantime.
@@ -32,6 +37,7 @@ from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
+from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.messages import Alive
 from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes, to_text
@@ -54,6 +60,23 @@ A conflicting node that runs Serf has stopped by then, so that this node can sta
 LOST_COOLDOWN_S = 120.0
 """The pause after a lost vote. Push/pulls are more frequent, so a conflicting node that still runs is seen in time."""
 
+VOTE_RELAYS = 3
+"""The number of members through which each vote is also sent. With few voters, lost packets could turn the majority."""
+
+RELAYED_MEMBERS_MAX = 64
+"""The largest cluster in which votes are relayed. With more voters, losses even out and the copies would be a flood."""
+
+CHALLENGE_COPIES = 8
+"""How often a challenge is sent. A copy works if it, the ping that checks it and the ack all arrive, so at 20 % packet
+loss one challenge in 300 fails."""
+
+CHALLENGE_PAUSE_S = COOLDOWN_S + 0.5
+"""The pause between two copies. It lets the other node ping again if its last ping was lost."""
+
+CHALLENGES_PER_S = 1 / LOST_COOLDOWN_S
+CHALLENGES_BURST = 3
+"""The rate limit for challenges. Nodes that reach different voters may both win, and must not go on forever."""
+
 
 @dataclass(slots=True)
 class _Vote:
@@ -62,6 +85,7 @@ class _Vote:
     other_address: Address  # The address of the conflicting node.
     responses: int = 0
     in_favor: int = 0  # The responses that have this node's address.
+    for_other: int = 0  # The responses that have the conflicting node's address.
 
 
 @dataclass(slots=True)
@@ -101,6 +125,8 @@ class NameConflict:
         self._last_empty_vote_at = 0.0  # In monotonic seconds.
         self._conflict_seen = False  # True if another node has claimed our name since the last lost vote.
         self._sightings: dict[str, _Sighting] = {}  # By host.
+        self._challenges: dict[Address, int] = {}  # The copies that are still to be sent, by the other node's address.
+        self._challenge_limit = TokenBucket(CHALLENGES_PER_S, CHALLENGES_BURST)
         self.lost_reason = ""
 
     def conflicting_hosts(self, now: float) -> dict[str, tuple[str, float]]:
@@ -118,7 +144,7 @@ class NameConflict:
 
         If the name is this node's, ping that address, and start a vote if it responds. Otherwise only log the conflict.
         """
-        other_address = _address_in(other)
+        other_address = _address_of(other.addr, other.port)
         if other_address is None:
             other_text = "an unusable address"
         else:
@@ -166,10 +192,13 @@ class NameConflict:
             self._vote = None
             self._conclude_vote(vote, now, out)
 
+        members = self._memberlist.up_count()
+        # A voter uses no relays at all if it knows too few members for the relay factor.
+        relays = min(VOTE_RELAYS, members - 1) if members <= RELAYED_MEMBERS_MAX else 0
+        query = StartQuery(CONFLICT_QUERY, to_bytes(self._memberlist.config.name), relay_factor=relays)
         self._vote = vote
         try:
-            name = to_bytes(self._memberlist.config.name)
-            self._queries.send(StartQuery(CONFLICT_QUERY, name), on_response, on_end, now, out)
+            self._queries.send(query, on_response, on_end, now, out)
         except CommandError as error:  # The protocol version is too old, or the name is very long.
             self._vote = None
             out.append(Notice(ERROR, f"name conflict cannot be resolved: {error.full}"))
@@ -188,6 +217,8 @@ class NameConflict:
             local = self._memberlist.local
             if plain_ip(addr) == plain_ip(local.addr) and port == local.port:
                 vote.in_favor += 1
+            elif _address_of(addr, port) == vote.other_address:
+                vote.for_other += 1
 
     def _conclude_vote(self, vote: _Vote, now: float, out: list[Effect]) -> None:
         """Keep this node's name if a majority is in favor or the rule for empty votes allows it. Otherwise lose it."""
@@ -198,8 +229,25 @@ class NameConflict:
             self._empty_votes = 0
             self.lost_reason = ""
             out.append(Notice(INFO, f"name conflict won: {tally}"))
+            if vote.for_other:
+                self._challenge(vote.other_address, now)
         else:
             self._lose_name(vote, tally, now, out)
+
+    def _challenge(self, address: Address, now: float) -> None:
+        """Start to challenge the node at `address`, unless that is in progress or would exceed the rate limit."""
+        if address not in self._challenges and self._challenge_limit.take(now):
+            self._challenges[address] = CHALLENGE_COPIES
+            self._timers.set(Timer.CONFLICT_CHALLENGE, now)
+
+    def send_challenges(self, now: float, out: list[Effect]) -> None:
+        """Send the next copy of each challenge, unless this node has lost its name or is leaving."""
+        due = {} if self.lost_reason or self._roster.leaving else self._challenges
+        self._challenges = {address: copies - 1 for address, copies in due.items() if copies > 1}
+        if self._challenges:
+            self._timers.set(Timer.CONFLICT_CHALLENGE, now + CHALLENGE_PAUSE_S)
+        for address in due:
+            self._memberlist.send_own_alive(address, out)
 
     def _lose_name(self, vote: _Vote, tally: str, now: float, out: list[Effect]) -> None:
         """Record that this node has lost its name, emit `NameLost`, and start the long pause before the next vote."""
@@ -238,9 +286,9 @@ class NameConflict:
         self._responder.respond_internal(received, encode_conflict_response(self._roster.table.get(name)), now, out)
 
 
-def _address_in(alive: Alive) -> Address | None:
-    """Return the address in an alive message, or None if it is invalid."""
+def _address_of(addr: bytes, port: int) -> Address | None:
+    """Return the address for a packed IP address and a port, or None if it is invalid."""
     try:
-        return unpack_ip(alive.addr), alive.port
+        return unpack_ip(addr), port
     except WireError:
         return None

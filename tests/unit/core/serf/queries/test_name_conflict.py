@@ -13,7 +13,14 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_response,
 )
-from gossipd.core.serf.queries.name_conflict import COOLDOWN_S, SIGHTING_KEPT_S
+from gossipd.core.serf.queries.name_conflict import (
+    CHALLENGE_COPIES,
+    CHALLENGES_BURST,
+    COOLDOWN_S,
+    RELAYED_MEMBERS_MAX,
+    SIGHTING_KEPT_S,
+    VOTE_RELAYS,
+)
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.messages import Alive
 from tests.support.members import build_member
@@ -58,6 +65,17 @@ def test_the_majority_decides(known, stays):
     claim_name(bench)
     votes(bench, *known)
     assert (bench.take_effects(NameLost) == []) is stays and (bench.serf.name_conflict.lost_reason == "") is stays
+
+
+@pytest.mark.parametrize(
+    ("members", "relays"), [(1, 0), (3, 2), (RELAYED_MEMBERS_MAX, VOTE_RELAYS), (RELAYED_MEMBERS_MAX + 1, 0)]
+)
+def test_votes_are_relayed_in_a_small_cluster(members, relays):
+    bench = SerfBench()
+    for number in range(members - 1):
+        bench.member_joins(f"n{number}")
+    claim_name(bench)
+    assert decode(bench.drain_broadcasts()[0]).relay_factor == relays
 
 
 def test_the_loser_says_why():
@@ -179,6 +197,43 @@ def test_resolution_can_be_switched_off():
     bench = SerfBench(resolve_name_conflicts=False)
     claim_name(bench)
     assert bench.drain_broadcasts() == []
+
+
+# the challenge
+
+
+@pytest.mark.parametrize(
+    ("known", "copies"),
+    [([OURS, OURS, HIGHER], CHALLENGE_COPIES), ([OURS, OURS, LOWER], 0), ([OURS], 0), ([HIGHER], 0), ([], 0)],
+    ids=str,
+)
+def test_the_winner_challenges_the_other_node_only_if_a_member_has_voted_for_that_node(known, copies):
+    bench = SerfBench()
+    claim_name(bench)
+    assert bench.memberlist.alive_sent_to == []
+    votes(bench, *known)
+    bench.run_until(bench.now + 600.0)
+    assert bench.memberlist.alive_sent_to == [("127.0.48.1", 7946)] * copies
+
+
+def test_a_challenge_ends_when_its_sender_loses_a_later_vote():
+    bench = SerfBench()
+    for known in (OURS, HIGHER):
+        claim_name(bench)
+        votes(bench, OURS, known, HIGHER)
+    sent = len(bench.memberlist.alive_sent_to)
+    bench.run_until(bench.now + 600.0)
+    assert 0 < len(bench.memberlist.alive_sent_to) == sent < CHALLENGE_COPIES
+
+
+def test_challenges_are_rate_limited():
+    bench = SerfBench()
+    for number in range(CHALLENGES_BURST + 2):
+        other = bytes([127, 0, 48, 1 + number])
+        claim_name(bench, other)
+        votes(bench, OURS, OURS, other)
+    bench.run_until(bench.now + 600.0)
+    assert len(bench.memberlist.alive_sent_to) == CHALLENGES_BURST * CHALLENGE_COPIES
 
 
 # the voters
