@@ -134,7 +134,16 @@ class Memberlist:
             # Unless packets were lost, the origin has reached all other members too, so forwarding is not urgent.
             not_before = self.gossiper.round_after(not_before)
         reached = () if source is None else (source,)
-        queue.add(_USER_TYPE + message, now, name=message, reached=reached, on_done=on_done, not_before=not_before)
+        urgent = on_done is not None  # A command is waiting for the broadcast.
+        queue.add(
+            _USER_TYPE + message,
+            now,
+            name=message,
+            reached=reached,
+            on_done=on_done,
+            not_before=not_before,
+            urgent=urgent,
+        )
 
     def send_user(self, to: Address, message: bytes, out: list[Effect]) -> None:
         """Send a user message directly to `to`, in a packet of its own."""

@@ -66,6 +66,12 @@ class SuspicionTimer:
     name: str
 
 
+class QuietAlive(Alive):
+    """An alive message that is applied but not broadcast: an entry of a list that is too long for gossip."""
+
+    __slots__ = ()
+
+
 class MemberStates:
     """Applies alive, suspect and dead messages to the member table, and refutes those about the local node.
 
@@ -253,7 +259,10 @@ class MemberStates:
             member.set_state(ALIVE, now, "refuted the suspicion")
             self.probe_history.note_refutation(member.name)
             out.append(Notice(INFO, f"member no longer suspected name={member.name!r}", member.name))
-        self._broadcast(member, encode(alive), now, source, eager, done)
+        if isinstance(alive, QuietAlive):
+            self.version += 1
+        else:
+            self._broadcast(member, encode(alive), now, source, eager, done)
         if was_gone:
             self.delegate.on_join(member, now, out)
         elif changed:
@@ -513,7 +522,10 @@ class MemberStates:
         `source` gets no copy. The member itself may get one, so that it can refute the update.
         """
         self.version += 1
-        self.queue.add(message, now, member.name, reached=[source] if source else [], on_done=done, eager=eager)
+        reached = [source] if source else []
+        self.queue.add(
+            message, now, member.name, reached=reached, on_done=done, eager=eager, urgent=member is self.local
+        )
 
     def _retransmit_limit(self) -> int:
         """Return how many times each update is sent at the cluster's current size."""
