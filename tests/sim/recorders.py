@@ -7,7 +7,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from gossipd.core.commands import QueryAnswer, QueryOutcome, Respond, SendEvent, StartQuery
+from gossipd.core.commands import (
+    Command,
+    QueryAnswer,
+    QueryOutcome,
+    Report,
+    Respond,
+    ScriptResult,
+    SendEvent,
+    StartQuery,
+)
 from gossipd.core.events import Event, QueryEvent, UserEvent
 from gossipd.errors import CommandError
 from tests.sim.host import Host, HostState
@@ -147,10 +156,14 @@ ResponseDelay = Callable[[Host, QueryEvent], float | None]
 
 @dataclass(slots=True)
 class QueryResponders:
-    """Makes every host respond to queries with its own name, after the delay that `response_delay` returns."""
+    """Stands in for a script on every host, which prints the host's name after the delay from `response_delay`.
+
+    As in the daemon, the script is reported if the query asks for results, and otherwise its output is the response.
+    """
 
     world: World
     response_delay: ResponseDelay
+    padding: bytes = b""  # What the script prints after the name.
     asked: Counter[str] = field(default_factory=Counter)  # The number of queries that each host has received.
 
     def __post_init__(self) -> None:
@@ -160,14 +173,20 @@ class QueryResponders:
         if isinstance(event, QueryEvent):
             self.asked[host.name] += 1
             after = self.response_delay(host, event)
-            if after is not None:
-                self.world.at(self.world.now + after, self._respond, host, host.boot, event)
+            if after is None:
+                return
+            output = host.name.encode() + self.padding
+            end: Command = Respond(event.id, output)
+            if event.token:
+                self.world.at(self.world.now, self._submit, host, host.boot, Report(event.token))
+                end = Report(event.token, ScriptResult(0, after), output)
+            self.world.at(self.world.now + after, self._submit, host, host.boot, end)
 
-    def _respond(self, host: Host, boot: int, event: QueryEvent) -> None:
+    def _submit(self, host: Host, boot: int, command: Command) -> None:
         if host.boot != boot or host.state is not HostState.RUNNING:
             return
         with suppress(CommandError):  # The query's deadline has passed.
-            self.world.command(host.name, Respond(event.id, host.name.encode()))
+            self.world.command(host.name, command)
 
 
 @dataclass(slots=True)
@@ -186,15 +205,25 @@ class SentQuery:
 
     @property
     def answers(self) -> dict[str, bytes | None]:
-        """The payload of each response so far, by member name. Acks are not included."""
-        values = [value for _, value in self.host.parts.get(self.id, ())]
-        return {value.source: value.payload for value in values if isinstance(value, QueryAnswer) and not value.ack}
+        """The payload of each response or result so far, by member name."""
+        return {answer.source: answer.payload for _, answer in self.arrivals if not (answer.ack or answer.running)}
+
+    @property
+    def arrivals(self) -> list[tuple[float, QueryAnswer]]:
+        """All that the query has reported so far, each with the seconds since the query was sent."""
+        parts = self.host.parts.get(self.id, ())
+        return [(at - self.at, value) for at, value in parts if isinstance(value, QueryAnswer)]
+
+
+def send_query(world: World, name: str, query: StartQuery) -> SentQuery:
+    """Send a query from the host `name`."""
+    return SentQuery(world.hosts[name], world.command(name, query), world.now)
 
 
 def ask(world: World, name: str, *, early: bool = False, timeout_s: float = 0.0, relay_factor: int = 0) -> SentQuery:
     """Send a query with acks from the host `name` to all members."""
     query = StartQuery("load", ack=True, early=early, timeout_s=timeout_s, relay_factor=relay_factor)
-    return SentQuery(world.hosts[name], world.command(name, query), world.now)
+    return send_query(world, name, query)
 
 
 def ask_and_wait(

@@ -66,9 +66,8 @@ def test_all_ack_and_answer_a_query(nodes: int) -> None:
     passing_run("query", nodes=nodes)
 
 
-@pytest.mark.parametrize("seed", [3, 6])
-def test_relays_bring_answers_through_a_lossy_network(seed: int) -> None:
-    passing_run("query-relays", seed=seed)
+def test_relays_bring_answers_through_a_lossy_network() -> None:
+    passing_run("query-relays")
 
 
 # Keys

@@ -80,6 +80,14 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     # queries/
     SENT_QUERY_END = auto()
     """A query of this node may be finished. Subject: its Lamport time."""
+    QUERY_RECIPIENTS = auto()
+    """Apply the tag filters of one of this node's queries to the next members."""
+    MISSING_ANSWERS = auto()
+    """Find the members that are due to be asked again for their answers to a query. Subject: its Lamport time."""
+    QUERY_REQUESTS = auto()
+    """Send the next batch of such requests."""
+    HELD_ANSWER = auto()
+    """Send the first held answer to a received query. Subject: its Lamport time and id."""
     RECEIVED_QUERY_EXPIRY = auto()
     """A received query has reached its deadline. Subject: its local id."""
     SCRIPT_REPORT = auto()

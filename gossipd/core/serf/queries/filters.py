@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from gossipd.core.wire.codec import pack, take_str, unpack_map
 from gossipd.errors import WireError
@@ -13,6 +13,8 @@ from gossipd.text import to_text
 # The type bytes of the two kinds of filters
 NODES = b"\x00"
 TAG = b"\x01"
+
+NO_NODE = NODES + pack([])  # A filter that no node passes.
 
 # Limits for the filters of a query. A query that exceeds one of them matches no node.
 NAMES_MAX = 4096  # The number of names in one node filter.
@@ -56,7 +58,7 @@ class Filters:
 
         An expression may match anywhere in the tag's value. A missing tag has the value "".
         """
-        if self.uncertain or not all(name in names for names in self._name_filters):
+        if self.uncertain or not self.admits_name(name):
             return False
         try:
             return all(
@@ -66,6 +68,15 @@ class Filters:
         except RegexError:
             self.uncertain = True
             return False
+
+    def admits_name(self, name: str) -> bool:
+        """Return True if a node with this name passes the filters of names, whatever its tags."""
+        return all(name in names for names in self._name_filters)
+
+    @property
+    def names(self) -> Collection[str] | None:
+        """The names in the shortest filter of names, or None if there is none. No other node passes."""
+        return min(self._name_filters, key=len, default=None)
 
     @property
     def has_expressions(self) -> bool:

@@ -19,7 +19,8 @@ from gossipd.core.commands import Forget, ForgetOutcome, QueryAnswer, QueryOutco
 from gossipd.core.effects import INFO, Effect, Notice, Reply
 from gossipd.core.serf.local_node import LocalNode, still_alive_error
 from gossipd.core.serf.messages import LeaveIntent, decode
-from gossipd.core.serf.queries.responder import PING, ReceivedQuery, Responder
+from gossipd.core.serf.queries.internal import PING
+from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.rejoin import Rejoiner
 from gossipd.core.serf.roster import ALIVE, Roster

@@ -19,7 +19,8 @@ from gossipd.core.serf.messages import (
     encode_key_request,
     encode_key_response,
 )
-from gossipd.core.serf.queries.responder import INTERNAL_PREFIX, ReceivedQuery, Responder, sends_plaintext
+from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, sends_plaintext
+from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.wire.secure import KEY_SIZES, Keyring

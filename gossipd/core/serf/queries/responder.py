@@ -1,4 +1,4 @@
-"""Handles received queries: drops duplicates, sends acks, emits query events, and sends and relays responses."""
+"""Handles received queries: drops duplicates, applies filters, emits query events, and builds acks and responses."""
 
 from __future__ import annotations
 
@@ -16,39 +16,30 @@ from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
-    QUERY_RESPONSE,
     QueryMessage,
     QueryResponse,
-    Relay,
     encode_query,
-    encode_relay,
     encode_response,
 )
+from gossipd.core.serf.queries.answers import AnswerSender, spread_s
 from gossipd.core.serf.queries.filters import Filters
-from gossipd.core.serf.roster import ALIVE, Roster
+from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, is_ping
+from gossipd.core.serf.queries.repeats import reminded_id
+from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.tags import decode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
-from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.memberlist import Memberlist
-from gossipd.core.swim.table import Member, address_of
+from gossipd.core.swim.table import address_of
 from gossipd.core.timers import TokenBucket
-from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 
-INTERNAL_PREFIX = "_serf_"  # The names of Serf's internal queries start with this. Users never see such queries.
-PING = "_serf_ping"  # An internal query whose ack is its response.
 PENDING_MAX = 4096  # The number of received queries that are kept. Those with a response are dropped first.
 TIMEOUT_MAX_S = 3600.0  # Longer timeouts of queries are shortened to this.
-RELAY_PROTOCOL = 5  # A member can relay if its highest memberlist protocol version is at least this.
-RELAY_REFUSED = "relay refused"  # The reason under which rejected relay requests are counted.
-
-# The rate limit for acks and responses to addresses that belong to no member. A few are normal right after a join.
-NON_MEMBER_RESPONSES_PER_S = 10.0
-NON_MEMBER_RESPONSES_BURST = 50.0
-
-# The rate limit for responses that this node forwards for others.
-RELAYS_PER_S = 500.0
-RELAYS_BURST = 2000.0
+SAMPLE_SIZE = 32  # The number of members from which a node estimates how many pass a query's tag filters.
+SAMPLES_PER_S = 2.0  # The rate limit for such estimates. Beyond it, a node assumes that all members pass.
+SAMPLES_BURST = 10.0
+SAMPLE_WORK_MAX = 5000  # The regular expression steps for one estimate.
 
 # The rate limit for the regular expressions of all queries, in steps (see re2/machine.py). It allows about 20 ms of
 # work a second, and 100 ms at once.
@@ -81,7 +72,7 @@ class ReceivedQuery:
 
 
 class Responder:
-    """Receives queries, and sends this node's acks and responses.
+    """Receives queries, and passes this node's acks and responses to `answers`.
 
     `on_own_response` receives the acks and responses to this node's own queries, which need no packet.
     `on_internal_query` handles Serf's internal queries. `reports_scripts` returns True if this node is reporting on
@@ -101,6 +92,7 @@ class Responder:
         timers: Timers,
         local_node: LocalNode,
         snapshot: Snapshot,
+        answers: AnswerSender,
         *,
         on_own_response: Callable[[QueryResponse, float, list[Effect]], None],
         on_internal_query: Callable[[ReceivedQuery, float, list[Effect]], None],
@@ -113,6 +105,8 @@ class Responder:
         self._timers = timers
         self._local_node = local_node
         self._snapshot = snapshot
+        self._answers = answers
+        self._clock = clock
         self._on_own_response = on_own_response
         self._on_internal_query = on_internal_query
         self._reports_scripts = reports_scripts
@@ -121,21 +115,44 @@ class Responder:
         # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
         self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
         self._last_id = 0
-        self._non_member_limit = TokenBucket(NON_MEMBER_RESPONSES_PER_S, NON_MEMBER_RESPONSES_BURST)
-        self._relay_limit = TokenBucket(RELAYS_PER_S, RELAYS_BURST)
+        self._joined_ltime: int | None = None  # The query clock after this process's first push/pull.
+        self._sample_limit = TokenBucket(SAMPLES_PER_S, SAMPLES_BURST)
         self._filter_steps = TokenBucket(FILTER_STEPS_PER_S, FILTER_STEPS_BURST)
 
     def receive(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
         """Handle a query if it is new and this node passes its filters. Return True if it must be rebroadcast.
 
-        A new query is rebroadcast whatever its filters say, unless it has NO_BROADCAST_FLAG.
+        A new query is rebroadcast whatever its filters say, unless it has NO_BROADCAST_FLAG. With that flag, a query
+        that this node has answered is a request to repeat the answers (see repeats.py).
         """
+        if query.flags & NO_BROADCAST_FLAG:
+            reminded = reminded_id(query)
+            key = query.ltime, query.id if reminded is None else reminded
+            if reminded is not None or key in self._answers:
+                self._answers.repeat(key, now, out)
+                return False
+            if self._may_precede_start(query):
+                return False
         if not self.recent.add(self._config.query_buffer, query.ltime, query.id):
             return False
         if self._passes_filters(query, now, out):
             self._snapshot.record_query_time(query.ltime)
             self._deliver(query, now, out)
         return not query.flags & NO_BROADCAST_FLAG
+
+    def on_push_pull(self) -> None:
+        """Note that a push/pull has advanced the query clock. The first one shows which queries preceded the join."""
+        if self._joined_ltime is None:
+            self._joined_ltime = self._clock.time
+
+    def _may_precede_start(self, query: QueryMessage) -> bool:
+        """Return True if a query may be older than this process, so that the previous one may have run its scripts.
+
+        The snapshot also prevents a second run, but a node need not have one.
+        """
+        if self._joined_ltime is None:
+            return query.source_node not in self._roster.table
+        return query.ltime < self._joined_ltime
 
     def _passes_filters(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
         """Return True if this node passes the query's filters. Return False if the rate limit prevents the check."""
@@ -150,9 +167,11 @@ class Responder:
     def _deliver(self, query: QueryMessage, now: float, out: list[Effect]) -> None:
         """Acknowledge a query for this node, then route it if it is internal, and emit it as an event otherwise."""
         received = self.make_received(query, now)
+        if received.reply_to is not None and not self._is_own(query):
+            self._answers.open(query, received.reply_to, received.deadline, self._spread_s(query, now), out)
         if query.name.startswith(INTERNAL_PREFIX):
             # A ping with a payload is a request to forget a member. It gets a response instead (see forget.py).
-            if query.name != PING or not query.payload:
+            if not (is_ping(query) and query.payload):
                 self._ack(received, now, out, no_answer=False)
             self._on_internal_query(received, now, out)
             return
@@ -161,16 +180,35 @@ class Responder:
         event = QueryEvent(
             received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token
         )
-        if query.flags & ACK_FLAG:
-            self._ack(received, now, out, no_answer=not self.may_respond(event))
+        self._ack(received, now, out, no_answer=not self.may_respond(event))
         out.append(Emit(event))
 
+    def _spread_s(self, query: QueryMessage, now: float) -> float:
+        """Return the time over which the recipients of a query spread their answers (see answers.py)."""
+        recipients = self._memberlist.up_count()
+        if query.flags & NO_BROADCAST_FLAG or not spread_s(query, recipients):
+            return 0.0
+        filters = Filters(query.filters, SAMPLE_WORK_MAX)
+        if filters.names is not None:
+            recipients = min(recipients, len(filters.names))
+        elif filters.has_expressions and recipients > SAMPLE_SIZE and self._sample_limit.take(now):
+            sample = self._rng.sample(self._memberlist.members.up, SAMPLE_SIZE)
+            matches = sum(filters.match(member.name, decode_tags(member.meta)) for member in sample)
+            if not filters.uncertain:
+                recipients = recipients * (matches + 1) // (SAMPLE_SIZE + 1)  # This node is one more that matches.
+        return spread_s(query, recipients)
+
     def _ack(self, received: ReceivedQuery, now: float, out: list[Effect], *, no_answer: bool) -> None:
-        """Send an ack if the query asks for acks. With `no_answer`, the ack says that no response will follow."""
+        """Send an ack if the query asks for acks, and otherwise keep it in case the origin asks for this node's state.
+
+        With `no_answer`, the ack says that no response will follow.
+        """
         query = received.query
+        ack = QueryResponse(query.ltime, query.id, self._memberlist.config.name, ACK_FLAG, no_answer=no_answer)
         if query.flags & ACK_FLAG:
-            ack = QueryResponse(query.ltime, query.id, self._memberlist.config.name, ACK_FLAG, no_answer=no_answer)
             self.send(received, ack, now, out)
+        elif (query.ltime, query.id) in self._answers:
+            self._answers.keep(ack, now)
 
     def make_received(self, query: QueryMessage, now: float) -> ReceivedQuery:
         """Wrap a query with a new local id, the address for its responses, and a deadline that counts from `now`."""
@@ -251,71 +289,20 @@ class Responder:
         return len(encode_response(response)) <= self.response_bytes
 
     def send(self, received: ReceivedQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Send an ack or response to the query's origin, and also through relays if the query asks for them.
-
-        Nothing is sent if the origin's address is invalid, or if it is not a member's and the rate limit is exceeded.
-        """
+        """Send an answer to the query's origin, unless its address is invalid."""
         query = received.query
-        to = received.reply_to
-        local = self._memberlist.local
-        if query.source_node == local.name and query.addr == local.addr and query.port == local.port:
+        if self._is_own(query):
             self._on_own_response(response, now, out)
-            return
-        if to is None or not (self._is_member_address(query.source_node, to) or self._non_member_limit.take(now)):
-            details = f"query={query.name!r} of={query.source_node!r} to={to}"
-            out.append(Notice(DEBUG, f"not responding to an address that is not a member's {details}"))
-            return
-        message = encode_response(response)
-        self._memberlist.send_user(to, message, out)
-        if query.relay_factor:
-            self._send_relays(query, message, out)
+        elif received.reply_to is None:
+            out.append(Notice(DEBUG, f"not responding to an invalid address query={query.name!r}"))
+        else:
+            if (query.ltime, query.id) not in self._answers:
+                # This node has restarted or received many queries since, and no longer knows the query's filters.
+                spread = spread_s(query, self._memberlist.up_count())
+                self._answers.open(query, received.reply_to, received.deadline, spread, out)
+            self._answers.send(response, now, out)
 
-    def _is_member_address(self, name: str, address: Address) -> bool:
-        """Return True if any member has this address. The member called `name` is checked first, to avoid a search."""
-        member = self._roster.table.get(name)
-        if member is not None and member.address == address:
-            return True
-        return any(member.address == address for member in self._roster.table.values())
-
-    # Relays
-
-    def _send_relays(self, query: QueryMessage, message: bytes, out: list[Effect]) -> None:
-        """Ask as many random members as the query's relay factor says to forward an encoded response to its origin.
-
-        Nothing is sent if the cluster is too small for that, or if the relay request would exceed the size limit.
-        """
-        count = query.relay_factor
-        table = self._roster.table
-        if len(table) < count + 1:
-            return
-        relay = encode_relay(Relay(query.addr, query.port, query.source_node, message))
-        if len(relay) > self._config.query_response_bytes:
-            out.append(Notice(DEBUG, f"response too large to be relayed: {len(relay)} bytes"))
-            return
-        candidates = [member for member in table.values() if self._can_relay(member)]
-        for member in self._rng.sample(candidates, min(count, len(candidates))):
-            self._memberlist.send_user(member.address, relay, out)
-
-    def _can_relay(self, member: Member) -> bool:
-        """Return True if a member is another node, is alive, and has a protocol version with relays."""
-        return member.status is ALIVE and member.protocol_max >= RELAY_PROTOCOL and member is not self._memberlist.local
-
-    def relay(self, relay: Relay, now: float, out: list[Effect]) -> None:
-        """Forward another node's response to the member that it is addressed to.
-
-        Raise WireError if the message is not a response, the destination is not a member, the rate limit is exceeded,
-        or this node would forward it unencrypted.
-        """
-        if not relay.message or relay.message[0] != QUERY_RESPONSE:
-            raise WireError(BAD_TYPE, "relayed message is not a query response")
-        if sends_plaintext(self._memberlist.config):  # The response may contain keys.
-            raise WireError(RELAY_REFUSED, "this node does not encrypt what it sends")
-        to = address_of(relay.addr, relay.port)
-        if not self._is_member_address(relay.node, to) or not self._relay_limit.take(now):
-            raise WireError(RELAY_REFUSED, f"for {relay.node!r}")
-        self._memberlist.send_user(to, relay.message, out)
-
-
-def sends_plaintext(config: SwimConfig) -> bool:
-    """Return True if this node has keys but does not encrypt what it sends, as while encryption is being introduced."""
-    return bool(config.keys) and not config.verify_outgoing
+    def _is_own(self, query: QueryMessage) -> bool:
+        """Return True if this node is the origin of a query."""
+        local = self._memberlist.local
+        return query.source_node == local.name and query.addr == local.addr and query.port == local.port

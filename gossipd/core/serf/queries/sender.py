@@ -1,9 +1,10 @@
-"""Broadcasts this node's queries, and collects their acks and responses."""
+"""Broadcasts this node's queries, and collects their acks and responses. repeats.py asks for those that are missing."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from random import Random
 
@@ -14,7 +15,9 @@ from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, encode_query
 from gossipd.core.serf.queries.filters import Filters, encode_filters
-from gossipd.core.serf.queries.responder import INTERNAL_PREFIX, PING, TIMEOUT_MAX_S, Responder
+from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, PING
+from gossipd.core.serf.queries.repeats import Repeater
+from gossipd.core.serf.queries.responder import TIMEOUT_MAX_S, Responder
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, LEAVING, Roster
 from gossipd.core.serf.tags import decode_tags
@@ -38,6 +41,13 @@ OVERTIME_POLL_S = 1.0
 WORK_MAX = 100_000
 """The regular expression steps for applying a query's filters to all members. They take about 25 ms."""
 
+SLICE_MEMBERS = 256
+SLICE_WORK = 20_000
+"""Tag filters are applied to so many members at a time, or to fewer if they have taken so many steps."""
+
+SLICE_PAUSE_S = 0.001
+"""The pause between such slices, in which the node handles its other input."""
+
 OnResponse = Callable[[QueryAnswer, float, list[Effect]], None]
 """Called with (answer, now, out) for each ack, response and script report."""
 
@@ -49,14 +59,16 @@ OnEnd = Callable[[QueryOutcome, float, list[Effect]], None]
 class RunningQuery:
     """A query of this node that is collecting responses. Dictionaries with None values are ordered sets of names."""
 
+    ltime: int
     id: int
     request: StartQuery
-    recipients: list[str] | None  # The members that pass the filters. None if they are not needed or not known.
+    recipients: dict[str, None] | None  # The members that pass the filters or are `unchecked`. None if not known.
     awaited: dict[str, None]  # The recipients that may still respond.
     sources_max: int  # The limit for each collection below, because the names in responses can be forged.
     on_response: OnResponse
     on_end: OnEnd
     deadline: float  # Running scripts extend the query beyond it, unless the request has its own timeout.
+    unchecked: list[Member] = field(default_factory=list)  # The members to which the tag filters are yet to be applied.
     acked: dict[str, None] = field(default_factory=dict)
     responded: dict[str, None] = field(default_factory=dict)
     sent_result: dict[str, None] = field(default_factory=dict)  # The nodes that reported how their scripts ended.
@@ -64,13 +76,17 @@ class RunningQuery:
 
     def outcome(self) -> QueryOutcome:
         """Return which nodes acknowledged, which responded, and which recipients did neither and sent no result."""
-        heard_from = self.acked | self.responded | self.sent_result
-        silent = None if self.recipients is None else [name for name in self.recipients if name not in heard_from]
+        silent = None
+        if self.request.early and self.recipients is not None:
+            heard_from = self.acked | self.responded | self.sent_result
+            silent = [name for name in self.recipients if name not in heard_from]
         return QueryOutcome(list(self.acked), list(self.responded), silent)
 
     def is_finished(self, now: float) -> bool:
         """Return True if no recipient is awaited, or if the deadline has passed and no running script extends it."""
-        if self.recipients is not None and not self.awaited:
+        if self.unchecked:
+            return False
+        if self.request.early and self.recipients is not None and not self.awaited:
             return True
         if now < self.deadline:
             return False
@@ -93,6 +109,7 @@ class Queries:
         timers: Timers,
         local_node: LocalNode,
         responder: Responder,
+        repeater: Repeater,
     ) -> None:
         self._config = config
         self._memberlist = memberlist
@@ -103,7 +120,9 @@ class Queries:
         self._timers = timers
         self._local_node = local_node
         self._responder = responder
+        self._repeater = repeater
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
+        self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unchecked members.
 
     def default_timeout_s(self) -> float:
         """Return the timeout of a query that sets none. It grows with the logarithm of the cluster's size."""
@@ -113,8 +132,8 @@ class Queries:
     def start(self, command: StartQuery, id: int, now: float, out: list[Effect]) -> None:
         """Run a user's query, which yields a `PartialResult` for each ack and response and then the `Reply`.
 
-        With `command.resumes`, nothing is sent: the node collects the remaining results of a query from before its
-        restart. Raise CommandError if the query is invalid.
+        With `command.resumes`, nothing is broadcast: the node collects the remaining results of a query from before
+        its restart. Raise CommandError if the query is invalid.
         """
         if command.name.startswith(INTERNAL_PREFIX) and (command.name != PING or command.payload):
             raise CommandError(f"Queries cannot contain the '{INTERNAL_PREFIX}' prefix")
@@ -134,7 +153,9 @@ class Queries:
         if ltime in self._running or not self._clock.accepts_direct(ltime):
             raise CommandError("cannot resume the query: it is still running, or this node did not send it")
         self._clock.witness(ltime)
-        self._track(ltime, query_id, command, command.nodes, on_response, on_end, REPORT_TIMEOUT_S, now)
+        running = self._track(ltime, query_id, command, command.nodes, on_response, on_end, REPORT_TIMEOUT_S, now)
+        local = self._memberlist.local
+        self._follow_up(running, QueryMessage(ltime, query_id, local.addr, local.port, local.name, "", None, 0), now)
 
     def send(self, request: StartQuery, on_response: OnResponse, on_end: OnEnd, now: float, out: list[Effect]) -> None:
         """Broadcast a query, which may be an internal one, and deliver it to this node too.
@@ -153,8 +174,17 @@ class Queries:
             message = encode_query(query)
         if len(message) > limit:
             raise CommandError(f"query exceeds limit of {limit} bytes", f"{len(message)} bytes")
-        recipients = self._recipients(query) if request.early else None
-        running = self._track(query.ltime, query.id, request, recipients, on_response, on_end, timeout_s, now)
+        filters = Filters(query.filters, WORK_MAX)
+        members = self._live_members(filters)
+        names = [member.name for member in members]
+        running = self._track(query.ltime, query.id, request, names, on_response, on_end, timeout_s, now)
+        self._follow_up(running, query, now)
+        if filters.has_expressions or filters.uncertain:
+            running.unchecked = members
+            self._apply_tag_filters(running, filters)
+        if running.unchecked:
+            self._selecting.append((running, filters))
+            self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
         self._responder.receive(query, now, out)
         self._queues.send(self._clock, message, now)
         self._schedule_end_if_finished(query.ltime, running, now)
@@ -164,7 +194,7 @@ class Queries:
         ltime: int,
         id: int,
         request: StartQuery,
-        recipients: list[str] | None,
+        recipients: list[str],
         on_response: OnResponse,
         on_end: OnEnd,
         timeout_s: float,
@@ -172,10 +202,11 @@ class Queries:
     ) -> RunningQuery:
         """Start to collect the responses to the query with this Lamport time and id, and set its deadline."""
         running = self._running[ltime] = RunningQuery(
+            ltime=ltime,
             id=id,
             request=request,
-            recipients=recipients,
-            awaited=dict.fromkeys(recipients or ()),
+            recipients=dict.fromkeys(recipients),
+            awaited=dict.fromkeys(recipients),
             sources_max=max(SOURCES_MIN, 2 * len(self._roster.table)),
             on_response=on_response,
             on_end=on_end,
@@ -183,6 +214,18 @@ class Queries:
         )
         self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), running.deadline)
         return running
+
+    def _follow_up(self, running: RunningQuery, query: QueryMessage, now: float) -> None:
+        """Have the members whose answers are missing asked again, for as long as the query runs."""
+        request = running.request
+        self._repeater.start(
+            query,
+            running.awaited,
+            running.deadline,
+            now,
+            waits_for_scripts=request.timeout_s <= 0,
+            is_resumed=request.resumes is not None,
+        )
 
     def _build_message(self, request: StartQuery, timeout_s: float) -> QueryMessage:
         """Return the message for a query, with the current Lamport time, a random id and this node's address."""
@@ -202,17 +245,43 @@ class Queries:
             results=request.results,
         )
 
-    def _recipients(self, query: QueryMessage) -> list[str] | None:
-        """Return the names of the live members that pass the filters, or None if other nodes may decide differently."""
-        filters = Filters(query.filters, WORK_MAX)
-        local_name = self._memberlist.config.name
-        names = []
-        for name, member in self._roster.table.items():
-            if _can_respond(member):
-                tags = self._local_node.tags if name == local_name else decode_tags(member.meta)
-                if filters.match(name, tags):
-                    names.append(name)
-        return None if filters.uncertain else names
+    def _live_members(self, filters: Filters) -> list[Member]:
+        """Return the members that can respond and that pass the filter of names, if there is one."""
+        members: Iterable[Member] = self._roster.table.values()
+        if (names := filters.names) is not None:
+            members = (member for member in members if member.name in names)
+        return [member for member in members if _can_respond(member)]
+
+    def select_recipients(self, now: float, out: list[Effect]) -> None:
+        """Apply the tag filters of the oldest query that has unchecked members to the next slice of them."""
+        self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
+        running, filters = self._selecting[0]
+        self._apply_tag_filters(running, filters)
+        if not running.unchecked:
+            self._selecting.popleft()
+            self._schedule_end_if_finished(running.ltime, running, now)
+        if not self._selecting:
+            self._timers.cancel(Timer.QUERY_RECIPIENTS)
+
+    def _apply_tag_filters(self, running: RunningQuery, filters: Filters) -> None:
+        """Check a slice of the unchecked members, and remove those that do not pass from the query's recipients.
+
+        The recipients become unknown if other nodes may evaluate the filters differently.
+        """
+        assert running.recipients is not None
+        work_limit = filters.work_done + SLICE_WORK
+        for _ in range(min(SLICE_MEMBERS, len(running.unchecked))):
+            member = running.unchecked.pop()
+            is_local = member.name == self._memberlist.config.name
+            if not filters.match(member.name, self._local_node.tags if is_local else decode_tags(member.meta)):
+                del running.recipients[member.name]
+                running.awaited.pop(member.name, None)
+            if filters.work_done > work_limit:
+                break
+        if filters.uncertain:
+            running.recipients = None
+            running.unchecked.clear()
+            running.awaited.clear()
 
     def on_response(self, response: QueryResponse, now: float, out: list[Effect]) -> None:
         """Pass an ack, response or script report to its query's callback, and end the query if it is complete.
@@ -223,15 +292,20 @@ class Queries:
         if running is None or running.id != response.id:
             return
         is_script_report = response.running or response.result is not None
-        if running.request.results:
-            self._track_scripts(running, response, now, out)
-        elif is_script_report:
+        if is_script_report and not running.request.results:
             return  # The query did not ask for reports.
         source = response.source
+        if not response.is_ack:
+            self._infer_ack(running, source, now, out)
+        if running.request.results:
+            self._track_scripts(running, response, now, out)
+        was_awaited = source in running.awaited
         more_may_follow = response.is_ack or is_script_report
         # The ack of a ping is its response.
         if response.no_answer or not more_may_follow or running.request.name == PING:
             running.awaited.pop(source, None)
+        if was_awaited:
+            self._repeater.on_answer(running.ltime, source, now, scripts_run=source in running.scripts_running)
         if response.result is not None:
             seen = running.sent_result
         elif response.is_ack:
@@ -252,6 +326,17 @@ class Queries:
             )
             running.on_response(answer, now, out)
         self._schedule_end_if_finished(response.ltime, running, now)
+
+    def _infer_ack(self, running: RunningQuery, source: str, now: float, out: list[Effect]) -> None:
+        """Report the missing ack of a member whose response or result proves that it has received the query.
+
+        The response to a ping replaces its ack, and the acks of a resumed query were reported before the restart.
+        """
+        request = running.request
+        expects_ack = request.ack and request.name != PING and request.resumes is None
+        if expects_ack and source not in running.acked and len(running.acked) < running.sources_max:
+            running.acked[source] = None
+            running.on_response(QueryAnswer(source, ack=True, ltime=running.ltime, id=running.id), now, out)
 
     def _track_scripts(self, running: RunningQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
         """Record whether the responder's scripts still run, and tell the query's callback when they first do."""
@@ -283,6 +368,7 @@ class Queries:
         running = self._running[ltime]
         if running.is_finished(now):
             del self._running[ltime]
+            self._repeater.stop(ltime)
             running.on_end(running.outcome(), now, out)
         else:
             self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now + OVERTIME_POLL_S)

@@ -28,7 +28,7 @@ from gossipd.core.serf.queries.forget import (
     REQUEST_PAUSE_S,
     REQUESTS_MAX,
 )
-from gossipd.core.serf.queries.responder import PING
+from gossipd.core.serf.queries.internal import PING
 from gossipd.errors import CommandError, WireError
 from tests.support.serf import SerfBench
 

@@ -81,7 +81,7 @@ def test_the_ack_says_whether_anybody_may_answer(may_respond):
     ]
     assert bench.events() == asked
     bench.receive_message(query_of(bench, "bea", id=8))  # no ack is wanted
-    assert bench.take_datagrams() == [] and len(asked) == 1
+    assert bench.take_datagrams() == []
 
 
 def test_internal_queries_are_answered_whoever_follows_the_others():

@@ -1,0 +1,250 @@
+"""Tests for spreading, keeping and repeating a node's answers to queries."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gossipd.core.commands import Decline, Leave, Report, Respond, ScriptResult
+from gossipd.core.serf.messages import (
+    ACK_FLAG,
+    NO_BROADCAST_FLAG,
+    PushPullState,
+    QueryMessage,
+    QueryResponse,
+    encode_push_pull,
+    encode_query,
+)
+from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, SPREAD_MAX_S, spread_s
+from gossipd.core.serf.queries.filters import encode_filters
+from gossipd.core.serf.queries.repeats import reminder_for
+from gossipd.core.serf.queries.responder import SAMPLES_BURST
+from gossipd.core.wire.secure import Keyring
+from tests.support.serf import SerfBench
+from tests.unit.core.serf.queries.crowds import crowd
+
+ORIGIN = ("127.1.0.0", 7946)
+QUERY = QueryMessage(1, 7, bytes([127, 1, 0, 0]), 7946, "n0", "load", b"p", 10 * 10**9, flags=ACK_FLAG, results=True)
+COPY = replace(QUERY, flags=ACK_FLAG | NO_BROADCAST_FLAG)
+ACK = QueryResponse(1, 7, "me", ACK_FLAG)
+RESULT = QueryResponse(1, 7, "me", 0, b"out", True, result=ScriptResult(0, 0.1))
+
+
+def receive(bench: SerfBench, query: QueryMessage = QUERY, **fields: object) -> bool:
+    return bench.receive_message(encode_query(replace(query, **fields)))
+
+
+def sent(bench: SerfBench) -> list[object]:
+    """Remove and return the messages that were sent to the query's origin."""
+    return [message for to, message in bench.take_datagrams() if to == ORIGIN]
+
+
+def delay_of_next_answer(bench: SerfBench) -> float:
+    began = bench.now
+    while not sent(bench):
+        assert bench.now < began + 60.0
+        bench.run_until(bench.serf.next_deadline())
+    return bench.now - began
+
+
+def delays(bench: SerfBench, count: int = 40, **fields: object) -> list[float]:
+    """Return the delays of the acks to `count` queries, a second apart."""
+    found = []
+    for id in range(count):
+        bench.run_until(bench.now + 1.0)
+        receive(bench, id=id, **fields)
+        found.append(delay_of_next_answer(bench))
+    return found
+
+
+# Spreading
+
+
+@pytest.mark.parametrize(
+    ("recipients", "fields", "expected_s"),
+    [
+        (50, {}, 0.0),
+        (1000, {}, 0.19),
+        (1000, {"flags": 0}, 0.09),
+        (1000, {"name": "_serf_ping"}, 0.09),
+        (1000, {"relay_factor": 2}, 0.59),
+        (10_000, {"relay_factor": 255}, SPREAD_MAX_S),
+    ],
+)
+def test_the_spread_follows_the_number_of_packets(recipients, fields, expected_s):
+    assert spread_s(replace(QUERY, **fields), recipients) == pytest.approx(expected_s)
+
+
+def test_the_delays_of_a_large_cluster_fill_the_spread():
+    found = delays(crowd(999))
+    assert min(found) < 0.04 and 0.15 < max(found) <= 0.19
+
+
+def test_a_short_query_is_answered_in_the_first_half_of_its_time():
+    assert 0.03 < max(delays(crowd(999), timeout_ns=10**8)) <= 0.05
+
+
+def test_a_query_for_a_few_names_or_one_that_came_directly_is_answered_at_once():
+    assert max(delays(crowd(999), filters=encode_filters(["me", "n1"], {}))) == 0.0
+    assert max(delays(crowd(999), flags=COPY.flags)) == 0.0
+
+
+def test_the_spread_follows_the_share_of_members_that_pass_a_tag_filter():
+    assert max(delays(crowd(999, tags={"role": "db"}), filters=encode_filters([], {"role": "db"}))) < 0.01
+    assert max(delays(crowd(999, tags={"role": "web"}), filters=encode_filters([], {"role": "web"}))) > 0.15
+
+
+def test_beyond_the_limit_on_estimates_all_members_are_assumed_to_pass():
+    bench = crowd(999, tags={"role": "db"})
+    for id in range(50):
+        receive(bench, id=id, filters=encode_filters([], {"role": "db"}))
+    assert len(sent(bench)) == SAMPLES_BURST
+
+
+def test_held_answers_keep_their_order():
+    bench = crowd(999)
+    receive(bench)
+    (event,) = bench.events()
+    bench.run_command(Respond(event.id, b"client"))
+    bench.run_command(Report(event.token, RESULT.result, b"out"))
+    assert sent(bench) == []
+    bench.run_until(bench.now + 0.2)
+    assert sent(bench) == [ACK, QueryResponse(1, 7, "me", 0, b"client"), RESULT]
+
+
+def test_a_response_just_before_the_deadline_is_not_held_beyond_it():
+    bench = crowd(999)
+    receive(bench)
+    bench.run_until(bench.now + 9.99)
+    sent(bench)
+    bench.run_command(Respond(1, b"late"))
+    assert delay_of_next_answer(bench) <= 0.005
+
+
+def test_a_result_after_the_deadline_is_spread_too():
+    bench = crowd(999)
+    receive(bench)
+    (event,) = bench.events()
+    first = delay_of_next_answer(bench)
+    bench.run_until(bench.now + 20.0)
+    bench.run_command(Report(event.token, RESULT.result, b"out"))
+    assert delay_of_next_answer(bench) == pytest.approx(first) and first > 0
+
+
+@pytest.mark.parametrize("end", ["leave", "flush"])
+def test_nothing_is_held_once_the_node_leaves_or_stops(end):
+    bench = crowd(999)
+    receive(bench)
+    if end == "leave":
+        bench.run_command(Leave())
+    else:
+        bench.serf.flush(bench.out)
+    assert sent(bench) == [ACK]
+    bench.run_command(Respond(1, b"bye"), 2)
+    assert len(sent(bench)) == 1
+    bench.run_until(bench.now + 1.0)
+    assert sent(bench) == []
+
+
+# Repeating
+
+
+@pytest.mark.parametrize("request_", [COPY, reminder_for(QUERY)], ids=["copy", "reminder"])
+def test_a_request_gets_the_latest_answers_and_runs_no_script(request_):
+    bench = crowd(3)
+    receive(bench)
+    (event,) = bench.events()
+    assert not receive(bench, request_)
+    assert sent(bench) == [ACK, ACK]
+    bench.run_command(Report(event.token, RESULT.result, b"out"))
+    assert not receive(bench, request_)
+    assert sent(bench) == [RESULT, RESULT] and bench.events() == []
+
+
+def test_a_duplicate_from_gossip_is_no_request():
+    bench = crowd(3)
+    receive(bench)
+    bench.drain_broadcasts()
+    receive(bench)
+    assert sent(bench) == [ACK]
+
+
+def test_a_request_learns_that_no_response_will_follow_even_without_acks():
+    bench = crowd(3)
+    receive(bench, flags=0)
+    bench.run_command(Decline(1))
+    assert sent(bench) == []
+    receive(bench, reminder_for(QUERY))
+    assert sent(bench) == [replace(ACK, no_answer=True)]
+
+
+def test_repeats_go_only_to_the_origin_without_relays_and_at_a_limited_rate():
+    bench = crowd(5)
+    receive(bench, relay_factor=2)
+    bench.take_datagrams()
+    for _ in range(1000):
+        receive(bench, COPY, addr=bytes([127, 1, 0, 3]), source_node="n3", relay_factor=2)
+    assert bench.take_datagrams() == int(REPEATS_BURST) * [(ORIGIN, ACK)]
+
+
+def test_answers_are_kept_for_a_limited_time():
+    bench = crowd(3)
+    receive(bench)
+    for pause_s, expected in ((10.0 + KEPT_S - 1.0, [ACK]), (2.0, [])):
+        bench.run_until(bench.now + pause_s)
+        sent(bench)
+        receive(bench, COPY)
+        assert sent(bench) == expected
+
+
+def test_the_answers_to_a_limited_number_of_queries_are_kept_and_none_that_is_held_is_lost():
+    bench = crowd(999)
+    for number in range(KEPT_MAX + 1):
+        receive(bench, ltime=1 + number // 100, id=7 + number)
+    bench.events()
+    assert sent(bench) == [ACK]
+    receive(bench, COPY)
+    assert sent(bench) == [] and bench.events() == []
+    bench.run_until(bench.now + 1.0)
+    assert len(sent(bench)) == KEPT_MAX
+
+
+def test_a_list_of_keys_is_not_repeated_in_plaintext():
+    bench = crowd(3, keyring=Keyring([bytes(16)]))
+    receive(bench, name="_serf_list-keys", flags=0)
+    receive(bench, reminder_for(QUERY))
+    assert len(sent(bench)) == 2
+    bench.memberlist.config.keys = (bytes(16),)
+    bench.memberlist.config.verify_outgoing = False
+    receive(bench, reminder_for(QUERY))
+    assert sent(bench) == []
+
+
+def test_a_reminder_neither_delivers_nor_hides_a_query_that_has_not_arrived():
+    bench = crowd(3)
+    assert not receive(bench, reminder_for(QUERY))
+    assert bench.out == []
+    assert receive(bench) and len(bench.events()) == 1
+
+
+def test_a_copy_of_a_query_from_before_the_join_is_ignored():
+    bench = crowd(0)
+    receive(bench, COPY)
+    assert bench.out == []
+    bench.member_joins("n0")
+    for query_ltime in (2, 9):  # Only the first push/pull counts.
+        state = PushPullState(1, {}, [], 1, query_ltime)
+        bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
+    bench.events()
+    receive(bench, COPY)
+    receive(bench, COPY, ltime=2)
+    assert bench.take_summaries() == ["query:load@2"]
+
+
+def test_a_result_that_was_reported_after_a_restart_is_repeated():
+    before, after = crowd(3), crowd(3)
+    receive(before)
+    after.run_command(Report(before.events()[0].token, RESULT.result, b"out"))
+    receive(after, COPY)
+    assert sent(after) == [RESULT, RESULT] and after.events() == []

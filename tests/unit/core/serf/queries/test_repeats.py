@@ -1,0 +1,187 @@
+"""Tests for asking again the members whose answers to a query are missing."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from gossipd.core.commands import ChangeKeys, QueryOutcome, ScriptResult, StartQuery
+from gossipd.core.effects import PartialResult, Reply
+from gossipd.core.serf.messages import (
+    ACK_FLAG,
+    NO_BROADCAST_FLAG,
+    QueryMessage,
+    QueryResponse,
+    decode,
+    encode_response,
+)
+from gossipd.core.serf.queries.filters import Filters
+from gossipd.core.serf.queries.repeats import (
+    BATCH_PAUSE_S,
+    BATCH_SIZE,
+    COPY_MAX_S,
+    PATIENCE_MAX_S,
+    QUICK_REQUESTS,
+    QUIET_S,
+    REPORT_OVERDUE_S,
+    RETRY_MAX_S,
+    RETRY_S,
+    reminder_for,
+)
+from gossipd.core.serf.queries.sender import SLICE_MEMBERS
+from tests.unit.core.serf.queries.crowds import crowd
+
+
+class Asking:
+    """A node with `peers` other members that has just sent a query. Times count from then."""
+
+    def __init__(self, peers: int = 1, **fields: object) -> None:
+        self.bench = crowd(peers)
+        self.began = self.bench.now
+        self.bench.run_command(replace(StartQuery("load", b"p", ack=True, timeout_s=10.0), **fields), 3)
+        broadcasts = self.bench.drain_broadcasts()
+        self.query = decode(broadcasts[0]) if broadcasts else None
+
+    def answer(self, source: str = "n0", flags: int = ACK_FLAG, **fields: object) -> None:
+        response = QueryResponse(self.query.ltime, self.query.id, source, flags, **fields)
+        self.bench.receive_message(encode_response(response))
+
+    def requests(self, until_s: float, *, first_only: bool = False) -> list[tuple[float, str, QueryMessage]]:
+        """Run until `until_s`, and return the time, the destination and the message of each request."""
+        bench = self.bench
+        found: list[tuple[float, str, QueryMessage]] = []
+        while bench.now < self.began + until_s and not (first_only and found):
+            bench.run_until(max(bench.now, min(bench.serf.next_deadline(), self.began + until_s)))
+            found += [(bench.now - self.began, to[0], message) for to, message in bench.take_datagrams()]
+        return found
+
+
+@pytest.mark.parametrize("early", [True, False])
+def test_only_the_missing_members_are_asked_again(early):
+    asking = Asking(4, early=early, nodes=["n0", "n1", "n2"])
+    asking.answer("n0", 0)
+    asking.answer("n1")
+    (first_at, acked, reminder), (_, silent, copy) = asking.requests(QUIET_S + 0.01)
+    assert first_at == pytest.approx(QUIET_S) and (acked, silent) == ("127.1.0.1", "127.1.0.2")
+    assert reminder == reminder_for(asking.query)
+    assert copy.timeout_ns / 1e9 == pytest.approx(10.0 - QUIET_S)
+    assert copy == replace(asking.query, flags=ACK_FLAG | NO_BROADCAST_FLAG, timeout_ns=copy.timeout_ns)
+
+
+def test_a_reminder_is_a_query_that_no_node_passes():
+    query = Asking().query
+    reminder = reminder_for(query)
+    assert reminder.id != query.id and reminder.id < 1 << 32 and reminder.payload is None
+    assert not Filters(reminder.filters).match("n0", {})
+
+
+def test_the_requests_wait_while_further_members_answer_but_not_beyond_half_of_the_time():
+    asking = Asking(20)
+    for number in range(10):
+        asking.answer(f"n{number}", 0)
+        assert asking.requests(0.49 * (number + 1)) == []
+    assert asking.requests(5.01)
+
+
+def test_a_short_query_has_time_for_requests():
+    assert len(Asking(timeout_s=0.4).requests(0.4)) >= QUICK_REQUESTS
+
+
+def test_a_member_that_never_answers_requests_gets_few_in_ten_minutes():
+    asking = Asking(timeout_s=600.0)
+    asking.answer()
+    times = [at for at, _, _ in asking.requests(600.0)]
+    pauses = [later - earlier for earlier, later in pairwise(times)]
+    assert times[-1] == pytest.approx(600.0 - 2 * RETRY_S)
+    assert pauses[: QUICK_REQUESTS - 1] == pytest.approx((QUICK_REQUESTS - 1) * [RETRY_S])
+    assert max(pauses) == pytest.approx(RETRY_MAX_S) and len(pauses) < 25
+
+
+def test_a_member_that_is_still_at_work_is_asked_rarely_but_also_shortly_before_the_deadline():
+    asking = Asking(timeout_s=600.0)
+    asking.answer()
+    times = []
+    while found := asking.requests(600.0, first_only=True):
+        times.append(found[0][0])
+        asking.answer()
+    assert len(times) < 60 and times[-1] > 599.5
+    assert max(later - earlier for earlier, later in pairwise(times)) == pytest.approx(PATIENCE_MAX_S)
+
+
+def test_a_member_that_reports_on_its_scripts_is_asked_only_when_a_report_is_overdue():
+    asking = Asking(timeout_s=0.0, early=True, results=True, nodes=["n0"])
+    for at in range(0, 600, 5):
+        assert asking.requests(at) == []
+        asking.answer(running=True)
+    ((at, _, request),) = asking.requests(700.0, first_only=True)
+    assert at == pytest.approx(595 + REPORT_OVERDUE_S) and request == reminder_for(asking.query)
+    asking.answer(flags=0, no_answer=True, result=ScriptResult(0, 598.0))
+    assert asking.requests(700.0) == [] and asking.bench.replies() == [Reply(3, QueryOutcome(["n0"], [], []))]
+
+
+@pytest.mark.parametrize(("timeout_s", "copies_s"), [(2.0, 1.5), (600.0, COPY_MAX_S)])
+def test_a_query_is_not_copied_late(timeout_s, copies_s):
+    requests = Asking(timeout_s=timeout_s).requests(timeout_s)
+    assert [request.name == "load" for _, _, request in requests] == [at <= copies_s for at, _, _ in requests]
+    assert requests[0][0] < copies_s < requests[-1][0]
+
+
+def test_a_query_without_acks_is_never_copied_because_a_silent_member_may_have_run_it():
+    asking = Asking(ack=False)
+    requests = [request for _, _, request in asking.requests(10.0)]
+    assert requests and all(request == reminder_for(asking.query) for request in requests)
+
+
+def test_a_key_query_is_copied_but_not_in_plaintext():
+    asking = Asking(nodes=["nobody"])
+    asking.bench.run_command(ChangeKeys("install", bytes(16)))
+    assert asking.requests(1.0, first_only=True)[0][2].name == "_serf_install-key"
+    asking.bench.memberlist.config.keys = (bytes(16),)
+    asking.bench.memberlist.config.verify_outgoing = False
+    assert asking.requests(2.0, first_only=True)[0][2].payload is None
+
+
+def test_a_resumed_query_asks_for_the_results_that_were_sent_during_the_restart():
+    asking = Asking(nodes=["n0", "unknown"], early=True, results=True, resumes=(4, 7))
+    ((_, to, request),) = asking.requests(1.0, first_only=True)
+    assert to == "127.1.0.0" and request == reminder_for(replace(request, ltime=4, id=7))
+
+
+def test_a_member_that_has_failed_is_not_asked_even_if_it_comes_back():
+    asking = Asking()
+    asking.bench.member_goes_down("n0")
+    asking.bench.member_joins("n0")
+    assert asking.requests(10.0) == []
+
+
+def test_the_requests_of_all_queries_share_one_rate_and_take_turns():
+    asking = Asking(1000)
+    asking.bench.run_command(StartQuery("other", ack=True, nodes=["n5"], timeout_s=10.0), 4)
+    requests = asking.requests(QUIET_S + 0.52)
+    times = [at for at, _, _ in requests]
+    assert all(
+        later - earlier > 0.99 * BATCH_PAUSE_S for earlier, later in zip(times, times[BATCH_SIZE:], strict=False)
+    )
+    assert len({to for _, to, _ in requests}) == 1000
+    assert "other" in [request.name for _, _, request in requests[: 3 * BATCH_SIZE]]
+
+
+def test_a_response_stands_for_a_lost_ack_and_neither_is_reported_twice():
+    asking = Asking(nodes=["n0"])
+    for flags in (0, ACK_FLAG, 0):
+        asking.answer(flags=flags)
+    assert [part.value.ack for part in asking.bench.take_effects(PartialResult)] == [True, False]
+    assert asking.requests(10.0) == []
+
+
+def test_tag_filters_are_applied_in_slices_while_answers_arrive():
+    peers = 3 * SLICE_MEMBERS
+    asking = Asking(peers, early=True, tags={"id": f"^(0|1|{peers - 1})$"}, timeout_s=1.0)
+    (running,) = asking.bench.serf.queries._running.values()
+    assert len(running.unchecked) == peers + 1 - SLICE_MEMBERS
+    asking.answer("n0", 0)
+    asking.answer(f"n{peers - 1}", 0)
+    assert {to for _, to, _ in asking.requests(1.0)} == {"127.1.0.1"}
+    assert asking.bench.replies()[0].result.silent == ["n1"]
