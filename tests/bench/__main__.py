@@ -1,104 +1,215 @@
 """The benchmark that `make bench` runs: it measures gossipd and Serf alternately, and prints a table of ratios.
 
-Absolute times depend on the machine and its load, but the ratio of two runs within the same minute hardly does. The
-benchmark needs its own network namespace, which the Makefile creates, so that other programs' packets are not counted.
+Absolute times depend on the machine and its load, but the ratio of two runs within a few minutes hardly does.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import platform
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from statistics import median
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import mean, median
 
-from gossipd import __version__
-from tests.bench.measures import ROWS, Numbers, large_cluster, small_cluster
+from tests.bench import measures
+from tests.bench.measures import LOSS, MODERATE_HZ, QUERY_HANDLER, STEADY_HZ, Cluster
+from tests.bench.network import OwnNetwork
+from tests.bench.page import PAGE, conditions, figure, markdown_table, write_results
 from tests.support.processes import ROOT, Agent, Lab
 from tests.support.require import find_program
 
 KINDS = ("serf", "gossipd")
-PAGE = ROOT / "docs/performance.md"
-MARK = "## Latest results\n"
-ROUND_S = 120  # The duration of one round for both programs, with the default arguments.
+PACKAGES = {"serf": "serf", "ip": "iproute2", "iptables": "iptables"}  # The Debian package of each program needed.
+ROUNDS_MAX = 5
+DURATION_MAX_S = 690.0  # A round is started only if it should end by then.
+
+Numbers = Mapping[str, float]  # One round's figures, by row.
 
 
-def measure(kind: str, sizes: Sequence[int], seconds: float) -> Numbers:
-    """Measure one round for gossipd or Serf, on a small and a large cluster of the given sizes."""
-    numbers: Numbers = {}
-    for measure_cluster, size in zip((small_cluster, large_cluster), sizes, strict=True):
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One row of the table."""
+
+    label: str
+    unit: str = ""
+    target: float | None = None  # The highest ratio that gossipd aims at.
+    pooled: Callable[[Sequence[float]], float] | None = None  # Combines the rounds of a row in which zeros are common.
+
+
+STEADY = f"{STEADY_HZ} events a second"
+LOSSY = f"{100 * LOSS:g} % loss"
+ROWS = {
+    "members": Row("`gossipctl members`, `serf members`: time", " ms"),
+    "rpc-small": Row("RPC request `members`, small cluster: time", " ms"),
+    "rpc": Row("RPC request `members`, large cluster: time", " ms"),
+    "steady-cpu-small": Row(f"{STEADY}, small cluster: CPU time for each, all nodes", " ms"),
+    "steady-packets-small": Row(f"{STEADY}, small cluster: packets for each, all nodes"),
+    "steady-cpu": Row(f"{STEADY}, large cluster: CPU time for each, all nodes", " ms"),
+    "steady-packets": Row(f"{STEADY}, large cluster: packets for each, all nodes"),
+    "moderate-packets": Row(f"{MODERATE_HZ} events a second: packets per node and second", target=1.5),
+    "event": Row("an event: until all nodes have it", " ms"),
+    "lost": Row("lost events in the rows above, in all rounds", pooled=sum),
+    "lossy-event": Row(f"{LOSSY}, an event: until all nodes have it", " ms"),
+    "lossy-lost": Row(f"{LOSSY}: lost events", " %", pooled=mean),
+    "lossy-queries": Row(f"{LOSSY}: queries that lack an ack or a response", " %", pooled=mean),
+    "join": Row("all nodes join at once: until each lists all", " ms"),
+    "idle-cpu": Row("idle: CPU of a node", " %"),
+    "memory": Row("idle: memory of a node (RSS)", " MB"),
+    "killed": Row("a killed process: until all others list the node as failed", " s"),
+    "silent": Row("a silent machine: until all others list the node as failed", " s", target=0.75),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """One cluster that a round starts, and the measurements on it in their order, each with the rows that it fills."""
+
+    large: bool
+    settling: float  # The pause after the join, as a multiple of the duration of a measurement.
+    steps: Mapping[Callable[[Cluster], Sequence[float]], tuple[str, ...]]
+    join_row: str = ""  # The row that gets the duration of the join.
+    options: tuple[str, ...] = ()
+
+
+SETUPS = (
+    Setup(
+        large=False,
+        settling=0.75,
+        steps={
+            measures.command_line: ("members",),
+            measures.members_by_rpc: ("rpc-small",),
+            measures.steady_events: ("steady-cpu-small", "steady-packets-small", "lost"),
+        },
+    ),
+    Setup(
+        large=True,
+        settling=3.0,  # Threads from the start-up exit after 10 s, and their CPU time then disappears from `cpu_s`.
+        join_row="join",
+        steps={
+            measures.idle_costs: ("idle-cpu", "memory"),
+            measures.members_by_rpc: ("rpc",),
+            measures.single_events: ("event", "lost"),
+            measures.steady_events: ("steady-cpu", "steady-packets", "lost"),
+            measures.moderate_events: ("moderate-packets", "lost"),
+            measures.killed_process: ("killed",),
+        },
+    ),
+    Setup(
+        large=True,
+        settling=0.5,
+        options=("--event-handler", QUERY_HANDLER),
+        steps={
+            measures.lossy_events: ("lossy-event", "lossy-lost"),
+            measures.lossy_queries: ("lossy-queries",),
+            measures.silent_machine: ("silent",),
+        },
+    ),
+)
+
+
+def measure(kind: str, wanted: Collection[str], sizes: Sequence[int], seconds: float, network: OwnNetwork) -> Numbers:
+    """Measure one round for gossipd or Serf. Only the measurements that fill a wanted row are made."""
+    numbers = defaultdict[str, float](float)
+    for setup in SETUPS:
+        steps = {step: rows for step, rows in setup.steps.items() if any(row in wanted for row in rows)}
+        if not steps and setup.join_row not in wanted:
+            continue
         with Lab() as lab:
-            agents = [start(lab, kind, f"n{number}") for number in range(size)]
-            for agent in agents:
-                agent.ready()
-            numbers |= measure_cluster(agents, seconds)
+            size = sizes[1] if setup.large else sizes[0]
+            agents = [quiet_agent(lab, kind, f"n{number}", setup.options) for number in range(size)]
+            lab.start(*agents)
+            cluster = Cluster(agents, network, seconds)
+            joined_ms = measures.join(cluster)
+            if setup.join_row:
+                numbers[setup.join_row] = joined_ms
+            if steps:
+                time.sleep(setup.settling * seconds)
+            for step, rows in steps.items():
+                for row, number in zip(rows, step(cluster), strict=True):
+                    numbers[row] += number
     return numbers
 
 
-def start(lab: Lab, kind: str, name: str) -> Agent:
-    """Launch an agent that logs only errors, without waiting for it to be ready."""
-    agent = (
-        lab.serf(name, options=["-log-level=err"])
-        if kind == "serf"
-        else lab.gossipd(name, options=["--log-level", "error"])
-    )
-    agent.launch()
-    return agent
+def quiet_agent(lab: Lab, kind: str, name: str, options: Sequence[str]) -> Agent:
+    """Add an agent that logs only errors, without starting it."""
+    return lab.agent(kind, name, options=["--log-level", "err" if kind == "serf" else "error", *options])
 
 
-def table(rounds: Mapping[str, Sequence[Numbers]]) -> str:
-    """Format the medians in Markdown. A ratio below 1 favors gossipd, and its range is over the individual rounds."""
-    lines = ["| | Serf | gossipd | gossipd / Serf | range |", "|---|--:|--:|--:|--:|"]
-    for row, (what, unit) in ROWS.items():
-        serf, gossipd = ([numbers[row] for numbers in rounds[kind]] for kind in KINDS)
-        ratios = sorted(ours / theirs for theirs, ours in zip(serf, gossipd, strict=True))
-        lines.append(
-            f"| {what} | {median(serf):.3g}{unit} | {median(gossipd):.3g}{unit} | **{median(ratios):.2g}** |"
-            f" {ratios[0]:.2g} – {ratios[-1]:.2g} |"
-        )
-    return "\n".join(lines) + "\n"
+def table(rounds: Mapping[str, Sequence[Numbers]], wanted: Collection[str]) -> str:
+    """Format the results in Markdown. A ratio below 1 favors gossipd, and its range is over the individual rounds."""
+    rows = [
+        _cells(row, *([numbers[name] for numbers in rounds[kind]] for kind in KINDS))
+        for name, row in ROWS.items()
+        if name in wanted
+    ]
+    return markdown_table(["", "Serf", "gossipd", "gossipd / Serf", "range", "target"], rows)
 
 
-def with_results(page: str, result: str) -> str:
-    """Return `page` with `result` as the content of its results section. Other sections are unchanged."""
-    before, _, after = page.partition(MARK)
-    return before + MARK + "\n" + result + "".join(after.partition("\n## ")[1:])
+def _cells(row: Row, serf: Sequence[float], gossipd: Sequence[float]) -> list[str]:
+    """Return the cells of a row. There is no ratio where Serf's figure is zero."""
+    combine = row.pooled or median
+    pairs = [(combine(serf), combine(gossipd))] if row.pooled else zip(serf, gossipd, strict=True)
+    ratios = sorted(ours / theirs for theirs, ours in pairs if theirs)
+    return [
+        row.label,
+        figure(combine(serf)) + row.unit,
+        figure(combine(gossipd)) + row.unit,
+        f"**{median(ratios):.2g}**" if ratios else "–",
+        f"{ratios[0]:.2g} – {ratios[-1]:.2g}" if len(ratios) > 1 else "",
+        "" if row.target is None else f"at most {row.target:g}",
+    ]
 
 
-def machine() -> str:
-    """Describe this machine's processors and kernel."""
-    model = next((line.split(":")[1].strip() for line in open("/proc/cpuinfo") if line.startswith("model name")), "")
-    return f"{os.cpu_count()} × {model or platform.machine()}, Linux {platform.release().split('-')[0]}"
+def measure_rounds(options: argparse.Namespace, network: OwnNetwork) -> dict[str, list[Numbers]]:
+    """Measure the requested number of rounds, or as many as fit into DURATION_MAX_S."""
+    rounds: dict[str, list[Numbers]] = {kind: [] for kind in KINDS}
+    began = time.monotonic()
+    for number in range(options.rounds or ROUNDS_MAX):
+        if number and not options.rounds and (time.monotonic() - began) * (number + 1) / number > DURATION_MAX_S:
+            break
+        for kind in KINDS if number % 2 == 0 else reversed(KINDS):
+            print(f"after {time.monotonic() - began:.0f} s, round {number + 1}: {kind}", file=sys.stderr)
+            rounds[kind].append(measure(kind, options.rows or ROWS, options.sizes, options.seconds, network))
+    return rounds
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m tests.bench", description="gossipd and Serf side by side")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--sizes", type=int, nargs=2, default=(5, 20), help="nodes of the two clusters")
-    parser.add_argument("--seconds", type=float, default=4.0, help="duration of each measurement")
-    parser.add_argument("--write", action="store_true", help=f"put the table into {PAGE.relative_to(ROOT)}")
-    options = parser.parse_args()
-    if find_program("serf") is None:
-        sys.exit("the serf program was not found; run: apt-get install serf")
+    options = _parse_arguments()
+    for program, package in PACKAGES.items():
+        if find_program(program) is None:
+            sys.exit(f"the {program} program was not found; run: apt-get install {package}")
+    try:
+        network = OwnNetwork()
+    except OSError as error:
+        sys.exit(f"cannot create a network namespace: {error.strerror}; run the benchmark as root")
     load = os.getloadavg()[0]
-    print(f"{options.rounds} rounds take about {options.rounds * ROUND_S / 60:.0f} minutes", file=sys.stderr)
     if load > 0.5:
         print(f"the load average is {load:.1f}, so other programs may distort the results", file=sys.stderr)
-    rounds: dict[str, list[Numbers]] = {kind: [] for kind in KINDS}
-    for number in range(options.rounds):
-        for kind in KINDS if number % 2 == 0 else reversed(KINDS):
-            print(f"round {number + 1}: {kind}", file=sys.stderr)
-            rounds[kind].append(measure(kind, options.sizes, options.seconds))
-    result = (
-        f"{time.strftime('%Y-%m-%d')}, gossipd {__version__}, Python {platform.python_version()}, {machine()}.\n"
-        f"Clusters of {options.sizes[0]} and {options.sizes[1]} nodes; medians of {options.rounds} rounds;"
-        f" load of the machine before: {load:.1f}.\n\n{table(rounds)}"
+    rounds = measure_rounds(options, network)
+    results = (
+        f"{conditions()}\nClusters of {options.sizes[0]} and {options.sizes[1]} nodes; rounds: {len(rounds['serf'])};"
+        f" load of the machine before: {load:.1f}.\n\n{table(rounds, options.rows or ROWS)}"
     )
-    print(result)
+    print(results)
     if options.write:
-        PAGE.write_text(with_results(PAGE.read_text(), result))
+        write_results("bench", results)
+
+
+def _parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.bench", description="gossipd and Serf side by side")
+    parser.add_argument("--rounds", type=int, help=f"default: as many as fit into 12 minutes, up to {ROUNDS_MAX}")
+    parser.add_argument("--sizes", type=int, nargs=2, default=(5, 20), help="nodes of the small and the large cluster")
+    parser.add_argument("--seconds", type=float, default=4.0, help="nominal duration of each measurement")
+    part = parser.add_mutually_exclusive_group()
+    part.add_argument("--rows", nargs="+", choices=list(ROWS), metavar="ROW", help=f"only these of: {' '.join(ROWS)}")
+    part.add_argument("--write", action="store_true", help=f"put the table into {PAGE.relative_to(ROOT)}")
+    options = parser.parse_args()
+    if min(options.sizes) < 2 or options.seconds <= 0 or (options.rounds is not None and options.rounds < 1):
+        parser.error("a cluster needs at least 2 nodes, and --seconds and --rounds must be positive")
+    return options
 
 
 if __name__ == "__main__":

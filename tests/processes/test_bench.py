@@ -1,4 +1,4 @@
-"""Runs `make bench` with the shortest possible settings."""
+"""Runs `make bench` with the shortest possible settings, and tests its network and its tables."""
 
 from __future__ import annotations
 
@@ -6,24 +6,88 @@ import re
 import subprocess
 import sys
 
-from tests.bench.__main__ import MARK, with_results
-from tests.bench.measures import ROWS
+import pytest
+
+from tests.bench.__main__ import ROWS, table
+from tests.bench.page import END, PAGE, with_results
 from tests.support.processes import ROOT
-from tests.support.require import need_program
+from tests.support.require import need_iptables, need_program
+
+# A program that prints what a sender observes at a closed port, before, during and after the silence of its host.
+OBSERVE_SILENCE = """
+import socket
+from tests.bench.network import OwnNetwork
+
+def observe(timeout_s):
+    for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
+        with socket.socket(type=kind) as sock:
+            sock.settimeout(timeout_s)
+            try:
+                sock.connect(("127.0.0.2", 7946))
+                sock.send(b"x")
+                sock.recv(1)
+            except OSError as error:
+                print(type(error).__name__)
+
+network = OwnNetwork()
+observe(30.0)
+with network.silencing("127.0.0.2"):
+    observe(0.2)
+observe(30.0)
+"""
+
+
+def output_of(*arguments: str) -> str:
+    done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=300.0)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def benchmark(*options: str) -> dict[str, tuple[float, float]]:
+    """Run one short round, and return the figures of Serf and gossipd by label."""
+    need_program("serf", "the benchmark")
+    need_iptables("the benchmark")
+    output = output_of("-m", "tests.bench", "--rounds", "1", "--sizes", "2", "3", "--seconds", "0.5", *options)
+    rows = re.findall(r"^\| ([^|]+) \| ([\d.,]+)[^|]*\| ([\d.,]+)", output, re.M)
+    return {label: (float(serf.replace(",", "")), float(ours.replace(",", ""))) for label, serf, ours in rows}
 
 
 def test_the_benchmark_measures_every_row_for_serf_and_gossipd():
-    need_program("serf", "the benchmark")
-    argv = [sys.executable, "-m", "tests.bench", "--rounds", "1", "--sizes", "2", "3", "--seconds", "0.5"]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=300.0)
-    assert done.returncode == 0, done.stderr
-    for what, _ in ROWS.values():
-        ((serf, gossipd, ratio),) = re.findall(
-            rf"^\| {re.escape(what)} \| (\S+) .*\| (\S+) .*\| \*\*(\S+)\*\* \|", done.stdout, re.M
-        )
-        assert float(serf) > 0 and float(gossipd) > 0 and float(ratio) > 0, what
+    figures = benchmark()
+    assert list(figures) == [row.label for row in ROWS.values()]
+    assert all(min(figures[row.label]) > 0 for row in ROWS.values() if not row.pooled), figures
 
 
-def test_new_results_replace_only_their_own_section_of_the_page():
-    page = f"# Performance\n\n{MARK}\nold\n\n## Another\n\ntext\n"
-    assert with_results(page, "new\n") == page.replace("old", "new")
+def test_single_rows_can_be_selected():
+    assert list(benchmark("--rows", "join")) == [ROWS["join"].label]
+
+
+def test_a_sender_learns_nothing_about_a_silent_machine():
+    need_iptables("the benchmark")
+    refused = ["ConnectionRefusedError"] * 2
+    assert output_of("-c", OBSERVE_SILENCE).split() == [*refused, "TimeoutError", "TimeoutError", *refused]
+
+
+@pytest.mark.parametrize(
+    ("serf", "gossipd", "cells"),
+    [
+        ([0, 0, 0], [0, 0, 0], "| 0 | 0 | – |"),
+        ([0, 0, 0], [0, 1, 0], "| 0 | 1 | – |"),
+        ([0, 3, 0], [0, 0, 0], "| 3 | 0 | **0** |"),
+    ],
+)
+def test_the_table_shows_a_loss_in_any_round_and_copes_with_zeros(serf, gossipd, cells):
+    rounds = {"serf": [{"lost": lost} for lost in serf], "gossipd": [{"lost": lost} for lost in gossipd]}
+    assert cells in table(rounds, ["lost"])
+
+
+def test_new_results_replace_only_their_own_part_of_the_page():
+    page = "".join(f"## {name}\n\ntext\n\n<!-- results: {name} -->\n\nold {name}\n\n{END}\n" for name in "abc")
+    assert with_results(page, "b", "new\n") == page.replace("old b", "new")
+    with pytest.raises(ValueError, match="no place"):
+        with_results(page, "d", "new\n")
+
+
+@pytest.mark.parametrize("name", ["bench", "simulated"])
+def test_the_page_has_a_place_for_each_table(name):
+    assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")

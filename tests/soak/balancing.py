@@ -28,7 +28,7 @@ import pytest
 from gossipd import __version__
 from gossipd.config.handlers import INTERVAL_S
 from gossipd.ctl.commands.render.template import Template
-from tests.bench.__main__ import machine
+from tests.bench.page import machine
 from tests.support.netns import Namespace, Network
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, WAIT_S, Agent, Lab, spawn, wait_until
 from tests.support.require import need_iptables, need_program

@@ -1,0 +1,62 @@
+"""Formats results for docs/performance.md, and writes them there: `python -m tests.bench.page NAME < RESULTS`.
+
+The page holds the results of each command between the lines `<!-- results: NAME -->` and `<!-- end of results -->`.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import sys
+import time
+from collections.abc import Iterable, Sequence
+
+from gossipd import __version__
+from tests.support.processes import ROOT
+
+PAGE = ROOT / "docs/performance.md"
+END = "<!-- end of results -->\n"
+
+
+def markdown_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Format a table whose first column holds labels, and whose other columns hold figures."""
+    lines = ["| " + " | ".join(cells) + " |" for cells in (header, *rows)]
+    lines.insert(1, "|---|" + "--:|" * (len(header) - 1))
+    return "\n".join(lines) + "\n"
+
+
+def figure(number: float) -> str:
+    """Format a number with three significant digits, or with all digits before the point if it has more."""
+    return f"{number:,.0f}" if number >= 999.5 else f"{number:.3g}"
+
+
+def machine() -> str:
+    """Describe this machine's processors and kernel."""
+    with open("/proc/cpuinfo") as lines:
+        model = next((line.split(":")[1].strip() for line in lines if line.startswith("model name")), "")
+    return f"{os.cpu_count()} × {model or platform.machine()}, Linux {platform.release().split('-')[0]}"
+
+
+def conditions() -> str:
+    """Return a sentence with today's date, the versions and the machine."""
+    return f"{time.strftime('%Y-%m-%d')}, gossipd {__version__}, Python {platform.python_version()}, {machine()}."
+
+
+def with_results(page: str, name: str, results: str) -> str:
+    """Return `page` with `results` in the place called `name`. Raises ValueError if it has no such place."""
+    before, start, rest = page.partition(f"<!-- results: {name} -->\n")
+    _, end, after = rest.partition(END)
+    if not end:
+        raise ValueError(f"{PAGE.name} has no place for the results called {name!r}")
+    return f"{before}{start}\n{results.strip()}\n\n{end}{after}"
+
+
+def write_results(name: str, results: str) -> None:
+    """Replace the results called `name` on the page."""
+    PAGE.write_text(with_results(PAGE.read_text(), name, results))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit("usage: python -m tests.bench.page NAME < RESULTS")
+    write_results(sys.argv[1], sys.stdin.read())
