@@ -63,7 +63,7 @@ def change(rng: random.Random, webs: list[Agent], lb: Agent) -> None:
         web.wait_for_exit()
 
 
-@pytest.mark.parametrize("seed", range(2, 2 + ROUNDS))
+@pytest.mark.parametrize("seed", range(1, 1 + ROUNDS))
 @pytest.mark.parametrize("kind", ["gossipd", "serf agent"])
 def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kind, seed):
     rng = random.Random(seed)

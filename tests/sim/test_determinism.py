@@ -17,7 +17,7 @@ from tests.sim.trace import Trace
 from tests.support.require import ROOT, find_program, need
 
 SCENARIOS = ("mess", "events", "rotation", "all-down", "namesakes-meet")
-ARGUMENTS = ("-m", "tests.sim", "--seed", "5", "--nodes", "8", "--seconds", "30", "--scenario")
+ARGUMENTS = ("-m", "tests.sim", "--seed", "1", "--nodes", "8", "--seconds", "30", "--scenario")
 PYTHONS = (
     "python3",
     "python3.11",

@@ -16,7 +16,7 @@ from tests.sim.world import World
 # User events
 
 
-@pytest.mark.parametrize("seed", [1, 2, 5])
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = passing_run("events", seed=seed)
     assert number(run, "median_s") < 0.02  # At ten random events a second, about half share packets.
@@ -54,8 +54,9 @@ def test_copies_sent_to_just_failed_members_do_not_deprive_live_ones(rate: int) 
 
 
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
-    # With one seed in six, a member is also declared dead.
-    passing_run("events", seed=3, loss=0.33, seconds=120.0)
+    """At this loss, SWIM declares a living member dead now and then. That is allowed if the member misses no event."""
+    run = play("events", Settings(loss=0.33, seconds=120.0))
+    assert [problem for problem in run.problems if "false failures" not in problem] == [], run.command_line
 
 
 # Queries
@@ -73,7 +74,7 @@ def test_relays_bring_answers_through_a_lossy_network() -> None:
 # Keys
 
 
-@pytest.mark.parametrize("seed", [1, 2, 4])
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_key_is_replaced_while_packets_are_lost_and_nobody_is_shut_out(seed: int) -> None:
     passing_run("rotation", seed=seed)
 

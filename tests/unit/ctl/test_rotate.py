@@ -73,7 +73,7 @@ class Cluster(FakeBackend):
 
 @pytest.fixture
 def cluster(daemon, monkeypatch):
-    world = real_world(7, 5, acquainted=False, keys=(OLD,), snapshot=b"")
+    world = real_world(1, 5, acquainted=False, keys=(OLD,), snapshot=b"")
     for name in list(world.hosts)[1:]:
         world.join(name, "n0")
     world.run_until(10.0)
@@ -295,7 +295,7 @@ def test_a_node_may_die_at_any_moment_and_returns_with_its_own_files(ctl, cluste
 
 
 def test_a_cluster_without_encryption_says_so(ctl, daemon):
-    world = real_world(7, 2)
+    world = real_world(1, 2)
     world.run_until(5.0)
     daemon.backend = Cluster(world)
     assert ctl("keys", "rotate") == (1, "", "gossipctl: n0: Keyring is empty (encryption not enabled)\n")
