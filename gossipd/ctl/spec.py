@@ -409,16 +409,17 @@ COMMANDS = {
                 _output_option(TEXT, JSON, JSONL),
             ),
             description=(
-                "The command ends when the handlers have finished on all members that received the query. Members "
-                "that run Serf do not report this, so for them it waits until the timeout, by default about 3 "
-                "seconds. The summary then lists each member in one of these rows: answered; done (succeeded without "
-                "a response); failed; no result (its handlers were still running, or its machine went down); no "
-                "handler; unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write "
-                "KEY=^$ to match an empty tag. If PAYLOAD is -, it is read from standard input. A PAYLOAD that looks "
-                "like a mangled option is rejected unless it follows --. Exit status 3: no live member matches, or "
-                "none has a handler. Exit status 4: a member is in the row failed, no result or no ack; or gossipctl "
-                "cannot tell which members should have responded; or, with --node or --batch, a member is not alive. "
-                "See gossipd-handlers(7) for details and an example of a deployment."
+                "The command ends when the handlers have finished on all members that received the query. Members that "
+                "run Serf do not report this, so for them it waits until the timeout, by default about 3 seconds. A "
+                "member whose acknowledgement or result is missing is asked again, without running its handlers twice. "
+                "The summary then lists each member in one of these rows: answered; done (succeeded without a "
+                "response); failed; no result (its handlers were still running, or its machine went down); no handler; "
+                "unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write KEY=^$ to "
+                "match an empty tag. If PAYLOAD is -, it is read from standard input. A PAYLOAD that looks like a "
+                "mangled option is rejected unless it follows --. Exit status 3: no live member matches, or none has a "
+                "handler. Exit status 4: a member is in the row failed, no result or no ack; or gossipctl cannot tell "
+                "which members should have responded; or, with --node or --batch, a member is not alive. See "
+                "gossipd-handlers(7) for details and an example of a deployment."
             ),
             examples=(
                 ("gossipctl query load", "show every member's response, and which members sent none"),
