@@ -17,6 +17,7 @@ from gossipd.errors import WireError
 PEER_TEXT_MAX = 200  # An error message from a peer is cut to this many characters.
 
 _MISMATCH_REASONS = (*KEY_REASONS, OTHER_CLUSTER, WRONG_LABEL, RESET, CLOSED)
+_HOST_UNREACHABLE = ("no route to host", "host is unreachable")  # The texts of glibc and musl for EHOSTUNREACH.
 
 
 class FailureKind(Enum):
@@ -82,6 +83,13 @@ class ExchangeFailure:
     def is_key_mismatch(self) -> bool:
         """True if the two nodes have different encryption keys, or only one of them has a key."""
         return self.reason in KEY_REASONS
+
+    @property
+    def is_silence(self) -> bool:
+        """True if the peer's machine did not respond to the connection at all, or not even to ARP."""
+        if self.kind is FailureKind.CONNECT_ERROR:
+            return self.detail in _HOST_UNREACHABLE
+        return self.kind is FailureKind.CONNECT_TIMEOUT
 
     def __str__(self) -> str:
         if self.kind is FailureKind.OTHER:

@@ -36,6 +36,7 @@ class Network:
         self._groups: dict[str, int] = {}
         self._cut_links: set[tuple[str, str]] = set()
         self._rejects: set[tuple[str, str]] = set()
+        self._udp_rejected: set[str] = set()
         self.restricted = False  # True if there is any partition, cut or firewall. Every packet checks this.
 
     # Reachability
@@ -50,6 +51,7 @@ class Network:
         self._groups = {}
         self._cut_links.clear()
         self._rejects.clear()
+        self._udp_rejected.clear()
         self._update_restricted()
 
     def cut(self, source: str, target: str) -> None:
@@ -62,6 +64,11 @@ class Network:
         self._rejects.add((source, target))
         self._update_restricted()
 
+    def reject_udp(self, target: str) -> None:
+        """Add a firewall that refuses all packets to `target`, but lets connections pass."""
+        self._udp_rejected.add(target)
+        self._update_restricted()
+
     def separated(self, first: str, second: str) -> bool:
         """Return True if a partition separates the two hosts."""
         return self._groups.get(first, 0) != self._groups.get(second, 0)
@@ -72,8 +79,11 @@ class Network:
     def is_rejected(self, source: str, target: str) -> bool:
         return (source, target) in self._rejects
 
+    def is_packet_rejected(self, source: str, target: str) -> bool:
+        return target in self._udp_rejected or self.is_rejected(source, target)
+
     def _update_restricted(self) -> None:
-        self.restricted = bool(self._groups or self._cut_links or self._rejects)
+        self.restricted = bool(self._groups or self._cut_links or self._rejects or self._udp_rejected)
 
     # Delay, loss and corruption
 

@@ -8,7 +8,7 @@ No search begins while members are still pinging this node. So if only its outgo
 other members declare it dead first.
 
 An isolated node still suspects other members and declares them dead, because a cluster of two could otherwise never
-replace a lost machine. However, isolation is detected before the shortest suspicion timeout expires.
+replace a lost machine. However, with the default settings, isolation is detected before any member is declared dead.
 """
 
 from __future__ import annotations
@@ -38,17 +38,12 @@ class Isolation:
         self.isolated = False
         self.since = 0.0  # The start of the first probe that got no response, in monotonic seconds.
         self._last_response = -inf
-        self._last_ping_received = -inf
         self._rounds = 0  # The rounds of pings in the current search.
         self._next_round = inf  # This is inf unless a search is in progress.
 
     def next_deadline(self) -> float:
         """Return the time of the next round of pings, or inf if no search is in progress."""
         return self._next_round
-
-    def on_ping_received(self, now: float) -> None:
-        """Record that a member pinged this node."""
-        self._last_ping_received = now
 
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
@@ -63,7 +58,7 @@ class Isolation:
 
         If the probe's ping could not leave this machine, pings from other members do not prevent the search.
         """
-        if ping_was_sent and self._last_ping_received >= started:
+        if ping_was_sent and self._states.probe_history.last_ping_received >= started:
             # This node is probably overloaded and has not read the responses yet. More pings would make that worse.
             return
         if self._last_response < started and self._next_round == inf:

@@ -76,8 +76,8 @@ class Memberlist:
         self.prober.verify_suspicion(member, now, out)
 
     def _send_last_chance(self, member: Member, now: float, out: list[Effect]) -> None:
-        """Let the prober send a member its suspicion once more, before the member is declared dead."""
-        self.prober.ping_with_suspicion(member, out)
+        """Let the claim checks ping a suspect member, before it is declared dead."""
+        self.claim_checks.ping_suspect(member, now, out)
 
     def _fetch_own_entry(self, to: Address, now: float, out: list[Effect]) -> None:
         """Start the push/pull with which a claim check asks the member at `to` for its entry about itself."""

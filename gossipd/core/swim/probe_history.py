@@ -6,9 +6,10 @@ once `HISTORY_LENGTH` probes in a row have been acknowledged, so a healthy clust
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import takewhile
 from math import inf
 
 from gossipd.core.swim.causes import Cause
@@ -23,6 +24,8 @@ STALL_S = 0.5
 """A probe timer that fires later than this shows that this process was stalled."""
 AFTER_STALL_S = 2.0
 """For this long after a stall, failed probes are blamed on this node and are not recorded."""
+REFUTATION_MEMORY_S = 300.0
+"""For this long after a member has refuted a suspicion or its death, its link counts as unreliable."""
 
 
 class ProbeResult(Enum):
@@ -36,6 +39,8 @@ class ProbeResult(Enum):
     """The member acknowledged a helper's ping, but not this node's."""
     TCP_ONLY = "tcp only"
     """The member acknowledged only the TCP ping."""
+    UDP_REFUSED = "udp refused"
+    """The member acknowledged the TCP ping, although its UDP port was refused."""
     STUCK = "stuck"
     """The host accepted the TCP connection, but the daemon did not reply."""
     KEY_MISMATCH = "key mismatch"
@@ -49,7 +54,7 @@ class ProbeResult(Enum):
 
 
 _SLOW = (ProbeResult.LATE, ProbeResult.STUCK)
-_UDP_LOST = (ProbeResult.RELAYED, ProbeResult.TCP_ONLY)
+_UDP_LOST = (ProbeResult.RELAYED, ProbeResult.TCP_ONLY, ProbeResult.UDP_REFUSED)
 # A single one of these results is enough for a diagnosis.
 _CONCLUSIVE = {
     ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH,
@@ -64,7 +69,7 @@ class RecentProbes:
 
     since: float  # The end of the probe that started this history, in monotonic seconds.
     results: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
-    pings_us: bool = False  # True if the member has pinged this node since then.
+    results_since_ping: float = inf  # The number of results that were added after the member last pinged this node.
 
     def impairment(self) -> Cause | None:
         """Return the reason why a member that is up responds badly, or None if no reason is evident.
@@ -76,9 +81,13 @@ class RecentProbes:
             return _CONCLUSIVE[results[-1]]
         if sum(map(results.count, _SLOW)) >= SLOW_MIN:
             return Cause.OVERLOADED
-        if len(results) >= LOST_MIN and all(result in _UDP_LOST for result in results[-LOST_MIN:]):
-            return Cause.OUTBOUND_UDP_LOST if self.pings_us else Cause.INBOUND_UDP_LOST
-        return None
+        lost = list(takewhile(_UDP_LOST.__contains__, reversed(results)))
+        if len(lost) < LOST_MIN:
+            return None
+        # A ping from before these losses says nothing about the link as it is now.
+        if ProbeResult.UDP_REFUSED in lost or self.results_since_ping < len(lost):
+            return Cause.OUTBOUND_UDP_LOST
+        return Cause.INBOUND_UDP_LOST
 
     def cause_of_death(self) -> Cause | None:
         """Return the cause to report for a member that is declared dead, or None if the last probe shows none.
@@ -95,13 +104,15 @@ class RecentProbes:
 
 
 class ProbeHistory:
-    """The recent probes of all members that do not respond normally, and the last stalls of this process."""
+    """The recent probes of all members that do not respond normally, recent refutations, and this process's stalls."""
 
     def __init__(self) -> None:
         self.recent: dict[str, RecentProbes] = {}  # The key is the member's name.
         # The times at which the last two stalls ended, oldest first, in monotonic seconds.
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
+        self.last_ping_received = -inf  # The time at which any member last pinged this node.
+        self._refuted_at: OrderedDict[str, float] = OrderedDict()  # The oldest comes first.
 
     def note_timer_delay(self, late_s: float, now: float) -> None:
         """Record a stall of this process if a timer that fired `late_s` seconds late indicates one."""
@@ -109,28 +120,49 @@ class ProbeHistory:
             self.stall_ends.append(now)
             self.last_stall_s = late_s
 
+    def has_just_stalled(self, now: float) -> bool:
+        """Return True if a stall of this process ended less than `AFTER_STALL_S` ago."""
+        return now < self.stall_ends[-1] + AFTER_STALL_S
+
     def add(self, name: str, result: ProbeResult, now: float) -> None:
         """Record the result of a probe of the member `name`. Failures shortly after a stall are ignored."""
         recent = self.recent.get(name)
-        if result is not ProbeResult.ACKED and now < self.stall_ends[-1] + AFTER_STALL_S:
+        if result is not ProbeResult.ACKED and self.has_just_stalled(now):
             return
         if recent is None:
             if result is ProbeResult.ACKED:
                 return  # This is the usual case.
             recent = self.recent[name] = RecentProbes(now)
         recent.results.append(result)
+        recent.results_since_ping += 1
         if recent.results.count(ProbeResult.ACKED) == HISTORY_LENGTH:
             del self.recent[name]
 
-    def note_ping_from(self, name: str) -> None:
+    def note_ping_from(self, name: str, now: float) -> None:
         """Record that the member `name` pinged this node, which shows that its UDP packets arrive."""
+        self.last_ping_received = now
         if name in self.recent:
-            self.recent[name].pings_us = True
+            self.recent[name].results_since_ping = 0
 
-    def note_refutation(self, name: str) -> None:
-        """Discard a member's history if it ends with a refused port: the refutation shows that it has restarted."""
+    def note_refutation(self, name: str, now: float) -> None:
+        """Record that a member refuted a suspicion or its death.
+
+        A history that ends with a refused port is discarded, because the refutation shows that the member restarted.
+        """
         if name in self.recent and self.recent[name].results[-1] is ProbeResult.REFUSED:
             del self.recent[name]
+        self._refuted_at[name] = now
+        self._refuted_at.move_to_end(name)
+        while next(iter(self._refuted_at.values())) <= now - REFUTATION_MEMORY_S:
+            self._refuted_at.popitem(last=False)
+
+    def has_refuted_recently(self, name: str, now: float) -> bool:
+        """Return True if the member `name` refuted a suspicion or its death less than `REFUTATION_MEMORY_S` ago."""
+        return now < self._refuted_at.get(name, -inf) + REFUTATION_MEMORY_S
+
+    def refuses_only_udp(self, name: str) -> bool:
+        """Return True if the last probe of the member `name` found it running behind a refused UDP port."""
+        return name in self.recent and self.recent[name].results[-1] is ProbeResult.UDP_REFUSED
 
     def forget(self, name: str) -> None:
         """Discard the history of the member `name`, if there is one."""

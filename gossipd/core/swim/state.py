@@ -6,7 +6,7 @@ The table shows the new state for each current state and input. An empty cell me
 |---------|-------|--------------------------|--------------------|-----------------------|-------------------|
 | unknown | ALIVE |                          |                    |                       |                   |
 | ALIVE   | ALIVE | SUSPECT                  | DEAD               | LEFT                  |                   |
-| SUSPECT | ALIVE | SUSPECT, shorter timeout | DEAD               | LEFT                  | DEAD              |
+| SUSPECT | ALIVE | SUSPECT, new timeout     | DEAD               | LEFT                  | DEAD              |
 | DEAD    | ALIVE |                          |                    |                       |                   |
 | LEFT    | ALIVE |                          |                    |                       |                   |
 
@@ -50,8 +50,8 @@ WITNESS_NAMES_MAX = 600
 RESTART_S = 6.0
 """A member that announced a stop has this long to return. Serf's agents take 5 to 8 s to declare it dead."""
 WITHOUT_EVIDENCE_S = 0.2
-"""The extra delay before this node declares dead a member that it has no evidence against, so that a node that knows
-the cause does it first."""
+"""The extra delay before this node acts on an expired suspicion that only others hold, so that an accuser, which knows
+the cause, does it first."""
 WHY_MAX = 200
 """The most characters in the text that says why a member was declared dead."""
 
@@ -75,8 +75,8 @@ class QuietAlive(Alive):
 class MemberStates:
     """Applies alive, suspect and dead messages to the member table, and refutes those about the local node.
 
-    `on_suspected_by_other` is called when another node's message makes a member suspect. `on_last_chance` is called one
-    probe timeout before this node declares dead a member that it suspects itself.
+    `on_suspected_by_other` is called when another node's message makes a member suspect. `on_last_chance` is called
+    when a suspect member's last chance begins (suspicion.py). If the member acknowledges, `spare` must be called.
 
     The delegate is constructed after this object, so `start` binds it and creates the local member. Until then, using
     `delegate` or `local` raises an exception.
@@ -253,11 +253,12 @@ class MemberStates:
         member.vsn = alive.vsn
         member.incarnation = alive.incarnation
         member.back_by = now + RESTART_S if alive.stopping else -math.inf
+        if member.state == SUSPECT or (member.state == DEAD and member.cause is not None):
+            self.probe_history.note_refutation(member.name, now)
         if was_gone:
             member.set_state(ALIVE, now, "joined")
         elif member.state == SUSPECT:
             member.set_state(ALIVE, now, "refuted the suspicion")
-            self.probe_history.note_refutation(member.name)
             out.append(Notice(INFO, f"member no longer suspected name={member.name!r}", member.name))
         if isinstance(alive, QuietAlive):
             self.version += 1
@@ -281,7 +282,11 @@ class MemberStates:
         if member is None or suspect.incarnation < member.incarnation:
             return
         suspicion = self.suspicions.get(member.name)
-        if suspicion is not None:
+        if suspicion is not None and suspect.incarnation > member.incarnation and self.config.verify_suspicions:
+            # This node has missed a refutation. memberlist would count the new suspicion as confirming the old one.
+            self.probe_history.note_refutation(member.name, now)
+            self._start_suspicion(member, suspect, source, now, out, reason)
+        elif suspicion is not None:
             confirmed = suspicion.confirm(suspect.source)
             if self._note_refused_port(suspicion, suspect, source, now) or confirmed:
                 self._set_suspicion_timer(member, suspicion)
@@ -296,7 +301,7 @@ class MemberStates:
     def _start_suspicion(
         self, member: Member, suspect: Suspect, source: Address | None, now: float, out: list[Effect], reason: str
     ) -> None:
-        """Mark a live member as suspect, start its suspicion timer, and broadcast the suspect message."""
+        """Mark a member that is up as suspect, start its suspicion timer, and broadcast the suspect message."""
         member.incarnation = suspect.incarnation
         reason = reason or f"suspected by {suspect.source}"
         member.set_state(SUSPECT, now, reason)
@@ -353,24 +358,47 @@ class MemberStates:
     def _set_suspicion_timer(self, member: Member, suspicion: Suspicion) -> None:
         """Set a suspect member's timer to its last chance if it is owed one, and otherwise to the time of its death."""
         deadline = max(suspicion.deadline(self.config.refusal_grace_s), member.back_by)
-        if self._owes_last_chance(suspicion):
-            deadline -= self.config.probe_timeout_s
-        else:
-            deadline = max(deadline, suspicion.last_chance_at + self.config.probe_timeout_s)
         if self.config.name not in suspicion.accusers and not suspicion.refused_by:
             deadline += WITHOUT_EVIDENCE_S
+        elif self._owes_last_chance(suspicion):
+            deadline -= self.config.probe_timeout_s
         self._timers.set(SuspicionTimer(member.name), deadline)
         self.version += 1
 
     def _owes_last_chance(self, suspicion: Suspicion) -> bool:
-        """Return True if this node must send the member its suspicion once more before declaring it dead.
+        """Return True if this node must ping the member with its suspicion before declaring it dead."""
+        if suspicion.in_last_chance or suspicion.refused_by:
+            return False
+        return self.config.name in suspicion.accusers or self.config.verify_suspicions
 
-        If this node was cut off from the network, the member may never have received the suspicion.
+    def _start_last_chance(self, member: Member, suspicion: Suspicion, now: float, out: list[Effect]) -> None:
+        """Start a suspect member's last chance, which is short only if this node is one of the accusers."""
+        is_accuser = self.config.name in suspicion.accusers
+        suspicion.in_last_chance = True
+        suspicion.spared_until = now + (self.config.probe_timeout_s if is_accuser else suspicion.min_s)
+        self._set_suspicion_timer(member, suspicion)
+        self.on_last_chance(member, now, out)
+
+    def spare(self, member: Member, now: float) -> None:
+        """Extend the suspicion of a member that acknowledged in its last chance. Another last chance will follow."""
+        suspicion = self.suspicions[member.name]
+        suspicion.in_last_chance = False
+        suspicion.spared_until = now + suspicion.min_s
+        self.on_ack(member)
+        self._set_suspicion_timer(member, suspicion)
+
+    def _doubts_itself(self, suspicion: Suspicion, now: float) -> bool:
+        """Return True if this node is more likely at fault than the suspect member.
+
+        That is the case if no other node confirms the suspicion although members are there to ping this node, and the
+        health score shows that responses are being missed. The refutation is then probably waiting to be read.
         """
         return (
-            suspicion.last_chance_at == -math.inf
+            suspicion.confirmations_needed > 0
+            and len(suspicion.accusers) == 1
             and not suspicion.refused_by
-            and self.config.name in suspicion.accusers
+            and self.health > 0
+            and now < self.probe_history.last_ping_received + suspicion.max_s
         )
 
     def _end_suspicion(self, member: Member) -> None:
@@ -390,14 +418,21 @@ class MemberStates:
             if member is None or suspicion is None or member.state != SUSPECT:
                 continue
             if self._owes_last_chance(suspicion):
-                suspicion.last_chance_at = now
+                self._start_last_chance(member, suspicion, now, out)
+            elif self._doubts_itself(suspicion, now):
+                suspicion.in_last_chance = False
+                suspicion.spared_until = now + suspicion.min_s
                 self._set_suspicion_timer(member, suspicion)
-                self.on_last_chance(member, now, out)
             else:
-                # End the suspicion first: if the rest raises, the next failed probe can then start a new one.
-                self._end_suspicion(member)
-                _, why = self._explain_suspicion(member, suspicion, now)
-                self._apply_dead(member, Dead(member.incarnation, member.name, self.config.name, why=why), now, out)
+                self.declare_dead(member, now, out)
+
+    def declare_dead(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Declare a suspect member dead, and broadcast that with this node's evidence."""
+        suspicion = self.suspicions[member.name]
+        # End the suspicion first: if the rest raises, the next failed probe can then start a new one.
+        self._end_suspicion(member)
+        _, why = self._explain_suspicion(member, suspicion, now)
+        self._apply_dead(member, Dead(member.incarnation, member.name, self.config.name, why=why), now, out)
 
     # Dead messages (memberlist state.go deadNode)
 

@@ -58,7 +58,7 @@ def troubles(
         for result in results:
             history.add(name, result, 900.0)
     for name in pings_us:
-        history.note_ping_from(name)
+        history.note_ping_from(name, 0.0)
     for moment in stalls:
         history.note_timer_delay(1.6, moment)
     mismatches = {host: (since, dialled) for host, since in key_mismatches.items()}

@@ -5,7 +5,14 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.swim.causes import CAUSE_TEXT, Cause
-from gossipd.core.swim.probe_history import AFTER_STALL_S, HISTORY_LENGTH, STALL_S, ProbeHistory, ProbeResult
+from gossipd.core.swim.probe_history import (
+    AFTER_STALL_S,
+    HISTORY_LENGTH,
+    REFUTATION_MEMORY_S,
+    STALL_S,
+    ProbeHistory,
+    ProbeResult,
+)
 from gossipd.core.wire.messages import Dead
 from tests.support.swim import NON_MEMBER, Bench
 
@@ -14,6 +21,7 @@ LETTERS = {
     "l": ProbeResult.LATE,
     "r": ProbeResult.RELAYED,
     "t": ProbeResult.TCP_ONLY,
+    "u": ProbeResult.UDP_REFUSED,
     "s": ProbeResult.STUCK,
     "k": ProbeResult.KEY_MISMATCH,
     "p": ProbeResult.REFUSED,
@@ -31,6 +39,8 @@ LETTERS = {
         ("rr.r", True, None, None),
         ("rtr", True, Cause.OUTBOUND_UDP_LOST, None),  # Blocked UDP is never a cause of death.
         ("rtr", False, Cause.INBOUND_UDP_LOST, None),
+        ("u", False, None, None),  # The member may have restarted between the two pings.
+        ("tut", False, Cause.OUTBOUND_UDP_LOST, None),  # The refusal shows the direction.
         ("l.s", False, Cause.OVERLOADED, Cause.OVERLOADED),
         ("..s", False, None, Cause.OVERLOADED),
         ("l.n", False, None, None),  # The member was slow once, and now its machine is down.
@@ -47,8 +57,28 @@ def test_a_cause_follows_from_the_last_probes(
     for letter in probes:
         history.add("bea", LETTERS[letter], 1.0)
     if pings_us:
-        history.note_ping_from("bea")
+        history.note_ping_from("bea", 1.0)
     assert (history.impairment("bea"), history.cause_of_death("bea")) == (impairment, cause_of_death)
+
+
+@pytest.mark.parametrize(("before", "after"), [("r.", "rrr"), ("r", "r" * HISTORY_LENGTH)])
+def test_a_ping_from_before_the_latest_losses_does_not_show_their_direction(before: str, after: str) -> None:
+    history = ProbeHistory()
+    for letter in before:
+        history.add("bea", LETTERS[letter], 1.0)
+    history.note_ping_from("bea", 2.0)
+    for letter in after:
+        history.add("bea", LETTERS[letter], 3.0)
+    assert history.impairment("bea") is Cause.INBOUND_UDP_LOST
+
+
+def test_refutations_are_remembered_for_a_limited_time() -> None:
+    history = ProbeHistory()
+    history.note_refutation("bea", 1.0)
+    assert history.has_refuted_recently("bea", REFUTATION_MEMORY_S) and not history.has_refuted_recently("cal", 1.0)
+    assert not history.has_refuted_recently("bea", 1.0 + REFUTATION_MEMORY_S)
+    history.note_refutation("cal", 1.0 + REFUTATION_MEMORY_S)
+    assert list(history._refuted_at) == ["cal"]
 
 
 def test_only_members_with_a_failed_probe_are_kept_until_they_respond_again() -> None:
@@ -82,7 +112,7 @@ def test_a_refutation_discards_only_a_history_that_ends_with_a_refused_port() ->
     history = ProbeHistory()
     for name, result in (("bea", ProbeResult.REFUSED), ("cal", ProbeResult.STUCK)):
         history.add(name, result, 1.0)
-        history.note_refutation(name)
+        history.note_refutation(name, 2.0)
     assert list(history.recent) == ["cal"]
 
 

@@ -294,9 +294,51 @@ def refuse_by(bench: Bench, ping: Ping, count: int, now: float) -> None:
         bench.prober.on_nack(Nack(ping.seq, refused=True), helper, now, bench.out)
 
 
-def test_a_refused_port_seen_by_three_nodes_means_dead_after_the_grace() -> None:
+def refuse_udp_and_tcp(bench: Bench, member: Member, now: float) -> None:
+    bench.prober.on_port_refused(member.address, now, bench.out)
+    (tcp_ping,) = bench.exchanges("ping")
+    bench.memberlist.exchanges.on_finished(tcp_ping.id, None, ExchangeFailure(FailureKind.REFUSED), now, bench.out)
+
+
+@pytest.mark.parametrize("others", [(), ("cal", "dan", "eve", "fay")])
+def test_a_member_that_refuses_udp_but_acknowledges_by_tcp_stays_alive(others: tuple[str, ...]) -> None:
+    bench, bea, ping, sent = probing(*others)
+    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    (tcp_ping,) = bench.exchanges("ping")
+    bench.memberlist.exchanges.on_finished(tcp_ping.id, Ack(ping.seq), None, sent + 0.002, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert bea.state == ALIVE and results_of(bench, "bea") == [ProbeResult.UDP_REFUSED]
+    assert helpers_of(bench) == [], "their pings would be refused too, and make each of them start a probe"
+
+
+def test_refusals_that_helpers_report_do_not_count_while_the_tcp_ping_is_open() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    advance_to(bench, sent + 0.5)
+    refuse_by(bench, ping, 3, sent + 0.51)
+    assert bea.state == ALIVE and len(bench.exchanges("ping")) == 1
+    advance_to(bench, sent + 3.5)
+    assert bea.state == SUSPECT, "the whole suspicion timeout applies"
+
+
+def test_without_tcp_pings_the_refused_udp_port_decides() -> None:
+    bench, bea, ping, sent = probing("cal", "dan", "eve", "fay", tcp_pings=False)
+    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_by(bench, ping, 2, sent + 0.002)
+    assert bea.state == SUSPECT
+
+
+def test_refused_gossip_starts_no_probe_of_a_member_that_is_known_to_refuse_only_udp() -> None:
+    bench = Bench()
+    bea, *_ = bench.add("bea", "cal")
+    bench.states.probe_history.add("bea", ProbeResult.UDP_REFUSED, 0.0)
+    bench.prober.on_port_refused(bea.address, 0.0, bench.out)
+    assert bench.sent(Ping) == []
+
+
+def test_a_refused_port_seen_by_three_nodes_means_dead_after_the_grace() -> None:
+    bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     assert len(helpers_of(bench)) == 3, "the others are asked at once"
     refuse_by(bench, ping, 2, sent + 0.002)
     assert bea.state == SUSPECT and bea.reason.startswith("port refused, seen by me, ")
@@ -318,7 +360,7 @@ def test_the_refused_port_of_a_member_that_announced_its_stop_is_no_evidence() -
 
 def test_two_witnesses_are_not_enough_among_many() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
-    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     refuse_by(bench, ping, 1, sent + 0.002)
     refuse_by(bench, ping, 1, sent + 0.003)  # the same one again does not count
     advance_to(bench, sent + 2.5)
@@ -327,7 +369,7 @@ def test_two_witnesses_are_not_enough_among_many() -> None:
 
 def test_a_forged_witness_does_not_count() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
-    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     for i in range(5):
         bench.prober.on_nack(Nack(ping.seq, refused=True), ("10.66.0.1", 1000 + i), sent + 0.002, bench.out)
     assert bea.state == ALIVE
@@ -335,7 +377,7 @@ def test_a_forged_witness_does_not_count() -> None:
 
 def test_a_port_that_is_refused_only_to_this_node_causes_no_suspicion() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
-    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.002, bench.out)  # others reach it
     advance_to(bench, sent + 1.0)
     assert bea.state == ALIVE and bench.states.suspicions == {}
@@ -343,7 +385,7 @@ def test_a_port_that_is_refused_only_to_this_node_causes_no_suspicion() -> None:
 
 def test_in_a_pair_the_only_other_node_is_witness_enough() -> None:
     bench, bea, _, sent = probing()
-    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     advance_to(bench, sent + 1.002)
     assert bea.state == DEAD
 
@@ -362,7 +404,7 @@ def test_a_refused_tcp_connection_is_evidence_too_but_never_the_only_one() -> No
 
 def test_a_restart_within_the_grace_period_causes_no_event() -> None:
     bench, bea, _, sent = probing()
-    bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
     bench.states.on_alive(alive("bea", 2), None, sent + 0.9, bench.out)
     advance_to(bench, sent + 3.0)
     assert bench.delegate.events == ["join me", "join bea"]
