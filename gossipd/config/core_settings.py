@@ -197,6 +197,14 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         "verify_suspicions": _swim(
             "verify_suspicions", Boolean(), "When a member is suspected, have a few other members probe it too."
         ),
+        "silence_checks": _swim(
+            "silence_checks",
+            Integer(0, 100),
+            "A member whose machine responds neither to UDP nor to TCP is declared failed after this many further "
+            "probes, without waiting for its suspicion timeout. With 4, a link may be down for 3 seconds, and each "
+            "further check adds 0.55 seconds. With 0, the suspicion timeout always applies. The default is 0 if "
+            "suspicion_mult is set above the profile's value. See FAILURE DETECTION in gossipd(8).",
+        ),
         "members_max": _swim(
             "members_max",
             Integer(1, 10 * COUNT_MAX, "members"),

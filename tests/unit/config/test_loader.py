@@ -34,6 +34,23 @@ def test_a_profile_sets_the_timing_and_swim_settings_win_over_it():
     assert (swim(config).probe_interval_s, swim(config).probe_timeout_s, swim(config).gossip_nodes) == (5.0, 1.0, 4)
 
 
+@pytest.mark.parametrize(
+    ("profile", "settings", "checks"),
+    [
+        ("lan", {}, 4),
+        ("local", {}, 4),
+        ("wan", {}, 0),
+        ("lan", {"suspicion_mult": 4}, 4),
+        ("lan", {"suspicion_mult": 5}, 0),
+        ("local", {"suspicion_mult": 4}, 0),
+        ("lan", {"suspicion_mult": 30, "silence_checks": 8}, 8),
+    ],
+)
+def test_silent_machines_are_checked_unless_the_settings_ask_for_long_suspicions(profile, settings, checks):
+    config = merge([ConfigSource({"network": {"profile": profile}, "swim": settings})])
+    assert swim(config).silence_checks == config.core_values()["swim.silence_checks"] == checks
+
+
 def test_settings_of_the_core_reach_it_whatever_their_section():
     config = merge(
         [

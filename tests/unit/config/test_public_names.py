@@ -23,7 +23,7 @@ SETTING_NAMES = """
     swim.suspicion_mult swim.suspicion_max_timeout_mult swim.retransmit_mult swim.gossip_interval swim.gossip_nodes
     swim.gossip_to_the_dead swim.push_pull_interval swim.dead_node_reclaim swim.eager swim.eager_delays
     swim.eager_gather swim.second_sync swim.refusal_witnesses swim.refusal_grace swim.verify_suspicions
-    swim.members_max
+    swim.silence_checks swim.members_max
     serf.broadcast_timeout serf.leave_propagate_delay serf.coalesce_period serf.quiescent_period
     serf.user_coalesce_period serf.user_quiescent_period serf.reap_interval serf.reconnect_interval
     serf.reconnect_timeout serf.tombstone_timeout serf.flap_timeout serf.recent_intent_timeout
