@@ -7,12 +7,14 @@ cluster therefore serves all rows that leave it intact. A cell that is not simul
 from __future__ import annotations
 
 import argparse
+import signal
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from math import inf
+from math import ceil, inf
 from statistics import mean
 
 from gossipd.core.events import MEMBER_FAILED, Event, MemberEvent
@@ -27,7 +29,6 @@ SIZES = (100, 1000, 5000)
 RULES: dict[str, Mapping[str, object]] = {"memberlist": MEMBERLIST_RULES, "gossipd": {}}
 MINUTES = 11.5
 SEED = 1
-STEP_S = 0.05
 WARM_UP_S = 1.0  # All nodes have begun to probe by then.
 SPREAD_S_MAX = 3.0  # The longest wait for an event or for the responses to a query.
 AGREEMENT_S_MAX = 600.0  # The longest wait for all nodes to learn of failures or joins.
@@ -37,40 +38,8 @@ TRIAL_NODES = 3000  # The trials of a row are limited so that, multiplied by the
 CHURN_NODES_MAX = 1000  # The largest cluster for the rows in which every node processes an update about many members.
 
 
-class OutOfTime(Exception):
-    """The real time that the command may take has passed."""
-
-
-@dataclass(slots=True)
-class Simulation:
-    """A world, and the monotonic real time at which its simulation must stop."""
-
-    world: World
-    deadline: float
-
-    @property
-    def trials(self) -> int:
-        return trials_at(len(self.world.hosts))
-
-    def wait_for(self, condition: Callable[[], bool], timeout_s: float) -> float | None:
-        """Run as `World.wait_for` does. Raises OutOfTime."""
-
-        def checked() -> bool:
-            if time.monotonic() > self.deadline:
-                raise OutOfTime
-            return condition()
-
-        return self.world.wait_for(checked, timeout_s, STEP_S)
-
-    def run_for(self, seconds: float) -> None:
-        self.wait_for(lambda: False, seconds)
-
-    def packet_rate(self, seconds: float) -> float:
-        """Run for `seconds`, and return the packets that a node has sent per second."""
-        hosts = self.world.running()
-        before = sum(host.sent_packets for host in hosts)
-        self.run_for(seconds)
-        return (sum(host.sent_packets for host in hosts) - before) / len(hosts) / seconds
+class OutOfTime(BaseException):
+    """The real time that the command may take has passed. A node would catch an ordinary exception as its own bug."""
 
 
 def trials_at(nodes: int) -> int:
@@ -81,78 +50,73 @@ def trials_at(nodes: int) -> int:
 # The rows. Each function returns the text of a cell.
 
 
-def idle_packets(simulation: Simulation) -> str:
-    simulation.run_for(WARM_UP_S)
-    return figure(simulation.packet_rate(1.0))
+def idle_packets(world: World) -> str:
+    world.run_for(WARM_UP_S)
+    return figure(_packet_rate(world, 1.0))
 
 
-def event(simulation: Simulation) -> str:
-    world = simulation.world
+def event(world: World) -> str:
     recorder = EventRecorder(world)
     hosts = world.running()
 
     def missed() -> int:
         return len(hosts) * len(recorder.sent) - sum(map(len, recorder.deliveries.values()))
 
-    for number in range(simulation.trials):
+    for number in range(trials_at(len(world.hosts))):
         recorder.send(world.rng.choice(hosts).name, f"single-{number}", bytes(32))
-        simulation.wait_for(lambda: not missed(), SPREAD_S_MAX)
-        simulation.run_for(1.0)
+        world.wait_for(lambda: not missed(), SPREAD_S_MAX)
+        world.run_for(1.0)
     return _milliseconds(recorder.last_delays(), missed())
 
 
-def query(simulation: Simulation) -> str:
-    world = simulation.world
+def query(world: World) -> str:
     QueryResponders(world, lambda host, event: 0.0)
     hosts = world.running()
     delays_s = []
     missed = 0
-    for _ in range(simulation.trials):
+    for _ in range(trials_at(len(world.hosts))):
         asked = ask(world, world.rng.choice(hosts).name, early=True, timeout_s=SPREAD_S_MAX)
-        simulation.wait_for(lambda asked=asked: asked.outcome is not None, AGREEMENT_S_MAX)
+        world.wait_for(lambda asked=asked: asked.outcome is not None, AGREEMENT_S_MAX)
         delays_s.append(asked.host.parts[asked.id][-1][0] - asked.at)
         missed += len(hosts) - len(asked.answers)
-        simulation.run_for(1.0)
+        world.run_for(1.0)
     return _milliseconds(delays_s, missed)
 
 
-def silent_machine(simulation: Simulation) -> str:
+def silent_machine(world: World) -> str:
     delays_s = []
-    for _ in range(simulation.trials):
-        delays_s.append(_silence(simulation, 1))
-        simulation.run_for(1.0)
+    for _ in range(trials_at(len(world.hosts))):
+        delays_s.append(_silence(world, 1))
+        world.run_for(1.0)
     return _seconds(mean(delays_s))
 
 
-def busy_packets(simulation: Simulation) -> str:
-    world = simulation.world
+def busy_packets(world: World) -> str:
     recorder = EventRecorder(world)
     sender = world.running()[0].name
-    measured_s = 1.0 + simulation.trials // 2
+    measured_s = 1.0 + trials_at(len(world.hosts)) // 2
     for number in range(round((WARM_UP_S + measured_s) * EVENTS_HZ)):
         world.at(world.now + number / EVENTS_HZ, recorder.send, sender, f"steady-{number}", bytes(32))
-    simulation.run_for(WARM_UP_S)
-    return figure(simulation.packet_rate(measured_s))
+    world.run_for(WARM_UP_S)
+    return figure(_packet_rate(world, measured_s))
 
 
-def tenth_lost(simulation: Simulation) -> str:
-    simulation.run_for(WARM_UP_S)
-    return _seconds(_silence(simulation, len(simulation.world.hosts) // 10))
+def tenth_lost(world: World) -> str:
+    world.run_for(WARM_UP_S)
+    return _seconds(_silence(world, len(world.hosts) // 10))
 
 
-def cold_start(simulation: Simulation) -> str:
-    world = simulation.world
+def cold_start(world: World) -> str:
     first, *others = world.hosts
     for name in others:
         world.at(world.rng.random(), world.join, name, first)
     tables = [host.core._swim.members for host in world.hosts.values()]
-    took_s = simulation.wait_for(lambda: all(table.up_count() == len(tables) for table in tables), AGREEMENT_S_MAX)
+    took_s = world.wait_for(lambda: all(table.up_count() == len(tables) for table in tables), AGREEMENT_S_MAX)
     return _seconds(inf if took_s is None else took_s)
 
 
-def _silence(simulation: Simulation, machines: int) -> float:
+def _silence(world: World, machines: int) -> float:
     """Power off random machines. Return the seconds until all others have reported all of them, or inf."""
-    world = simulation.world
     lost = [host.name for host in world.rng.sample(world.running(), machines)]
     for name in lost:
         world.silence(name)
@@ -163,9 +127,17 @@ def _silence(simulation: Simulation, machines: int) -> float:
             unreported[host.name].difference_update(member.name for member in event.members)
 
     world.listeners.append(listen)
-    took_s = simulation.wait_for(lambda: not any(unreported.values()), AGREEMENT_S_MAX)
+    took_s = world.wait_for(lambda: not any(unreported.values()), AGREEMENT_S_MAX)
     world.listeners.remove(listen)
     return inf if took_s is None else took_s
+
+
+def _packet_rate(world: World, seconds: float) -> float:
+    """Run for `seconds`, and return the packets that a node has sent per second."""
+    hosts = world.running()
+    before = sum(host.sent_packets for host in hosts)
+    world.run_for(seconds)
+    return (sum(host.sent_packets for host in hosts) - before) / len(hosts) / seconds
 
 
 def _milliseconds(delays_s: Sequence[float], missed: int) -> str:
@@ -176,7 +148,7 @@ def _seconds(seconds: float) -> str:
     return f"over {AGREEMENT_S_MAX:g} s" if seconds == inf else f"{seconds:.1f} s"
 
 
-Measure = Callable[[Simulation], str]
+Measure = Callable[[World], str]
 LABELS: dict[Measure, str] = {
     event: "an event: until all nodes have it",
     query: "a query: until the last response",
@@ -207,27 +179,44 @@ class Job:
     rows: tuple[Measure, ...]
 
 
-def plan(sizes: Sequence[int], everything: bool) -> Iterator[Job]:
-    """Yield the jobs, in the order of their importance, because the last ones may run out of time."""
-    for rules in reversed(RULES):
-        for nodes in sorted(sizes, reverse=rules == "gossipd"):
-            yield Job(nodes, rules, SHARED_ROWS)
-            if everything or nodes <= CHURN_NODES_MAX:
-                yield from (Job(nodes, rules, (row,)) for row in CHURN_ROWS)
+def plan(sizes: Sequence[int], everything: bool) -> list[Job]:
+    """Return the jobs in their order. Costly ones with memberlist's rules come last, and may run out of time."""
+    shared = [Job(nodes, rules, SHARED_ROWS) for nodes in sorted(sizes, reverse=True) for rules in RULES]
+    churn_sizes = [nodes for nodes in sorted(sizes) if everything or nodes <= CHURN_NODES_MAX]
+    churn = [Job(nodes, rules, (row,)) for nodes in churn_sizes for row in CHURN_ROWS for rules in RULES]
+
+    def is_costly(job: Job) -> bool:
+        return job.nodes > CHURN_NODES_MAX if job.rows == SHARED_ROWS else job.nodes >= CHURN_NODES_MAX
+
+    return sorted([*shared, *churn], key=lambda job: job.rules == "memberlist" and is_costly(job))
 
 
 def simulate(job: Job, deadline: float) -> list[str]:
-    """Return the cells of a job."""
+    """Return the cells of a job, and stop at the monotonic time `deadline`. Call it in a process of its own."""
     cells: list[str] = []
-    if time.monotonic() < deadline:
+    with suppress(OutOfTime):
+        _interrupt_at(deadline)
         world = real_world(SEED, job.nodes, acquainted=cold_start not in job.rows, **RULES[job.rules])
-        try:
-            for row in job.rows:
-                cells.append(row(Simulation(world, deadline)))
-                _log(f"{job.nodes} nodes, {job.rules}, {LABELS[row]}: {cells[-1]} (CPU: {time.process_time():.0f} s)")
-        except OutOfTime:
-            _log(f"{job.nodes} nodes, {job.rules}: out of time after {world.now:.1f} simulated seconds")
+        for row in job.rows:
+            cells.append(row(world))
+            cost = f"{time.process_time():.0f} s of CPU so far"
+            print(f"{job.nodes} nodes, {job.rules}, {LABELS[row]}: {cells[-1]} ({cost})", file=sys.stderr)
+        signal.alarm(0)
     return cells + [TOO_LATE] * (len(job.rows) - len(cells))
+
+
+def _interrupt_at(deadline: float) -> None:
+    """Raise OutOfTime at `deadline`, whatever the process is doing then."""
+
+    def interrupt(*_: object) -> None:
+        raise OutOfTime
+
+    left_s = deadline - time.monotonic()
+    if left_s <= 0:
+        raise OutOfTime
+    if left_s < inf:
+        signal.signal(signal.SIGALRM, interrupt)
+        signal.alarm(ceil(left_s))
 
 
 def results(sizes: Sequence[int], everything: bool, minutes: float, jobs: int) -> str:
@@ -251,10 +240,6 @@ def results(sizes: Sequence[int], everything: bool, minutes: float, jobs: int) -
         + "\n"
         + "".join(notes)
     )
-
-
-def _log(text: str) -> None:
-    print(text, file=sys.stderr, flush=True)
 
 
 def main() -> None:
