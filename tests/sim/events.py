@@ -46,5 +46,18 @@ def steady_events(run: Run) -> None:
         run.facts[f"packets_at_{rate}"] = round(packets / count, 2)
 
 
+def single_events(run: Run) -> None:
+    """One node sends about three events a second, as in the benchmark. Most reach all nodes without any waiting."""
+    world = run.new_world()
+    recorder = EventRecorder(world)
+    for number in range(round(4 * run.seconds)):
+        world.run_for(0.267 + 0.037 * (number % 5))
+        recorder.send("n0", f"e{number}", bytes(32))
+    world.run_for(2.0)
+    run.problems += recorder.problems()
+    run.facts["median_all_s"] = all_s = round(median(recorder.last_delays()), 4)
+    run.expect(all_s < 0.03, f"the median event took {all_s} s to reach all nodes")
+
+
 def _sent_packets(world: World) -> int:
     return sum(host.sent_packets for host in world.hosts.values())

@@ -19,7 +19,7 @@ from tests.sim.world import World
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = passing_run("events", seed=seed)
-    assert number(run, "median_s") < 0.02  # At ten random events a second, about half share packets.
+    assert number(run, "median_s") < 0.3  # At ten events a second, each hop waits for a shared packet.
     assert number(run, "missed_by_gossip") <= 2  # There are 2000 deliveries. Push/pulls make up for those missed.
 
 
@@ -28,7 +28,7 @@ def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(
     run = passing_run("steady-events", nodes=nodes, loss=loss)
     assert number(run, "median_s_at_1") < 0.01
     for rate in (50, 200):
-        assert number(run, f"median_s_at_{rate}") < 0.15 and number(run, f"packets_at_{rate}") < packets
+        assert number(run, f"median_s_at_{rate}") < 0.2 and number(run, f"packets_at_{rate}") < packets
 
 
 def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> None:

@@ -1,100 +1,84 @@
-"""The pacing of bursts: how long the gossiper waits before it sends again between gossip rounds.
+"""The pacing of gossip: how soon a node may send its next burst or round.
 
-A burst sends the eager copies that are due to a few peers, without waiting for the next round (gossiper.py). An
-immediate burst gives the lowest latency, but under load it wastes packets: fifty events a second would need three times
-as many packets, most of them with a single message. The pacer therefore leaves a gap between bursts. It keeps separate
-gaps for updates about members and for user messages, so that updates never wait behind user messages.
+memberlist sends one round of `gossip_nodes` packets in each gossip interval, however many messages it has. gossipd
+sends a message's copies in bursts, without waiting (gossiper.py). That is much quicker, but messages no longer share
+packets, so the number of packets would grow with the number of messages.
 
-Updates about members may leave `eager_gather_s` after the previous burst. The gap is `BUSY_FACTOR` times as long while
-several updates are waiting for each burst and do not yet fill a packet.
+The rule is that **a node may run only a few rounds ahead of memberlist**. It is a token bucket, expressed as a debt:
+every `gossip_nodes` packets add one round to the debt, and every gossip interval pays one off. While the debt stays
+within the limit, copies leave at once. At the limit, one burst leaves in each gossip interval with all that has
+gathered, so the node sends as many packets as memberlist does.
 
-For user messages (Serf's events, queries and intents) the gap adapts. It starts at `eager_gather_s`, and each burst
-that carries new user messages adjusts it:
+* **First copies have priority.** They reach nearly all members, and the later ones are insurance. The limit applies to
+  a message's last burst and to rounds, and each earlier burst may exceed it by one more round. As the load rises, the
+  later copies therefore stop causing packets of their own, and fill the packets of newer messages instead.
+* **Full packets do not wait.** Waiting would not save any, and a backlog would lose events, because members drop an
+  event that arrives after 512 later ones.
 
-* If the burst has several new messages, or follows the previous one within `CLOSE_S`, the gap grows toward the time
-  in which enough messages arrive to fill a packet for each peer. It grows by `PACE_STEP` at most, up to `PACE_MAX_S`.
-* If the burst has only one new message, the gap shrinks by `PACE_STEP`.
-* After `QUIET_S` without a new message, the gap is back at its minimum, so the next message leaves at once.
-* If more is due than one burst can carry, the gap also returns to its minimum. A backlog would lose events, because
-  members drop an event that arrives after 512 later ones.
-
-The load is *sustained* when two gaps in a row are above the minimum. The gossiper then fills each packet with older
-messages, and its bursts take the place of gossip rounds for as long as `bursts_can_replace_rounds` allows.
+The gossiper has one pacer for updates about members and one for user messages, so neither uses up the other's limit.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from math import inf
+from math import floor, inf
 
 from gossipd.core.swim.config import SwimConfig
 
-BUSY_FACTOR = 3
-"""The gap between bursts is this many times longer while several updates about members are waiting for each."""
-CLOSE_S = 0.05
-"""User messages that follow each other within this time start to share packets."""
-PACE_MAX_S = 0.16
-"""The longest gap between bursts of user messages. It bounds the delay when packets do not fill."""
-PACE_STEP = 4
-"""The largest factor by which one burst lengthens the gap, and the factor by which it shortens it."""
-QUIET_S = 0.5
-"""After this long without a new user message, pacing starts again from the shortest gap."""
-BURST_SHARE = 0.75
-"""The share of a message's copies that bursts carry. The others go with probes, or their receiver has sent the message
-to this node and needs no copy."""
-BACKLOG_PACKETS = 3
-"""Gossip rounds continue under sustained load if more than this many packets of messages are waiting after a burst."""
-LARGE_MESSAGE_FRACTION = 1 / 3
-"""Gossip rounds also continue if a waiting message takes more than this share of a packet."""
+USER_DEBT_LIMIT = 3
+"""The debt limit for user messages, in rounds. It covers the bursts of one message."""
+UPDATE_DEBT_LIMIT = 20
+"""The debt limit for updates about members. It is higher, because a failure or a join causes several in a row."""
+PAUSE_MAX_INTERVALS = 2
+"""Whatever the debt, a burst or round may follow the previous one after this many gossip intervals."""
+FALLBACK_INTERVAL_S = 0.2
+"""The gossip interval by which bursts are paced if rounds are turned off. It is that of the LAN profile."""
 
 
-class BurstPacer:
-    """Computes the earliest times for the next bursts, in monotonic seconds."""
+class Pacer:
+    """Keeps the debt for one kind of message, and computes the earliest times for sending, in monotonic seconds.
 
-    def __init__(self, config: SwimConfig) -> None:
+    The argument `full_at` of the methods is the time from which the queued messages fill a packet, or inf.
+    """
+
+    def __init__(self, config: SwimConfig, debt_limit: int) -> None:
         self._config = config
-        self.next_update_burst = -inf  # Updates about members do not leave before this time.
-        self.next_user_burst = -inf  # User messages do not cause a burst before this time.
-        self._user_gap_s = 0.0
+        bursts = max(1, len(config.eager_delays_s))
+        self._limit = max(debt_limit, bursts)  # A single message always gets all its bursts.
+        self._first_burst_limit = self._limit + bursts - 1
+        self._sent_at = -inf  # The time of the last burst or round.
+        self._debt = 0.0  # The debt at that time, in rounds.
 
-    def plan_update_burst(self, now: float, lengths: Sequence[int], packet_room: int, had_to_wait: bool) -> None:
-        """Set `next_update_burst` after a burst at `now`.
+    def charge(self, now: float, packets: int) -> None:
+        """Add the `packets` of a burst or round to the debt.
 
-        `lengths` are the sizes of the updates about members in that burst, and `had_to_wait` is True if the pacer had
-        delayed one of them. `packet_room` is the number of bytes that fit into a packet.
+        Full packets are sent regardless of the debt. What they add beyond the limit is forgiven, so that a flood does
+        not delay the messages that follow it.
         """
-        gap_s = self._config.eager_gather_s
-        if had_to_wait and len(lengths) > 1 and sum(lengths) < packet_room:
-            gap_s *= BUSY_FACTOR
-        self.next_update_burst = now + gap_s
+        unpaid = max(0.0, self._debt - (now - self._sent_at) / self._interval_s)
+        self._debt = min(unpaid, self._first_burst_limit - 1) + packets / max(1, self._config.gossip_nodes)
+        self._sent_at = now
 
-    def plan_user_burst(
-        self, now: float, new_messages: int, bytes_per_peer: float, packet_room: int, backlogged: bool
-    ) -> bool:
-        """Set `next_user_burst` after a burst with new user messages, and return True if the load is sustained.
+    def next_burst(self, full_at: float) -> float:
+        """Return the earliest time for the next burst."""
+        excess = self._debt + 1 - self._first_burst_limit
+        affordable_at = self._sent_at + min(excess, PAUSE_MAX_INTERVALS) * self._interval_s
+        return max(self._sent_at + self._config.eager_gather_s, min(affordable_at, full_at))
 
-        `new_messages` counts the messages that the burst sends for the first time. `bytes_per_peer` is the size of all
-        the copies that they will need, divided by the number of peers in the burst. `backlogged` is True if more was
-        due than the burst could take. Two messages in a row are not yet sustained load.
+    def bursts_allowed(self) -> int:
+        """Return how many bursts a message may have in all, given the debt after the latest one."""
+        return floor(self._first_burst_limit - self._debt)
+
+    def next_round(self, full_at: float) -> float:
+        """Return the earliest time for the next gossip round, or -inf if the debt does not delay it.
+
+        Above the limit, a round waits as long as it may, so that the next burst can take its place.
         """
-        shortest_s = self._config.eager_gather_s
-        elapsed_s = now - (self.next_user_burst - self._user_gap_s)
-        previous_s = self._user_gap_s if elapsed_s < QUIET_S else 0.0
-        if backlogged:
-            gap_s = 0.0
-        elif new_messages > 1 or elapsed_s < CLOSE_S:
-            time_to_fill_s = elapsed_s * packet_room / (BURST_SHARE * bytes_per_peer)
-            gap_s = min(PACE_STEP * previous_s, time_to_fill_s, PACE_MAX_S)
-        else:
-            gap_s = previous_s / PACE_STEP
-        self._user_gap_s = max(gap_s, shortest_s)
-        self.next_user_burst = now + self._user_gap_s
-        return min(previous_s, gap_s) > shortest_s
+        if self._debt <= self._limit:
+            return -inf
+        intervals = 1 if full_at <= self._sent_at else PAUSE_MAX_INTERVALS
+        return self._sent_at + intervals * self._interval_s
 
-
-def bursts_can_replace_rounds(waiting_lengths: Sequence[int], packet_room: int) -> bool:
-    """Return True if waiting messages of these sizes will fit beside the new messages of the next bursts."""
-    return (
-        sum(waiting_lengths) <= BACKLOG_PACKETS * packet_room
-        and max(waiting_lengths, default=0) <= LARGE_MESSAGE_FRACTION * packet_room
-    )
+    @property
+    def _interval_s(self) -> float:
+        """The time in which one round of the debt is paid off."""
+        return self._config.gossip_interval_s or FALLBACK_INTERVAL_S

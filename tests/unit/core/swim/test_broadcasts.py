@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.core.swim.broadcasts import BroadcastQueue
+from gossipd.core.swim.broadcasts import WAITING_SHARE, BroadcastQueue
 from gossipd.core.swim.table import DEAD
 from gossipd.core.wire.messages import User
 from tests.support.swim import Bench
@@ -52,11 +52,35 @@ def test_a_broadcast_is_due_after_each_eager_delay_and_then_waits_for_rounds() -
     assert (queue.eager_deadline(), queue.waiting_since) == (inf, 13.0)
 
 
-def test_eager_delays_that_end_before_the_next_burst_are_skipped() -> None:
+def test_a_broadcast_that_has_had_its_allowed_bursts_skips_the_others() -> None:
     queue = BroadcastQueue(lambda: 4, DELAYS_S)
     queue.add(b"x", 10.0)
-    queue.requeue(queue.take_eager(10.0, 100), 10.0, next_burst=13.0)
-    assert queue.eager_deadline() == 13.0
+    queue.requeue(queue.take_eager(10.0, 100), 10.0, bursts_max=2)
+    assert queue.eager_deadline() == 11.0
+    queue.requeue(queue.take_eager(11.0, 100), 11.0, bursts_max=2)
+    assert (queue.eager_deadline(), queue.waiting_since) == (inf, 11.0)
+
+
+def test_in_a_backlog_an_older_broadcast_gets_all_its_bursts_before_a_newer_one() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(b"old", 0.0)
+    queue.add(b"new", 0.5)
+    order = []
+    for _ in range(6):
+        (entry,) = queue.take_eager(5.0, 1)
+        order.append(entry.message)
+        queue.requeue([entry], 5.0)
+    assert order == [b"old"] * 3 + [b"new"] * 3
+
+
+def test_a_packet_is_filled_by_due_messages_and_a_share_of_the_waiting_ones() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(bytes(round(10 / WAITING_SHARE)), 0.0, eager=False)
+    queue.add(b"a" * 10, 1.0)
+    queue.add(b"b" * 10, 1.0, not_before=2.0)
+    assert [queue.fills_at(room) for room in (10, 20, 30, 31)] == [-inf, 1.0, 2.0, inf]
+    queue.prune(0, 3.0)
+    assert queue.fills_at(1) == inf
 
 
 def test_a_burst_takes_broadcasts_until_its_budget_is_spent() -> None:

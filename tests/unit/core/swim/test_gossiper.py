@@ -12,8 +12,8 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Rejected, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
-from gossipd.core.swim.gossiper import BYTES_AT_ONCE, NO_PEERS_PAUSE_S
-from gossipd.core.swim.pacing import BACKLOG_PACKETS, PACE_MAX_S, QUIET_S
+from gossipd.core.swim.gossiper import BACKLOG_PACKETS, BYTES_AT_ONCE, NO_PEERS_PAUSE_S
+from gossipd.core.swim.pacing import UPDATE_DEBT_LIMIT
 from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import (
@@ -104,9 +104,7 @@ def test_updates_about_members_do_not_wait_for_sustained_user_messages() -> None
     assert len(bench.sent(Alive)) - before == retransmit_limit(4, 32)
 
 
-@pytest.mark.parametrize(
-    "sizes, depth_max", [((70, 70), 18 * (BACKLOG_PACKETS + 1)), ((1, 480), 60)], ids=["alike", "mixed"]
-)
+@pytest.mark.parametrize("sizes, depth_max", [((70, 70), 18 * 4), ((1, 480), 60)], ids=["alike", "mixed"])
 def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: tuple[int, int], depth_max: int) -> None:
     """A packet holds 18 of the equally long messages."""
     bench, rng, depths = gossip_only(), Random(2), []
@@ -119,20 +117,52 @@ def test_user_messages_that_keep_coming_fill_packets_and_do_not_pile_up(sizes: t
     assert mean(lengths[50:]) > 0.75 * bench.config.packet_bytes and max(depths) < depth_max
 
 
+def send_steadily(bench: Bench, count: int, gap_s: float) -> None:
+    """Queue `count` short user messages from the time 10, and run until the next one would follow."""
+    for number in range(count):
+        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + gap_s * number)
+        bench.run(10.0 + gap_s * (number + 1))
+
+
 @pytest.mark.parametrize("earlier", [0, 50], ids=["first", "after steady ones"])
-@pytest.mark.parametrize("count, within_s", [(1, 0.031), (2, 0.11)])
-def test_no_copy_of_one_or_two_user_messages_waits_for_a_round(earlier: int, count: int, within_s: float) -> None:
+def test_no_copy_of_a_single_user_message_waits_for_a_round(earlier: int) -> None:
     bench = gossip_only()
     bench.add(*MANY)
-    for number in range(earlier):
-        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + 0.02 * number)
-        bench.run(10.02 + 0.02 * number)
-    quiet = 11.0 + PACE_MAX_S + QUIET_S
-    for number in range(count):
-        bench.run(quiet + 0.02 * number)
-        bench.memberlist.queue_user(bench.users, b"late %d" % number, quiet + 0.02 * number)
-    bench.run(quiet + within_s)
-    assert sum(message.payload.startswith(b"late") for message in bench.sent(User)) == count * bench.users.limit()
+    send_steadily(bench, earlier, 0.02)
+    bench.run(13.0)
+    bench.memberlist.queue_user(bench.users, b"late", 13.0)
+    bench.run(13.031)
+    assert bench.sent(User).count(User(b"late")) == bench.users.limit()
+
+
+def test_at_three_user_messages_a_second_first_copies_leave_at_once_and_the_last_share_packets() -> None:
+    bench = gossip_only()
+    bench.add(*MANY)
+    send_steadily(bench, 30, 1 / 3)
+    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) <= 15 * 10 + 3 * 5
+    assert bench.sent(User).count(User(b"20")) == bench.users.limit()
+    bench.memberlist.queue_user(bench.users, b"late", 20.0)
+    bench.run(20.0)
+    assert bench.sent(User).count(User(b"late")) == 3
+
+
+def test_without_rounds_steady_user_messages_still_get_all_their_copies() -> None:
+    bench = gossip_only(gossip_interval_s=0.0)
+    bench.add(*MANY)
+    send_steadily(bench, 20, 0.1)
+    bench.run(13.0)
+    assert len(bench.users) == 0 and len(bench.sent(User)) == 20 * bench.users.limit()
+
+
+@pytest.mark.parametrize("packets, sent", [(BACKLOG_PACKETS - 0.5, 1), (BACKLOG_PACKETS + 0.5, 3)])
+def test_a_burst_has_more_than_one_packet_for_a_peer_only_if_there_is_a_backlog(packets: float, sent: int) -> None:
+    bench = gossip_only()
+    bench.add("bea")
+    bench.clear_broadcasts()
+    for number in range(round(packets * bench.memberlist.outbox.packet_room / 100)):
+        bench.memberlist.queue_user(bench.users, b"%99d" % number, 10.0)
+    bench.gossiper.advance(10.0, bench.out)
+    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == sent
 
 
 def test_a_long_user_message_does_not_wait_for_the_end_of_short_ones() -> None:
@@ -227,13 +257,16 @@ def test_each_packet_begins_with_the_name_of_the_cluster_and_is_no_longer_for_it
     assert max(map(len, parts)) <= COMPOUND_PARTS_MAX and max(map(len, packets)) <= bench.config.packet_bytes + 5
 
 
-def test_sustained_updates_about_members_share_packets() -> None:
+def test_sustained_updates_about_members_share_packets_and_do_not_delay_a_user_message() -> None:
     bench = gossip_only()
     bench.add(*MANY)
-    for number in range(30):
-        bench.states.on_alive(alive(f"new{number}"), NON_MEMBER, 10.0 + 0.005 * number, bench.out)
-        bench.run(10.005 + 0.005 * number)
-    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) == 3 * 6  # after 0, 10, 40 ... 130 ms
+    for number in range(200):
+        bench.states.on_alive(alive(f"new{number % 50}", 1 + number), NON_MEMBER, 10.0 + 0.05 * number, bench.out)
+        bench.run(10.05 + 0.05 * number)
+    assert sum(isinstance(effect, SendDatagram) for effect in bench.out) <= 15 * 10 + 3 * (UPDATE_DEBT_LIMIT + 2)
+    bench.memberlist.queue_user(bench.users, b"x", 20.0)
+    bench.run(20.031)
+    assert len(bench.sent(User)) == bench.users.limit()
 
 
 def test_a_burst_of_updates_fills_packets() -> None:
