@@ -109,6 +109,10 @@ class RestoredState:
                 addresses[name] = address
         return addresses
 
+    def peer_address(self, name: str) -> Address | None:
+        """Return the address that `peers` has for this member, or None."""
+        return _parse_member_address(self.failed.get(name, "")) or self.address_of(name)
+
     def address_of(self, name: str) -> Address | None:
         """Return the address at which the snapshot lists this member as alive, or None."""
         return _parse_member_address(self.alive.get(name, ""))
@@ -429,9 +433,9 @@ def _serialize(
     """Return the content of a snapshot file, with the lines for the members between `header` and `footer`."""
     lines = list(header)
     for keyword, addresses in (_ALIVE, alive), (_FAILED, failed):
-        lines += [keyword + to_bytes(name) + b" " + to_bytes(address) for name, address in addresses.items()]
+        lines += [keyword + to_bytes(f"{name} {address}") for name, address in addresses.items()]
     for keyword, metadata in (_TAGS, tags), (_STOPPED, stopped):
-        lines += [keyword + to_bytes(name) + b" " + meta.hex().encode() for name, meta in metadata.items()]
+        lines += [keyword + to_bytes(f"{name} {meta.hex()}") for name, meta in metadata.items()]
     lines += footer
     return b"\n".join(lines) + b"\n"
 

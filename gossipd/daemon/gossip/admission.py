@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from dataclasses import dataclass
 
+import trio
+
 STREAMS_MAX = 128  # This many streams may be open at once. memberlist serves 127 push/pulls.
 STREAMS_PER_SOURCE_MAX = 64  # One host may use half of them, because a whole test cluster may share one address.
 STREAM_BYTES_MAX = 48 << 20  # All streams together may hold this much memory. A push/pull of 65,000 members has 35 MB.
@@ -30,6 +32,8 @@ class IncomingStreams:
     """
 
     def __init__(self, member_hosts: Callable[[], Set[str]]) -> None:
+        self.decoding = trio.Lock()  # This is held while a long request is decoded.
+        self.replying = trio.Lock()  # This lets other tasks run between the replies to two push/pulls.
         self._member_hosts = member_hosts
         self._streams: dict[IncomingStream, None] = {}
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.addresses import format_address
-from gossipd.core.commands import Leave, SetTags
-from gossipd.core.effects import Notice, OpenExchange
+from gossipd.core.commands import Join, Leave, SetTags
+from gossipd.core.effects import Emit, Notice, OpenExchange
+from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.broadcasts import BroadcastQueue
 from gossipd.core.swim.push_pull import CHECKS_AT_ONCE, MERGE_SLICE, PING_WAIT_MAX_S, PINGS_OUTSTANDING_MAX
@@ -95,6 +96,7 @@ def test_a_join_is_reported_only_when_the_pings_of_its_new_members_have_ended():
 def test_a_node_is_adding_members_for_as_long_as_it_has_a_part_of_the_list():
     bench = CrowdBench()
     bench.be_dialled(MANY)
+    bench.step()
     for _ in range(10 * len(MANY)):
         assert bench.node.is_adding_members
         bench.step()
@@ -102,7 +104,23 @@ def test_a_node_is_adding_members_for_as_long_as_it_has_a_part_of_the_list():
             break
     assert not bench.node.is_adding_members
     bench.be_dialled(MANY)
+    bench.step()
     assert not bench.node.is_adding_members
+
+
+def test_push_pulls_that_start_together_share_one_encoding_of_the_list():
+    bench = first_join()
+    effects = bench.node.command(Join([address(entry) for entry in MANY[:5]]), 9, bench.now)
+    first, *others = [effect.request for effect in effects if isinstance(effect, OpenExchange)]
+    assert len(others) == 4 and all(request is first for request in others)
+
+
+def test_the_members_of_a_long_list_are_reported_in_events_of_a_limited_size():
+    bench = first_join()
+    bench.run_for(5)
+    events = [effect.event for effect in bench.effects if isinstance(effect, Emit)]
+    assert [member.name for event in events for member in event.members] == ["me", *(entry.name for entry in MANY)]
+    assert max(len(event.members) for event in events) == HELD_MEMBERS_MAX
 
 
 def test_lists_of_silent_members_delay_the_next_list_for_a_limited_time():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from errno import EHOSTUNREACH
+from itertools import groupby
 
 import pytest
 import trio
@@ -14,11 +15,15 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import OpenExchange
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ack
+from gossipd.core.wire.packet import Envelope
+from gossipd.core.wire.secure import Keyring
+from gossipd.core.wire.stream import StreamDecoder, encode_push_pull, seal_stream
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.exchange import Dialer
+from gossipd.daemon.gossip.exchange import Dialer, read_message
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX, run_gossiper, run_prober
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
+from tests.support.crowd import crowd
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_virtual_time
@@ -149,3 +154,28 @@ def test_each_purpose_has_its_own_limit(purpose, limit):
             nursery.cancel_scope.cancel()
 
     check()
+
+
+@in_virtual_time
+async def test_long_messages_are_decoded_one_after_another_and_short_ones_do_not_wait():
+    envelope = Envelope(Keyring([bytes(16)]), b"", False, bytes)
+    decoding = trio.Lock()
+    slices: list[str] = []
+
+    async def read(name: str, members: int) -> None:
+        sender, receiver = trio.testing.memory_stream_one_way_pair()
+        await sender.send_all(seal_stream(envelope, encode_push_pull(False, crowd(members), b""), dialled=False))
+
+        def note_slice(received_bytes: int, held_bytes: int) -> None:
+            if not received_bytes:
+                slices.append(name)
+                if len(slices) == 1:
+                    nursery.start_soon(read, "short", 1)
+
+        await read_message(receiver, StreamDecoder(envelope, dialled=True), note_slice, decoding)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read, "first", 4000)
+        nursery.start_soon(read, "second", 4000)
+    turns = [name for name, _ in groupby(slices)]
+    assert len(turns) == 4 and turns[1] == "short" and turns[0] == turns[2]
