@@ -2,6 +2,9 @@
 
 Just after a start, the list contains only this node, and an isolated node sees all others as failed. A file that was
 generated at such a time would, for example, remove every backend from a load balancer.
+
+The list is also incomplete while a peer's list is being merged. That ends within moments, so it is not reported here:
+the handler and `gossipctl render` wait for `Node.is_adding_members` instead.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ No other node announces these departures again, and this node's handlers would o
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterator
 
 from gossipd.core.addresses import Address, pack_ip
 from gossipd.core.effects import Effect
@@ -65,38 +65,51 @@ class MissedDepartures:
         roster = self._roster
         if roster.leaving:
             return
-        for name, address in restored.peers(local_name="").items():
+        for name in self._missing_names():
+            address = restored.peer_address(name)
             was_alive = name in restored.alive
-            if name in roster.table or name in roster.pruned or not (was_alive or name in restored.tags):
+            if address is None or not (was_alive or name in restored.tags):
                 continue
             record = _departed_record(name, address, restored.tags.get(name, b""), now)
             if self._memberlist.members.is_up_at(address):  # The machine has another name now.
                 record.state = LEFT
             roster.add_departed(record, MEMBER_JOIN if was_alive else MEMBER_FAILED, now, out)
 
-    def unlisted(self, searched_names: Container[str]) -> list[Member]:
-        """Return records for the members of the snapshot that are in `searched_names` and not in the roster.
+    def unlisted(self, searched_names: Container[str]) -> Iterator[Member]:
+        """Return records for the members of the snapshot that are now in `searched_names` and not in the roster.
 
-        A record has the status left if the member had stopped for a while, and failed otherwise. In both cases the
+        Each record is created only when the iteration reaches it.
+        """
+        names = [name for name in self._missing_names() if name in searched_names]
+        return filter(None, map(self._unlisted_record, names))
+
+    def _missing_names(self) -> list[str]:
+        """Return the names of the members of the snapshot that are neither in the roster nor pruned."""
+        roster = self._roster
+        names = self._restored.alive | self._restored.failed
+        return [name for name in names if name not in roster.table and name not in roster.pruned]
+
+    def _unlisted_record(self, name: str) -> Member | None:
+        """Return a record for a member of the snapshot, or None if the snapshot knows too little about it.
+
+        The record has the status left if the member had stopped for a while, and failed otherwise. In both cases the
         status dates from this node's start.
         """
         restored = self._restored
-        records = []
-        for name, address in restored.peers(local_name="").items():
-            if name not in searched_names or name in self._roster.table or name in self._roster.pruned:
-                continue
-            if name in restored.stopped:
-                meta = restored.stopped[name]
-                status = Status.LEFT
-            elif name in restored.alive or name in restored.tags:
-                meta = restored.tags.get(name, b"")
-                status = Status.FAILED
-            else:
-                continue
-            record = _departed_record(name, address, meta, self._started_at)
-            record.set_status(status, self._started_at)
-            records.append(record)
-        return records
+        address = restored.peer_address(name)
+        if address is None:
+            return None
+        if name in restored.stopped:
+            meta = restored.stopped[name]
+            status = Status.LEFT
+        elif name in restored.alive or name in restored.tags:
+            meta = restored.tags.get(name, b"")
+            status = Status.FAILED
+        else:
+            return None
+        record = _departed_record(name, address, meta, self._started_at)
+        record.set_status(status, self._started_at)
+        return record
 
 
 def _departed_record(name: str, address: Address, meta: bytes, now: float) -> Member:

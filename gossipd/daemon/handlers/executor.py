@@ -15,7 +15,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
-from gossipd.core.events import Event, QueryEvent
+from gossipd.core.events import Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launcher import Finish, Launcher
@@ -25,6 +25,7 @@ from gossipd.daemon.handlers.process import STOP_SIGNAL_SKEW_S, ProcessResult, n
 from gossipd.daemon.handlers.protocol import ServiceStopped
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
+from gossipd.daemon.slices import map_in_slices
 
 # At most this many scripts run at the same time, across all handlers.
 CHILDREN_MAX = 64
@@ -94,9 +95,10 @@ class Executor:
         environment = event_variables(event, self._engine.node.name, self._engine.tags)
         token = event.token if isinstance(event, QueryEvent) else b""
         try:
+            stdin = await _standard_input_in_slices(event)
             # Without this, a script that reboots the machine would run again for the same event after every boot.
             await self._save_snapshot()
-            finish = await self._launcher.start(handler, environment, standard_input(event), token)
+            finish = await self._launcher.start(handler, environment, stdin, token)
         except HandlerError as error:
             return self._report_error("not started", handler, event, error)
         except trio.Cancelled:
@@ -213,6 +215,13 @@ class Executor:
                 LONG_WAIT_S,
                 suppressed_suffix(suppressed),
             )
+
+
+async def _standard_input_in_slices(event: Event) -> bytes:
+    """Return a script's input, and let other tasks run while a long member list is formatted."""
+    if not isinstance(event, MemberEvent):
+        return standard_input(event)
+    return b"".join(await map_in_slices(lambda part: standard_input(MemberEvent(event.kind, part)), event.members))
 
 
 def _log_stopped(handler: Handler, event: Event, program: str) -> None:

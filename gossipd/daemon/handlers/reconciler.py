@@ -8,7 +8,8 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 
 1. Wait for the flag, which is set at the start, by every member event and by a reload. After a failed run, wait at most
    for the retry pause. That pause starts at the handler's `interval` and doubles with each failure, up to RETRY_MAX_S.
-2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more.
+2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more and
+   check again. Also wait while a peer's list with new members is half merged, but for at most MERGE_WAIT_MAX_S.
 3. Clear the flag, and only then read the list, so that a change during the run causes another run.
 4. Run the script, after any earlier runs of the same script or queue.
 5. Wait until `interval` has passed since step 3. A burst of changes thus causes one run at once and one afterwards.
@@ -21,23 +22,29 @@ from __future__ import annotations
 
 import logging
 from copy import copy
+from itertools import chain
 from math import inf
 
 import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBERS, MemberEvent
+from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import has_safe_name
 from gossipd.daemon.handlers.executor import Executor
 from gossipd.daemon.handlers.log_text import abbreviate
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
 from gossipd.panic_threshold import Failure, serving_members
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
 SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.
+MERGE_POLL_S = 0.05  # A run checks this often whether a merge has ended.
+# One merge takes a few seconds at most. Only an unbroken series of lists with new members can last this long.
+MERGE_WAIT_MAX_S = 30.0
 RETRY_MAX_S = 600.0  # The pause before a failed script is retried doubles up to this limit.
 
 log = logging.getLogger("gossipd.handlers")
@@ -85,19 +92,23 @@ class Reconciler:
                 return
             self._changed = trio.Event()
             started_at = trio.current_time()
-            result = await self._run_script(self._members_event())
+            result = await self._run_script(await self._members_event())
             if result is not None and result.succeeded:
                 retry_s = 0.0
             else:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
             await trio.sleep_until(started_at + self._handler.interval_s)
 
-    def _members_event(self) -> MemberEvent:
+    async def _members_event(self) -> MemberEvent:
         """Return an event with copies of the members that the script should see now."""
         members = self._engine.node.members()
         serving, self._failures = serving_members(members, members, self._failures, self._engine.clock())
-        allowed = [copy(member) for member in serving if self._handler.unsafe_names or has_safe_name(member)]
-        return MemberEvent(MEMBERS, allowed)
+        allowed = await map_in_slices(self._allowed_copies, serving)
+        return MemberEvent(MEMBERS, list(chain.from_iterable(allowed)))
+
+    def _allowed_copies(self, members: list[Member]) -> list[Member]:
+        """Return copies of those members whose names the script may receive."""
+        return [copy(member) for member in members if self._handler.unsafe_names or has_safe_name(member)]
 
     async def _run_script(self, event: MemberEvent) -> ProcessResult | None:
         """Run the script through the executor. If `stop` is called while it runs, stop as soon as it has finished."""
@@ -114,11 +125,17 @@ class Reconciler:
                 self._scope.cancel()
 
     async def _wait_until_ready(self) -> None:
-        """Return at once if the member list is ready. Otherwise log why not, and wait until it is and has settled."""
-        reason = self._readiness.not_ready_reason()
-        if not reason:
-            return
-        log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
-        while self._readiness.not_ready_reason():
-            await trio.sleep(POLL_INTERVAL_S)
-        await trio.sleep(SETTLE_S)
+        """Wait until the member list is ready and has settled, and log why it is not. The last step is a check."""
+        await self._wait_for_merges()
+        while reason := self._readiness.not_ready_reason():
+            log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
+            while self._readiness.not_ready_reason():
+                await trio.sleep(POLL_INTERVAL_S)
+            await trio.sleep(SETTLE_S)
+            await self._wait_for_merges()
+
+    async def _wait_for_merges(self) -> None:
+        """Wait until no peer's list is half merged, or for MERGE_WAIT_MAX_S."""
+        with trio.move_on_after(MERGE_WAIT_MAX_S):
+            while self._engine.node.is_adding_members:
+                await trio.sleep(MERGE_POLL_S)

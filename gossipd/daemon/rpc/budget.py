@@ -33,6 +33,7 @@ class Budget:
         self._tokens_s = BURST_S  # negative after a request that cost more than was left
         self._updated_at = clock()
         self._waiters = trio.Lock()  # Trio's locks are fair, so connections continue in order of arrival.
+        self.long_reply_lock = trio.Lock()  # A user's long replies are built one at a time, which bounds their memory.
 
     @property
     def has_room(self) -> bool:

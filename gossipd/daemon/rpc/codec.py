@@ -151,6 +151,12 @@ def encode(value: object) -> bytes:
     return packed
 
 
+def encode_array_header(length: int) -> bytes:
+    """Return the bytes that precede the encoded elements of an array."""
+    packed: bytes = _PACKER.pack_array_header(length)
+    return packed
+
+
 def encode_reply(seq: int, error: str = "", body: bytes = b"") -> bytes:
     """Return the reply header for request `seq`, followed by `body`, which is already encoded."""
     if error:

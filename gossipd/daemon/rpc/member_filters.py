@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.re2.machine import Regex, Work
@@ -15,19 +17,13 @@ WORK_MAX = 100_000
 """The limit on the work to compile and match one request's expressions: about 25 ms. See `gossipd.re2.machine`."""
 
 
-def select_members(
-    members: list[Member],
-    tags: dict[str, str],
-    status: str,
-    name: str,
-    own_view: bool,
-) -> list[Member]:
-    """Return the members that match all of the given regular expressions.
+def member_filter(tags: dict[str, str], status: str, name: str, own_view: bool) -> Callable[[Member], bool]:
+    """Return a function that tells whether a member matches all of the given regular expressions.
 
     As in Serf, an expression E is searched for as `^E$`, and a missing tag counts as empty. An empty `status` or `name`
     matches every member. In gossipd's own view, a suspect member matches both the status "alive" and "suspect".
 
-    Raises RegexError if an expression is invalid, or if the expressions exceed this module's limits.
+    Both functions raise RegexError: if an expression is invalid, or if the expressions exceed this module's limits.
     """
     if len(tags) > TAGS_MAX:
         raise RegexError(f"more than {TAGS_MAX} tags")
@@ -47,4 +43,4 @@ def select_members(
                 return False
         return all(expression.search(decode_tags(member.meta).get(tag, "")) for tag, expression in tag_regexes)
 
-    return [member for member in members if matches(member)]
+    return matches

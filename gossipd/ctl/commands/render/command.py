@@ -14,9 +14,9 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from time import time
+from time import sleep, time
 
-from gossipd.client.blocking import ClientError, ConnectionLost, Member
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members import check_expressions, member_json
 from gossipd.ctl.commands.render.managed_file import (
@@ -30,6 +30,12 @@ from gossipd.ctl.commands.render.managed_file import (
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, json_line, warn
 from gossipd.panic_threshold import Failure, serving_members, without_left_or_displaced
+
+MERGE_POLL_S = 0.1
+MERGE_POLLS_MAX = 100
+"""While the daemon merges a peer's list, it is asked again at that interval, at most this many times."""
+FETCHES_MAX = 3
+"""The most times that the list is fetched. It is fetched again if the number of members has changed meanwhile."""
 
 
 def _jinja2_install_command() -> str:
@@ -151,19 +157,35 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
     """
     tags = arguments.tag_filters()
     with connect(arguments) as client:
-        try:
-            selected = client.members(tags=tags, unlisted=True)
-        except ConnectionLost:
-            check_expressions([*tags.values()])
-            raise
-        has_failed_member = any(member.status == "failed" for member in selected)
-        everyone = client.members() if tags and has_failed_member else selected
-        condition = client.stats().get("gossipd", {}).get("files_wait_until")
-    if condition:
+        stats = _stats_between_merges(client)
+        for _ in range(FETCHES_MAX):
+            count_before = stats.get("serf", {}).get("members")
+            try:
+                selected = client.members(tags=tags, unlisted=True)
+            except ConnectionLost:
+                check_expressions([*tags.values()])
+                raise
+            has_failed_member = any(member.status == "failed" for member in selected)
+            everyone = client.members() if tags and has_failed_member else selected
+            stats = _stats_between_merges(client)
+            if stats.get("serf", {}).get("members") == count_before:
+                break
+    if condition := stats.get("gossipd", {}).get("files_wait_until"):
         raise ClientError(
             f"this node has lost its cluster or has not found it yet: files are not updated until {condition}"
         )
     return selected, everyone
+
+
+def _stats_between_merges(client: Client) -> dict[str, dict[str, str]]:
+    """Return the daemon's statistics once it has no half-merged list, or when the wait for that has timed out."""
+    stats = client.stats()
+    for _ in range(MERGE_POLLS_MAX):
+        if "adding_members" not in stats.get("gossipd", {}):
+            break
+        sleep(MERGE_POLL_S)
+        stats = client.stats()
+    return stats
 
 
 def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:

@@ -11,6 +11,8 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
+from gossipd.daemon.handlers.reconciler import MERGE_WAIT_MAX_S
+from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.support.members import build_member
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, logged, running, table, user
@@ -116,6 +118,54 @@ async def test_the_script_is_deferred_until_the_list_is_ready_and_has_settled(ca
         await trio.sleep(100)
     assert launcher.starts() == [12.5]
     assert logged(caplog) == ["members handler deferred until another member is found script='render'"]
+
+
+@in_virtual_time
+async def test_the_script_is_deferred_again_if_the_list_is_no_longer_ready_after_it_has_settled():
+    def reason() -> str:
+        return "" if 10 <= trio.current_time() < 11 or trio.current_time() >= 20 else "a member responds again"
+
+    launcher, readiness = FakeLauncher(), SimpleNamespace(not_ready_reason=reason)
+    async with running(an_engine(), members_handler(), launcher=launcher, readiness=readiness):
+        await trio.sleep(100)
+    assert launcher.starts() == [22]
+
+
+@pytest.mark.parametrize(("merge_s", "delay_s"), [(3, 3), (1000, MERGE_WAIT_MAX_S)])
+@in_virtual_time
+async def test_the_script_waits_for_a_half_merged_list_but_not_forever(merge_s, delay_s):
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(10)
+        engine.node.is_adding_members = True
+        emit(engine, JOIN)
+        await trio.sleep(merge_s)
+        engine.node.is_adding_members = False
+        await trio.sleep(10)
+    assert launcher.starts() == [0, pytest.approx(10 + delay_s, abs=0.1)]
+
+
+@in_virtual_time
+async def test_the_script_waits_for_a_merge_that_begins_while_the_list_settles():
+    engine, launcher = an_engine(), FakeLauncher()
+    readiness = SimpleNamespace(not_ready_reason=lambda: "another member is found" if trio.current_time() < 1 else "")
+    async with running(engine, members_handler(), launcher=launcher, readiness=readiness):
+        await trio.sleep(2)
+        engine.node.is_adding_members = True
+        await trio.sleep(5)
+        engine.node.is_adding_members = False
+        await trio.sleep(10)
+    assert launcher.starts() == [pytest.approx(7, abs=0.1)]
+
+
+@in_virtual_time
+async def test_a_long_list_reaches_the_script_whole_and_in_order():
+    engine, launcher = an_engine(), FakeLauncher()
+    names = [f"n{number}" for number in range(2 * MEMBERS_PER_SLICE + 1)]
+    engine.node.members = lambda: [build_member(name, bytes(4)) for name in names]
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(1)
+    assert [line.split("\t")[0] for line in launcher.runs[0].stdin.decode().splitlines()] == names
 
 
 @in_virtual_time

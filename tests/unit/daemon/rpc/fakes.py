@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from msgpack import Unpacker, packb
@@ -104,7 +104,7 @@ class FakeBackend:
         self.slow = slow
         self.members_version = 1
         self.member_list = three_members() if members is None else members
-        self.not_found: list[Member] = []  # returned by `unlisted`
+        self.not_found: list[Member] = []  # returned by `iter_unlisted`
         self.commands: list[Command] = []
         self.joins: list[tuple[list[str], bool]] = []
         self.waiting: list[Done] = []
@@ -128,8 +128,8 @@ class FakeBackend:
         self.members_asked += 1
         return list(self.member_list)
 
-    def unlisted(self) -> list[Member]:
-        return self.not_found
+    def iter_unlisted(self) -> Iterator[Member]:
+        return iter(self.not_found)
 
     def stats(self) -> dict[str, dict[str, str]]:
         return {

@@ -14,6 +14,7 @@ QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4", "query_timeout_s": "16", "s
 
 def a_quiet_backend() -> Backend:
     node = Fake(name="ann", flaps=4, name_conflict="", keeps_tags=False, isolated_since=None, query_timeout_s=16.0)
+    node.is_adding_members = False
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
@@ -38,7 +39,7 @@ def test_the_statistics_of_a_quiet_daemon_have_sorted_counters_and_no_conditions
 
 def test_each_condition_of_the_daemon_appears_in_the_statistics():
     backend = a_quiet_backend()
-    vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0)
+    vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0, is_adding_members=True)
     backend.address.waiting_for = "eth0"
     backend.readiness.not_ready_reason = lambda: "a join"
     backend.seeds.report = lambda: {"db": "joined"}
@@ -50,6 +51,7 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
         "waiting_for": "eth0",
         "isolated_s": "5",
         "files_wait_until": "a join",
+        "adding_members": "true",
     }
 
 

@@ -13,6 +13,7 @@ from gossipd.daemon.rpc.connection import RECORDS_MAX
 from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
 from gossipd.daemon.rpc.records import BodyCache
 from gossipd.daemon.rpc.session import STREAMS_MAX
+from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
 
 MEMBERS = {"Command": "members", "Seq": 1}
@@ -306,7 +307,7 @@ def test_a_stream_that_nobody_reads_keeps_its_oldest_records_and_drops_the_newes
 
 
 def test_requests_wait_while_much_output_is_unwritten():
-    backend = FakeBackend([a_member(f"node-{i}", 1) for i in range(1000)])
+    backend = FakeBackend([a_member(f"node-{i}", 1) for i in range(MEMBERS_PER_SLICE)])
     client = Client(backend)
     client.send(*[MEMBERS] * 100)
     assert not client.session.closed
