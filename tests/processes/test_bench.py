@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from tests.bench import large
 from tests.bench.__main__ import ROWS, table
 from tests.bench.page import END, PAGE, with_results
 from tests.support.processes import ROOT
@@ -91,3 +92,10 @@ def test_new_results_replace_only_their_own_part_of_the_page():
 @pytest.mark.parametrize("name", ["bench", "simulated"])
 def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")
+
+
+def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
+    monkeypatch.setattr(large, "SETTLE_S", 0.0)
+    table = large.large_cluster_table(600)
+    assert re.findall(r"tags changed in \S+ s; the `members` handler saw ([^|]*) \|", table) == ["601"] * 3, table
+    assert "| 300 of 601 members |" in table

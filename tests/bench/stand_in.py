@@ -1,0 +1,110 @@
+"""One process that stands in for a large encrypted cluster on loopback.
+
+It replies to push/pulls with the whole list, compressed as Serf's agents do, and acknowledges pings and queries for
+all members. It does not gossip.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from gossipd.core.addresses import Address, format_address, unpack_ip
+from gossipd.core.serf import messages as serf
+from gossipd.core.wire.codec import decode, encode
+from gossipd.core.wire.messages import PING, USER, Ack, Ping
+from gossipd.core.wire.packet import Envelope, wrap_compressed
+from gossipd.core.wire.secure import Keyring
+from gossipd.core.wire.stream import encode_push_pull, seal_stream
+from tests.support.crowd import address, crowd, serf_state
+from tests.support.processes import WAIT_S, die_with_parent, reserve_port
+
+IP_PKTINFO = 8  # Python 3.11 has no name for this option of Linux.
+ACKS_PER_BATCH = 20
+BATCH_PAUSE_S = 0.002  # The acks of a query are spread as those of gossipd's members are: 0.1 ms for each member.
+
+
+class StandIn:
+    """A cluster of `members` nodes, which all use one port and the encryption key `key`."""
+
+    def __init__(self, members: int, key: bytes) -> None:
+        self._port = reserve_port()
+        entries = crowd(members, port=self._port)
+        self.seed = format_address(address(entries[0]))
+        self._names = {address(entry)[0]: entry.name for entry in entries}
+        self._envelope = Envelope(Keyring([key]), b"", False, os.urandom)
+        push_pull = wrap_compressed(encode_push_pull(False, entries, serf_state(entries)))
+        self._push_pull = seal_stream(self._envelope, push_pull, dialled=False)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Serve in a child process for the duration of the block."""
+        with self._bind(socket.SOCK_DGRAM) as udp, self._bind(socket.SOCK_STREAM) as tcp:
+            udp.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+            udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8 << 20)
+            tcp.listen()
+            process = multiprocessing.get_context("fork").Process(target=self._serve, args=(udp, tcp))
+            process.start()
+        try:
+            yield
+        finally:
+            process.kill()
+            process.join()
+
+    def dial(self, to: Address) -> None:
+        """Start a push/pull with the node at `to`, and read its reply."""
+        with socket.create_connection(to, WAIT_S) as connection:
+            connection.sendall(self._push_pull)
+            _skip_message(connection)
+
+    def _bind(self, kind: int) -> socket.socket:
+        """Return a socket for the cluster's port on all addresses of the loopback interface, and on no others."""
+        sock = socket.socket(socket.AF_INET, kind)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
+        sock.bind(("", self._port))
+        return sock
+
+    def _serve(self, udp: socket.socket, tcp: socket.socket) -> None:
+        """Respond to packets and streams until the process is killed."""
+        die_with_parent()
+        threading.Thread(target=self._serve_streams, args=(tcp,), daemon=True).start()
+        seen: set[int] = set()
+        while True:
+            packet, ancillary, _, source = udp.recvmsg(65536, 64)
+            for part in self._envelope.open(packet)[0]:
+                if part[0] == PING and isinstance(ping := decode(part), Ping):
+                    # The ancillary data makes the ack come from the address that was pinged.
+                    udp.sendmsg([self._envelope.seal(encode(Ack(ping.seq)), False)], ancillary, 0, source)
+                elif part[0] == USER and isinstance(query := serf.decode(part[1:]), serf.QueryMessage):
+                    if query.flags & serf.NO_BROADCAST_FLAG:
+                        self._acknowledge(udp, query, [self._names[unpack_ip(ancillary[0][2][-4:])]])
+                    elif query.id not in seen:
+                        seen.add(query.id)
+                        threading.Thread(target=self._acknowledge, args=(udp, query, [*self._names.values()])).start()
+
+    def _acknowledge(self, udp: socket.socket, query: serf.QueryMessage, names: list[str]) -> None:
+        """Send an ack of `query` from each of these members, which also says that no response will follow."""
+        for count, name in enumerate(names, 1):
+            ack = serf.encode_response(serf.QueryResponse(query.ltime, query.id, name, serf.ACK_FLAG, no_answer=True))
+            udp.sendto(self._envelope.seal(bytes([USER]) + ack, False), (unpack_ip(query.addr), query.port))
+            if count % ACKS_PER_BATCH == 0:
+                time.sleep(BATCH_PAUSE_S)
+
+    def _serve_streams(self, tcp: socket.socket) -> None:
+        while True:
+            with tcp.accept()[0] as connection, suppress(OSError):
+                _skip_message(connection)
+                connection.sendall(self._push_pull)
+
+
+def _skip_message(connection: socket.socket) -> None:
+    """Read one encrypted message, which states its length. Raises OSError if it is incomplete."""
+    with connection.makefile("rb") as stream:
+        length = int.from_bytes(stream.read(5)[1:], "big")
+        if not length or len(stream.read(length)) < length:
+            raise ConnectionError("the stream ended early")
