@@ -37,7 +37,7 @@ MANY = [f"m{i:02}" for i in range(30)]
 
 
 def gossip_only(**settings: object) -> Bench:
-    return Bench(**{"seed": 6, "probe_interval_s": 1000, "push_pull_interval_s": 0, **settings})
+    return Bench(**{"probe_interval_s": 1000, "push_pull_interval_s": 0, **settings})
 
 
 def test_an_update_goes_to_three_members_at_once_and_then_to_others_up_to_the_limit() -> None:
@@ -61,7 +61,8 @@ def test_in_a_small_cluster_the_origin_sends_to_all_at_once_and_others_forward_i
     members = bench.add(*MANY[:8])
     bench.memberlist.queue_user(bench.users, b"ours", 10.0)
     bench.memberlist.queue_user(bench.users, b"theirs", 10.0, source=members[0].address)
-    bench.memberlist.queue_user(bench.users, b"also theirs", 10.05, source=members[1].address)
+    before_the_round = (10.0 + bench.gossiper.round_after(10.0)) / 2
+    bench.memberlist.queue_user(bench.users, b"also theirs", before_the_round, source=members[1].address)
     bench.run(10.0)
     assert Counter(to for to, _ in bench.packets()) == Counter(m.address for m in members)
     assert {m for _, m in map(recipient_and_text, bench.packets())} == {"ours"}
