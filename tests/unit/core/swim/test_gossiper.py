@@ -87,7 +87,7 @@ def test_an_update_goes_to_the_member_that_it_is_about_but_not_back_to_its_sende
     bench = gossip_only()
     bea, new = bench.add("bea", "new")
     bench.states.on_alive(alive("new", 2), bea.address, 10.0, bench.out)
-    bench.run(10.1)
+    bench.run(10.0)
     assert [to for to, _ in bench.packets()] == [new.address]
     bench.run(12.0)
     assert {to for to, _ in bench.packets()} == {new.address}
