@@ -39,7 +39,7 @@ def quiet(run: Run) -> None:
 
 
 def eager(run: Run) -> None:
-    """The same joins and crash, with and without eager first copies. Eager copies add at most 20% more updates."""
+    """The same joins and crash, with and without eager first copies. Eager copies add at most 15% more updates."""
     counts = {}
     for eagerly in (False, True):
         world = run.new_world(acquainted=False, nodes=1, eager=eagerly)
@@ -51,7 +51,7 @@ def eager(run: Run) -> None:
         world.run_until(0.1 * run.nodes + run.seconds)
         run.agree(10.0)
         run.facts["eager_updates" if eagerly else "plain_updates"] = sent.total()
-    run.expect(counts[True].total() <= 1.2 * counts[False].total(), f"more updates: {counts}")
+    run.expect(counts[True].total() <= 1.15 * counts[False].total(), f"more updates: {counts}")
 
 
 def events(run: Run) -> None:

@@ -9,9 +9,18 @@ from gossipd.core.commands import Join, Leave, SetTags
 from gossipd.core.effects import Emit, Notice, OpenExchange
 from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX
 from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.swim import push_pull
 from gossipd.core.swim.broadcasts import BroadcastQueue
-from gossipd.core.swim.push_pull import CHECKS_AT_ONCE, MERGE_SLICE, PING_WAIT_MAX_S, PINGS_OUTSTANDING_MAX
+from gossipd.core.swim.push_pull import (
+    CHECKS_AT_ONCE,
+    GOSSIPED_NEWS_MAX,
+    MERGE_SLICE,
+    PING_WAIT_MAX_S,
+    PINGS_OUTSTANDING_MAX,
+)
 from tests.sim.real import real_world
+from tests.sim.run import Settings
+from tests.sim.scenarios import play
 from tests.support.crowd import CrowdBench, address, crowd
 
 MANY = crowd(1000)
@@ -46,11 +55,24 @@ def being_joined() -> CrowdBench:
 
 
 @pytest.mark.parametrize("meet", [first_join, join_with_a_few_members, restart, being_joined])
-def test_a_node_that_meets_a_large_cluster_gossips_only_about_itself_and_can_change_its_tags(meet):
+def test_a_node_that_meets_a_large_cluster_does_not_gossip_its_members_and_can_change_its_tags(meet):
     bench = meet()
     assert all(bench.node.member(entry.name) for entry in MANY)
     assert bench.run_command(SetTags({"role": "web"})).error == ""
-    assert bench.gossiped == {"me"}
+    assert bench.gossiped <= {"me", *(entry.name for entry in FEW)}
+
+
+@pytest.mark.parametrize(("count", "gossiped"), [(GOSSIPED_NEWS_MAX, GOSSIPED_NEWS_MAX), (GOSSIPED_NEWS_MAX + 1, 0)])
+def test_only_a_short_first_list_is_gossiped(count, gossiped):
+    bench = CrowdBench()
+    bench.join(MANY[:count])
+    bench.run_for(2)
+    assert len(bench.gossiped - {"me"}) == gossiped
+
+
+def test_nodes_that_join_at_once_agree_before_their_second_push_pull():
+    run = play("joins", Settings(seed=1, nodes=60))
+    assert not run.problems and run.facts["agreed_after_s"] < 1
 
 
 @pytest.mark.parametrize("dialled", [False, True])
@@ -153,11 +175,24 @@ def test_peers_cannot_make_a_node_pass_lists_on_without_limit():
     [
         ({"a": 3, "b": 20}, ("a0", "b0")),
         ({"a": 3, "b": 20}, ("b0", "a0")),
-        ({"a": 10, "b": 10}, ("a0", "b0")),
         ({"a": 8, "b": 8, "c": 1}, ("c0", "a0", "b0")),
     ],
 )
-def test_clusters_that_meet_learn_of_each_other_without_a_periodic_push_pull(seed, sizes, joins):
+def test_clusters_that_meet_learn_of_each_other_without_a_periodic_push_pull(seed, sizes, joins, monkeypatch):
+    monkeypatch.setattr(push_pull, "GOSSIPED_NEWS_MAX", 4)  # Small clusters then stand in for large ones.
+    assert set(member_counts_after_meeting(seed, sizes, joins)) == {sum(sizes.values())}
+
+
+def test_clusters_of_equal_size_learn_of_each_other_by_gossip():
+    """Gossip misses about one member in a hundred, which then has to wait for a periodic push/pull."""
+    counts = [
+        count for seed in range(1, 6) for count in member_counts_after_meeting(seed, {"a": 10, "b": 10}, ("a0", "b0"))
+    ]
+    assert counts.count(20) >= 0.9 * len(counts)
+
+
+def member_counts_after_meeting(seed: int, sizes: dict[str, int], joins: tuple[str, ...]) -> list[int]:
+    """Form clusters, let the first node of `joins` join the others, and return each node's count two seconds later."""
     world = real_world(seed, acquainted=False, push_pull_interval_s=0.0)
     for cluster, size in sizes.items():
         for number in range(size):
@@ -167,4 +202,4 @@ def test_clusters_that_meet_learn_of_each_other_without_a_periodic_push_pull(see
     world.run_for(6)
     world.join(*joins)
     world.run_for(2)
-    assert {host.core.member_count() for host in world.hosts.values()} == {sum(sizes.values())}
+    return [host.core.member_count() for host in world.hosts.values()]
