@@ -71,3 +71,15 @@ def test_a_key_query_recovers_a_lost_response() -> None:
     world.run_for(1.0)
     outcome = world.hosts["n0"].replies[id].result
     assert isinstance(outcome, KeyOutcome) and sorted(outcome.done) == list(world.hosts)
+
+
+def test_a_node_that_stops_sends_the_ack_that_it_holds(monkeypatch) -> None:
+    monkeypatch.setattr(answers, "PACKETS_AT_ONCE", -40_000)  # This spreads the answers of two nodes over 4 s.
+    world = real_world(1, 2)
+    asked = send_query(world, "n0", StartQuery("load", ack=True, timeout_s=10.0))
+    world.run_for(0.005)
+    assert [answer.source for _, answer in asked.arrivals] == ["n0"]
+    world.apply_effects(world.hosts["n1"], world.hosts["n1"].core.stop())
+    world.crash("n1")
+    world.run_for(0.005)
+    assert [answer.source for _, answer in asked.arrivals] == ["n0", "n1"]

@@ -16,6 +16,7 @@ from gossipd.core.serf.messages import (
     encode_push_pull,
     encode_query,
 )
+from gossipd.core.serf.queries import responder
 from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, SPREAD_MAX_S, spread_s
 from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.core.serf.queries.repeats import reminder_for
@@ -100,6 +101,11 @@ def test_beyond_the_limit_on_estimates_all_members_are_assumed_to_pass():
     for id in range(50):
         receive(bench, id=id, filters=encode_filters([], {"role": "db"}))
     assert len(sent(bench)) == SAMPLES_BURST
+
+
+def test_all_members_are_assumed_to_pass_if_the_estimate_takes_too_much_work(monkeypatch):
+    monkeypatch.setattr(responder, "SAMPLE_WORK_MAX", 10)
+    assert max(delays(crowd(999, tags={"role": "db"}), filters=encode_filters([], {"role": "db"}))) > 0.15
 
 
 def test_held_answers_keep_their_order():

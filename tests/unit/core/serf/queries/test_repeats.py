@@ -17,6 +17,7 @@ from gossipd.core.serf.messages import (
     decode,
     encode_response,
 )
+from gossipd.core.serf.queries import sender
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.queries.repeats import (
     BATCH_PAUSE_S,
@@ -184,4 +185,13 @@ def test_tag_filters_are_applied_in_slices_while_answers_arrive():
     asking.answer("n0", 0)
     asking.answer(f"n{peers - 1}", 0)
     assert {to for _, to, _ in asking.requests(1.0)} == {"127.1.0.1"}
+    assert asking.bench.replies()[0].result.silent == ["n1"]
+
+
+def test_a_slice_of_tag_filters_ends_early_if_they_take_much_work(monkeypatch):
+    monkeypatch.setattr(sender, "SLICE_WORK", 10)
+    asking = Asking(20, early=True, tags={"id": "^1$"}, timeout_s=1.0)
+    (running,) = asking.bench.serf.queries._running.values()
+    assert len(running.unchecked) == 20
+    asking.requests(1.0)
     assert asking.bench.replies()[0].result.silent == ["n1"]
