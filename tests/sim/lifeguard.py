@@ -121,7 +121,7 @@ def false_failures(fault: Fault, affected: int, mix: str, nodes: int, seed: int)
 def table(nodes: int, seeds: int, mixes: list[str], jobs: int) -> str:
     """Run all experiments with the seeds from 1 to `seeds`, and return the sums as a Markdown table."""
     lines = ["| affected members | " + " | ".join(mixes) + " |", "|---|" + "--:|" * len(mixes)]
-    with Pool(jobs, maxtasksperchild=4) as pool:  # `acquaint` keeps each world in memory.
+    with Pool(jobs, maxtasksperchild=20) as pool:  # `acquaint` keeps each world in memory.
         for experiment in EXPERIMENTS:
             print(experiment.title, file=sys.stderr)
             cells = []
@@ -132,7 +132,7 @@ def table(nodes: int, seeds: int, mixes: list[str], jobs: int) -> str:
                     for affected in experiment.affected
                     for seed in range(1, seeds + 1)
                 ]
-                healthy, affected = map(sum, zip(*pool.starmap(false_failures, trials), strict=True))
+                healthy, affected = map(sum, zip(*pool.starmap(false_failures, trials, chunksize=1), strict=True))
                 cells.append(f"{healthy} / {affected}")
             lines.append(f"| {experiment.title} | " + " | ".join(cells) + " |")
     return "\n".join(lines) + "\n"
@@ -140,8 +140,8 @@ def table(nodes: int, seeds: int, mixes: list[str], jobs: int) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.lifeguard", description="Count false failures.")
-    parser.add_argument("--nodes", type=int, default=64)
-    parser.add_argument("--seeds", type=int, default=3)
+    parser.add_argument("--nodes", type=int, default=32)
+    parser.add_argument("--seeds", type=int, default=2)
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--mix", action="append", choices=list(MIXES), help="run only this kind of cluster")
     options = parser.parse_args()
