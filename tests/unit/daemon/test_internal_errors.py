@@ -55,8 +55,9 @@ FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "sealing of streams": (lambda daemon: daemon.engine.node, "_seal_reply"),
     "sending": (lambda daemon: daemon.port, "send"),
     "probe": (lambda daemon: daemon.engine.node.prober, "_start_probe"),
-    "late probe": (lambda daemon: daemon.engine.node.prober, "_on_ack_timeout"),
+    "late probe": (lambda daemon: daemon.engine.node.prober, "_try_other_routes"),
     "end of a probe": (lambda daemon: daemon.engine.node.prober, "_on_interval_end"),
+    "check of a silent machine": (lambda daemon: daemon.engine.node.prober, "_send_check_ping"),
     "last chance of a suspect": (lambda daemon: daemon.engine.node._swim, "on_last_chance"),
     "death": (lambda daemon: daemon.engine.node._swim, "_apply_dead"),
     "burst of gossip": (lambda daemon: daemon.engine.node._memberlist.outbox, "send_many"),
@@ -126,6 +127,9 @@ async def test_the_cluster_recovers_from_an_exception_anywhere_in_one_daemon(sit
     async with a_cluster(4, refuses=site == "refused port") as daemons:
         faulty, *others, gone = daemons
         faulty.engine.node.serf.roster._rng = AlwaysZero()
+        if site == "last chance of a suspect":  # The checks of a silent machine would end the suspicion before that.
+            for daemon in daemons:
+                daemon.engine.node.config.swim.silence_checks = 0
         machine = find(faulty)
         before = machine.__dict__.get(name)
         setattr(machine, name, broken)
