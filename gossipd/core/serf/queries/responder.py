@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from math import inf
 from random import Random
 
 from gossipd.core.addresses import Address
@@ -24,7 +25,7 @@ from gossipd.core.serf.messages import (
 from gossipd.core.serf.queries.answers import AnswerSender, spread_s
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, is_ping
-from gossipd.core.serf.queries.repeats import reminded_id
+from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminded_id
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.tags import decode_tags
@@ -115,9 +116,18 @@ class Responder:
         # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
         self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
         self._last_id = 0
-        self._joined_ltime: int | None = None  # The query clock after this process's first push/pull.
+        # Until `_young_until`, a copy may belong to a query that is older than this process. The other two attributes
+        # are the time of the last push/pull in that period, and the query clock after it.
+        self._young_until = -inf
+        self._synced_at = -inf
+        self._synced_ltime = 0
         self._sample_limit = TokenBucket(SAMPLES_PER_S, SAMPLES_BURST)
         self._filter_steps = TokenBucket(FILTER_STEPS_PER_S, FILTER_STEPS_BURST)
+
+    def start(self, now: float) -> None:
+        """Record the start of the process."""
+        self._young_until = now + COPY_MAX_S
+        self._synced_at = now
 
     def receive(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
         """Handle a query if it is new and this node passes its filters. Return True if it must be rebroadcast.
@@ -131,7 +141,7 @@ class Responder:
             if reminded is not None or key in self._answers:
                 self._answers.repeat(key, now, out)
                 return False
-            if self._may_precede_start(query):
+            if self._may_precede_start(query, now):
                 return False
         if not self.recent.add(self._config.query_buffer, query.ltime, query.id):
             return False
@@ -140,19 +150,25 @@ class Responder:
             self._deliver(query, now, out)
         return not query.flags & NO_BROADCAST_FLAG
 
-    def on_push_pull(self) -> None:
-        """Note that a push/pull has advanced the query clock. The first one shows which queries preceded the join."""
-        if self._joined_ltime is None:
-            self._joined_ltime = self._clock.time
+    def on_push_pull(self, now: float) -> None:
+        """Note that a push/pull has advanced the query clock, which shows a young process the earlier queries.
 
-    def _may_precede_start(self, query: QueryMessage) -> bool:
+        The first push/pull is not enough, because the peer may have just restarted too.
+        """
+        if now < self._young_until:
+            self._synced_at = now
+            self._synced_ltime = self._clock.time
+
+    def _may_precede_start(self, query: QueryMessage, now: float) -> bool:
         """Return True if a query may be older than this process, so that the previous one may have run its scripts.
 
         The snapshot also prevents a second run, but a node need not have one.
         """
-        if self._joined_ltime is None:
-            return query.source_node not in self._roster.table
-        return query.ltime < self._joined_ltime
+        if query.ltime < self._synced_ltime:
+            return True
+        # The clock proves nothing about an origin that the last push/pull did not know.
+        origin = self._roster.table.get(query.source_node)
+        return now < self._young_until and (origin is None or origin.since > self._synced_at)
 
     def _passes_filters(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
         """Return True if this node passes the query's filters. Return False if the rate limit prevents the check."""

@@ -19,7 +19,7 @@ from gossipd.core.serf.messages import (
 from gossipd.core.serf.queries import responder
 from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, SPREAD_MAX_S, spread_s
 from gossipd.core.serf.queries.filters import encode_filters
-from gossipd.core.serf.queries.repeats import reminder_for
+from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminder_for
 from gossipd.core.serf.queries.responder import SAMPLES_BURST
 from gossipd.core.wire.secure import Keyring
 from tests.support.serf import SerfBench
@@ -239,13 +239,32 @@ def test_a_copy_of_a_query_from_before_the_join_is_ignored():
     receive(bench, COPY)
     assert bench.out == []
     bench.member_joins("n0")
-    for query_ltime in (2, 9):  # Only the first push/pull counts.
-        state = PushPullState(1, {}, [], 1, query_ltime)
-        bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
+    sync(bench, query_ltime=1)  # This peer has just restarted too.
+    sync(bench, query_ltime=2)
+    bench.run_until(bench.now + COPY_MAX_S)
+    sync(bench, query_ltime=9)  # By now, no query from before the start is copied any more.
     bench.events()
     receive(bench, COPY)
     receive(bench, COPY, ltime=2)
     assert bench.take_summaries() == ["query:load@2"]
+
+
+def test_a_new_process_ignores_a_copy_from_a_member_that_its_last_push_pull_did_not_know():
+    bench = crowd(0)
+    sync(bench, query_ltime=1)
+    bench.run_until(bench.now + 1.0)
+    bench.member_joins("n0")
+    bench.events()
+    receive(bench, COPY)
+    assert bench.events() == []
+    sync(bench, query_ltime=1)
+    receive(bench, COPY)
+    assert bench.take_summaries() == ["query:load@1"]
+
+
+def sync(bench, query_ltime):
+    state = PushPullState(1, {}, [], 1, query_ltime)
+    bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
 
 
 def test_a_result_that_was_reported_after_a_restart_is_repeated():
