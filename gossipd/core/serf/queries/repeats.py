@@ -175,7 +175,7 @@ class Repeater:
             return
         follow_up.unanswered.pop(name, None)
         pause_s = REPORT_OVERDUE_S if scripts_run else min((now - follow_up.started) / 2, PATIENCE_MAX_S)
-        if not (scripts_run and follow_up.waits_for_scripts):
+        if now < follow_up.deadline and not (scripts_run and follow_up.waits_for_scripts):
             pause_s = min(pause_s, (follow_up.deadline - now) / 2)
         due = follow_up.not_before[name] = now + max(pause_s, follow_up.retry_s)
         if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(_check_timer(ltime)):

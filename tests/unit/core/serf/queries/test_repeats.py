@@ -122,6 +122,18 @@ def test_a_member_that_reports_on_its_scripts_is_asked_only_when_a_report_is_ove
     assert asking.requests(700.0) == [] and asking.bench.replies() == [Reply(3, QueryOutcome(["n0"], [], []))]
 
 
+def test_a_member_without_a_response_is_asked_rarely_while_the_script_of_another_extends_the_query():
+    asking = Asking(2, timeout_s=0.0, early=True, results=True, nodes=["n0", "n1"])
+    asked = 0
+    for tenth in range(600):
+        if tenth % 50 == 0:
+            asking.answer("n1", running=True)
+        if asking.requests(tenth / 10):
+            asking.answer("n0")
+            asked += 1
+    assert not asking.bench.replies() and 5 < asked < 30
+
+
 @pytest.mark.parametrize(("timeout_s", "copies_s"), [(2.0, 1.5), (600.0, COPY_MAX_S)])
 def test_a_query_is_not_copied_late(timeout_s, copies_s):
     requests = Asking(timeout_s=timeout_s).requests(timeout_s)
