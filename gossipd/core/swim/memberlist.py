@@ -57,7 +57,7 @@ class Memberlist:
         )
         self.exchanges = Exchanges()
         self.outbox = Outbox(config, envelope, self.states.members, [self.states.queue])
-        self.prober = Prober(config, self.states, self.outbox, self.exchanges, rng)
+        self.prober = Prober(config, self.states, self.outbox, self.exchanges, rng, self._fetch_own_entry)
         self.claim_checks = ClaimChecks(config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry)
         self.push_pulls = PushPulls(config, self.states, self.claim_checks, self.outbox, self.exchanges)
         self.gossiper = Gossiper(config, self.states, self.claim_checks, self.outbox, self.push_pulls, rng)
@@ -80,7 +80,7 @@ class Memberlist:
         self.claim_checks.ping_suspect(member, now, out)
 
     def _fetch_own_entry(self, to: Address, now: float, out: list[Effect]) -> None:
-        """Start the push/pull with which a claim check asks the member at `to` for its entry about itself."""
+        """Start the push/pull that asks the member at `to` for its entry about itself."""
         self.push_pulls.fetch_own_entry(to, now, out)
 
     # The interface for the layer above

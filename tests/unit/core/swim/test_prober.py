@@ -311,6 +311,15 @@ def test_a_member_that_refuses_udp_but_acknowledges_by_tcp_stays_alive(others: t
     assert helpers_of(bench) == [], "their pings would be refused too, and make each of them start a probe"
 
 
+def test_a_suspect_that_acknowledges_only_by_tcp_gets_the_suspicion_in_a_push_pull() -> None:
+    bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
+    bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, sent, bench.out)
+    advance_to(bench, sent + 0.5)
+    bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.5, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert [exchange.to for exchange in bench.exchanges("sync")] == [bea.address]
+
+
 def test_refusals_that_helpers_report_do_not_count_while_the_tcp_ping_is_open() -> None:
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
