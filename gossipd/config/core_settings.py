@@ -202,8 +202,8 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             Integer(0, 100),
             "A member whose machine responds neither to UDP nor to TCP is declared failed after this many further "
             "probes, without waiting for its suspicion timeout. With 4, a link may be down for 3 seconds, and each "
-            "further check adds 0.55 seconds. With 0, the suspicion timeout always applies. The default is 0 if "
-            "suspicion_mult is set above the profile's value. See FAILURE DETECTION in gossipd(8).",
+            "further check adds 0.55 seconds, up to the suspicion timeout. With 0, there are no checks. The default is "
+            "0 in the wan profile, and if suspicion_mult is raised. See FAILURE DETECTION in gossipd(8).",
         ),
         "members_max": _swim(
             "members_max",
