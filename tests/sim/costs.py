@@ -22,6 +22,7 @@ EVENTS = 40
 EVENTS_BEGIN_S = 5.0
 RATES = (1, 2, 3, 5, 10, 20, 50, 100)  # In events a second.
 STREAM_EVENTS_MIN = 60  # Slow streams last longer, so that chance has little effect on their cost.
+STREAM_DELIVERIES_MIN = 600  # So do streams in small clusters, whose cost is a mean over few nodes.
 STREAM_TAIL_S = 2.0  # The longest wait for the last deliveries of a stream.
 LOSS_SETTLES_S = 10.0  # The time in which suspicions and refutations reach their steady rate.
 
@@ -112,7 +113,7 @@ def stream_cost(run: Run, rate: float, randomly: bool, **settings: Any) -> Strea
     world = run.new_world(push_pull_interval_s=0.0, **settings)
     recorder = EventRecorder(world)
     rng = Random(f"{run.settings.seed}/stream")
-    count = max(STREAM_EVENTS_MIN, round(rate * run.seconds))
+    count = max(STREAM_EVENTS_MIN, STREAM_DELIVERIES_MIN // run.nodes, round(rate * run.seconds))
     seconds = count / rate
     world.run_until(EVENTS_BEGIN_S)
     before = _packets(world)
