@@ -40,6 +40,12 @@ def summary(output: str) -> dict[str, str]:
     return found
 
 
+def test_a_member_whose_daemon_dies_as_its_script_starts_has_no_result(lab):
+    web1, web2 = cluster(lab, {"web1": "true", "web2": "kill -KILL $(cat)"})
+    code, out, _ = web1.ctl("query", "--timeout=3", "deploy", str(web2.pid))
+    assert (code, summary(out)["no result"], summary(out)["done"]) == (4, "web2", "web1")
+
+
 def test_a_query_shows_the_result_of_each_member(lab):
     web1, *_, web4, _ = cluster(
         lab,

@@ -84,7 +84,7 @@ class Dispatcher:
         self._closing = trio.Event()
         self._closed = trio.Event()
         engine.add_listener(self.on_event)
-        engine.add_responder(self.may_respond)
+        engine.add_responder(self.may_respond, runs_scripts=True)
 
     def start(self, handlers: Sequence[Handler]) -> None:
         """Install the initial handlers, and resume the queries that a previous daemon left unreported.

@@ -80,6 +80,8 @@ class Responder:
     scripts for a query, so that their result will follow a response.
 
     The attribute `may_respond` decides whether any handler or client may respond to a query. If not, the ack says so.
+    If the attribute `runs_scripts` is set and returns True, the ack says that a result will follow. Otherwise a node
+    that dies right after starting a script would look like one of Serf's agents, which never send results.
     By default it returns True, and `Node.set_responder_check` replaces it.
     """
 
@@ -112,6 +114,7 @@ class Responder:
         self._on_internal_query = on_internal_query
         self._reports_scripts = reports_scripts
         self.may_respond: Callable[[QueryEvent], bool] = _always_may_respond
+        self.runs_scripts: Callable[[QueryEvent], bool] | None = None
         self.recent: DedupBuffer[int] = DedupBuffer(clock)  # The keys are the ids that the senders chose.
         # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
         self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
@@ -196,7 +199,8 @@ class Responder:
         event = QueryEvent(
             received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token
         )
-        self._ack(received, now, out, no_answer=not self.may_respond(event))
+        running = bool(token) and self.runs_scripts is not None and self.runs_scripts(event)
+        self._ack(received, now, out, no_answer=not self.may_respond(event), running=running)
         out.append(Emit(event))
 
     def _spread_s(self, query: QueryMessage, now: float) -> float:
@@ -214,13 +218,16 @@ class Responder:
                 recipients = recipients * (matches + 1) // (SAMPLE_SIZE + 1)  # This node is one more that matches.
         return spread_s(query, recipients)
 
-    def _ack(self, received: ReceivedQuery, now: float, out: list[Effect], *, no_answer: bool) -> None:
+    def _ack(
+        self, received: ReceivedQuery, now: float, out: list[Effect], *, no_answer: bool, running: bool = False
+    ) -> None:
         """Send an ack if the query asks for acks, and otherwise keep it in case the origin asks for this node's state.
 
-        With `no_answer`, the ack says that no response will follow.
+        With `no_answer`, the ack says that no response will follow, and with `running` that scripts are starting.
         """
         query = received.query
-        ack = QueryResponse(query.ltime, query.id, self._memberlist.config.name, ACK_FLAG, no_answer=no_answer)
+        name = self._memberlist.config.name
+        ack = QueryResponse(query.ltime, query.id, name, ACK_FLAG, no_answer=no_answer, running=running)
         if query.flags & ACK_FLAG:
             self.send(received, ack, now, out)
         elif (query.ltime, query.id) in self._answers:

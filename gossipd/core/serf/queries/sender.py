@@ -73,6 +73,12 @@ class RunningQuery:
     responded: dict[str, None] = field(default_factory=dict)
     sent_result: dict[str, None] = field(default_factory=dict)  # The nodes that reported how their scripts ended.
     scripts_running: dict[str, float] = field(default_factory=dict)  # When each node last reported running scripts.
+    just_started: dict[str, None] = field(default_factory=dict)  # Those of them that have sent only their first ack.
+
+    def report_scripts(self, source: str, now: float, out: list[Effect]) -> None:
+        """Tell `on_response` that the scripts of the node `source` are running."""
+        self.just_started.pop(source, None)
+        self.on_response(QueryAnswer(source, ltime=self.ltime, id=self.id, running=True), now, out)
 
     def outcome(self) -> QueryOutcome:
         """Return which nodes acknowledged, which responded, and which recipients did neither and sent no result."""
@@ -305,7 +311,8 @@ class Queries:
         if response.no_answer or not more_may_follow or running.request.name == PING:
             running.awaited.pop(source, None)
         if was_awaited:
-            self._repeater.on_answer(running.ltime, source, now, scripts_run=source in running.scripts_running)
+            scripts_run = source in running.scripts_running and source not in running.just_started
+            self._repeater.on_answer(running.ltime, source, now, scripts_run=scripts_run)
         if response.result is not None:
             seen = running.sent_result
         elif response.is_ack:
@@ -339,14 +346,21 @@ class Queries:
             running.on_response(QueryAnswer(source, ack=True, ltime=running.ltime, id=running.id), now, out)
 
     def _track_scripts(self, running: RunningQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Record whether the responder's scripts still run, and tell the query's callback when they first do."""
+        """Record whether the responder's scripts still run, and tell the query's callback once that they do.
+
+        A member's first ack is not passed on as such a report, because most scripts end a moment later.
+        """
         source = response.source
         scripts_running = running.scripts_running
-        if response.result is not None:
+        if response.result is not None or response.no_answer:
             scripts_running.pop(source, None)
+            running.just_started.pop(source, None)
         elif response.running and source not in running.sent_result and len(scripts_running) < running.sources_max:
-            if source not in scripts_running:
-                running.on_response(QueryAnswer(source, ltime=response.ltime, id=response.id, running=True), now, out)
+            is_first_ack = running.request.ack and running.request.resumes is None and source not in running.acked
+            if is_first_ack and source not in scripts_running:
+                running.just_started[source] = None
+            elif source in running.just_started or source not in scripts_running:
+                running.report_scripts(source, now, out)
             scripts_running[source] = now
 
     def stop_waiting_for(self, name: str, now: float) -> None:
@@ -369,6 +383,8 @@ class Queries:
         if running.is_finished(now):
             del self._running[ltime]
             self._repeater.stop(ltime)
+            for source in list(running.just_started):
+                running.report_scripts(source, now, out)
             running.on_end(running.outcome(), now, out)
         else:
             self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now + OVERTIME_POLL_S)

@@ -113,6 +113,7 @@ def test_a_member_that_is_still_at_work_is_asked_rarely_but_also_shortly_before_
 
 def test_a_member_that_reports_on_its_scripts_is_asked_only_when_a_report_is_overdue():
     asking = Asking(timeout_s=0.0, early=True, results=True, nodes=["n0"])
+    asking.answer(running=True)  # The first ack precedes the reports.
     for at in range(0, 600, 5):
         assert asking.requests(at) == []
         asking.answer(running=True)
@@ -120,6 +121,30 @@ def test_a_member_that_reports_on_its_scripts_is_asked_only_when_a_report_is_ove
     assert at == pytest.approx(595 + REPORT_OVERDUE_S) and request == reminder_for(asking.query)
     asking.answer(flags=0, no_answer=True, result=ScriptResult(0, 598.0))
     assert asking.requests(700.0) == [] and asking.bench.replies() == [Reply(3, QueryOutcome(["n0"], [], []))]
+
+
+def running_reports(asking):
+    parts = [effect.value for effect in asking.bench.out if isinstance(effect, PartialResult)]
+    return [answer.source for answer in parts if answer.running]
+
+
+@pytest.mark.parametrize(
+    ("then", "reported"),
+    [
+        ({"flags": 0, "no_answer": True, "result": ScriptResult(0, 0.1)}, []),
+        ({"no_answer": True}, []),  # It has declined the query after all.
+        ({"running": True}, ["n0"]),
+        (None, ["n0"]),  # Its daemon has died, so the result is missing.
+    ],
+)
+def test_scripts_that_the_first_ack_announces_are_reported_only_if_they_do_not_end_at_once(then, reported):
+    asking = Asking(timeout_s=2.0, early=True, results=True, nodes=["n0"])
+    asking.answer(running=True)
+    assert running_reports(asking) == []
+    if then is not None:
+        asking.answer(**then)
+    asking.bench.run_until(asking.began + 3.0)
+    assert running_reports(asking) == reported
 
 
 def test_a_member_without_a_response_is_asked_rarely_while_the_script_of_another_extends_the_query():
