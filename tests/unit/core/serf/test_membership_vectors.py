@@ -17,6 +17,7 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_user_event,
 )
+from gossipd.core.serf.queries.repeats import COPY_MAX_S
 from gossipd.errors import WireError
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.vectors import load
@@ -33,6 +34,8 @@ PRUNED_TWICE = ("prune", 7)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda s: s["name"])
 def test_a_run_gives_the_states_events_and_rebroadcasts_of_serf(scenario):
     bench = SerfBench(broadcast_timeout_s=0.05, leave_propagate_delay_s=0.01)
+    # Unlike the reference, a new process ignores direct copies of queries that it may have run before.
+    bench.serf.responder.start(bench.now - COPY_MAX_S)
     for number, step in enumerate(scenario["steps"]):
         where = f"step {number}: {step['op']}"
         if (scenario["name"], number) in (TIE, PRUNED_TWICE):
