@@ -20,7 +20,8 @@ def mixed_cluster(lab, victim_kind, ipv6=False):
     """Start the agents in KINDS and one more, the victim. Return the network, the victim and the others."""
     kinds = {**KINDS, "victim": victim_kind}
     net = lab.keep(Network(kinds, ipv6=ipv6))
-    agents = [lab.agent(kind, name, net[name].host, net[name].inside, **options(kind)) for name, kind in kinds.items()]
+    hosts = {name: f"[{net[name].host}]" if ipv6 else net[name].host for name in kinds}
+    agents = [lab.agent(kind, name, hosts[name], net[name].inside, **options(kind)) for name, kind in kinds.items()]
     lab.start_cluster(*agents)
     return net, agents[-1], agents[:-1]
 

@@ -31,7 +31,6 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
 from gossipd.client.blocking import Client, ClientError, Event, Member
-from gossipd.core.addresses import format_address
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 GOSSIP_PORT = 7946
@@ -182,7 +181,7 @@ class Agent:
     @property
     def gossip(self) -> str:
         """The address at which other members reach this one."""
-        return format_address((self.host, GOSSIP_PORT))
+        return f"{self.host}:{GOSSIP_PORT}"
 
     @property
     def rpc(self) -> str:
