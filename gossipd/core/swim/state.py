@@ -380,11 +380,14 @@ class MemberStates:
         self.on_last_chance(member, now, out)
 
     def spare(self, member: Member, now: float) -> None:
-        """Extend the suspicion of a member that acknowledged in its last chance. Another last chance will follow."""
-        suspicion = self.suspicions[member.name]
+        """Extend the suspicion of a member that acknowledged in its last chance."""
+        self.on_ack(member)
+        self._extend_suspicion(member, self.suspicions[member.name], now)
+
+    def _extend_suspicion(self, member: Member, suspicion: Suspicion, now: float) -> None:
+        """Give a suspect member the shortest suspicion timeout once more, with another last chance at its end."""
         suspicion.in_last_chance = False
         suspicion.spared_until = now + suspicion.min_s
-        self.on_ack(member)
         self._set_suspicion_timer(member, suspicion)
 
     def _doubts_itself(self, suspicion: Suspicion, now: float) -> bool:
@@ -420,9 +423,7 @@ class MemberStates:
             if self._owes_last_chance(suspicion):
                 self._start_last_chance(member, suspicion, now, out)
             elif self._doubts_itself(suspicion, now):
-                suspicion.in_last_chance = False
-                suspicion.spared_until = now + suspicion.min_s
-                self._set_suspicion_timer(member, suspicion)
+                self._extend_suspicion(member, suspicion, now)
             else:
                 self.declare_dead(member, now, out)
 
