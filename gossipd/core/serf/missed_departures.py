@@ -13,10 +13,9 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.timers import Timer, Timers
-from gossipd.core.swim.causes import Cause
+from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import LEFT, Member, Status
-from gossipd.core.troubles import MISSED_DEPARTURE_REASON
 
 SETTLE_S = 10.0
 """The wait between the first contact and the report. It covers the second push/pull, at most 5 s after a join."""

@@ -49,6 +49,9 @@ CAUSE_TEXT = {
 }
 """The words with which `Dead.why` begins for each cause."""
 
+MISSED_DEPARTURE_REASON = CAUSE_TEXT[Cause.MISSED_DEPARTURE]
+"""The `Member.reason` of a member that is in the snapshot but has not been seen since this node restarted."""
+
 
 def classify(why: str) -> Cause:
     """Return the cause that the `why` text of a dead message names.

@@ -10,20 +10,19 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import pack_ip
-from gossipd.core.swim.causes import Cause, classify
-from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.probe_history import LOST_MIN, ProbeHistory, ProbeResult
-from gossipd.core.swim.table import DEAD, Member
-from gossipd.core.troubles import (
+from gossipd.core.diagnosis.rules import (
     EXPLANATIONS,
     KEY_MISMATCH_AGE_MAX_S,
-    MISSED_DEPARTURE_REASON,
     STALL_WINDOW_S,
     TOGETHER_S,
-    Trouble,
     explain,
     find_troubles,
 )
+from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause, classify
+from gossipd.core.swim.config import VERSIONS
+from gossipd.core.swim.probe_history import LOST_MIN, ProbeHistory, ProbeResult
+from gossipd.core.swim.table import DEAD, Member
+from gossipd.core.troubles import Trouble
 from gossipd.core.wire.messages import Dead
 from tests.support.swim import Bench
 

@@ -8,7 +8,7 @@ from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.missed_departures import ALONE_MAX_S, SETTLE_S
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags, encode_tags
-from gossipd.core.troubles import MISSED_DEPARTURE_REASON
+from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON
 from tests.support.serf import SerfBench, replay
 
 WEB = encode_tags({"role": "web"}, 5)
