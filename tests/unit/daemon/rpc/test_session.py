@@ -12,7 +12,7 @@ from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
 from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
 from gossipd.daemon.rpc.records import BodyCache
-from gossipd.daemon.rpc.session import STREAMS_MAX
+from gossipd.daemon.rpc.streams import STREAMS_MAX
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
 
