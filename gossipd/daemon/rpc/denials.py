@@ -34,6 +34,7 @@ ACTIONS = {
     "get-coordinate": "read network coordinates",
     "discovered": "list discovered nodes",
     "health": "read the cluster's status",
+    "check": "check the cluster's status",
     "forget": "forget members",
     "invite": "create invitations",
     "invitations": "list invitations",

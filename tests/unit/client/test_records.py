@@ -11,24 +11,28 @@ RPC_KEYS = {
     # class -> "attribute=Key ...". `Record` derives most keys from the attribute names, so this table pins both.
     "Accepted": "cluster=Cluster members=Members encrypted=Encrypted already=Already peer=Peer udp=Udp kept=Kept "
     "unused_key=UnusedKey",
+    "Checked": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles paths=Paths",
     "Coordinate": "vec=Vec height=Height adjustment=Adjustment error=Error",
     "Forgotten": "confirmed=Confirmed unconfirmed=Unconfirmed silent=Silent",
     "Health": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles",
     "Invitation": "id=Id uses=Uses used=Used expires=Expires last_used_by=Name last_used_from=Host",
     "NewInvitation": "line=Line id=Id uses=Uses expires=Expires encrypted=Encrypted new_key=NewKey loopback=Loopback "
     "label=Label",
+    "PathResult": "name=Name address=Address tests=Tests lists_this_node=ListsThisNode seen_from=SeenFrom",
+    "PathTest": "test=Test passed=Passed observed=Observed",
     "Reloaded": "applied=Applied needs_restart=NeedsRestart warnings=Warnings",
     "SettingInfo": "name=Name value=Value source=Source needs_restart=Waiting changed=Changed",
     "Sighting": "name=Name host=Addr port=Port interfaces=Interfaces source=Source heard=Heard expires=Expires "
     "status=Status failures=Failures",
     "Trouble": "cause=Cause members=Members since=Since reason=Reason advice=Advice",
 }
-CONVERTED = {"Addr": (bytes([10, 0, 0, 1]), "10.0.0.1"), "Troubles": ([], [])}
+CONVERTED = {"Addr": (bytes([10, 0, 0, 1]), "10.0.0.1"), "Troubles": ([], []), "Paths": ([], []), "Tests": ([], [])}
 """The keys whose values are not copied as they are: an input for each, and the attribute's value for it."""
 
 
 def test_every_record_class_has_its_keys_pinned():
-    assert {cls.__name__ for cls in Record.__subclasses__()} == RPC_KEYS.keys()
+    classes = [*Record.__subclasses__(), *records.Health.__subclasses__()]
+    assert {cls.__name__ for cls in classes} == RPC_KEYS.keys()
 
 
 @pytest.mark.parametrize("name", RPC_KEYS)

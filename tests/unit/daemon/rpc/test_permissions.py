@@ -11,7 +11,7 @@ from gossipd.daemon.rpc.session import COMMANDS
 from gossipd.errors import how_to_get_access
 from tests.unit.daemon.rpc.fakes import Client
 
-READING = ["members", "members-filtered", "stream", "stop", "stats", "get-coordinate", "discovered", "health"]
+READING = ["members", "members-filtered", "stream", "stop", "stats", "get-coordinate", "discovered", "health", "check"]
 SENDING = ["event", "query", "respond"]
 CHANGING = [
     "join",
