@@ -71,8 +71,7 @@ class Command:
 
     `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command. `arguments` is
     the synopsis of its positional arguments, and `hint` is what shell completion offers for them: MEMBERS or FILES.
-    Each example is a pair of a command line and its explanation. A command that can write JSON automatically gets the
-    option --json.
+    A command that can write JSON automatically gets the option --json.
     """
 
     __slots__ = (
@@ -83,8 +82,6 @@ class Command:
         "min_arguments",
         "max_arguments",
         "options",
-        "examples",
-        "description",
         "hint",
     )
 
@@ -98,8 +95,6 @@ class Command:
         min_arguments: int = 0,
         max_arguments: int = 0,
         options: tuple[Option, ...] = (),
-        examples: tuple[tuple[str, str], ...] = (),
-        description: str = "",
         hint: str = "",
     ) -> None:
         self.name = name
@@ -109,8 +104,6 @@ class Command:
         self.min_arguments = min_arguments
         self.max_arguments = max_arguments
         self.options = options
-        self.examples = examples
-        self.description = description
         self.hint = hint
         for option in options:
             if option.key == "output" and option.json_choice:

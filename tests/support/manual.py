@@ -11,6 +11,7 @@ from pathlib import Path
 
 from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, NEEDS_RESTART, SECTIONS, SETTINGS, Setting
 from gossipd.core.swim.config import PROFILES
+from gossipd.ctl.command_texts import TEXTS
 from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
 from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.spec_types import Command, Option
@@ -193,12 +194,13 @@ def _commands_without_output() -> str:
 def _command(command: Command) -> str:
     """Return the subsection for a command. Options that OUTPUT_OPTIONS already describes are omitted."""
     usage = " ".join(filter(None, [command.name, _escaped(command.arguments)]))
-    examples = "".join(f"# {explanation}\n{_escaped(line)}\n" for line, explanation in command.examples)
+    text = TEXTS[command.name]
+    examples = "".join(f"# {explanation}\n{_escaped(line)}\n" for line, explanation in text.examples)
     options = [option for option in command.options if option.key != "json" and option.choices[1:] != ("json",)]
     return "".join(
         (
             f".Ss {usage}\\&\n",
-            _text(f"{_sentence(command.summary)} {command.description}".strip()),
+            _text(f"{_sentence(command.summary)} {text.description}".strip()),
             _options(options) if options else "",
             f".Bd -literal -offset indent\n{examples}.Ed\n",
         )

@@ -1,0 +1,319 @@
+"""The description and the examples of each gossipctl command, for the help and the manual page.
+
+`spec.py` has the syntax, which every run of gossipctl loads. After any change, run `python -m tests.support.manual` to
+update the page.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class CommandText(NamedTuple):
+    """What the help says about a command, apart from its summary and its options."""
+
+    examples: tuple[tuple[str, str], ...]  # pairs of a command line and its explanation
+    description: str = ""
+
+
+TEXTS = {
+    "status": CommandText(
+        description=(
+            "Lists the troubles that this node sees, each with its duration and advice on how to fix it. A failed "
+            "member is listed for four days by default, or until you run `gossipctl forget`. Exit status 0: the "
+            "cluster is healthy. Exit status 4: something is wrong. A pending restart and a non-member with "
+            "another key are listed, but do not change the exit status."
+        ),
+        examples=(
+            ("gossipctl status", "show what is wrong, why, and what to run"),
+            (
+                "gossipctl status --nagios --warn-failed 1 --crit-failed 3",
+                "treat one or two failed members as a warning",
+            ),
+            ("gossipctl status -o json | jq -r '.troubles[].reason'", "extract values for a script"),
+        ),
+    ),
+    "members": CommandText(
+        description=(
+            "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
+            "The status alive also matches members that are suspect. With a single NAME, the command also shows "
+            "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
+            "Exit status 4: only some of the NAMEs match."
+        ),
+        examples=(
+            ("gossipctl members", "list all members, sorted by name"),
+            ("gossipctl members web2", "show one member, the reason for its state, and recent changes"),
+            ("gossipctl members --status failed -o name", "print only the names of failed members"),
+            ("gossipctl members role=web 'dc=eu-.*'", "list the members that match both tags"),
+            ("gossipctl members -o wide", "add the time and reason of the last change, and the round-trip time"),
+            ("gossipctl members -o json | jq '.members[].address'", "extract values for a script"),
+        ),
+    ),
+    "render": CommandText(
+        description=(
+            "TEMPLATE is a Jinja2 template. Its variable `members` holds the members in the format of `gossipctl "
+            "members -o json`, except those that have left or failed. Members that failed together and outnumber "
+            "the live ones are kept, because the likely cause is then a network failure. Each {{ }} must print a "
+            "single word; a member for which it does not is left out. Each COMMAND is run by /bin/sh. FILE is not "
+            "touched if its content would not change, or while this node is still searching for its cluster. See "
+            "docs/files.md for recipes."
+        ),
+        examples=(
+            ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
+            ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
+            (
+                "gossipctl render --check 'promtool check config {}' prometheus.j2 prometheus.yml",
+                "update the file only if the new content is valid",
+            ),
+        ),
+    ),
+    "join": CommandText(
+        description=(
+            "ADDRESS is HOST, HOST:PORT or [IPv6]:PORT; the default port is the daemon's own gossip port. An "
+            "encrypted cluster admits only machines that have its key: see `gossipctl accept`. The list may "
+            "include this machine's own address, but at least one other node must respond. To keep retrying until "
+            "a node responds, set join.seeds instead. Exit status 4: some of the addresses could not be "
+            "contacted; the daemon's log names them."
+        ),
+        examples=(
+            ("gossipctl join 10.0.0.5", "the address of any one member is enough"),
+            ("gossipctl join seed-1 seed-2:7947", "give two addresses, in case one is down"),
+        ),
+    ),
+    "invite": CommandText(
+        description=(
+            "Run the printed command on each new machine. It contains a secret: anyone who has it can become a "
+            "member and so obtain the encryption keys. If the daemon knows no other member and has no seeds, it "
+            "generates the cluster's encryption key now. Invitations become invalid when the daemon that issued "
+            "them restarts. If gossipd is not running and you are root, this command starts it and enables it at "
+            "boot. Exit status 3: there is no such invitation."
+        ),
+        examples=(
+            ("gossipctl invite", "print a command for one machine"),
+            ("gossipctl invite --uses 20 --ttl 1h", "print one command that works for 20 machines"),
+            ('ssh root@web2 "$(gossipctl invite)"', "add web2 without copying and pasting"),
+            ("gossipctl invite list", "list open invitations and their last use; the log has every use"),
+            ("gossipctl invite revoke all", "invalidate all open invitations"),
+        ),
+    ),
+    "accept": CommandText(
+        description=(
+            "LINE is ADDRESS/SECRET, or the whole command that `gossipctl invite` prints; punctuation and line "
+            "breaks added by a chat program are ignored. If LINE is -, it is read from standard input, which "
+            "keeps the secret out of the process list. The daemon adopts the cluster's keys, joins the cluster, "
+            "and rejoins it after each restart. If gossipd is not running and you are root, this command starts "
+            "it and enables it at boot. If this machine is already a member, nothing changes. Exit status 4: the "
+            "machine has joined, but UDP packets do not get through."
+        ),
+        examples=(
+            ("gossipctl accept 10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "run this on the new machine"),
+            ("gossipctl accept - < invitation", "read the invitation from a file"),
+        ),
+    ),
+    "leave": CommandText(
+        description=(
+            "The daemon forgets all members, so after its next start it joins only the nodes that its settings "
+            "name. To keep it from starting at boot, also run `systemctl disable gossipd`. To stop it "
+            "temporarily, run `systemctl stop gossipd` instead: the daemon then rejoins the cluster when it "
+            "starts again."
+        ),
+        examples=(("gossipctl leave", "other members then list this node as left, not as failed"),),
+    ),
+    "force-leave": CommandText(
+        description=("A member that is still running rejoins automatically. Exit status 3: no member has this name."),
+        examples=(
+            ("gossipctl force-leave db-3", "stop the cluster's attempts to reconnect to db-3"),
+            ("gossipctl force-leave --prune db-3", "also remove db-3 from the member list immediately"),
+        ),
+    ),
+    "forget": CommandText(
+        description=(
+            "The member must have failed, have left, or be stuck in the status leaving; stop a live member first. "
+            "Nodes that are unreachable now forget the member when they are back. Members that run Serf forget "
+            "it too, but send no confirmation. If the forgotten member is started again, it joins as a new "
+            "member. Exit status 3: no member has this name. Exit status 4: some live members did not respond."
+        ),
+        examples=(("gossipctl forget db-3", "remove a machine that has been decommissioned"),),
+    ),
+    "discover": CommandText(
+        description=(
+            "Lists the nodes of the cluster that announce themselves on the local network, the interfaces on "
+            "which they were found, and whether they are members. Exit status 3: no node was found, or discovery "
+            "is off."
+        ),
+        examples=(
+            ("gossipctl discover", "send a query, wait a second, list the nodes"),
+            ("gossipctl discover --wait 0", "list only the nodes that were already found"),
+            ("gossipctl discover -o json | jq '.seen[] | {name, status, failures}'", "extract values for a script"),
+        ),
+    ),
+    "info": CommandText(
+        examples=(
+            ("gossipctl info", "show counters, queues, Lamport times and tags"),
+            ("gossipctl info --settings", "show what is configured, and where"),
+            ("gossipctl info -o json | jq -r .serf.members", "extract a single value"),
+        ),
+    ),
+    "web": CommandText(
+        description=(
+            "Starts a web server that is reachable only from this machine, and prints its URL. The URL contains a "
+            "secret key, without which other users cannot open the page. The command exits one minute after the "
+            "page is closed."
+        ),
+        examples=(
+            ("gossipctl web", "serve the page and print its URL"),
+            ("gossipctl web --since 10:00 --write incident.html", "write a single file to attach to a ticket"),
+        ),
+    ),
+    "metrics": CommandText(
+        examples=(("gossipctl metrics > /var/lib/prometheus/node-exporter/gossipd.prom", "export to node_exporter"),),
+    ),
+    "reload": CommandText(
+        description=(
+            "The daemon first checks all files. If any has an error, nothing changes and the exit status is 1. "
+            "Otherwise the changed settings take effect immediately, except for a few that need a restart; see "
+            "gossipd.toml(5). The command lists those, and still exits with status 0."
+        ),
+        examples=(
+            ("gossipctl reload", "apply changes in /etc/gossipd, like systemctl reload gossipd"),
+            ("gossipctl reload -o json | jq -r '.needs_restart[]'", "extract values for a script"),
+        ),
+    ),
+    "event": CommandText(
+        description=(
+            "If PAYLOAD is -, it is read from standard input, byte for byte. NAME and PAYLOAD together are "
+            "limited to about 480 bytes, unless the daemon's setting serf.user_event_size_limit has been changed."
+        ),
+        examples=(
+            ("gossipctl event deploy v1.2", "run the handlers for user:deploy on all members"),
+            ("gossipctl event --no-coalesce config - < changes.bin", "send a binary payload"),
+        ),
+    ),
+    "query": CommandText(
+        description=(
+            "The command ends when the handlers have finished on all members that received the query. Members that "
+            "run Serf do not report this, so for them it waits until the timeout, by default about 3 seconds. A "
+            "member whose acknowledgement or result is missing is asked again, without running its handlers twice. "
+            "The summary then lists each member in one of these rows: answered; done (succeeded without a "
+            "response); failed; no result (its handlers were still running, or its machine went down); no handler; "
+            "unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write KEY=^$ to "
+            "match an empty tag. If PAYLOAD is -, it is read from standard input. A PAYLOAD that looks like a "
+            "mangled option is rejected unless it follows --. Exit status 3: no live member matches, or none has a "
+            "handler. Exit status 4: a member is in the row failed, no result or no ack; or gossipctl cannot tell "
+            "which members should have responded; or, with --node or --batch, a member is not alive. See "
+            "gossipd-handlers(7) for details and an example of a deployment."
+        ),
+        examples=(
+            ("gossipctl query load", "show every member's response, and which members sent none"),
+            ("gossipctl query --tag role=web --timeout 2 restart", "query only web servers, for at most 2 seconds"),
+            (
+                "gossipctl query --batch 25% deploy v2",
+                "deploy to a quarter of the members at a time, until one fails",
+            ),
+            ("gossipctl query -o json uptime | jq '.answers[] | {node, payload}'", "extract values for a script"),
+        ),
+    ),
+    "respond": CommandText(
+        description=(
+            'QUERY is a number: the value of "query" in the output of `gossipctl events --type query -o jsonl`. '
+            "If PAYLOAD is -, it is read from standard input. Each member can respond to a query only once."
+        ),
+        examples=(
+            ("gossipctl respond 7 'all well'", "respond from a script that is not one of the daemon's handlers"),
+        ),
+    ),
+    "reachability": CommandText(
+        description="Exit status 4: some live members did not respond.",
+        examples=(
+            ("gossipctl reachability", "show the response time of each member"),
+            ("gossipctl reachability -o json | jq -r '.silent[]'", "list the members that did not respond"),
+        ),
+    ),
+    "rtt": CommandText(
+        description=(
+            "The second NODE defaults to this node. Exit status 3: a member is unknown or has no network "
+            "coordinate yet."
+        ),
+        examples=(
+            ("gossipctl rtt db-3", "estimate the time from this node to db-3"),
+            ("gossipctl rtt web-1 db-3", "estimate the time between two other members"),
+        ),
+    ),
+    "keys": CommandText(
+        description=(
+            "`keys rotate` installs a new key on all members, switches to it, and removes all other keys. Each "
+            "step starts only when every member has confirmed the previous one. If a member has failed or does "
+            "not respond, the rotation stops and the old keys stay valid. An interrupted rotation is always safe "
+            "to repeat, and then ends with a single key. The repeated rotation first waits as long as a "
+            "concurrent one could take, which is half a minute in a small cluster. To readmit a member that "
+            "missed the change, run `gossipctl invite`. KEY is a key in base64, a fingerprint from `keys list`, "
+            "or - to read it from standard input, where other users cannot see it. Exit status 4: the command "
+            "failed on some members."
+        ),
+        examples=(
+            ("gossipctl keys rotate", "replace the cluster's key with a new random one"),
+            ("gossipctl keys list", "show how many members have each key, and how many encrypt with it"),
+            ("gossipctl keys list -o json | jq -r '.keys[].fingerprint'", "extract values for a script"),
+            ("gossipctl keys rotate - < new.key", "rotate to a key of your own"),
+        ),
+    ),
+    "keygen": CommandText(
+        description="Works without a daemon.",
+        examples=(("gossipctl keygen > cluster.key", "generate a key for encryption.key or keys install"),),
+    ),
+    "monitor": CommandText(
+        description=(
+            "Shows the last 512 lines of the log, then follows it until the command is interrupted or the daemon stops."
+        ),
+        examples=(
+            ("gossipctl monitor", "follow the log"),
+            ("gossipctl monitor --level warning", "follow only warnings and errors"),
+        ),
+    ),
+    "events": CommandText(
+        description=(
+            "Runs until it is interrupted or the daemon stops, and reconnects if the daemon restarts. --timeout "
+            "applies only to connecting to the daemon."
+        ),
+        examples=(
+            ("gossipctl events", "show all events except isolated and reconnected, one per line"),
+            ("gossipctl events --type member-failed --type member-leave", "show members that fail or leave"),
+            ("gossipctl events --json | jq -r 'select(.event == \"user\").name'", "print the names of user events"),
+            ("gossipctl events --type member-join --count 1", "wait for the next join"),
+        ),
+    ),
+    "completion": CommandText(
+        description="The script completes the command lines of gossipctl and gossipd, including member names.",
+        examples=(
+            ("source <(gossipctl completion bash)", "enable completion in the current shell"),
+            ("gossipctl completion zsh > ~/.zfunc/_gossipctl", "install for zsh; ~/.zfunc must be in fpath"),
+            ("gossipctl completion fish > ~/.config/fish/conf.d/gossipctl.fish", "install for fish"),
+        ),
+    ),
+    "migrate": CommandText(
+        description=(
+            "Writes commented TOML to standard output, and lists the settings that have no equivalent on standard "
+            "error. For a directory, all its *.json files are merged, as Serf does. If you give the SNAPSHOT "
+            "file of a stopped Serf agent, gossipd starts with that agent's member list. Works without a daemon. "
+            "Exit status 4: some settings have no equivalent."
+        ),
+        examples=(
+            ("gossipctl migrate /etc/serf/serf.json > /etc/gossipd/50-serf.toml", "convert a single file"),
+            ("gossipctl migrate /etc/serf > /etc/gossipd/50-serf.toml", "convert a whole directory"),
+            ("gossipctl migrate serf.json /var/lib/serf/snapshot > gossipd.toml", "keep the agent's member list"),
+        ),
+    ),
+    "tags": CommandText(
+        description=(
+            "`tags list` also shows how many of the 512 bytes available for tags are in use. A change made with "
+            "this command survives reloads and restarts, until the same tag is changed in the settings. To "
+            "survive a restart, it needs node.tags_file or a state directory; the packaged service has a state "
+            "directory."
+        ),
+        examples=(
+            ("gossipctl tags list", "show this node's tags"),
+            ("gossipctl tags set role=web dc=eu-1", "add or change tags"),
+            ("gossipctl tags unset dc", "remove a tag"),
+        ),
+    ),
+}
