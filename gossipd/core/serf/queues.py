@@ -37,6 +37,7 @@ class Queues:
         self._event = memberlist.new_queue(limit)
         self._by_clock = {clocks.member: self._intent, clocks.query: self._query, clocks.event: self._event}
         self._dropped: Counter[BroadcastQueue] = Counter()  # The messages dropped since the last check.
+        self.dropped_total = 0
 
     def draining_order(self) -> list[BroadcastQueue]:
         """Return the queues in the order in which packets are filled: intents, queries, user events."""
@@ -93,7 +94,9 @@ class Queues:
         if Timer.QUEUE_CHECK not in self._timers:
             self._timers.set(Timer.QUEUE_CHECK, now + self._config.queue_check_interval_s)
         self._memberlist.queue_user(queue, message, now, source=source, on_done=on_done, delay_s=delay_s)
-        self._dropped[queue] += queue.prune(self._config.queue_depth_limit(len(self._members)), now)
+        dropped = queue.prune(self._config.queue_depth_limit(len(self._members)), now)
+        self._dropped[queue] += dropped
+        self.dropped_total += dropped
 
     def check_depths(self, now: float, out: list[Effect]) -> None:
         """Log warnings about deep queues and dropped messages. The check repeats while any queue has messages."""
