@@ -24,6 +24,8 @@ SAME_TIME_S = 1.0
 """Failure times this close are the same failure: the daemon converts them to wall time anew for each request."""
 GONE = ("failed", "left")
 """The statuses of members that do not count as alive."""
+KEEPS_FAILED_MEMBERS = "gossipctl: failed members stay in the file"
+"""`gossipctl render` prints this when the threshold applies, and the daemon looks for it in a handler's output."""
 
 
 class ListedMember(Protocol):

@@ -7,7 +7,9 @@ import os
 
 from gossipd.config.schema import Config
 from gossipd.core.addresses import Address
+from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.access import Permissions, read_permissions
+from gossipd.daemon.faults import Fault, Faults
 from gossipd.daemon.net.advertise import bind_address
 from gossipd.daemon.net.sockets import bind_gossip
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
@@ -60,6 +62,17 @@ class ListeningSockets:
         """Change who may use the unix socket."""
         for listener in self.rpc:
             listener.change_permissions(permissions)
+
+    def check(self, faults: Faults) -> None:
+        """Report a fault for each unix socket whose file no longer leads to this daemon."""
+        for listener in self.rpc:
+            if listener.has_lost_its_file():
+                reason = (
+                    f"the RPC socket {listener.path} was removed or replaced, so gossipctl and handlers cannot use it"
+                )
+                faults.report(listener, Fault(TroubleCause.SUBSYSTEM, reason, "run: systemctl restart gossipd"))
+            else:
+                faults.clear(listener)
 
     def move(self, address: Address) -> None:
         """Bind the gossip sockets to another address. Raises GossipdError."""

@@ -80,8 +80,9 @@ def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, c
         settings=settings,
         reloader=NoReloads(),
         discovery=DiscoverySupervisor(engine, settings),
-        health=Health(engine, settings, seeds, snapshot, address),
+        health=Health(engine, settings, seeds, address),
         seeds=seeds,
         address=address,
         readiness=ViewReadiness(engine, invitations.may_have_cluster),
+        handler_failures=dict,
     )

@@ -6,13 +6,17 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
+from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.faults import Fault
 from gossipd.daemon.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import open_tasks
 
 if TYPE_CHECKING:
     from gossipd.daemon.discovery.mdns import MdnsDriver
+
+PROBLEM_GRACE_S = 10.0  # Discovery may fail for this long, because interfaces come up slowly, before it is a fault.
 
 
 class DiscoverySupervisor:
@@ -23,6 +27,20 @@ class DiscoverySupervisor:
         self._settings = settings
         self._scope = trio.CancelScope()
         self._driver: MdnsDriver | None = None
+        engine.faults.add_check(self._check)
+
+    def _check(self) -> None:
+        """Report a fault while discovery is configured and cannot work. A missing address is a trouble of its own."""
+        engine = self._engine
+        problem = ""
+        if self._settings.config.discovery.cluster and engine.has_address.is_set():
+            problem = self._driver.problem() if self._driver else "it has not started"
+        if problem and not engine.life.end_requested.is_set():
+            advice = "check the [discovery] settings; run: gossipctl discover; ip addr; journalctl -eu gossipd"
+            fault = Fault(TroubleCause.SUBSYSTEM, f"mDNS discovery does not work: {problem}", advice)
+            engine.faults.report(self, fault, after_s=PROBLEM_GRACE_S)
+        else:
+            engine.faults.clear(self)
 
     async def run(self) -> None:
         """Run discovery with the current settings until the daemon stops or leaves."""

@@ -119,6 +119,10 @@ class Seeds:
         """Return "SEED (error)" for each seed that cannot be resolved or joined."""
         return [f"{text} ({error})" for text, seed in self._seeds.items() if (error := self._error(seed))]
 
+    def is_resolving(self) -> bool:
+        """Return True if the first look-up of some seed has not finished."""
+        return any(not seed.next_lookup for seed in self._seeds.values())
+
     def _state(self, seed: Seed) -> SeedState:
         if self._is_member(seed):
             return SeedState.MEMBER

@@ -2,7 +2,8 @@
 
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
-The settings of a handler, including its default timeout, are in config/handlers.py.
+The settings of a handler, including its default timeout, are in config/handlers.py. monitor.py decides when a handler
+is a fault.
 """
 
 from __future__ import annotations
@@ -110,6 +111,10 @@ class Dispatcher:
             await self._launcher.accept_settings()
             self._confirmed = self._handlers
 
+    def failure_counts(self) -> dict[str, str]:
+        """Return the section `handler_failures` of the statistics. See `HandlerMonitor.failure_counts`."""
+        return self._executor.monitor.failure_counts()
+
     def _update_reconcilers(self) -> None:
         """Start a reconciler for each new `members` handler, and stop those of removed ones. When closing, stop all."""
         wanted = []
@@ -174,6 +179,7 @@ class Dispatcher:
             self._unfinished[handler.script] += 1
             return True
         self._engine.count("handler events dropped")
+        self._executor.monitor.note_dropped_event(handler)
         suppressed = self._drop_warnings.admit(handler.script, self._engine.clock())
         if suppressed is not None:
             log.warning(
@@ -359,5 +365,8 @@ async def run_handlers(
     async with open_tasks(engine.guard) as tasks:
         dispatcher = Dispatcher(engine, launcher, readiness, save_snapshot, tasks)
         task_status.started(dispatcher)
-        await dispatcher.wait_until_closing()
+        async with open_tasks(engine.guard) as watching:
+            watching.start_loop(launcher.watch_availability)
+            await dispatcher.wait_until_closing()
+            watching.cancel_scope.cancel()
     dispatcher.mark_closed()

@@ -20,6 +20,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launcher import Finish, Launcher
 from gossipd.daemon.handlers.log_text import abbreviate, describe_run, output_tail
+from gossipd.daemon.handlers.monitor import HandlerMonitor
 from gossipd.daemon.handlers.ordering import LONG_WAIT_S, RunOrder, Ticket
 from gossipd.daemon.handlers.process import STOP_SIGNAL_SKEW_S, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import ServiceStopped
@@ -47,6 +48,7 @@ class Executor:
         self._save_snapshot = save_snapshot
         self._slots = trio.Semaphore(CHILDREN_MAX)
         self._order = RunOrder(self._warn_of_long_wait)
+        self.monitor = HandlerMonitor(engine, launcher, self._order.backlogs)
         self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._result_scopes: set[trio.CancelScope] = set()  # Each started script is awaited in one of these.
@@ -56,12 +58,11 @@ class Executor:
         self._left_to_service = 0
 
     def check(self, handlers: Sequence[Handler]) -> None:
-        """Log an error for each handler that the launcher can never run."""
+        """Monitor these handlers from now on, and log an error for each that the launcher cannot run."""
+        self.monitor.replace(handlers)
         for handler in handlers:
-            try:
-                self._launcher.check(handler)
-            except HandlerError as error:
-                log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), str(error))
+            if error := self.monitor.check_can_run(handler):
+                log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
         """Reserve a place for a run, as `RunOrder.enqueue` does. The ticket must be passed to `run`."""
@@ -113,6 +114,7 @@ class Executor:
                 _log_stopped(handler, event, "gossipd")
             else:
                 self._log_result(handler, event, result)
+                self.monitor.note_result(handler, event, result)
         except ServiceStopped as error:
             _log_stopped(handler, event, "gossipd-handlers.service")
             return not_run(str(error))
@@ -189,6 +191,7 @@ class Executor:
     def _report_error(self, summary: str, handler: Handler, event: Event, error: HandlerError) -> ProcessResult:
         """Count and log a run that has no exit status, and return a failed result that stands in for it."""
         self._engine.count("handler failures")
+        self.monitor.note_error(handler, event, error)
         log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
         return not_run(str(error))
 

@@ -8,6 +8,7 @@ from typing import Protocol
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.handlers.user import HandlerError
 
 Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
 """A function `finish(timeout_s, on_near_timeout)` that waits for a started script and returns its result.
@@ -19,6 +20,10 @@ ReportResult = Callable[[bytes, ProcessResult | None], None]
 """A function `report(token, result)` that informs the sender of a query. A result of None means "still running"."""
 
 
+class ServiceUnreachable(HandlerError):
+    """The handler service did not take a request, or did not reply to it."""
+
+
 class Launcher(Protocol):
     """Starts scripts. `LocalLauncher` and `ServiceLauncher` are the two implementations."""
 
@@ -27,6 +32,12 @@ class Launcher(Protocol):
 
     def check(self, handler: Handler) -> None:
         """Raise HandlerError if this launcher can never run the handler, for example because its user is unknown."""
+
+    def unavailable_reason(self) -> str:
+        """Return why this launcher cannot start any script at present, with advice, or "" if nothing indicates that."""
+
+    async def watch_availability(self) -> None:
+        """Keep `unavailable_reason` current while no script runs, until cancelled. Return if that needs no work."""
 
     async def accept_settings(self) -> None:
         """Note that the daemon has accepted its settings files in their current state. Raises HandlerError."""

@@ -32,6 +32,13 @@ class LocalLauncher(Launcher):
         if handler.user:
             User(handler.user).command_prefix()
 
+    def unavailable_reason(self) -> str:
+        """Return "", because this launcher depends on no other program."""
+        return ""
+
+    async def watch_availability(self) -> None:
+        """Do nothing, because this launcher is always available."""
+
     async def accept_settings(self) -> None:
         """Do nothing, because this launcher does not read the settings files."""
 

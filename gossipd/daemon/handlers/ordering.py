@@ -43,10 +43,21 @@ Ticket = AbstractAsyncContextManager[None]
 class _Run:
     """A run that is waiting or executing."""
 
-    script: str
+    handler: Handler
     keys: list[Hashable]
+    queued_at: float  # This and `started_at` are on trio's clock.
+    started_at: float  # This equals `queued_at` until the run starts.
     blocked_queues: int = 0  # Another run is ahead of this one in this many queues.
     ready: trio.Event = field(default_factory=trio.Event)  # This is set when `blocked_queues` falls to zero.
+
+
+@dataclass(slots=True)
+class Backlog:
+    """An executing run, and the runs that wait for it directly or through other waiting runs."""
+
+    running: Handler
+    started_at: float
+    waiting: list[tuple[Handler, float]]  # Each waiting run has its handler and the time at which it was queued.
 
 
 class RunOrder:
@@ -66,13 +77,26 @@ class RunOrder:
         `members` has the names in a member event. It is empty for other events, and None for a query. The caller must
         enter the ticket and run the script inside it, or later runs wait forever.
         """
-        run = _Run(handler.script, _keys(handler, members))
+        now = trio.current_time()
+        run = _Run(handler, _keys(handler, members), queued_at=now, started_at=now)
         for key in run.keys:
             queue = self._queues.setdefault(key, [])
             if queue:
                 run.blocked_queues += 1
             queue.append(run)
         return self._ticket(run)
+
+    def backlogs(self) -> list[Backlog]:
+        """Return a backlog for each executing run that holds up others."""
+        backlogs: dict[_Run, Backlog] = {}
+        for key, queue in self._queues.items():
+            head = queue[0]
+            if key != head.keys[0]:  # Each run is in exactly one queue of a script, which is its first key.
+                continue
+            if waiting := [(run.handler, run.queued_at) for run in queue if run.blocked_queues]:
+                blocker = self._blocker_of(head)
+                backlogs.setdefault(blocker, Backlog(blocker.handler, blocker.started_at, [])).waiting += waiting
+        return [*backlogs.values()]
 
     @asynccontextmanager
     async def _ticket(self, run: _Run) -> AsyncIterator[None]:
@@ -83,9 +107,10 @@ class RunOrder:
                     await run.ready.wait()
             if run.blocked_queues:
                 blocker = self._blocker_of(run)
-                if blocker.script != run.script:
-                    self._on_long_wait(run.script, blocker.script)
+                if blocker.handler.script != run.handler.script:
+                    self._on_long_wait(run.handler.script, blocker.handler.script)
                 await run.ready.wait()
+            run.started_at = trio.current_time()
             yield
         finally:
             self._remove(run)

@@ -16,11 +16,15 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 
 No further run is queued once the daemon has begun to leave or stop. It accepts no RPC clients by then, so a script
 that runs `gossipctl render` could only fail. The first run after the next start catches up.
+
+The script's file is out of date from a change until the end of the next successful run. That is a fault if a run fails
+(monitor.py reports this), if step 2 or step 4 takes too long, or if the panic threshold keeps failed members in it.
 """
 
 from __future__ import annotations
 
 import logging
+import re
 from copy import copy
 from itertools import chain
 from math import inf
@@ -34,11 +38,12 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.environment import has_safe_name
 from gossipd.daemon.handlers.executor import Executor
 from gossipd.daemon.handlers.log_text import abbreviate
+from gossipd.daemon.handlers.monitor import WAIT_MAX_S
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
-from gossipd.panic_threshold import Failure, serving_members
+from gossipd.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
 SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.
@@ -46,6 +51,11 @@ MERGE_POLL_S = 0.05  # A run checks this often whether a merge has ended.
 # One merge takes a few seconds at most. Only an unbroken series of lists with new members can last this long.
 MERGE_WAIT_MAX_S = 30.0
 RETRY_MAX_S = 600.0  # The pause before a failed script is retried doubles up to this limit.
+DEFERRED_MAX_S = 10.0  # A run that is deferred for longer than this is a fault.
+CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the interval, for the previous run to end.
+
+_DEFERRED_ADVICE = "it waits because the member list may be incomplete; run: gossipctl members"
+_RENDERS = re.compile(r"gossipctl\b.*\brender\b")
 
 log = logging.getLogger("gossipd.handlers")
 
@@ -58,19 +68,24 @@ class Reconciler:
         self._handler = handler
         self._executor = executor
         self._readiness = readiness
+        self._monitor = executor.monitor
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()
         self._script_is_running = False
+        self._has_unfinished_run = False  # This is also True while the run waits in a queue.
         self._stopped = False
 
     def request_run(self) -> None:
         """Run the script as soon as its interval allows, even if the member list has not changed."""
         self._changed.set()
+        if self._has_unfinished_run:
+            self._report_delay("change", self._handler.interval_s + CHANGE_WAIT_MAX_S)
 
     def stop(self) -> None:
         """Start no further run. A script that is running may finish."""
         self._stopped = True
+        self._clear_faults("deferred", "run", "change", "panic")
         if not self._script_is_running:
             self._scope.cancel()
 
@@ -92,8 +107,10 @@ class Reconciler:
                 return
             self._changed = trio.Event()
             started_at = trio.current_time()
-            result = await self._run_script(await self._members_event())
+            event = await self._members_event()
+            result = await self._run_script(event)
             if result is not None and result.succeeded:
+                self._check_panic_threshold(event, result)
                 retry_s = 0.0
             else:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
@@ -117,9 +134,13 @@ class Reconciler:
             self._script_is_running = True
 
         ticket = self._executor.enqueue(self._handler, members=[])
+        self._has_unfinished_run = True
+        self._report_delay("run", WAIT_MAX_S)
         try:
             return await self._executor.run(self._handler, event, ticket, on_start)
         finally:
+            self._clear_faults("run", "change")
+            self._has_unfinished_run = False
             self._script_is_running = False
             if self._stopped:
                 self._scope.cancel()
@@ -129,8 +150,10 @@ class Reconciler:
         await self._wait_for_merges()
         while reason := self._readiness.not_ready_reason():
             log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
-            while self._readiness.not_ready_reason():
+            while reason := self._readiness.not_ready_reason():
+                self._report("deferred", f"does not update its file until {reason}", _DEFERRED_ADVICE, DEFERRED_MAX_S)
                 await trio.sleep(POLL_INTERVAL_S)
+            self._clear_faults("deferred")
             await trio.sleep(SETTLE_S)
             await self._wait_for_merges()
 
@@ -139,3 +162,33 @@ class Reconciler:
         with trio.move_on_after(MERGE_WAIT_MAX_S):
             while self._engine.node.is_adding_members:
                 await trio.sleep(MERGE_POLL_S)
+
+    # Faults
+
+    def _check_panic_threshold(self, event: MemberEvent, result: ProcessResult) -> None:
+        """Report a fault if the successful run has kept failed members in its file, and otherwise end that fault.
+
+        `gossipctl render` ignores the script's input, and applies the threshold to the members that it selects.
+        """
+        in_input = any(member.status == "failed" for member in event.members)
+        if KEEPS_FAILED_MEMBERS.encode() in result.output or (in_input and not _RENDERS.search(self._handler.script)):
+            problem = "keeps failed members in its file, because they outnumber the live ones"
+            self._report("panic", problem, "bring them back, or remove them with: gossipctl forget NAME")
+        else:
+            self._clear_faults("panic")
+
+    def _report_delay(self, kind: str, at_least_s: float) -> None:
+        """Report that the file is out of date if the current run has not ended after `at_least_s`."""
+        problem = "has left its file out of date: its run does not finish"
+        advice = "if this script or one ahead of it in its queue is stuck, kill it or lower its timeout"
+        self._report(kind, problem, advice, self._monitor.patience_s(self._handler, at_least_s))
+
+    def _report(self, kind: str, problem: str, advice: str, after_s: float = 0.0) -> None:
+        """Report the fault of this `kind`, unless the handler has been removed."""
+        if not self._stopped:
+            fault = self._monitor.fault(self._handler, problem, advice)
+            self._engine.faults.report((self, kind), fault, after_s=after_s)
+
+    def _clear_faults(self, *kinds: str) -> None:
+        for kind in kinds:
+            self._engine.faults.clear((self, kind))

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
+from gossipd.daemon.faults import shortage_fault
 from gossipd.daemon.handlers.environment import RPC_VARIABLE
-from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult
+from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult, ServiceUnreachable
 from gossipd.daemon.handlers.process import NEAR_TIMEOUT_FRACTION, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import (
     ACCEPT,
@@ -34,7 +35,12 @@ SEND_TIMEOUT_S = 30.0
 ACCEPT_TIMEOUT_S = 10.0
 # The daemon waits this much longer than a script's timeout, because runs left by a previous daemon come first.
 BACKLOG_ALLOWANCE_S = 3600.0
+# If a reply is this much later than the script's timeout, the daemon checks that the service still responds.
+OVERDUE_S = 5.0
+# A service that was unreachable is tried again at this interval.
+RETRY_S = 2.0
 
+_START_ADVICE = "run: systemctl start gossipd-handlers.socket"
 _LOG_ADVICE = "For its log, run: journalctl -u gossipd-handlers"
 CONNECTION_LOST = f"gossipd-handlers.service did not start, or exited before it replied. {_LOG_ADVICE}"
 NO_REPLY = f"gossipd-handlers.service did not reply in time. {_LOG_ADVICE}"
@@ -49,21 +55,55 @@ class ServiceLauncher(Launcher):
         """The service listens on `socket_path`. Scripts receive `rpc_address`, so that they can run gossipctl."""
         self._socket_path = socket_path
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
+        self._last_failure = ""  # This is why the service was unreachable, until it has replied again.
+        self._failed = trio.Event()
 
     def check(self, handler: Handler) -> None:
         """Raise HandlerError if the handler's user does not exist. The service can switch to any user."""
         if handler.user:
             User(handler.user)
 
+    def unavailable_reason(self) -> str:
+        """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
+        if not os.path.exists(self._socket_path):
+            return f"{self._socket_path} does not exist; {_START_ADVICE}"
+        return self._last_failure
+
+    async def watch_availability(self) -> None:
+        """Whenever the service has been unreachable, send it a harmless request every RETRY_S until it replies."""
+        while True:
+            await self._failed.wait()
+            while self._last_failure:
+                await trio.sleep(RETRY_S)
+                with suppress(HandlerError):
+                    await self._ask(Request(kind=TOKENS))
+            self._failed = trio.Event()
+
     async def accept_settings(self) -> None:
         """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
-        with trio.move_on_after(ACCEPT_TIMEOUT_S):
-            stream = await self._send(Request(kind=ACCEPT))
-            with stream.socket:
-                if not await receive_message(stream, REPLY_BYTES_MAX):
-                    raise HandlerError(CONNECTION_LOST)
-            return
-        raise HandlerError(NO_REPLY)
+        await self._ask(Request(kind=ACCEPT))
+
+    async def _ask(self, request: Request) -> None:
+        """Send a request that runs no script, and wait for the reply. Raises HandlerError."""
+        with self._noting_failure():
+            with trio.move_on_after(ACCEPT_TIMEOUT_S):
+                stream = await self._send(request)
+                with stream.socket:
+                    if not await receive_message(stream, REPLY_BYTES_MAX):
+                        raise ServiceUnreachable(CONNECTION_LOST)
+                self._last_failure = ""
+                return
+            raise ServiceUnreachable(NO_REPLY)
+
+    @contextmanager
+    def _noting_failure(self) -> Iterator[None]:
+        """Remember if the block finds the service unreachable, and wake `watch_availability`."""
+        try:
+            yield
+        except ServiceUnreachable as error:
+            self._last_failure = str(error)
+            self._failed.set()
+            raise
 
     async def start(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
@@ -73,7 +113,26 @@ class ServiceLauncher(Launcher):
         The script runs to completion even if the daemon stops waiting.
         """
         request = Request(handler.script, handler.user, {**self._environment, **variables}, stdin, token)
-        return partial(_finish, await self._send(request))
+        with self._noting_failure():
+            return partial(self._finish, await self._send(request))
+
+    async def _finish(
+        self, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
+    ) -> ProcessResult:
+        """Wait for the reply to a run and close the connection, as `Finish` describes.
+
+        The service enforces the timeout. The time until `on_near_timeout` includes any wait in the service's queue,
+        which only occurs after a restart of the daemon or when the service is full.
+        """
+        with self._noting_failure():
+            with stream.socket, trio.move_on_after(BACKLOG_ALLOWANCE_S + timeout_s):
+                if not await _is_readable_within(stream, NEAR_TIMEOUT_FRACTION * timeout_s):
+                    on_near_timeout()
+                    if not await _is_readable_within(stream, (1 - NEAR_TIMEOUT_FRACTION) * timeout_s + OVERDUE_S):
+                        with suppress(HandlerError):  # A service that hangs would go unnoticed for an hour.
+                            await self._ask(Request(kind=TOKENS))
+                return await _receive_result(stream)
+            raise ServiceUnreachable(NO_REPLY)
 
     async def discard_result(self, token: bytes) -> None:
         """Tell the service that it need not keep the result of the query `token`. Errors are ignored."""
@@ -108,9 +167,8 @@ class ServiceLauncher(Launcher):
         try:
             stream = await trio.open_unix_socket(self._socket_path)
         except OSError as error:
-            raise HandlerError(
-                f"cannot connect to {self._socket_path}: {error.strerror}; run: systemctl start gossipd-handlers.socket"
-            ) from None
+            kind = HandlerError if shortage_fault(error) else ServiceUnreachable
+            raise kind(f"cannot connect to {self._socket_path}: {error.strerror}; {_START_ADVICE}") from None
         try:
             with trio.fail_after(SEND_TIMEOUT_S):
                 await stream.send_all(data)
@@ -118,31 +176,23 @@ class ServiceLauncher(Launcher):
             pass  # The service may have sent a reply that gives the reason.
         except trio.TooSlowError:
             stream.socket.close()
-            raise HandlerError(NO_REPLY) from None
+            raise ServiceUnreachable(NO_REPLY) from None
         except BaseException:
             stream.socket.close()
             raise
         return stream
 
 
-async def _finish(stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
-    """Wait for the reply to a run and close the connection, as `Finish` describes. The service enforces the timeout.
-
-    The time until `on_near_timeout` includes any wait in the service's queue, which only occurs after a restart of the
-    daemon or when the service is full.
-    """
-    with stream.socket, trio.move_on_after(BACKLOG_ALLOWANCE_S + timeout_s):
-        with trio.move_on_after(NEAR_TIMEOUT_FRACTION * timeout_s) as scope:
-            await trio.lowlevel.wait_readable(stream.socket.fileno())
-        if scope.cancelled_caught:
-            on_near_timeout()
-        return await _receive_result(stream)
-    raise HandlerError(NO_REPLY)
+async def _is_readable_within(stream: trio.SocketStream, timeout_s: float) -> bool:
+    """Wait up to `timeout_s` for data or the end of the stream, and return True if it came."""
+    with trio.move_on_after(timeout_s) as scope:
+        await trio.lowlevel.wait_readable(stream.socket.fileno())
+    return not scope.cancelled_caught
 
 
 async def _receive_result(stream: trio.SocketStream) -> ProcessResult:
     """Read a script's result from the service. Raises HandlerError if it replies with an error, or not at all."""
     reply = await receive_message(stream, REPLY_BYTES_MAX)
     if not reply:
-        raise HandlerError(CONNECTION_LOST)
+        raise ServiceUnreachable(CONNECTION_LOST)
     return decode_reply(reply)

@@ -6,6 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
+from gossipd.core.troubles import TroubleCause
+from gossipd.daemon.faults import Fault
+
 
 class Problem(Enum):
     """A kind of problem. The value is the start of its log line, and is Serf's text for the first two kinds."""
@@ -19,6 +22,16 @@ class Problem(Enum):
     LOG_LINES_DROPPED = "Dropping log lines of a slow client"
     ACCEPT_FAILED = "Cannot accept clients"
     TOO_MANY_CLIENTS = "Too many clients, refusing one"
+
+
+_ADVICE = "to see which process it is, run: journalctl -eu gossipd"
+FAULTS = {
+    Problem.EVENTS_DROPPED: Fault(TroubleCause.RESOURCES, "an RPC client reads too slowly and misses events", _ADVICE),
+    Problem.TOO_MANY_CLIENTS: Fault(
+        TroubleCause.RESOURCES, "RPC clients are refused, as too many are connected", _ADVICE
+    ),
+}
+"""The problems that are also troubles of this machine, because a program that relies on the daemon misses something."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import json
 import logging
-import os
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence, Sized
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Generic, TypeVar
 
 import trio
@@ -32,7 +32,8 @@ from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.state.files import replace_file, state_file
+from gossipd.daemon.state.files import replace_file, state_file, try_replacing
+from gossipd.daemon.state.write_faults import write_fault, writing
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError, ConfigError
@@ -43,7 +44,7 @@ TAGS_FILE = "tags"
 APPLIED_FILE = "settings"
 
 EARLIER_KEYS_MAX = 64  # The record keeps the fingerprints of this many formerly configured keys.
-RETRY_S = 30.0  # This is the interval between attempts to write the record after a failure, as on a full disk.
+RETRY_S = 5.0  # This is the interval between attempts to write a file after a failure, as on a full disk.
 FILE_MODE = 0o600
 T = TypeVar("T", bound=Sized)
 
@@ -78,7 +79,7 @@ class ChangeWriter(Generic[T]):
     """Writes a change of the keys or tags to its file before the change takes effect.
 
     The order matters because a new key that is lost in a crash would cut this node off. The write runs in a thread, so
-    only the change itself waits for the disk.
+    only the change itself waits for the disk. After a failure, the file is a fault until it can be written again.
     """
 
     def __init__(
@@ -103,6 +104,8 @@ class ChangeWriter(Generic[T]):
         self._describe_failure = describe_failure
         self._keep_mode = keep_mode
         self._log = logging.getLogger(f"gossipd.{name}")
+        self._error: OSError | None = None  # This is why the last write failed.
+        self._unwritten: bytes | None = None  # The daemon started with this content, but could not write it.
         # One slot is enough, because the core waits for each write to finish before it requests the next.
         self._send, self._receive = trio.open_memory_channel[tuple[T, OnSaved]](1)
 
@@ -110,13 +113,48 @@ class ChangeWriter(Generic[T]):
         """Queue `content` for `run`, which writes it and then calls `on_saved`. The core must not modify `content`."""
         self._send.send_nowait((content, on_saved))
 
+    def write_at_start(self, content: T) -> None:
+        """Write the content that the daemon starts with. This blocks. If it fails, `run` tries again."""
+        data = self._serialize(content).encode()
+        self._error = _write_or_log(self._path, data)
+        self._unwritten = data if self._error else None
+
     async def run(self, engine: Engine) -> None:
         """Write each queued change and report the result to the core, until cancelled."""
-        async for content, on_saved in self._receive:
-            failure = self._describe_failure("internal error")  # This remains if the guard catches an exception.
-            with engine.guard:
-                failure = await self._try_to_write(content)
-            engine.run_in_core(partial(on_saved, failure))
+        while True:
+            if self._error:
+                engine.faults.report(self, write_fault(self._path, self._error))
+            else:
+                engine.faults.clear(self)
+            change = None
+            with trio.move_on_after(RETRY_S if self._error else inf):
+                change = await self._receive.receive()
+            with writing(engine.faults, self._path):
+                if change is None:
+                    await self._retry()
+                else:
+                    await self._write_change(engine, *change)
+
+    async def _write_change(self, engine: Engine, content: T, on_saved: OnSaved) -> None:
+        """Write one change, and pass the result to the core."""
+        failure = self._describe_failure("internal error")  # This remains if the guard catches an exception.
+        with engine.guard:
+            failure = await self._try_to_write(content)
+        engine.run_in_core(partial(on_saved, failure))
+
+    async def _retry(self) -> None:
+        """Find out whether the file can be written again. A change that was rejected is not repeated."""
+        try:
+            if self._unwritten is None:
+                await in_thread(try_replacing, self._path, FILE_MODE)
+            else:
+                await in_thread(replace_file, self._path, self._unwritten, FILE_MODE)
+        except OSError as error:
+            self._error = error
+            return
+        self._error = None
+        self._unwritten = None
+        self._log.info("%s can be written again", self._path)
 
     async def _try_to_write(self, content: T) -> str:
         """Replace the file atomically and log the result. Return the error for the client, or "" on success."""
@@ -124,9 +162,12 @@ class ChangeWriter(Generic[T]):
             data = self._serialize(content).encode()
             await in_thread(partial(replace_file, self._path, data, FILE_MODE, keep_mode=self._keep_mode))
         except OSError as error:
+            self._error = error
             reason = error.strerror or str(error)
             self._log.error("%s not changed: cannot write %s: %s", self._items_name, self._path, reason)
             return self._describe_failure(reason)
+        self._error = None
+        self._unwritten = None
         self._log.info("%s file written path=%s %s=%d", self._name, self._path, self._items_name, len(content))
         return ""
 
@@ -177,11 +218,14 @@ class StateStore:
 
         self._applied_on_disk = self._read_applied()
         self._applied = self._applied_on_disk or applied_settings(config, AppliedSettings())
+        self._applied_error: OSError | None = None  # This is why the last write of the record failed.
+        self._applied_changed = trio.Event()
+        self._applied_lock = threading.Lock()  # A cancelled reload may leave its thread behind, still writing.
 
     def start(self, tasks: Tasks, engine: Engine) -> None:
-        """Start the tasks that write changed keys and tags, and one that retries if `restore` failed to write."""
-        if self._applied_path and self._applied != self._applied_on_disk:
-            tasks.start_loop(self._retry_writing_applied)
+        """Start the tasks that write changed keys and tags, and one that retries failed writes of the record."""
+        if self._applied_path:
+            tasks.start_loop(self._retry_writing_applied, engine)
         tasks.start_loop(self._keyring_writer.run, engine)
         tasks.start_loop(self._tags_writer.run, engine)
 
@@ -211,7 +255,7 @@ class StateStore:
             return stored or ()
         keys = (primary, *(key for key in stored or () if key != primary))
         if self._keyring_path and keys != stored:
-            _write_or_log(self._keyring_path, keyring_text(keys))
+            self._keyring_writer.write_at_start(keys)
         return keys
 
     def new_primary_key(self, config: Config, keyring: Collection[bytes]) -> bytes:
@@ -253,7 +297,7 @@ class StateStore:
             log.warning("dropped the tags set by clients: together with the configured tags they exceed the size limit")
             tags = dict(serf_config.tags)
         if tags != stored:
-            _write_or_log(self._tags_path, tags_text(tags))
+            self._tags_writer.write_at_start(tags)
         return tags
 
     def _read_tags(self) -> dict[str, str] | None:
@@ -284,32 +328,57 @@ class StateStore:
         self._applied = applied_settings(config, self._applied)
         self._write_applied()
 
+    async def record_reload(self, config: Config) -> None:
+        """Do what `record_applied` does, in a thread. If that fails or is cancelled, the write is retried later."""
+        self._applied = applied_settings(config, self._applied)
+        self._applied_changed.set()
+        await self._write_applied_in_thread()
+
+    async def _write_applied_in_thread(self) -> None:
+        try:
+            await in_thread(self._write_applied)
+        except OSError as error:  # No thread could be started.
+            self._applied_error = error
+
     def _write_applied(self) -> None:
-        """Write the record of the applied settings, unless the file is up to date. A failure is only logged."""
-        applied = self._applied
-        if not self._applied_path or applied == self._applied_on_disk:
-            return
-        record = {
-            "key": applied.key_fingerprint,
-            "earlier_keys": applied.earlier_fingerprints,
-            "tags": dict(applied.tags),
-        }
-        if _write_or_log(self._applied_path, json.dumps(record, indent=2)):
-            self._applied_on_disk = applied
+        """Write the record of the applied settings, unless the file is up to date. The first failure is logged."""
+        with self._applied_lock:
+            applied = self._applied
+            if not self._applied_path or applied == self._applied_on_disk:
+                return
+            record = {
+                "key": applied.key_fingerprint,
+                "earlier_keys": applied.earlier_fingerprints,
+                "tags": dict(applied.tags),
+            }
+            data = json.dumps(record, indent=2).encode()
+            self._applied_error = _write_or_log(self._applied_path, data, is_retry=self._applied_error is not None)
+            if not self._applied_error:
+                self._applied_on_disk = applied
 
-    async def _retry_writing_applied(self) -> None:
-        """Try every RETRY_S to write the record of the applied settings, until that succeeds."""
-        while self._applied != self._applied_on_disk:
-            await trio.sleep(RETRY_S)
-            with suppress(OSError):  # No thread could be started.
-                await in_thread(self._write_applied)
+    async def _retry_writing_applied(self, engine: Engine) -> None:
+        """Whenever the record of the applied settings is not on the disk, try to write it every RETRY_S."""
+        while True:
+            while self._applied != self._applied_on_disk:
+                if self._applied_error:
+                    engine.faults.report(self, write_fault(self._applied_path, self._applied_error))
+                await trio.sleep(RETRY_S)
+                with writing(engine.faults, self._applied_path):
+                    await self._write_applied_in_thread()
+            engine.faults.clear(self)
+            await self._applied_changed.wait()
+            self._applied_changed = trio.Event()
 
 
-def _write_or_log(path: str, text: str) -> bool:
-    """Replace a file and return True, or log the error and return False. A full disk must not prevent the start."""
+def _write_or_log(path: str, data: bytes, *, is_retry: bool = False) -> OSError | None:
+    """Replace a file and return None, or return the error. A full disk must not prevent the start.
+
+    The error is logged unless `is_retry` is True.
+    """
     try:
-        replace_file(path, text.encode(), FILE_MODE)
+        replace_file(path, data, FILE_MODE)
     except OSError as error:
-        log.error("cannot write %s: %s", path, os.strerror(error.errno or 0))
-        return False
-    return True
+        if not is_retry:
+            log.error("cannot write %s: %s", path, error.strerror)
+        return error
+    return None

@@ -28,8 +28,8 @@ from gossipd.ctl.commands.render.managed_file import (
     replace_state_file,
 )
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, json_line, warn
-from gossipd.panic_threshold import Failure, serving_members, without_left_or_displaced
+from gossipd.ctl.output import Exit, json_line, printable, warn, write_error
+from gossipd.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_left_or_displaced
 
 MERGE_POLL_S = 0.1
 MERGE_POLLS_MAX = 100
@@ -105,6 +105,9 @@ def _update_file(arguments: Arguments, template: Template, path: str) -> None:
             text = _render_without_rejected(members, render_and_check)
         if file.update(text.encode()):
             sys.stdout.write(f"{path}: written\n")
+    kept = sum(failure.out_since is None for failure in failures.values())
+    if kept and os.environ.get("SERF_EVENT") == "members":  # the daemon that runs this handler reports it as a trouble
+        write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")
     try:
         replace_state_file(hidden_sibling(path, FAILURES_SUFFIX), json.dumps(failures).encode() if failures else None)
     except (Rejected, OSError) as error:

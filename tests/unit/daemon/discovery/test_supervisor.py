@@ -9,6 +9,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from gossipd.core.guard import Guard
 from gossipd.daemon.discovery import mdns, supervisor
+from gossipd.daemon.faults import Faults
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.virtual import call_without_thread, in_virtual_time
 
@@ -44,6 +45,7 @@ async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_w
     monkeypatch.setattr(mdns, "MdnsDriver", Driver)
     monkeypatch.setattr(supervisor, "import_in_thread", lambda name: call_without_thread(str))
     engine = SimpleNamespace(life=Lifecycle(), has_address=trio.Event(), guard=Guard())
+    engine.faults = Faults(trio.current_time, engine.guard)
     section = SimpleNamespace(cluster="a")
     discovery = supervisor.DiscoverySupervisor(engine, SimpleNamespace(config=SimpleNamespace(discovery=section)))
     with trio.fail_after(1):

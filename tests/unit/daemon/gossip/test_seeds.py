@@ -95,12 +95,12 @@ async def test_a_trouble_without_a_known_start_dates_from_when_it_was_first_seen
     async with daemons(1, "127.0.0.9") as (first,):
         await trio.sleep(15.0)
         backend, seen = first.backend, []
-        for unwritable in ("", "full", "full", "", "full"):
-            first.backend.health._snapshot.write_error = unwritable
+        for changed in ([], ["node.name"], ["node.name"], [], ["node.name"]):
+            backend.settings.needing_restart = changed.copy
             seen.append({one.cause: one.since for one in backend.health.troubles()})
             await trio.sleep(1.0)
         assert [one["seeds"] for one in seen] == [15.0] * 5
-        assert [one.get("disk") for one in seen] == [None, 16.0, 16.0, None, 19.0]
+        assert [one.get("restart") for one in seen] == [None, 16.0, 16.0, None, 19.0]
         assert backend.health.status_line().count("127.0.0.9") == 1
 
 

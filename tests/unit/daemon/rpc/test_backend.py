@@ -25,6 +25,7 @@ def a_quiet_backend() -> Backend:
         "health": Fake(status_line=lambda: "3 members"),
         "seeds": Fake(report=dict),
         "address": Fake(waiting_for=""),
+        "handler_failures": dict,
         "readiness": Fake(not_ready_reason=str),
     }
     return Backend(**{field.name: parts.get(field.name) for field in fields(Backend)})

@@ -18,6 +18,7 @@ from gossipd.core.guard import Guard
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
+from gossipd.daemon.faults import Faults
 from gossipd.daemon.rpc.listeners import bind_rpc_unix
 from gossipd.daemon.state import snapshot as module
 from gossipd.daemon.state.files import LockedFile, state_file
@@ -64,7 +65,9 @@ class Daemon:
         self.clock, self.counters, self.ending = LamportClock(), [], trio.Event()
         serf = SimpleNamespace(snapshot=self.snapshot, clocks=SimpleNamespace(member=self.clock))
         node = SimpleNamespace(serf=serf, config=SimpleNamespace(serf=config))
-        self.writer = SnapshotWriter(SimpleNamespace(node=node, guard=Guard(), count=self.counters.append), self.file)
+        self.faults = Faults(trio.current_time, Guard())
+        engine = SimpleNamespace(node=node, guard=Guard(), count=self.counters.append, faults=self.faults)
+        self.writer = SnapshotWriter(engine, self.file)
 
     def joins(self, name: str) -> None:
         self.snapshot.record_member(MEMBER_JOIN, name, ("10.0.0.1", 7946))

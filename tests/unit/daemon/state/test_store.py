@@ -20,6 +20,7 @@ from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config, EncryptionSection, NodeSection
 from gossipd.config.tags_file import read_tags
 from gossipd.core.guard import Guard
+from gossipd.daemon.faults import Faults
 from gossipd.daemon.state.store import (
     APPLIED_FILE,
     KEYRING_FILE,
@@ -205,6 +206,12 @@ def no_space(*arguments: object, **options: object) -> None:
 
 class Engine:
     guard = Guard()
+
+    def __init__(self) -> None:
+        self.faults = Faults(trio.current_time, self.guard)
+
+    def reasons(self) -> list[str]:
+        return [trouble.reason for trouble in self.faults.troubles()]
 
     def run_in_core(self, step: Callable[..., None]) -> None:
         step(0.0, [])

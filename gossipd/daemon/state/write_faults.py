@@ -1,0 +1,28 @@
+"""The faults of the files in which the daemon keeps its state."""
+
+from __future__ import annotations
+
+import os
+from contextlib import AbstractContextManager
+from shlex import quote
+
+from gossipd.core.troubles import TroubleCause
+from gossipd.daemon.faults import Fault, Faults, shortage_fault
+
+WRITE_TIME_MAX_S = 10.0  # A write that takes longer than this is a fault until it ends.
+
+
+def write_fault(path: str, error: OSError) -> Fault:
+    """Return the fault of a file whose write has failed with `error`."""
+    directory = quote(os.path.dirname(path) or ".")
+    reason = f"cannot write {path}: {error.strerror or error}"
+    advice = f"run: df -h {directory}; df -i {directory}; ls -la {directory}"
+    return shortage_fault(error) or Fault(TroubleCause.DISK, reason, advice)
+
+
+def writing(faults: Faults, path: str) -> AbstractContextManager[None]:
+    """Return a context manager for a write of `path`, which is a fault if it hangs."""
+    advice = "check the disk or the file server; run: journalctl -ek"
+    return faults.unless_finished(
+        Fault(TroubleCause.DISK, f"a write of {path} does not finish", advice), WRITE_TIME_MAX_S
+    )
