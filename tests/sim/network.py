@@ -27,6 +27,21 @@ class Quality:
     corrupt: float = 0.0  # The probability that a packet has bits flipped, is truncated, or is extended.
 
 
+@dataclass(slots=True)
+class LinkFault:
+    """A fault of the traffic in one direction, from the host `source` to the host `target`. "" stands for any host."""
+
+    source: str = ""
+    target: str = ""
+    loss: float = 0.0  # This affects only packets. The value 1 blocks UDP.
+    delay_s: float = 0.0
+    packet_bytes_max: float = math.inf
+    blocks_connections: bool = False  # Connections in the opposite direction still work.
+
+    def affects(self, source: str, target: str) -> bool:
+        return self.source in ("", source) and self.target in ("", target)
+
+
 class Network:
     """Decides at random what happens to each packet and stream. Partitions and firewalls refer to hosts by name."""
 
@@ -37,6 +52,7 @@ class Network:
         self._cut_links: set[tuple[str, str]] = set()
         self._rejects: set[tuple[str, str]] = set()
         self._udp_rejected: set[str] = set()
+        self._link_faults: list[LinkFault] = []
         self.restricted = False  # True if there is any partition, cut or firewall. Every packet checks this.
 
     # Reachability
@@ -52,6 +68,7 @@ class Network:
         self._cut_links.clear()
         self._rejects.clear()
         self._udp_rejected.clear()
+        self._link_faults.clear()
         self._update_restricted()
 
     def cut(self, source: str, target: str) -> None:
@@ -69,6 +86,26 @@ class Network:
         self._udp_rejected.add(target)
         self._update_restricted()
 
+    def impair(self, *faults: LinkFault) -> None:
+        """Add faults of single links."""
+        self._link_faults += faults
+        self._update_restricted()
+
+    def _faults(self, source: str, target: str) -> list[LinkFault]:
+        return [fault for fault in self._link_faults if fault.affects(source, target)]
+
+    def drops(self, source: str, target: str, data: bytes) -> bool:
+        """Return True if a link fault drops this packet."""
+        faults = self._faults(source, target)
+        return any(len(data) > fault.packet_bytes_max or self._rng.random() < fault.loss for fault in faults)
+
+    def blocks_connection(self, source: str, target: str) -> bool:
+        return any(fault.blocks_connections for fault in self._faults(source, target))
+
+    def extra_delay_s(self, source: str, target: str) -> float:
+        """Return the delay that link faults add in one direction."""
+        return sum(fault.delay_s for fault in self._faults(source, target))
+
     def separated(self, first: str, second: str) -> bool:
         """Return True if a partition separates the two hosts."""
         return self._groups.get(first, 0) != self._groups.get(second, 0)
@@ -83,7 +120,7 @@ class Network:
         return target in self._udp_rejected or self.is_rejected(source, target)
 
     def _update_restricted(self) -> None:
-        self.restricted = bool(self._groups or self._cut_links or self._rejects or self._udp_rejected)
+        self.restricted = any((self._groups, self._cut_links, self._rejects, self._udp_rejected, self._link_faults))
 
     # Delay, loss and corruption
 

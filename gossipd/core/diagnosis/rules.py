@@ -1,18 +1,21 @@
-"""Diagnoses what is wrong with the cluster from this node's evidence, and words the result for `gossipctl status`.
+"""Combines all evidence into the troubles of the cluster. `find_troubles` is a pure function.
 
-`find_troubles` is a pure function: it keeps no state between calls. The commands in its advice can be pasted into a
-shell.
+Each member appears in at most one trouble about its path. The order of precedence is: a conflict of names, a key that
+locks it out, a finding, repeated outages, and finally the cause with which it was declared dead.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from itertools import chain
-from shlex import quote
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, pairwise
 from typing import NamedTuple
 
+from gossipd.core.diagnosis import advice
+from gossipd.core.diagnosis.blame import Suspect, assign_blame, trouble_of_member
+from gossipd.core.diagnosis.verdicts import KEY_MISMATCH, NOT_RUNNING, OVERLOADED
 from gossipd.core.swim.causes import Cause
-from gossipd.core.swim.probe_history import ProbeHistory
+from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
 from gossipd.core.swim.table import Member
 from gossipd.core.troubles import Trouble, TroubleCause
 
@@ -20,20 +23,19 @@ TOGETHER_S = 30.0
 """Members that fall silent within this time of the first one probably have a common cause."""
 KEY_MISMATCH_AGE_MAX_S = 60.0
 """A key mismatch that began this long or longer before a member failed is not the cause of the failure."""
-STALL_WINDOW_S = 60.0
-"""Two stalls of this process within this time are reported as a trouble."""
+LONG_STALL_S = 5.0
+"""A single stall of this process is a trouble if it lasted this long."""
+FLAPS_MIN = 3
+FLAP_WINDOW_S = 300.0
+"""A member is flapping if it has had `FLAPS_MIN` outages within this time."""
+FLAP_QUIET_MIN_S = 30.0
+"""Flapping ends after this long without an outage, or after twice the longest time between outages."""
 
-# In advice, {0} stands for the member's name or the host.
-_INVITE_ADVICE = 'run "gossipctl invite" here, then run its output on {0}'
-_FORGET_ADVICE = "if {0} is gone for good, run: gossipctl forget {0}"
-_ALLOW_UDP_ADVICE = "allow UDP port 7946 in the firewall of this machine"
-
-_KEY_MISMATCH = "encryption key is missing or does not match this node's"
-_LOCAL_FIREWALL = "the local firewall drops gossipd's outgoing packets"
+_MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
 
 
 class Explanation(NamedTuple):
-    """The way in which one `Cause` is reported. In `advice`, {0} stands for the member's name."""
+    """The way in which one `Cause` is reported. `advice` is a template of advice.py."""
 
     cause: TroubleCause
     reason: str
@@ -41,133 +43,227 @@ class Explanation(NamedTuple):
 
 
 EXPLANATIONS = {
-    Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, _KEY_MISMATCH, _INVITE_ADVICE),
-    Cause.LOCAL_FIREWALL: Explanation(TroubleCause.OWN_FIREWALL, _LOCAL_FIREWALL, _ALLOW_UDP_ADVICE),
-    Cause.OVERLOADED: Explanation(
-        TroubleCause.OVERLOAD,
-        "gossipd responds late or not at all, although its machine is reachable",
-        "on {0}, run: uptime; systemctl restart gossipd",
-    ),
-    Cause.OUTBOUND_UDP_LOST: Explanation(
-        TroubleCause.UDP_THERE,
-        "does not receive this node's UDP packets",
-        "allow UDP port 7946 in the firewall of {0}",
-    ),
-    Cause.INBOUND_UDP_LOST: Explanation(
-        TroubleCause.UDP_HERE,
-        "its UDP packets do not reach this node",
-        "allow UDP port 7946 in the firewalls of this machine and of {0}",
-    ),
-    Cause.PORT_REFUSED: Explanation(
-        TroubleCause.CRASH,
-        "gossipd is not running",
-        "on {0}, run: journalctl -eu gossipd; systemctl start gossipd",
-    ),
-    Cause.STOPPED: Explanation(TroubleCause.CRASH, "gossipd was stopped", "on {0}, run: systemctl start gossipd"),
-    Cause.NO_RESPONSE: Explanation(TroubleCause.DOWN, "its machine or its network is down", _FORGET_ADVICE),
-    Cause.MISSED_DEPARTURE: Explanation(TroubleCause.MISSING, "not seen since this node restarted", _FORGET_ADVICE),
+    Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, KEY_MISMATCH, advice.INVITE),
+    Cause.OVERLOADED: Explanation(TroubleCause.OVERLOAD, OVERLOADED, advice.OVERLOAD),
+    Cause.PORT_REFUSED: Explanation(TroubleCause.CRASH, NOT_RUNNING, advice.START),
+    Cause.STOPPED: Explanation(TroubleCause.CRASH, "gossipd was stopped", "on {name}, run: systemctl start gossipd"),
+    Cause.NO_RESPONSE: Explanation(TroubleCause.DOWN, "its machine or its network is down", advice.FORGET),
+    Cause.MISSED_DEPARTURE: Explanation(TroubleCause.MISSING, "not seen since this node restarted", advice.FORGET),
 }
-"""The explanation of every cause except `Cause.UNKNOWN`, for which the member's own `reason` is shown."""
+"""The explanations of causes of death. For any other cause, the member's own `reason` is shown."""
 
 
-def explain(name: str, cause: Cause, since: float) -> Trouble:
-    """Return the trouble of the member `name`, with the wording and advice that `EXPLANATIONS` has for `cause`."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Evidence:
+    """What one node knows about its cluster. All times are in monotonic seconds."""
+
+    local: Member
+    history: ProbeHistory
+    others: Collection[Member] = ()  # The members that are up, without this node.
+    failed: Collection[Member] = ()
+    suspects: Sequence[Suspect] = ()  # The members with a finding.
+    newcomers: Sequence[Suspect] = ()  # The nodes that run, but could not be admitted.
+    reported: Sequence[Trouble] = ()  # The troubles that other members have reported about themselves.
+    between_others: Sequence[Trouble] = ()
+    # For each host whose key differs from this node's: when that was first noticed, and whether this node dialled it.
+    key_mismatches: Mapping[str, tuple[float, bool]] = field(default_factory=dict)
+    # For each host that claims a member's name: that name, and when it was first claimed.
+    name_conflicts: Mapping[str, tuple[str, float]] = field(default_factory=dict)
+    missing: Sequence[str] = ()  # The members that failed so long ago that they are no longer listed.
+    missing_with_life: Collection[str] = ()  # Those of them from which something has recently arrived.
+    isolated_since: float | None = None  # The time since which no member has responded.
+    is_confirmed: bool = True  # A member has listed and reached this node.
+    has_label: bool = False  # This node has an `encryption.label`. A reply with another one looks like a wrong key.
+
+
+def explain(member: Member, cause: Cause, since: float) -> Trouble:
+    """Return the trouble of `member`, with the wording and advice that `EXPLANATIONS` has for `cause`."""
     explanation = EXPLANATIONS[cause]
-    return Trouble(explanation.cause, (name,), since, explanation.reason, explanation.advice.format(_shell_word(name)))
+    text = advice.fill(explanation.advice, member.name, member.address)
+    return Trouble(explanation.cause, (member.name,), since, explanation.reason, text)
 
 
-def _shell_word(name: str) -> str:
-    """Quote a member's name for a shell command, with "--" before it if it would look like an option."""
-    if name.startswith("-"):
-        return f"-- {quote(name)}"
-    return quote(name)
+def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return the troubles that follow from the evidence.
 
-
-def find_troubles(
-    others: Collection[Member],
-    failed: Collection[Member],
-    history: ProbeHistory,
-    key_mismatches: Mapping[str, tuple[float, bool]],
-    name_conflicts: Mapping[str, tuple[str, float]],
-    missing: Sequence[str],
-    isolated_since: float | None,
-    now: float,
-) -> list[Trouble]:
-    """Return the troubles that follow from this node's evidence. All times are in monotonic seconds.
-
-    If this node has the wrong key or is isolated, troubles with other members are left out, as mere symptoms.
-
-    Args:
-        others: The members that are up, without this node.
-        failed: The members that are listed as failed.
-        history: The results of this node's probes.
-        key_mismatches: For each host whose key differs from this node's, the time when that was first noticed, and
-            whether this node has dialled the host.
-        name_conflicts: For each host that claims a member's name, that name and the time when it was first claimed.
-        missing: The names of members that failed so long ago that they are no longer listed.
-        isolated_since: The time since which no member has responded, or None if this node is not isolated.
-        now: The current time.
+    If this node has the wrong key or no member responds to it, troubles with other members are left out, as symptoms.
     """
-    failed_by_host = {member.address[0]: member for member in failed}
+    evidence = _without_old_key_mismatches(evidence)
+    troubles = _stall_troubles(evidence.history, now)
+    is_rejecting = any(suspect.finding.cause is TroubleCause.REJECTED for suspect in evidence.suspects)
+    if not evidence.others and not is_rejecting and (own_key := _own_key_trouble(evidence)):
+        return [*troubles, own_key]
+
+    blame = assign_blame(evidence.suspects, evidence.local.address)
+    if blame.of_this_machine is not None:
+        troubles.append(blame.of_this_machine)
+        if blame.is_cut_off:
+            return troubles
+    elif isolation := _isolation_trouble(evidence, now):
+        return [*troubles, isolation]
+
+    troubles += _missing_troubles(evidence, now)
+    troubles += _member_troubles(evidence, blame.of_members, now)
+    if not blame.of_this_machine:
+        troubles += _own_flapping(evidence, now)
+    if evidence.others and not evidence.is_confirmed and not any(not trouble.members for trouble in troubles):
+        reason = "starting: no member has confirmed yet that it lists and reaches this node"
+        troubles.append(Trouble(TroubleCause.STARTING, (), now, reason, "run: gossipctl status --wait 30s"))
+    return troubles + [*evidence.between_others] + _reported_troubles(evidence.reported, troubles)
+
+
+def _without_old_key_mismatches(evidence: Evidence) -> Evidence:
+    """Return `evidence` without the mismatches that began long before the member at the same host failed."""
+    failed_at = {member.address[0]: member.changed for member in evidence.failed}
     key_mismatches = {
         host: (since, dialled)
-        for host, (since, dialled) in key_mismatches.items()
-        if host not in failed_by_host or since > failed_by_host[host].changed - KEY_MISMATCH_AGE_MAX_S
+        for host, (since, dialled) in evidence.key_mismatches.items()
+        if host not in failed_at or since > failed_at[host] - KEY_MISMATCH_AGE_MAX_S
     }
-    troubles = _stall_troubles(history, now)
+    return replace(evidence, key_mismatches=key_mismatches)
 
-    if not others and (own_key := _own_key_trouble(key_mismatches)):
-        return [*troubles, own_key]
-    # If all members announced that they were stopping, this machine's network is not to blame for their silence.
-    all_stopped = all(member.announced_stop for member in chain(others, failed))
-    if (isolated_since is not None and not all_stopped) or (missing and not others):
-        advice = "run: ip addr; ip route; nft list ruleset"
-        return [*troubles, Trouble(TroubleCause.ISOLATED, (), isolated_since or now, "no member responds", advice)]
 
-    if missing:
-        advice = _FORGET_ADVICE.format(_shell_word(missing[0]))
-        reason = "failed long ago and has not returned"
-        troubles.append(Trouble(TroubleCause.MISSING, tuple(missing), now, reason, advice))
+def _isolation_trouble(evidence: Evidence, now: float) -> Trouble | None:
+    """Return a trouble if no member responds, unless the members themselves have shown why."""
+    members = [*evidence.others, *evidence.failed]
+    is_explained = all(member.announced_stop for member in members) or any(
+        suspect.finding.cause is not TroubleCause.DOWN for suspect in evidence.suspects
+    )
+    if (evidence.isolated_since is None or is_explained) and (
+        evidence.others or evidence.suspects or not evidence.missing
+    ):
+        return None
+    reason = "no member responds"
+    if len(members) == 1:
+        reason += f": either {members[0].name} or the network is down"
+    return Trouble(TroubleCause.ISOLATED, (), evidence.isolated_since or now, reason, advice.CHECK_NETWORK)
 
-    live_hosts = {member.address[0] for member in others}
-    locked_out = {
-        failed_by_host[host].name: since for host, (since, _) in key_mismatches.items() if host in failed_by_host
-    }
-    troubles += [explain(name, Cause.KEY_MISMATCH, since) for name, since in locked_out.items()]
-    # The hosts of live members are skipped here, because probes show whether their keys still differ.
-    troubles += [
-        Trouble(TroubleCause.STRANGER, (host,), since, _KEY_MISMATCH, _INVITE_ADVICE.format(host))
-        for host, (since, _) in key_mismatches.items()
-        if host not in failed_by_host and host not in live_hosts
+
+def _missing_troubles(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return the troubles of members that failed so long ago that they are no longer listed."""
+    newcomers = {suspect.name for suspect in evidence.newcomers}
+    running = tuple(name for name in evidence.missing if name in evidence.missing_with_life and name not in newcomers)
+    silent = tuple(name for name in evidence.missing if name not in evidence.missing_with_life)
+    troubles = []
+    if silent:
+        text = advice.fill(advice.FORGET, silent[0])
+        troubles.append(Trouble(TroubleCause.MISSING, silent, now, "failed long ago and has not returned", text))
+    if running:
+        reason = "failed long ago and has not rejoined, although packets arrive from its address"
+        troubles.append(Trouble(TroubleCause.MISSING, running, now, reason, advice.fill(advice.ASK_MEMBER, running[0])))
+    return troubles
+
+
+def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) -> list[Trouble]:
+    """Return the troubles with single members and with hosts that are not members."""
+    live_hosts = {member.address[0] for member in evidence.others}
+    failed_by_host = {member.address[0]: member for member in evidence.failed}
+    mismatches = evidence.key_mismatches
+    troubles = _name_troubles(evidence.name_conflicts, live_hosts, evidence.failed, evidence.history)
+    named = {name for trouble in troubles for name in trouble.members}
+    running = [one for one in findings if one.cause not in _MAY_BE_GONE and one.members[0] not in named]
+    gone = [one for one in findings if one.cause in _MAY_BE_GONE]
+
+    live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
+    candidates = [
+        *(trouble for trouble in running if trouble.cause is TroubleCause.REJECTED),
+        *(
+            explain(failed_by_host[host], Cause.KEY_MISMATCH, since)
+            for host, (since, _) in mismatches.items()
+            if host in failed_by_host
+        ),
+        *running,
+        *(
+            _renamed_trouble(member, live_name_at[member.address])
+            for member in evidence.failed
+            if member.address in live_name_at
+        ),
+        *_flapping_troubles(chain(evidence.others, evidence.failed), evidence.history, now),
+        *gone,
+        *(trouble_of_member(suspect, evidence.local.address) for suspect in evidence.newcomers),
     ]
-    troubles += _name_troubles(name_conflicts, live_hosts, failed, history)
+    explained: dict[str, Trouble] = {}
+    for trouble in candidates:
+        explained.setdefault(trouble.members[0], trouble)
+    troubles += explained.values()
 
-    live_name_at = {member.address: member.name for member in others}
+    # The hosts of live members are skipped here, because tests show whether their keys still differ.
+    known_hosts = {*live_hosts, *failed_by_host, *(suspect.address[0] for suspect in evidence.newcomers)}
     troubles += [
-        _renamed_trouble(member, live_name_at[member.address]) for member in failed if member.address in live_name_at
+        Trouble(TroubleCause.STRANGER, (host,), since, KEY_MISMATCH, advice.fill(advice.INVITE, host))
+        for host, (since, _) in mismatches.items()
+        if host not in known_hosts
     ]
-    unexplained = [member for member in failed if member.name not in locked_out and member.address not in live_name_at]
-    return troubles + _failure_troubles(unexplained) + _impairment_troubles(others, history)
+    return troubles + _failure_troubles([member for member in evidence.failed if member.name not in explained])
+
+
+def _reported_troubles(reported: Sequence[Trouble], known: Sequence[Trouble]) -> list[Trouble]:
+    """Add advice to the troubles that members have reported, and combine those with the same cause and reason."""
+    seen = {(trouble.cause, trouble.members) for trouble in known}
+    groups: dict[tuple[TroubleCause, str], list[Trouble]] = {}
+    for trouble in sorted(reported, key=lambda trouble: trouble.members):
+        if (trouble.cause, trouble.members) not in seen:
+            groups.setdefault((trouble.cause, trouble.reason), []).append(trouble)
+    troubles = []
+    for (cause, reason), group in groups.items():
+        names = tuple(trouble.members[0] for trouble in group)
+        since = min(trouble.since for trouble in group)
+        troubles.append(Trouble(cause, names, since, reason, advice.fill(advice.about_shared_trouble(cause), names[0])))
+    return troubles
 
 
 def _stall_troubles(history: ProbeHistory, now: float) -> list[Trouble]:
-    """Return one trouble if this process stalled twice within `STALL_WINDOW_S`, and otherwise an empty list."""
-    earlier_stall = history.stall_ends[0]
-    if earlier_stall <= now - STALL_WINDOW_S:
+    """Return one trouble if this process has recently stalled twice, or once for long, and otherwise an empty list."""
+    was_long = history.last_stall_s >= LONG_STALL_S and history.stall_ends[-1] > now - STALL_WINDOW_S
+    if not was_long and not history.is_stalling(now):
         return []
     reason = f"gossipd was stalled for {history.last_stall_s:.1f} s"
-    return [Trouble(TroubleCause.OWN_OVERLOAD, (), earlier_stall, reason, "run: uptime; top")]
+    return [
+        Trouble(TroubleCause.OWN_OVERLOAD, (), history.stall_ends[-1 if was_long else 0], reason, "run: uptime; top")
+    ]
 
 
-def _own_key_trouble(key_mismatches: Mapping[str, tuple[float, bool]]) -> Trouble | None:
+def _recent_outages(name: str, history: ProbeHistory, now: float) -> list[float]:
+    """Return the times of a node's outages if it is flapping, and otherwise an empty list."""
+    outages = [at for at in history.outages.get(name, ()) if at > now - FLAP_WINDOW_S]
+    if len(outages) < FLAPS_MIN:
+        return []
+    quiet_s = max(FLAP_QUIET_MIN_S, *(2 * (later - earlier) for earlier, later in pairwise(outages)))
+    return outages if now < outages[-1] + quiet_s else []
+
+
+def _flapping_troubles(members: Iterable[Member], history: ProbeHistory, now: float) -> list[Trouble]:
+    """Return a trouble for each member that stops responding again and again."""
+    troubles = []
+    for member in members if history.outages else ():
+        if outages := _recent_outages(member.name, history, now):
+            reason = (
+                f"has stopped responding {len(outages)} times, because gossipd restarts or stalls, or its link fails"
+            )
+            text = advice.fill(advice.FLAPPING, member.name)
+            troubles.append(Trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, text))
+    return troubles
+
+
+def _own_flapping(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return one trouble if this node is isolated again and again, and otherwise an empty list."""
+    outages = _recent_outages(evidence.local.name, evidence.history, now)
+    if not outages:
+        return []
+    reason = f"has lost contact with all members {len(outages)} times"
+    return [Trouble(TroubleCause.FLAPPING, (), outages[0], reason, "run: ip -s link; journalctl -ek")]
+
+
+def _own_key_trouble(evidence: Evidence) -> Trouble | None:
     """Return a trouble that blames this node's key if it has dialled a host with a different one, and otherwise None.
 
     The host that is dialled was there first, so its key is taken to be the cluster's.
     """
-    for host, (since, dialled) in key_mismatches.items():
+    setting = "encryption key or encryption.label" if evidence.has_label else "encryption key"
+    for host, (since, dialled) in evidence.key_mismatches.items():
         if dialled:
-            advice = f'run "gossipctl invite" on {host}, then run its output here'
-            return Trouble(TroubleCause.OWN_KEY, (), since, f"encryption key does not match that of {host}", advice)
+            text = f'run "gossipctl invite" on {host}, then run its output here'
+            return Trouble(TroubleCause.OWN_KEY, (), since, f"{setting} does not match that of {host}", text)
     return None
 
 
@@ -184,20 +280,21 @@ def _name_troubles(
         if host in live_hosts:
             continue  # The host has since joined under another name.
         if name in failed_names:
-            advice = f"if {host} replaces it, run: gossipctl forget {_shell_word(name)}"
+            text = f"if {host} replaces it, run: gossipctl forget {advice.shell_word(name)}"
         elif name in history.recent:
             continue  # Probes of the old address fail, so the member is moving to this host.
         else:
-            advice = f"on {host}, run: hostnamectl set-hostname NAME; systemctl restart gossipd"
-        troubles.append(Trouble(TroubleCause.NAME, (name,), since, f"another machine uses this name: {host}", advice))
+            text = f"on {host}, run: hostnamectl set-hostname NAME; systemctl restart gossipd"
+        troubles.append(Trouble(TroubleCause.NAME, (name,), since, f"another machine uses this name: {host}", text))
     return troubles
 
 
 def _renamed_trouble(member: Member, new_name: str) -> Trouble:
     """Return the trouble of a failed member whose address now belongs to the live member `new_name`."""
     reason = f"its address now belongs to {new_name}"
-    advice = _FORGET_ADVICE.format(_shell_word(member.name))
-    return Trouble(TroubleCause.RENAMED, (member.name,), member.changed, reason, advice)
+    return Trouble(
+        TroubleCause.RENAMED, (member.name,), member.changed, reason, advice.fill(advice.FORGET, member.name)
+    )
 
 
 def _failure_troubles(failed: list[Member]) -> list[Trouble]:
@@ -220,9 +317,9 @@ def _failure_troubles(failed: list[Member]) -> list[Trouble]:
 def _explain_failure(member: Member) -> Trouble:
     """Return the trouble of one failed member. If its cause is unknown, show its `reason` and give no advice."""
     cause = member.cause
-    if cause is None or cause is Cause.UNKNOWN:
+    if cause is None or cause not in EXPLANATIONS:
         return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason, advice="")
-    return explain(member.name, cause, member.changed)
+    return explain(member, cause, member.changed)
 
 
 def _combine_silent(group: list[Trouble]) -> Trouble:
@@ -236,24 +333,3 @@ def _combine_silent(group: list[Trouble]) -> Trouble:
         "stopped responding at about the same time",
         "check what they have in common, such as a switch, a router or a power supply",
     )
-
-
-def _impairment_troubles(others: Collection[Member], history: ProbeHistory) -> list[Trouble]:
-    """Return the troubles of members that are up but do not respond to probes normally.
-
-    A firewall problem that affects at least two members, and at least half of them, is attributed to this machine.
-    """
-    troubles = []
-    for member in others:
-        impairment = history.impairment(member.name)
-        if impairment is not None:
-            troubles.append(explain(member.name, impairment, history.recent[member.name].since))
-    for cause, reason in (
-        (TroubleCause.OWN_FIREWALL, _LOCAL_FIREWALL),
-        (TroubleCause.UDP_HERE, "UDP packets from most members do not arrive"),
-    ):
-        affected = [trouble for trouble in troubles if trouble.cause is cause]
-        if len(affected) > 1 and 2 * len(affected) >= len(others):
-            troubles = [trouble for trouble in troubles if trouble.cause is not cause]
-            troubles.append(Trouble(cause, (), affected[0].since, reason, _ALLOW_UDP_ADVICE))
-    return troubles

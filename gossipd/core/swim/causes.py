@@ -2,7 +2,7 @@
 
 Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, and other
 nodes, including those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are
-therefore part of the protocol and must not change. The wording that `gossipctl status` displays is in core/troubles.py.
+therefore part of the protocol and must not change. `gossipctl status` displays the wording in diagnosis/rules.py.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 
 class Cause(Enum):
-    """The reason why a member failed, or why it does not respond to probes as it should."""
+    """The reason why a member failed."""
 
     KEY_MISMATCH = auto()
     """The member has a different encryption key, or only one of the two nodes has a key."""
@@ -23,12 +23,6 @@ class Cause(Enum):
     """The member announced that it was stopping, and has not returned."""
     NO_RESPONSE = auto()
     """The member is silent, and nothing more specific is known."""
-    LOCAL_FIREWALL = auto()
-    """This machine's firewall does not let pings out."""
-    OUTBOUND_UDP_LOST = auto()
-    """This node's UDP packets do not reach the member."""
-    INBOUND_UDP_LOST = auto()
-    """The member's UDP packets do not reach this node."""
     MISSED_DEPARTURE = auto()
     """The member is in the snapshot, but has not been seen since this node restarted."""
     UNKNOWN = auto()
@@ -41,10 +35,7 @@ CAUSE_TEXT = {
     Cause.PORT_REFUSED: "port refused",
     Cause.STOPPED: "gossipd there was stopped",
     Cause.NO_RESPONSE: "no response",
-    # The remaining causes hold only for the node that observes them, so gossipd recognizes but never sends them.
-    Cause.LOCAL_FIREWALL: "the firewall here drops what gossipd sends",
-    Cause.OUTBOUND_UDP_LOST: "UDP from here does not arrive there",
-    Cause.INBOUND_UDP_LOST: "UDP from there does not arrive here",
+    # The last cause holds only for the node that observes it, so gossipd recognizes but never sends it.
     Cause.MISSED_DEPARTURE: "gone since this node last ran",
 }
 """The words with which `Dead.why` begins for each cause."""

@@ -17,7 +17,7 @@ class Exchanges:
     """The open exchanges, by the id of their `OpenExchange` effect."""
 
     def __init__(self) -> None:
-        self._callbacks: dict[int, ExchangeDone] = {}
+        self._open: dict[int, tuple[Address, ExchangeDone]] = {}
         self._last_id = 0
 
     def open(
@@ -25,13 +25,17 @@ class Exchanges:
     ) -> None:
         """Emit the effect that sends `request` to `to` by TCP. `done` is called once, with the reply or the failure."""
         self._last_id += 1
-        self._callbacks[self._last_id] = done
+        self._open[self._last_id] = to, done
         out.append(OpenExchange(self._last_id, to, request, deadline, purpose))
+
+    def destination(self, id: int) -> Address | None:
+        """Return the address of the open exchange `id`, or None if there is no such exchange."""
+        return self._open[id][0] if id in self._open else None
 
     def on_finished(
         self, id: int, message: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]
     ) -> None:
         """Pass the result of the exchange `id` to its callback. An unknown or repeated id is ignored."""
-        done = self._callbacks.pop(id, None)
-        if done is not None:
+        if id in self._open:
+            _, done = self._open.pop(id)
             done(message, failure, now, out)

@@ -51,6 +51,7 @@ class Isolation:
         self._next_round = inf
         if self.isolated:
             self.isolated = False
+            self._states.probe_history.note_outage(self._config.name, self.since)
             self._states.delegate.on_isolation(False, now - self.since, now, out)
 
     def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:

@@ -1,4 +1,4 @@
-"""The results of recent probes, and the diagnosis of why a member does not acknowledge them normally.
+"""The results of recent probes, from which the cause of a member's death follows, and recent outages and stalls.
 
 A member's history starts with its first probe that is not acknowledged directly and in time. The history is discarded
 once `HISTORY_LENGTH` probes in a row have been acknowledged, so a healthy cluster has none.
@@ -9,17 +9,22 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from enum import Enum
-from itertools import takewhile
 from math import inf
 
 from gossipd.core.swim.causes import Cause
 
 HISTORY_LENGTH = 6
 """The number of probe results that are kept for one member."""
-SLOW_MIN = 2
-"""A member counts as overloaded if this many of its recent probes had a late ack or a silent TCP connection."""
-LOST_MIN = 3
-"""UDP counts as blocked if this many of the latest probes in a row succeeded only through a helper or by TCP."""
+OUTAGES_KEPT = 16
+OUTAGE_MEMBERS_MAX = 256
+"""The number of outages that are kept for one member, and the most members for which any are kept."""
+OUTAGE_GAP_S = 2.0
+"""Suspicions that begin within this time of each other belong to the same outage."""
+BEHIND_S = 0.05
+BEHIND_TIMERS = 3
+"""This process is behind if this many probe timers in a row were more than `BEHIND_S` late."""
+STALL_WINDOW_S = 60.0
+"""This process is stalling if it has stalled twice within this time."""
 STALL_S = 0.5
 """A probe timer that fires later than this shows that this process was stalled."""
 AFTER_STALL_S = 2.0
@@ -54,40 +59,14 @@ class ProbeResult(Enum):
 
 
 _SLOW = (ProbeResult.LATE, ProbeResult.STUCK)
-_UDP_LOST = (ProbeResult.RELAYED, ProbeResult.TCP_ONLY, ProbeResult.UDP_REFUSED)
-# A single one of these results is enough for a diagnosis.
-_CONCLUSIVE = {
-    ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH,
-    ProbeResult.BLOCKED: Cause.LOCAL_FIREWALL,
-    ProbeResult.REFUSED: Cause.PORT_REFUSED,
-}
+_CONCLUSIVE = {ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH, ProbeResult.REFUSED: Cause.PORT_REFUSED}
 
 
 @dataclass(slots=True)
 class RecentProbes:
     """The latest probe results of one member, oldest first."""
 
-    since: float  # The end of the probe that started this history, in monotonic seconds.
     results: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
-    results_since_ping: float = inf  # The number of results that were added after the member last pinged this node.
-
-    def impairment(self) -> Cause | None:
-        """Return the reason why a member that is up responds badly, or None if no reason is evident.
-
-        A single late or lost ack is not evidence, because any network loses some packets.
-        """
-        results = list(self.results)
-        if results[-1] in _CONCLUSIVE:
-            return _CONCLUSIVE[results[-1]]
-        if sum(map(results.count, _SLOW)) >= SLOW_MIN:
-            return Cause.OVERLOADED
-        lost = list(takewhile(_UDP_LOST.__contains__, reversed(results)))
-        if len(lost) < LOST_MIN:
-            return None
-        # A ping from before these losses says nothing about the link as it is now.
-        if ProbeResult.UDP_REFUSED in lost or self.results_since_ping < len(lost):
-            return Cause.OUTBOUND_UDP_LOST
-        return Cause.INBOUND_UDP_LOST
 
     def cause_of_death(self) -> Cause | None:
         """Return the cause to report for a member that is declared dead, or None if the last probe shows none.
@@ -98,8 +77,6 @@ class RecentProbes:
         last = self.results[-1]
         if last in _SLOW:
             return Cause.OVERLOADED
-        if last is ProbeResult.BLOCKED:
-            return None
         return _CONCLUSIVE.get(last)
 
 
@@ -111,14 +88,27 @@ class ProbeHistory:
         # The times at which the last two stalls ended, oldest first, in monotonic seconds.
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
+        self._late_timers = 0  # The number of timers in a row that were late.
+        self.outages: dict[str, deque[float]] = {}  # The start times by name. This node's outages are its isolations.
         self.last_ping_received = -inf  # The time at which any member last pinged this node.
         self._refuted_at: OrderedDict[str, float] = OrderedDict()  # The oldest comes first.
 
     def note_timer_delay(self, late_s: float, now: float) -> None:
         """Record a stall of this process if a timer that fired `late_s` seconds late indicates one."""
+        if late_s >= 0:
+            self._late_timers = self._late_timers + 1 if late_s > BEHIND_S else 0
         if late_s > STALL_S:
             self.stall_ends.append(now)
             self.last_stall_s = late_s
+
+    @property
+    def is_behind(self) -> bool:
+        """True while this process runs its timers late, and must be spared any extra work."""
+        return self._late_timers >= BEHIND_TIMERS
+
+    def is_stalling(self, now: float) -> bool:
+        """Return True if this process has stalled twice within the last `STALL_WINDOW_S`."""
+        return self.stall_ends[0] > now - STALL_WINDOW_S
 
     def has_just_stalled(self, now: float) -> bool:
         """Return True if a stall of this process ended less than `AFTER_STALL_S` ago."""
@@ -132,17 +122,19 @@ class ProbeHistory:
         if recent is None:
             if result is ProbeResult.ACKED:
                 return  # This is the usual case.
-            recent = self.recent[name] = RecentProbes(now)
+            recent = self.recent[name] = RecentProbes()
         recent.results.append(result)
-        recent.results_since_ping += 1
         if recent.results.count(ProbeResult.ACKED) == HISTORY_LENGTH:
             del self.recent[name]
 
-    def note_ping_from(self, name: str, now: float) -> None:
-        """Record that the member `name` pinged this node, which shows that its UDP packets arrive."""
-        self.last_ping_received = now
-        if name in self.recent:
-            self.recent[name].results_since_ping = 0
+    def note_outage(self, name: str, began: float) -> None:
+        """Record that the node `name` stopped responding at the time `began`."""
+        outages = self.outages.pop(name, None) or deque(maxlen=OUTAGES_KEPT)
+        if not outages or began >= outages[-1] + OUTAGE_GAP_S:
+            outages.append(began)
+        self.outages[name] = outages
+        if len(self.outages) > OUTAGE_MEMBERS_MAX:
+            del self.outages[next(iter(self.outages))]
 
     def note_refutation(self, name: str, now: float) -> None:
         """Record that a member refuted a suspicion or its death.
@@ -167,11 +159,6 @@ class ProbeHistory:
     def forget(self, name: str) -> None:
         """Discard the history of the member `name`, if there is one."""
         self.recent.pop(name, None)
-
-    def impairment(self, name: str) -> Cause | None:
-        """Return the reason why the live member `name` responds badly, or None if no reason is evident."""
-        recent = self.recent.get(name)
-        return None if recent is None else recent.impairment()
 
     def cause_of_death(self, name: str) -> Cause | None:
         """Return the cause of death that the last probe of the member `name` indicates, or None."""

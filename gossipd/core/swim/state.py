@@ -405,9 +405,15 @@ class MemberStates:
         )
 
     def _end_suspicion(self, member: Member) -> None:
-        """Discard the member's suspicion and its timer, if it has one."""
-        if self.suspicions.pop(member.name, None) is not None:
-            self._timers.cancel(SuspicionTimer(member.name))
+        """Discard the member's suspicion and its timer, if it has one, and record it as an outage."""
+        suspicion = self.suspicions.pop(member.name, None)
+        if suspicion is None:
+            return
+        self._timers.cancel(SuspicionTimer(member.name))
+        # A single accuser may be at fault itself.
+        is_confirmed = len(suspicion.accusers) > 1 or bool(suspicion.refused_by)
+        if is_confirmed and not member.announced_stop:
+            self.probe_history.note_outage(member.name, suspicion.started)
 
     def next_deadline(self) -> float:
         """Return the time at which the next suspicion timer fires, or inf if no member is suspect."""

@@ -220,6 +220,10 @@ class MemberTable:
         """Return True if a member is up at this address and port."""
         return address in self._up_count_at
 
+    def up_count_at(self, address: Address) -> int:
+        """Return the number of members that are up at this address and port."""
+        return self._up_count_at[address]
+
     def insert(self, member: Member) -> None:
         """Add a new record to the table."""
         self._by_name[member.name] = member

@@ -39,6 +39,7 @@ class Ping:
     source_addr: bytes = b""  # the sender's advertised IP address (4 or 16 bytes), or b"" if not given
     source_port: int = 0
     source_node: str = ""
+    check: bytes = b""  # extension "Check": a request for a report (diagnosis/messages.py)
 
 
 @dataclass(slots=True)
@@ -62,18 +63,21 @@ class Ack:
     seq: int
     payload: bytes = b""  # data of the Serf layer: the sender's network coordinate
     cluster: str = ""  # set only on streams; packets carry the name in a Nack
+    check: bytes = b""  # extension "Check": the report that the ping requested
 
 
 @dataclass(slots=True)
 class Nack:
     """Reports that a helper could not reach the target of the IndirectPing with the same `seq`.
 
-    A Nack with `seq` 0 at the start of a packet has another purpose: it carries the name of the sender's cluster.
+    A Nack with `seq` 0 has another purpose. At the start of a packet, it carries the name of the sender's cluster. At
+    the end, it carries hints (diagnosis/hints.py).
     """
 
     seq: int
     refused: bool = False  # extension "Refused": no process listens on the target's port
     cluster: str = ""
+    hints: bytes = b""  # extension "Hints"
 
 
 @dataclass(slots=True)
@@ -145,6 +149,7 @@ class PushPull:
     user_state: bytes = b""  # the encoded state of the Serf layer
     cluster: str = ""
     named_only: bool = False  # extension "NamedOnly": the sender rejects nodes that have no cluster name
+    sender: str = ""  # extension "From": the name of the node whose view this is
 
 
 @dataclass(slots=True)

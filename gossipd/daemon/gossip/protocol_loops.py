@@ -9,8 +9,8 @@ from gossipd.daemon.gossip.exchange import Dialer
 from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.tasks import open_tasks
 
-# This many TCP pings may run at once. The prober starts one probe at a time, so more would indicate a fault.
-TCP_PINGS_MAX = 64
+# This many TCP pings may run at once. Probes need up to 17 and the diagnosis up to 70, so it cannot crowd them out.
+TCP_PINGS_MAX = 128
 # This many outgoing push/pulls may run at once.
 SYNCS_MAX = 64
 
@@ -18,13 +18,14 @@ SYNCS_MAX = 64
 async def run_prober(
     engine: Engine, connect: Connect, *, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Probe members until cancelled: run the failure detector's timers and its TCP pings.
+    """Probe members until cancelled: run the timers of the failure detector and of the diagnosis, and their TCP pings.
 
     `nursery.start` returns the scope that cancels the subsystem.
     """
     async with open_tasks(engine.guard) as tasks:
         with engine.dialing("ping", Dialer(engine, connect, tasks, TCP_PINGS_MAX).dial):
             tasks.start_loop(engine.run_timers, engine.node.prober)
+            tasks.start_loop(engine.run_timers, engine.node.diagnosis)
             task_status.started(tasks.cancel_scope)
             await trio.sleep_forever()
 

@@ -1,0 +1,118 @@
+"""Decides whose trouble a finding is. Blame needs a control: another member that was tested in the same way.
+
+* If another member passes the test, the trouble is with the member that fails it, or with the way to that member.
+* If none passes and at least two fail, the trouble is with this machine, or with something that all paths share.
+* A single failure without a control is reported for the member, with a remark that the fault may be at either end.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from gossipd.core.addresses import Address
+from gossipd.core.diagnosis import advice
+from gossipd.core.diagnosis.path import TESTS, TESTS_OF_THIS_NODE, Test, Verdict
+from gossipd.core.troubles import Trouble, TroubleCause
+
+NAMES_SHOWN = 3
+"""A trouble of this machine names at most this many of the members that were tested."""
+
+_SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD)
+"""A member's own responses show these causes, so they need no control."""
+_SUMMARIES = {
+    Test.PING: "gets no ack from any member tested",
+    Test.LOSS: "loses packets with every member tested",
+    Test.DELAY: "gets late acks from every member tested",
+    Test.SIZE: "cannot exchange large packets with any member tested",
+    Test.TCP: "cannot connect to any member tested",
+    Test.LISTED: "is not listed as alive by any member tested",
+    Test.INCOMING_UDP: "cannot be reached at its advertised address",
+    Test.INCOMING_TCP: "cannot be reached by TCP",
+}
+"""What it means for this machine that a test fails with all members."""
+_CAUSE_OF_THIS_MACHINE = {
+    TroubleCause.DOWN: TroubleCause.ISOLATED,
+    TroubleCause.KEY: TroubleCause.OWN_KEY,
+    TroubleCause.UDP_THERE: TroubleCause.UDP_HERE,
+}
+
+
+class Suspect(NamedTuple):
+    """A member with a finding."""
+
+    name: str
+    address: Address
+    finding: Verdict
+    has_control: bool  # Another member has passed the same test since the finding began.
+    is_up: bool = True
+
+
+class Blame(NamedTuple):
+    """The troubles that follow from all findings."""
+
+    of_this_machine: Trouble | None  # The first test that fails with all members.
+    of_members: list[Trouble]
+    is_cut_off: bool  # No member acknowledges this node's pings, so it cannot know which members have failed.
+
+
+def assign_blame(suspects: Sequence[Suspect], own_address: Address) -> Blame:
+    """Return the troubles that follow from the findings of `suspects`."""
+    own: dict[Test, Trouble] = {}
+    of_members = []
+    for test in TESTS:
+        failing = [suspect for suspect in suspects if suspect.finding.test is test]
+        comparable = [one for one in failing if test in TESTS_OF_THIS_NODE or one.finding.cause not in _SELF_EVIDENT]
+        if _points_to_this_machine(test, comparable):
+            own[test] = _trouble_of_this_machine(comparable, own_address)
+            failing = [suspect for suspect in failing if suspect not in comparable]
+        of_members += [trouble_of_member(suspect, own_address) for suspect in failing]
+    return Blame(next(iter(own.values()), None), of_members, Test.PING in own)
+
+
+def _points_to_this_machine(test: Test, failing: Sequence[Suspect]) -> bool:
+    """Return True if no member passes `test`, and enough fail it to blame this machine."""
+    if any(suspect.has_control for suspect in failing):
+        return False
+    if len(failing) != 1:
+        return len(failing) > 1
+    # These findings are about this machine in the first place.
+    return test in (Test.LISTED, Test.INCOMING_UDP) or failing[0].finding.cause is TroubleCause.OWN_FIREWALL
+
+
+def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address) -> Trouble:
+    """Return one trouble for a test that fails with all members. It describes the most common way of failing."""
+    causes = Counter(suspect.finding.cause for suspect in failing)
+    cause = max(
+        causes, key=lambda cause: (cause is TroubleCause.ADVERTISE, cause is not TroubleCause.DOWN, causes[cause])
+    )
+    example = next(suspect for suspect in failing if suspect.finding.cause is cause)
+    own_cause = _CAUSE_OF_THIS_MACHINE.get(cause, cause)
+    others = sorted(suspect.name for suspect in failing if suspect is not example)
+    if cause is TroubleCause.OWN_FIREWALL:
+        reason = example.finding.observed
+    elif cause is TroubleCause.DOWN:
+        reason = "no member responds"
+    else:
+        likewise = f"; likewise {_first_few(others)}" if others else ""
+        reason = f"{_SUMMARIES[example.finding.test]} ({example.name}: {example.finding.observed}{likewise})"
+    template = advice.about_this_machine(example.finding.test, own_cause)
+    since = min(suspect.finding.since for suspect in failing)
+    return Trouble(own_cause, (), since, reason, advice.fill(template, example.name, example.address, own_address[1]))
+
+
+def trouble_of_member(suspect: Suspect, own_address: Address) -> Trouble:
+    """Return the trouble of one member with a finding."""
+    finding = suspect.finding
+    is_locked_out = finding.cause is TroubleCause.KEY and not suspect.is_up
+    template = advice.INVITE if is_locked_out else advice.about_member(finding.test, finding.cause)
+    text = advice.fill(template, suspect.name, suspect.address, own_address[1])
+    if not suspect.has_control and finding.cause not in _SELF_EVIDENT:
+        text = f"no other member could be compared, so the fault may also be on this machine; {text}"
+    return Trouble(finding.cause, (suspect.name,), finding.since, finding.observed, text)
+
+
+def _first_few(names: Sequence[str]) -> str:
+    text = ", ".join(names[:NAMES_SHOWN])
+    return f"{text} and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else text

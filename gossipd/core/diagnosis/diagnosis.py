@@ -1,0 +1,297 @@
+"""`Diagnosis`, which gathers the evidence for `gossipctl status`. It observes the node, and never changes a member.
+
+Four rules decide what is reported:
+
+1. "All is well" needs proof. A node is `starting` until a member has listed and reached it.
+2. The path to a member is tested, and the first test that fails is reported with what was observed (verdicts.py).
+3. Blame needs a control (blame.py).
+4. A member's own troubles are visible from every machine (hints.py).
+
+The tests run thoroughly when somebody asks (on_demand.py), and slowly the rest of the time (background.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import chain
+from math import inf
+from random import Random
+
+from gossipd.core.addresses import Address
+from gossipd.core.commands import CheckPaths
+from gossipd.core.diagnosis.background import REPEAT_INTERVALS_MAX, BackgroundChecks
+from gossipd.core.diagnosis.findings import Findings
+from gossipd.core.diagnosis.hints import TROUBLES_MAX, Hints
+from gossipd.core.diagnosis.messages import Hint, PathReport, decode_hints
+from gossipd.core.diagnosis.on_demand import OnDemandChecks, Targets
+from gossipd.core.diagnosis.path import Test, Trial
+from gossipd.core.diagnosis.responder import CheckResponder
+from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Signs
+from gossipd.core.diagnosis.tester import NEW_MEMBER_S, Tester
+from gossipd.core.effects import Effect
+from gossipd.core.serf.roster import Roster
+from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.probe import Probe
+from gossipd.core.swim.probe_history import ProbeResult
+from gossipd.core.swim.table import ALIVE, Member, Status
+from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
+from gossipd.errors import CommandError
+
+IDLE_TICK_S = 5.0
+"""The time between two ticks while there is nothing to check or to pass on."""
+BUSY_TICK_S = 1.0
+OWN_TROUBLES_FRESH_S = 1.0
+"""A report uses this machine's troubles as they were up to this long ago."""
+UNUSUAL_MAX = 8
+"""The most members that one round tests because they were named or look unusual."""
+TESTED_MIN = 6
+CONTROLS_MIN = 2
+"""A round adds random members until it has `TESTED_MIN`, and at least this many."""
+
+OwnTroubles = Callable[[], Sequence[Trouble]]
+
+_PING_WAS_LOST = (
+    ProbeResult.RELAYED,
+    ProbeResult.TCP_ONLY,
+    ProbeResult.UDP_REFUSED,
+    ProbeResult.KEY_MISMATCH,
+    ProbeResult.BLOCKED,
+)
+"""After these results, the member is known not to be overloaded."""
+
+
+class Diagnosis:
+    """The state machine that checks paths, responds to the checks of others, and passes hints on."""
+
+    def __init__(self, memberlist: Memberlist, roster: Roster, rng: Random) -> None:
+        self._memberlist = memberlist
+        self._config = memberlist.config
+        self._history = memberlist.states.probe_history
+        self._roster = roster
+        self._rng = rng
+        self.signs = Signs(memberlist.states)
+        self.hints = Hints(memberlist.states, rng)
+        self._tester = Tester(memberlist, self.signs, rng, self._on_report)
+        self._on_demand = OnDemandChecks(self._config, self._tester, self._choose_targets)
+        self._background = BackgroundChecks(memberlist, self._tester, rng)
+        self.findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
+        self.responder = CheckResponder(memberlist, self.signs, rng, self._own_hints, self.findings.unreached)
+        self.own_troubles: OwnTroubles = tuple
+        self.is_confirmed = False  # True once a member has pinged this node at its advertised address.
+        self._own: tuple[Hint, ...] = ()
+        self._own_read_at = -inf
+        self._next_tick = inf
+        self._next_self_check = -inf
+        memberlist.prober.listeners.append(self._on_probe_ended)
+
+    def start(self, now: float) -> None:
+        """Schedule the first tick."""
+        self._next_tick = now + IDLE_TICK_S * self._rng.random()
+
+    def next_deadline(self) -> float:
+        """Return the time at which `advance` next has work, in monotonic seconds."""
+        if self._has_first_contact():
+            return 0.0
+        return min(self._next_tick, self._on_demand.next_step)
+
+    def _has_first_contact(self) -> bool:
+        return self._tester.first_contact == inf and self._memberlist.up_count() > 1
+
+    def advance(self, now: float, out: list[Effect]) -> None:
+        """Run the round of checks and the tick, if they are due."""
+        if self._has_first_contact():
+            self._tester.first_contact = now
+            self._next_tick = now
+        self.signs.now = now
+        self._on_demand.advance(now, out)
+        if now >= self._next_tick:
+            self._next_tick = now + IDLE_TICK_S
+            self._tick(now, out)
+
+    def _tick(self, now: float, out: list[Effect]) -> None:
+        """Renew the findings and hints, and send the trials of the background checks."""
+        own_name = self._config.name
+        for name in self.findings.refresh(now):
+            self.hints.add(Hint(name, None), now)
+        self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S - BUSY_TICK_S), now)
+        self.hints.expire(now)
+        self._memberlist.outbox.set_hints(self.hints.encode_sample(now))
+        may_check = self._config.probe_interval_s > 0 and not self._roster.leaving and self._memberlist.any_other_up()
+        if may_check and not self._history.is_behind and not self._on_demand.is_running:
+            self._check_this_node(now, out)
+            self._background.advance(now, out)
+        if self.hints or self._background.is_busy or (may_check and not self.is_confirmed):
+            self._tick_soon(now)
+
+    def _tick_soon(self, now: float) -> None:
+        self._next_tick = min(self._next_tick, now + BUSY_TICK_S)
+
+    def _check_this_node(self, now: float, out: list[Effect]) -> None:
+        """Find out whether members reach this node, if none has yet or if a hint names it."""
+        if not self.is_confirmed and now < self._tester.first_contact + NEW_MEMBER_S:
+            self._background.request_ping(now, out)
+        elif (not self.is_confirmed or self.hints.suggests_testing(self._config.name)) and now >= self._next_self_check:
+            self._next_self_check = now + REPEAT_INTERVALS_MAX * self._config.probe_interval_s
+            self._background.check_this_node(now)
+
+    def _own_hints(self, now: float, fresh_s: float = OWN_TROUBLES_FRESH_S) -> tuple[Hint, ...]:
+        """Return this machine's troubles, one for each cause. A pending restart comes last, since it is harmless."""
+        if now >= self._own_read_at + fresh_s:
+            self._own_read_at = now
+            by_cause: dict[TroubleCause, Hint] = {}
+            with self._memberlist.states.guard:
+                for trouble in sorted(self.own_troubles(), key=lambda trouble: trouble.cause is TroubleCause.RESTART):
+                    by_cause.setdefault(trouble.cause, Hint("", trouble.cause, trouble.reason, now - trouble.since))
+            self._own = tuple(by_cause.values())[:TROUBLES_MAX]
+        return self._own
+
+    # Commands
+
+    def check_paths(self, command: CheckPaths, id: int, now: float) -> None:
+        """Schedule a round of checks for a command. Raises CommandError."""
+        names = tuple(dict.fromkeys(command.names))
+        if len(names) > UNUSUAL_MAX:
+            raise CommandError(f"at most {UNUSUAL_MAX} members can be tested at once, not {len(names)}")
+        for name in names:
+            member = self._roster.table.get(name)
+            if name == self._config.name:
+                raise CommandError(f"{name} is this node: test it from another member")
+            if member is None:
+                raise CommandError(f"there is no member named {name!r}")
+            if member.status is Status.LEFT:
+                raise CommandError(f"{name} has left the cluster")
+        self._on_demand.request(names, id, now)
+
+    def _choose_targets(self, names: Sequence[str], now: float) -> Targets:
+        """Return the members `names`, or else the nodes that look most unusual, followed by members as controls."""
+        roster = self._roster
+        local = self._memberlist.local
+        newcomers = {} if names else self.findings.testable_newcomers(now)
+        targets: dict[str, Address] = {}
+        for name in names or chain(newcomers, self._unusual_names(now)):
+            member = roster.table.get(name)
+            if name in newcomers:
+                targets[name] = newcomers[name]
+            elif member is not None and (names or self._may_be_tested(member, now)):
+                targets[name] = member.address
+            if len(targets) == UNUSUAL_MAX:
+                break
+
+        def is_control(member: Member) -> bool:
+            return member.state == ALIVE and member.name not in targets and self._may_be_tested(member, now)
+
+        wanted = CONTROLS_MIN if names else max(CONTROLS_MIN, TESTED_MIN - len(targets))
+        controls = self._memberlist.members.pick(wanted, is_control)
+        return [*targets.items(), *((member.name, member.address) for member in controls if member is not local)]
+
+    def _unusual_names(self, now: float) -> list[str]:
+        """Return the members that look unusual. Those that are up come first, and then the latest failures."""
+        paths = self._tester.paths
+        hinted = self.hints.names()
+        self._rng.shuffle(hinted)
+        return [
+            *sorted((name for name, path in paths.items() if path.finding), key=lambda name: paths[name].confirmed_at),
+            *(name for name in hinted if self.hints.suggests_testing(name)),
+            *self._memberlist.states.suspicions,
+            *reversed(self._history.recent),
+            *hinted,
+            *reversed(self._roster.failed),
+        ]
+
+    def _may_be_tested(self, member: Member, now: float) -> bool:
+        """Return False for this node, and for a member that is restarting, leaving or has left."""
+        is_listed = member.status in (Status.ALIVE, Status.FAILED)
+        return is_listed and member is not self._memberlist.local and now >= member.back_by
+
+    def observed_hosts(self, now: float) -> list[str]:
+        """Return the IP addresses from which members have recently received this node's packets."""
+        paths = self._tester.paths.values()
+        hosts = (path.report.seen_from for path in paths if path.report and now < path.report_at + SIGN_KEPT_S)
+        return [host for host in dict.fromkeys(hosts) if host]
+
+    # Input from the network
+
+    def on_ping(self, ping: Ping, source: Address, now: float) -> None:
+        """Observe a ping by UDP. If it names this node, it shows that its sender lists this node and reaches it."""
+        members = self._memberlist.members
+        if ping.source_node:
+            self.signs.note_ping(ping.source_node, source, now)
+        if ping.node != self._config.name:
+            return
+        sender = members.get(ping.source_node)
+        if sender is not None and sender.is_up and sender is not self._memberlist.local:
+            self.is_confirmed = True
+        path = self._tester.paths.get(ping.source_node)
+        if path is not None:
+            path.incoming_udp.pass_all(now)
+            self._on_demand.on_response(now)
+
+    def on_ack(self, ack: Ack, now: float) -> bool:
+        """Handle an ack, and return False if it does not belong to a check."""
+        if not self._tester.on_ack(ack, now):
+            return False
+        self._on_demand.on_response(now)
+        return True
+
+    def on_hints(self, data: bytes, now: float) -> None:
+        """Keep the hints from a packet. Raises WireError."""
+        self.hints.on_received(decode_hints(data), now)
+        self._tick_soon(now)
+
+    def on_stream(self, message: Message, peer: Address, now: float) -> None:
+        """Observe a message on a connection with `peer`, which either side may have opened."""
+        self.signs.note_stream(peer, now)
+        if isinstance(message, PushPull) and message.sender:
+            self.signs.note_sender(message.sender, peer, now)
+        elif isinstance(message, Ping) and message.source_node:
+            self.signs.note_sender(message.source_node, peer, now)
+            path = self._tester.paths.get(message.source_node)
+            if path is not None and message.node == self._config.name:
+                path.incoming_tcp.pass_all(now)
+        self._on_demand.on_response(now)
+
+    def on_port_refused(self, to: Address, now: float) -> None:
+        """Record that the UDP port at `to` was refused."""
+        for path in self._tester.paths_at(to):
+            path.refused_at = now
+
+    def on_send_failed(self, to: Address, error: str, now: float) -> None:
+        """Record that a packet to `to` could not leave this machine."""
+        for path in self._tester.paths_at(to):
+            path.send_error = error
+            path.send_error_at = now
+
+    def _on_report(self, name: str, report: PathReport, now: float) -> None:
+        """Replace the hints about a member with what it has just reported itself."""
+        if report.listed_at:
+            self.hints.replace_troubles(name, report.troubles, now)
+
+    def _on_probe_ended(self, probe: Probe, result: ProbeResult, now: float) -> None:
+        """Use a probe as a trial or as a reason for a check. Probes during a stall of this process are ignored."""
+        member = probe.member
+        if result is ProbeResult.ACKED:
+            self.findings.note_timely_ack(member.name, now)
+            if member.name in self._tester.paths:
+                self._add_round_trip(member, probe.started, now)
+        elif self._history.is_behind or self._history.has_just_stalled(now):
+            pass
+        elif result is ProbeResult.LATE:
+            self._add_round_trip(member, probe.started, now)
+        elif result in _PING_WAS_LOST:
+            self.findings.note_lost_ping(member.name, now)
+            recent = self._history.recent.get(member.name)
+            is_repeated = recent is not None and len(recent.results) > 1 and recent.results[-2] in _PING_WAS_LOST
+            self._background.on_lost_ping(member, is_repeated, self.hints.suggests_testing(member.name), now)
+            self._tick_soon(now)
+
+    def _add_round_trip(self, member: Member, sent: float, now: float) -> None:
+        """Record a direct ack of a probe, and judge the tests on which it bears."""
+        path = self._tester.path(member.name, member.address, now)
+        trial = Trial(sent, now)
+        path.round_trips.append(trial)
+        if path.finding is not None and path.finding.test is Test.PING:
+            # Other acks are left out of the pings, because lost probes are too, and the loss would seem lower.
+            path.pings.add(trial)
+            path.finding = None
+        self._tester.conclude(path, [self._tester.judge(path, sent, now, acks_needed=1).verdict(Test.DELAY)], now)
