@@ -11,10 +11,11 @@ RPC_KEYS = {
     # class -> "attribute=Key ...". `Record` derives most keys from the attribute names, so this table pins both.
     "Accepted": "cluster=Cluster members=Members encrypted=Encrypted already=Already peer=Peer udp=Udp kept=Kept "
     "unused_key=UnusedKey",
-    "Checked": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles paths=Paths",
+    "Checked": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles left=Left "
+    "can_check=CanCheck paths=Paths",
     "Coordinate": "vec=Vec height=Height adjustment=Adjustment error=Error",
     "Forgotten": "confirmed=Confirmed unconfirmed=Unconfirmed silent=Silent",
-    "Health": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles",
+    "Health": "cluster=Cluster node=Node members=Members failed=Failed troubles=Troubles left=Left can_check=CanCheck",
     "Invitation": "id=Id uses=Uses used=Used expires=Expires last_used_by=Name last_used_from=Host",
     "NewInvitation": "line=Line id=Id uses=Uses expires=Expires encrypted=Encrypted new_key=NewKey loopback=Loopback "
     "label=Label",

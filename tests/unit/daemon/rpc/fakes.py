@@ -123,6 +123,7 @@ class FakeBackend:
         self.reload_outcome: tuple[object, str] = (Changes([], []), "")
         self.set: list[dict[str, Any]] = []  # returned by `settings`
         self.troubles: list[dict[str, Any]] = []  # returned by `health`
+        self.left: dict[str, float] = {}  # returned by `health`
 
     def members(self) -> list[Member]:
         self.members_asked += 1
@@ -180,6 +181,8 @@ class FakeBackend:
             "Members": len(self.member_list),
             "Failed": failed,
             "Troubles": self.troubles,
+            "Left": self.left,
+            "CanCheck": True,
         }
 
     def finish(self, result: object = None, error: str = "") -> None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace as Fake
 
 from gossipd.config.schema import Config
 from gossipd.core.troubles import Trouble, TroubleCause
-from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 
 QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4", "query_timeout_s": "16", "status": "3 members"}
 
@@ -17,6 +17,7 @@ def a_quiet_backend() -> Backend:
     node.is_adding_members = False
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
+    node.serf = Fake(roster=Fake(left={}))
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
@@ -61,5 +62,13 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent", "look")]
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
-    assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"]}
+    assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}
     assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")
+
+
+def test_the_health_reply_mentions_only_members_that_left_recently():
+    backend = a_quiet_backend()
+    backend.health.troubles = list
+    left = {"old": Fake(name="old", since=7.0 - LEFT_RECENTLY_S), "new": Fake(name="new", since=8.0 - LEFT_RECENTLY_S)}
+    backend.engine.node.serf.roster.left = left
+    assert backend.health_body()["Left"] == {"new": 1008.0 - LEFT_RECENTLY_S}
