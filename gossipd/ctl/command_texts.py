@@ -19,13 +19,19 @@ class CommandText(NamedTuple):
 TEXTS = {
     "status": CommandText(
         description=(
-            "Lists the troubles that this node sees, each with its duration and advice on how to fix it. A failed "
+            "Tests the network paths to the members that look unusual and to a few others, which can take two "
+            "seconds, and lists the troubles that this node sees, each with its duration and advice on how to fix it. "
+            "If the node is starting, the command waits up to three seconds for it, unless you give --wait 0. With "
+            "--wait, it returns as soon as all is well, even if the daemon has yet to start or restarts in the "
+            "meantime; when the time is up, it prints the last status and says what it was waiting for. A failed "
             "member is listed for four days by default, or until you run `gossipctl forget`. Exit status 0: the "
-            "cluster is healthy. Exit status 4: something is wrong. A pending restart and a non-member with "
-            "another key are listed, but do not change the exit status."
+            "cluster is healthy. Exit status 4: something is wrong, or too few members are alive. A pending restart, "
+            "a non-member with another key, and members that left within the last hour are listed, but do not change "
+            "the exit status."
         ),
         examples=(
             ("gossipctl status", "show what is wrong, why, and what to run"),
+            ("gossipctl status --wait 30s --members 3", "in a playbook, wait for a healthy cluster of three"),
             (
                 "gossipctl status --nagios --warn-failed 1 --crit-failed 3",
                 "treat one or two failed members as a warning",
@@ -223,9 +229,18 @@ TEXTS = {
         ),
     ),
     "reachability": CommandText(
-        description="Exit status 4: some live members did not respond.",
+        description=(
+            "Without NAME, the command pings all live members with a query. With NAME, it tests the path to that "
+            "member, even if it has failed: ping, packet loss, delay, large packets, TCP, whether the member lists "
+            "this node, and whether it reaches this node by UDP and TCP. It prints each result, followed by the "
+            "troubles of that member and of this machine. The result is unknown if a test could not be run or was not "
+            "conclusive, for example because the member runs Serf. Write -- before a NAME that begins with a hyphen. "
+            "Exit status 3: NAME is unknown, is this node, or has left. Exit status 4: some live members did not "
+            "respond; or, with NAME, a test failed or none passed."
+        ),
         examples=(
             ("gossipctl reachability", "show the response time of each member"),
+            ("gossipctl reachability web2", "find out what works between this node and web2, and what does not"),
             ("gossipctl reachability -o json | jq -r '.silent[]'", "list the members that did not respond"),
         ),
     ),

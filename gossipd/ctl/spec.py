@@ -40,6 +40,8 @@ COMMANDS = {
             "report whether the cluster is healthy, and how to fix it if not",
             module="status",
             options=(
+                Option("--wait", "TIME", "wait up to TIME, such as 30s or 5m, until all is well"),
+                Option("--members", "N", "also require at least N live members, including this node"),
                 Option(
                     "--nagios",
                     "",
@@ -275,9 +277,12 @@ COMMANDS = {
         ),
         Command(
             "reachability",
-            "ping every member",
+            "ping every member, or test the network path to one",
             module="reachability",
+            arguments="[NAME]",
+            max_arguments=1,
             options=(_output_option(TABLE, JSON),),
+            hint=MEMBERS,
         ),
         Command(
             "rtt",

@@ -5,7 +5,8 @@ from __future__ import annotations
 from gossipd.client.blocking import Client, ClientError
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import CommandFailed, Exit, show, warn
+from gossipd.ctl.member_names import require_member
+from gossipd.ctl.output import Exit, show, warn
 from gossipd.ctl.progress import Progress
 
 
@@ -28,7 +29,7 @@ def _force_leave(client: Client, arguments: Arguments) -> int:
     """Mark the named member as left, or with --prune remove it from the list, and return the exit status."""
     name = arguments.words[0]
     statuses = {member.name: member.status for member in client.members()}
-    _require_member(name, list(statuses), arguments)
+    require_member(name, list(statuses), arguments)
     if statuses[name] == "alive":
         warn(f"{name!r} is listed as alive; if it is still running, it will rejoin")
     prune = arguments.flag("prune")
@@ -36,19 +37,6 @@ def _force_leave(client: Client, arguments: Arguments) -> int:
         client.force_leave(name, prune=prune)
     show(arguments, {"name": name, "pruned": prune}, f"{name!r} {'pruned' if prune else 'marked as left'}\n")
     return Exit.OK
-
-
-def _require_member(name: str, known: list[str], arguments: Arguments) -> None:
-    """Raise CommandFailed, suggesting a similar name if there is one, unless `name` is among the `known` names."""
-    if name in known:
-        return
-    from difflib import get_close_matches
-
-    if "," in name:
-        warn(f"warning: {arguments.name} takes one name, not a list: repeat it for each member")
-    similar = get_close_matches(name, known, n=1)
-    advice = f"; did you mean {similar[0]!r}?" if similar else ""
-    raise CommandFailed(Exit.NO_MATCH, f"no member is named {name!r}{advice}")
 
 
 def _missing_members(client: Client) -> list[str]:
@@ -68,7 +56,7 @@ def _forget(client: Client, arguments: Arguments) -> int:
     known = [member.name for member in client.members(unlisted=True)]
     if name not in known:
         known += _missing_members(client)
-    _require_member(name, known, arguments)
+    require_member(name, known, arguments)
     with Progress(lambda: "waiting for all members"):
         result = client.forget(name)
     confirmed = sorted(result.confirmed)

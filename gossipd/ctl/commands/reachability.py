@@ -1,19 +1,84 @@
-"""`gossipctl reachability`: pings all live members with a query, and shows their response times."""
+"""`gossipctl reachability`: pings all live members with a query, or runs all tests of the path to one member."""
 
 from __future__ import annotations
 
-from time import monotonic
+from time import monotonic, time
 
-from gossipd.client.blocking import Query
+from gossipd.client.blocking import Client, PathResult, Query
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, elapsed_ms, printable, show, table, warn
+from gossipd.ctl.connection import TIMEOUT_S, connect
+from gossipd.ctl.member_names import require_member
+from gossipd.ctl.output import CommandFailed, Exit, elapsed_ms, printable, show, table, warn
 from gossipd.ctl.progress import Progress
+from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
 
 PING_QUERY = "_serf_ping"  # Serf's internal query that members only acknowledge
+RESULT_WORDS = {True: "passed", False: "failed", None: "unknown"}  # for each value of `PathTest.passed`
+CANNOT_TEST = (
+    "Serf's agent and earlier versions of gossipd cannot test a single member; "
+    "to ping all members, run: gossipctl reachability"
+)
 
 
 def run(arguments: Arguments) -> int:
+    """Test the named member, or else ping all members, and return the exit status."""
+    return _test_member(arguments, arguments.words[0]) if arguments.words else _ping_all(arguments)
+
+
+def _test_member(arguments: Arguments, name: str) -> int:
+    """Run all tests for one member, show the results and the related troubles, and return the exit status."""
+    with connect(arguments, arguments.seconds("timeout", TIMEOUT_S)) as client:
+        _require_testable(client, name, arguments)
+        with Progress(lambda: "testing"):
+            checked = client.check([name])
+    path = next((path for path in checked.paths if path.name == name), None)
+    if path is None:
+        raise CommandFailed(Exit.ERROR, f"{name!r} could not be tested; for the reason, run: gossipctl status")
+    results = [test.passed for test in path.tests]
+    is_ok = True in results and False not in results
+    troubles = [trouble for trouble in checked.troubles if name in trouble.members or not trouble.members]
+    show(
+        arguments,
+        {
+            "node": path.name,
+            "address": path.address,
+            "ok": is_ok,
+            "tests": [{"test": test.test, "passed": test.passed, "observed": test.observed} for test in path.tests],
+            "seen_from": path.seen_from or None,
+            "troubles": [trouble_json(trouble) for trouble in by_importance(troubles)],
+        },
+        _path_text(path) + troubles_text(troubles, time()),
+    )
+    return Exit.OK if is_ok else Exit.PARTIAL
+
+
+def _require_testable(client: Client, name: str, arguments: Arguments) -> None:
+    """Raise CommandFailed unless the daemon can test paths, and `name` is another member that has not left."""
+    stats = client.stats()
+    if "gossipd" not in stats or not client.health().can_check:
+        raise CommandFailed(Exit.ERROR, CANNOT_TEST)
+    if name == stats["agent"]["name"]:
+        raise CommandFailed(Exit.NO_MATCH, f"{name!r} is this node; to test it, run the command on another member")
+    statuses = {member.name: member.status for member in client.members()}
+    if name not in statuses:
+        require_member(name, [member.name for member in client.members(unlisted=True)], arguments)
+        raise CommandFailed(
+            Exit.NO_MATCH, f"{name!r} has not been seen since this node started; for advice, run: gossipctl status"
+        )
+    if statuses[name] == "left":
+        raise CommandFailed(Exit.NO_MATCH, f"{name!r} has left the cluster")
+
+
+def _path_text(path: PathResult) -> str:
+    """Format a summary of the tests, and a table with each result."""
+    results = [test.passed for test in path.tests]
+    counts = [f"{results.count(value)} {word}" for value, word in RESULT_WORDS.items() if value in results]
+    rows = [[printable(test.test), RESULT_WORDS[test.passed], printable(test.observed)] for test in path.tests]
+    summary = printable(f"{path.name} at {path.address}: {', '.join(counts)}")
+    return f"{summary}\n\n{table(['TEST', 'RESULT', 'OBSERVED'], rows, color_column=1)}"
+
+
+def _ping_all(arguments: Arguments) -> int:
     """Send the ping query, show which members acknowledged it and when, and return the exit status."""
     query: Query | None = None
     with connect(arguments) as client, Progress(lambda: f"{len(query.acked)} reached" if query else "sending query"):

@@ -26,6 +26,7 @@ from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
 from gossipd.ctl.commands.status import headline, status_json
 from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.health_watch import Report
 from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, read_events, since_option
 from gossipd.ctl.output import Exit, encode_json, printable, rfc3339, warn
 
@@ -60,14 +61,14 @@ def run(arguments: Arguments) -> int:
 def _fetch_data(arguments: Arguments) -> dict[str, Any]:
     """Return the page's data from the daemon, in the formats of docs/json.md. It lacks the journal's "changes"."""
     with connect(arguments) as client:
-        health = client.health()
+        report = Report(client.health())
         members = client.members()
     return {
         "live": True,
         "now": rfc3339(time()),
         "since": arguments.text("since") or None,
-        "headline": headline(health),
-        "status": status_json(health),
+        "headline": headline(report),
+        "status": status_json(report),
         "members": [member_json(member) for member in members],
     }
 

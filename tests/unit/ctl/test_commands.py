@@ -473,7 +473,7 @@ DIGITS = "9" * 5000
         f"respond {DIGITS}",
         "rtt",
         "rtt a b c",
-        "reachability x",
+        "reachability x y",
         "monitor --level loud",
         "keygen --bytes 20",
         "keys",

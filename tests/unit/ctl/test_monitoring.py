@@ -63,7 +63,15 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
             "advice": CRASHED["Advice"],
         }
     ]
-    assert document == {"cluster": "", "node": "alpha", "members": 4, "failed": 1, "ok": False}
+    assert document == {
+        "cluster": "",
+        "node": "alpha",
+        "members": 4,
+        "failed": 1,
+        "ok": False,
+        "members_needed": 0,
+        "left": [],
+    }
 
 
 @pytest.mark.parametrize(

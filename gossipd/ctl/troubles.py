@@ -1,0 +1,78 @@
+"""Classifies and formats the daemon's troubles, for `gossipctl status`, `reachability` and `web`.
+
+Names and reasons may come from other members, so all text that this module returns is printable.
+"""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import Trouble
+from gossipd.ctl.output import format_duration, printable, rfc3339
+
+HARMLESS_CAUSES = ("restart", "stranger")  # these troubles are shown, but the cluster still counts as healthy
+NAMES_WIDTH_MAX = 400  # a list of names is cut after this many characters; the JSON output has all names
+SAME_CAUSE_MAX = 10  # further troubles with the same cause are summarized in one line
+
+
+def real_troubles(troubles: list[Trouble]) -> list[Trouble]:
+    """Return the troubles that are not harmless."""
+    return [trouble for trouble in troubles if trouble.cause not in HARMLESS_CAUSES]
+
+
+def by_importance(troubles: list[Trouble]) -> list[Trouble]:
+    """Return the troubles with the harmless ones last, so that these never displace others from a shortened list."""
+    return sorted(troubles, key=lambda trouble: trouble.cause in HARMLESS_CAUSES)
+
+
+def trouble_json(trouble: Trouble) -> dict[str, object]:
+    """Return the TROUBLE object of docs/json.md."""
+    return {
+        "cause": trouble.cause,
+        "members": trouble.members,
+        "since": rfc3339(trouble.since),
+        "reason": trouble.reason,
+        "advice": trouble.advice,
+    }
+
+
+def troubles_text(troubles: list[Trouble], now: float) -> str:
+    """Format each trouble with its duration and advice, after an empty line. `now` is in Unix seconds."""
+    by_cause: dict[str, list[Trouble]] = {}
+    paragraphs = []
+    for trouble in by_importance(troubles):
+        similar = by_cause.setdefault(trouble.cause, [])
+        similar.append(trouble)
+        if len(similar) <= SAME_CAUSE_MAX:
+            advice = f"    {printable(trouble.advice)}\n" if trouble.advice.strip() else ""
+            paragraphs.append(f"\n{describe_trouble(trouble)}{_duration_suffix(trouble, now)}\n{advice}")
+    for cause, similar in by_cause.items():
+        if omitted := similar[SAME_CAUSE_MAX:]:
+            names = dict.fromkeys(name for trouble in omitted for name in trouble.members or ["this machine"])
+            paragraphs.append(
+                f'\n{len(omitted)} more with the cause "{printable(cause)}": {list_names(list(names))}\n'
+                "    to see them all, run: gossipctl status -o json\n"
+            )
+    return "".join(paragraphs)
+
+
+def describe_trouble(trouble: Trouble, names_width: int = NAMES_WIDTH_MAX) -> str:
+    """Return the line "MEMBERS: REASON" for a trouble. `names_width` is as for `list_names`."""
+    return f"{list_names(trouble.members, names_width) or 'this machine'}: {printable(trouble.reason)}"
+
+
+def list_names(names: list[str], width: int = NAMES_WIDTH_MAX) -> str:
+    """Join as many of the names as fit into `width` characters, but at least one, and say how many more there are."""
+    text = ""
+    for count, name in enumerate(map(printable, names)):
+        longer = f"{text}, {name}" if count else name
+        if count and len(longer) > width:
+            return f"{text} and {len(names) - count} more"
+        text = longer
+    return text
+
+
+def _duration_suffix(trouble: Trouble, now: float) -> str:
+    """Return how long a trouble has lasted, as in " (for 25s)", or "" if it was detected only just now."""
+    seconds = now - trouble.since
+    if trouble.cause == "own overload":  # the overload is over, and its reason already says how long it lasted
+        return f" ({format_duration(seconds)} ago)"
+    return f" (for {format_duration(seconds)})" if seconds >= 1 else ""
