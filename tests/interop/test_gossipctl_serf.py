@@ -87,6 +87,13 @@ def test_commands_that_serf_does_not_support_explain_why(cluster):
     code, _, errors = cluster.s1.ctl("respond", "7", "x")
     assert code == 1 and errors.startswith("gossipctl: a Serf agent accepts responses only on the connection")
     assert cluster.s1.ctl("discover") == (1, "", "gossipctl: this daemon has no mDNS discovery\n")
+    code, _, errors = cluster.s1.ctl("reachability", "g1")
+    assert code == 1 and "cannot test a single member" in errors
+
+
+def test_the_path_to_a_serf_agent_can_be_tested(cluster):
+    tests = {test["test"]: test["passed"] for test in document(cluster.g1, "PATH", "reachability", "s1")["tests"]}
+    assert tests["ping"] and tests["size"] and tests["tcp"] and tests["listed"]
 
 
 def test_monitor_follows_the_log_of_a_serf_agent(cluster):
