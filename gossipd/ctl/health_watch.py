@@ -54,15 +54,17 @@ class Report:
 class HealthWatch:
     """Fetches reports until one is final.
 
-    `wait_s` is the value of --wait, or None, and `members_min` that of --members, or 0. Afterwards `report` is the
-    latest report, if there was one, and `error` is the reason why the latest attempt failed.
+    `wait_s` is the value of --wait, or None, and `members_min` that of --members, or 0. The tests may exceed
+    --timeout by `test_extra_s`. Afterwards `report` is the latest report, if there was one, and `error` is the reason
+    why the latest attempt failed.
     """
 
-    def __init__(self, arguments: Arguments, wait_s: float | None, members_min: int) -> None:
+    def __init__(self, arguments: Arguments, wait_s: float | None, members_min: int, test_extra_s: float) -> None:
         self.report: Report | None = None
         self.error: ClientError | None = None
         self._arguments = arguments
         self._members_min = members_min
+        self._test_extra_s = test_extra_s
         self._waits_until_well = bool(wait_s)
         self._timeout_s = arguments.seconds("timeout", TIMEOUT_S)
         now = monotonic()
@@ -114,7 +116,7 @@ class HealthWatch:
             self.error = None
             if self.report.is_tested or (self.report.has_problem and monotonic() < self._next_test_at):
                 return
-            client.timeout_s = self._request_timeout_s()
+            client.timeout_s = self._request_timeout_s() + self._test_extra_s
             try:
                 checked = client.check()
             except TimedOut:

@@ -73,7 +73,14 @@ def test_the_limit_of_the_nagios_line_counts_bytes(ctl, daemon):
 
 @pytest.mark.parametrize(
     ("cause", "here", "there"),
-    [("advertise", 2, 1), ("unlisted", 2, 1), ("unreachable", 2, 1), ("handler", 1, 1), ("restart", 0, 0)],
+    [
+        ("advertise", 2, 1),
+        ("unlisted", 2, 1),
+        ("rejected", 2, 1),
+        ("unreachable", 2, 1),
+        ("handler", 1, 1),
+        ("restart", 0, 0),
+    ],
 )
 def test_the_nagios_level_depends_on_whose_trouble_it_is(ctl, daemon, cause, here, there):
     for members, level in (([], here), (["beta"], there)):

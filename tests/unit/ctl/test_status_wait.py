@@ -99,6 +99,7 @@ def test_tests_that_do_not_finish_prove_nothing(ctl, daemon, clock, monkeypatch)
     code, out, err = ctl("status", "--timeout=1")
     assert (code, out, clock.now) == (5, "", 1) and "did not finish in time" in err
     assert ctl("status", "--nagios")[0] == 3
+    assert 6 < clock.now - 1 < 10, "tests take up to 6 s with the wan profile, and NRPE gives a plug-in 10 s"
     daemon.backend.troubles = [CRASHED]
     code, out, _ = ctl("status")
     assert code == 4 and "web2: gossipd is not running" in out
