@@ -95,3 +95,12 @@ def test_the_headline_and_the_level_count_only_real_troubles(ctl, daemon, troubl
 def test_thresholds_need_nagios(ctl, option):
     code, _, err = ctl("status", option)
     assert code == 2 and "need --nagios" in err
+
+
+def test_each_handler_has_a_counter_of_its_failures(ctl, daemon):
+    failures = {"1 members": "0", '2 user:a "b"\\\n': "7"}
+    daemon.backend.stats = lambda: {"serf": {}, "gossipd": {}, "handler_failures": failures}
+    assert ctl("metrics")[1].splitlines()[-2:] == [
+        'gossipd_handler_failures_total{handler="1",events="members"} 0',
+        r'gossipd_handler_failures_total{handler="2",events="user:a \"b\"\\\\x0a"} 7',
+    ]

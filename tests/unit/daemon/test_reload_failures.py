@@ -14,7 +14,7 @@ from gossipd.config.source import ConfigSource
 from gossipd.core.effects import Reply
 from gossipd.core.guard import Guard
 from gossipd.daemon.check import read_settings
-from gossipd.daemon.reload import FILE_TIMEOUT_S, WAITING_MAX, Changes, Reloader
+from gossipd.daemon.reload import FILE_TIMEOUT_S, INVALID_FILES, NOT_APPLIED, RECHECK_S, WAITING_MAX, Changes, Reloader
 from gossipd.daemon.settings import Settings
 from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.tasks import open_tasks
@@ -203,3 +203,36 @@ async def test_each_invalid_setting_has_a_log_line_of_its_own(monkeypatch, caplo
     async with open_tasks(Guard()) as tasks:
         a_reloader(read, tasks)[0].start_reload()
     assert caplog.messages == ["settings not reloaded: first", "settings not reloaded: second"]
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@in_virtual_time
+async def test_a_failed_reload_is_a_fault_until_one_succeeds_or_the_files_are_restored(monkeypatch, is_restored):
+    monkeypatch.setattr("gossipd.daemon.reload.in_thread", call_without_thread)
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    engine, files, reads = replying(), None, []
+
+    def read() -> Config:
+        reads.append(files)
+        if files is None:
+            raise ConfigError("a.toml: secret is not a key")
+        return files
+
+    reloader, settings = a_reloader(read, engine=engine)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(reloader.watch_failed_reloads)
+        with pytest.raises(ConfigError):
+            await reloader.reload()
+        await trio.sleep(RECHECK_S + 1)
+        (trouble,) = engine.faults.troubles()
+        assert (trouble.cause, trouble.reason) == ("settings", INVALID_FILES.reason) and "secret" not in trouble.advice
+        files = Config() if is_restored else tagged()
+        await trio.sleep(RECHECK_S)
+        if not is_restored:
+            assert [trouble.reason for trouble in engine.faults.troubles()] == [NOT_APPLIED.reason]
+            assert not settings.config.changed_settings(Config())
+            await reloader.reload()
+        count = len(reads)
+        await trio.sleep(100)
+        assert engine.faults.troubles() == [] and len(reads) == count
+        nursery.cancel_scope.cancel()

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from gossipd.config.schema import DiscoverySection
 from gossipd.core.guard import Guard
 from gossipd.daemon.discovery import mdns, supervisor
+from gossipd.daemon.discovery.links import Link
 from gossipd.daemon.faults import Faults
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.virtual import call_without_thread, in_virtual_time
+from tests.unit.daemon.handlers.support import an_engine
 
 
 @in_virtual_time
@@ -62,3 +66,27 @@ async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_w
                 assert (announced, sorted(loops)) == (expected, ["interfaces", "timers"] if expected else [])
             engine.life.stop()
     assert announced == loops == discovery.report(False)["Seen"] == []
+
+
+@pytest.mark.parametrize(
+    ("interfaces", "errors", "problem"),
+    [
+        ((), [("eth0", ""), ("eth0", "No such device"), ("eth1", "No such device")], ""),
+        ((), [("eth0", "Address already in use")], "eth0: Address already in use"),
+        ((), [], "no interface is up"),
+        (("eth0", "eth1"), [("eth0", "")], "eth1: the interface is missing"),
+    ],
+)
+@in_virtual_time
+async def test_discovery_is_a_fault_if_it_works_nowhere_or_not_on_a_configured_interface(interfaces, errors, problem):
+    engine, section = an_engine(), DiscoverySection(cluster="a", interfaces=interfaces)
+    settings = SimpleNamespace(config=SimpleNamespace(discovery=section))
+    discovery = supervisor.DiscoverySupervisor(engine, settings)
+    discovery._driver = mdns.MdnsDriver(engine, settings, None)
+    for number, (interface, error) in enumerate(errors):
+        discovery._driver._open_links[Link(interface, bool(number), ())] = SimpleNamespace(error=error), None
+    assert engine.faults.troubles() == []
+    await trio.sleep(supervisor.PROBLEM_GRACE_S)
+    assert [problem in trouble.reason for trouble in engine.faults.troubles()] == [True] * bool(problem)
+    settings.config.discovery = DiscoverySection()
+    assert engine.faults.troubles() == []

@@ -23,6 +23,7 @@ from gossipd.daemon.rpc.listeners import bind_rpc_unix
 from gossipd.daemon.state import snapshot as module
 from gossipd.daemon.state.files import LockedFile, state_file
 from gossipd.daemon.state.snapshot import SnapshotWriter, read_snapshot
+from gossipd.daemon.state.write_faults import WRITE_TIME_MAX_S
 from gossipd.errors import GossipdError
 from tests.support.serf import replay
 from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
@@ -237,3 +238,43 @@ async def test_an_abandoned_write_that_runs_late_does_not_replace_a_newer_one(tm
     await daemon.writer.save()
     delayed.pop()()
     assert list(daemon.on_disk().alive) == ["a", "b"]
+
+
+# faults
+
+
+@in_virtual_time
+async def test_a_snapshot_that_was_removed_is_written_again_and_is_a_fault_while_that_fails(tmp_path):
+    (tmp_path / "state").mkdir()
+    daemon = Daemon(tmp_path / "state", SerfConfig(snapshot_flush_s=0.5, snapshot_recovery_s=1.0))
+    async with daemon.running():
+        daemon.joins("a")
+        await trio.sleep(3 * module.VERIFY_S)
+        assert daemon.file.writes == 1 and not daemon.faults.troubles()
+        (tmp_path / "state").rename(tmp_path / "away")
+        await trio.sleep(module.VERIFY_S + 1)
+        (trouble,) = daemon.faults.troubles()
+        assert (trouble.cause, trouble.reason) == (
+            "disk",
+            f"cannot write {daemon.file.path}: No such file or directory",
+        )
+        (tmp_path / "state").mkdir()
+        await trio.sleep(2)
+        assert list(daemon.on_disk().alive) == ["a"] and not daemon.faults.troubles()
+
+
+@in_virtual_time
+async def test_a_write_that_hangs_is_a_fault_until_it_ends(tmp_path, monkeypatch):
+    async def slowly(work):
+        await trio.sleep(2 * WRITE_TIME_MAX_S)
+        monkeypatch.setattr(module, "in_thread", call_without_thread)
+        return work()
+
+    monkeypatch.setattr(module, "in_thread", slowly)
+    daemon, counts = Daemon(tmp_path), []
+    async with daemon.running():
+        daemon.joins("a")
+        for _ in range(3):
+            await trio.sleep(0.9 * WRITE_TIME_MAX_S)
+            counts.append(len(daemon.faults.troubles()))
+    assert counts == [0, 1, 0]

@@ -270,3 +270,51 @@ async def test_a_disk_that_hangs_does_not_hold_up_the_end_of_the_daemon(monkeypa
         await until(reached.is_set)
     assert failures == []
     gate.set()
+
+
+# faults
+
+
+@pytest.mark.parametrize("before", [None, "{}"])
+@in_virtual_time
+async def test_a_rejected_change_is_a_fault_until_the_file_can_be_written_and_is_not_repeated(
+    tmp_path, monkeypatch, before
+):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    path = tmp_path / "later/tags"
+    engine, writer = Engine(), tags_writer(str(path))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(writer.run, engine)
+        writer.save({"a": "b"}, lambda failure, now, out: None, 0.0, [])
+        await trio.sleep(3 * RETRY_S + 1)
+        assert engine.reasons() == [f"cannot write {path}: No such file or directory"]
+        path.parent.mkdir()
+        if before:
+            path.write_text(before)
+        await trio.sleep(RETRY_S)
+        assert engine.reasons() == []
+        nursery.cancel_scope.cancel()
+    assert [file.read_text() for file in path.parent.iterdir()] == ([before] if before else [])
+
+
+@in_virtual_time
+async def test_what_could_not_be_written_at_the_start_or_a_reload_is_a_fault_until_it_is(state, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    engine, saved = Engine(), StateStore(Config(encryption=EncryptionSection(key=A)), True)
+    async with trio.open_nursery() as nursery:
+        with monkeypatch.context() as full:
+            full.setattr("gossipd.daemon.state.store.replace_file", no_space)
+            saved.restore()
+            saved.start(Tasks(nursery, Guard()), engine)
+            await trio.sleep(RETRY_S + 1)
+            assert len(engine.reasons()) == 2
+        await trio.sleep(RETRY_S)
+        assert engine.reasons() == [] and read_keyring(str(state / KEYRING_FILE)) == (A,)
+        with monkeypatch.context() as full:
+            full.setattr("gossipd.daemon.state.store.replace_file", no_space)
+            await saved.record_reload(Config(encryption=EncryptionSection(key=B)))
+            await trio.sleep(1)
+            assert engine.reasons() == [f"cannot write {state / APPLIED_FILE}: No space left on device"]
+        await trio.sleep(RETRY_S)
+        assert engine.reasons() == [] and json.loads((state / APPLIED_FILE).read_text())["key"] == fingerprint(B)
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,72 @@
+"""A daemon notices that its predecessors keep ending unexpectedly."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from gossipd.daemon.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S
+from gossipd.daemon.state import crashes
+from gossipd.daemon.state.crashes import SUFFIX, CrashRecord
+from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
+from tests.support.virtual import call_without_thread, in_virtual_time
+from tests.unit.daemon.handlers.support import an_engine
+
+
+@pytest.fixture(autouse=True)
+def without_threads(monkeypatch):
+    monkeypatch.setattr(crashes, "in_thread", call_without_thread)
+
+
+async def run_daemon(directory: Path, for_s: int, *, orderly: bool = False, clock_offset_s: float = 0.0) -> int:
+    """Run a daemon's record for `for_s`, and return for how many seconds the daemon reported a crash loop."""
+    engine, reported_s = an_engine(), 0
+    engine.wall = lambda now: now + clock_offset_s
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(CrashRecord(engine, str(directory / "snapshot")).run)
+        for _ in range(for_s):
+            await trio.sleep(0.5)
+            reported_s += [trouble.cause for trouble in engine.faults.troubles()] == ["flapping"]
+            await trio.sleep(0.5)
+        if orderly:
+            engine.life.stop()
+        nursery.cancel_scope.cancel()
+    return reported_s
+
+
+@pytest.mark.parametrize(
+    ("lives_s", "reported_s"),
+    [([5], 0), ([5, 5], QUIET_MIN_S), ([900, 40, 5], 80), ([5, int(RECURRENCE_WINDOW_S) + 1], 0)],
+)
+@in_virtual_time
+async def test_two_recent_crashes_are_reported_until_the_daemon_has_run_for_a_while(tmp_path, lives_s, reported_s):
+    for life_s in lives_s:
+        await run_daemon(tmp_path, life_s)
+    assert await run_daemon(tmp_path, 100) == reported_s
+
+
+@in_virtual_time
+async def test_orderly_restarts_never_count_and_leave_no_file(tmp_path, caplog):
+    assert [await run_daemon(tmp_path, 2, orderly=True) for _ in range(4)] == [0] * 4
+    assert not [*tmp_path.iterdir()] and not caplog.text
+
+
+@in_virtual_time
+async def test_restarts_that_lie_in_the_future_are_ignored(tmp_path):
+    for _ in range(3):
+        await run_daemon(tmp_path, 2, clock_offset_s=1000)
+    assert await run_daemon(tmp_path, 2) == 0
+
+
+@pytest.mark.parametrize("text", ["", "7", '["x"]', "[NaN]", "[" * 5000, " " * (SMALL_FILE_BYTES_MAX + 1)], ids=len)
+@in_virtual_time
+async def test_a_damaged_record_is_no_crash_loop(tmp_path, text):
+    (tmp_path / f"snapshot{SUFFIX}").write_text(text)
+    assert await run_daemon(tmp_path, 2, orderly=True) == 0 and not [*tmp_path.iterdir()]
+
+
+@in_virtual_time
+async def test_a_record_that_cannot_be_written_is_ignored(tmp_path):
+    assert [await run_daemon(tmp_path / "missing", 2) for _ in range(3)] == [0] * 3
