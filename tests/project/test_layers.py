@@ -18,6 +18,7 @@ MODULES = {
     for path in sorted(PACKAGE.rglob("*.py"))
 }
 
+TEMPLATE_CHECK = "ctl.commands.render.check"  # `gossipd --check` compiles templates exactly as gossipctl does.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # Each package or module of gossipd/, and the others that it may import.
     "cpython": (),
@@ -30,7 +31,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "core": ("errors", "text", "re2"),
     "config": ("errors", "paths", "core"),
     "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2"),
-    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config"),
+    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config", TEMPLATE_CHECK),
     "ctl": ("cpython", "errors", "text", "paths", "re2", "panic_threshold", "config", "client"),
     "trioclient": ("client",),
     "serfcli": ("cpython", "errors", "text", "client", "config", "core", "daemon"),

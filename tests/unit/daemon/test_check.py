@@ -149,3 +149,26 @@ def test_an_invalid_credential_fails_the_check_only_for_root_and_only_if_no_key_
     check.run_check(Arguments([], True, ConfigSource({"encryption": {"key": KEY}})))
     with pytest.raises(ConfigError, match="credstore: not a key"):
         check.run_check(keyless)
+
+
+@pytest.mark.parametrize("user", ["", 'user = "root"'])
+def test_a_check_compiles_each_template_once_runs_nothing_and_fails_if_one_is_invalid(tmp_path, capsys, user):
+    template = write(tmp_path / "t.j2", "{{ members | length }}")
+    handler = f'[[handler]]\non = ["members"]\n{user}\nrun = "gossipctl render {template} a; touch {tmp_path}/ran'
+    write(tmp_path / "a.toml", f'{handler}"\n{handler}; gossipctl render $T b"\n')
+    check.run_check(Arguments([], True, ConfigSource({})))
+    assert capsys.readouterr().out.splitlines() == [
+        "not checked: template $T, because the shell computes its path",
+        "1 settings file read, 1 template compiled: no errors, no warnings",
+    ]
+    write(tmp_path / "t.j2", "\n{% if %}")
+    with pytest.raises(ConfigError, match=f"^{template}:2: [^\n]*$"):
+        check.run_check(Arguments([], True, ConfigSource({})))
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_template_that_the_handlers_user_cannot_read_is_a_warning(tmp_path, capsys):
+    template = write(tmp_path / "t.j2", "")
+    write(tmp_path / "a.toml", f'[[handler]]\nuser = "nobody"\nrun = "gossipctl render {template} a"')
+    check.run_check(Arguments([], True, ConfigSource({})))
+    assert "does not let the handler's user, nobody, read it" in capsys.readouterr().err

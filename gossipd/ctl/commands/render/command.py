@@ -19,6 +19,7 @@ from time import sleep, time
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members import check_expressions, member_json
+from gossipd.ctl.commands.render.jinja_install import jinja2_install_command
 from gossipd.ctl.commands.render.managed_file import (
     ManagedFile,
     Rejected,
@@ -37,18 +38,10 @@ MERGE_POLLS_MAX = 100
 FETCHES_MAX = 3
 """The most times that the list is fetched. It is fetched again if the number of members has changed meanwhile."""
 
-
-def _jinja2_install_command() -> str:
-    """Return the command that installs Jinja2 for this Python: with pipx, with apt, or with pip in a venv."""
-    if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")) or "/pipx/venvs/" in sys.prefix:
-        return f"pipx inject {os.path.basename(sys.prefix)} jinja2"
-    return "apt install python3-jinja2" if sys.prefix == sys.base_prefix else f"{sys.prefix}/bin/pip install jinja2"
-
-
 try:
     import jinja2  # noqa: F401
 except ImportError:
-    raise ClientError(f"render needs Jinja2: {_jinja2_install_command()}") from None
+    raise ClientError(f"render needs Jinja2: {jinja2_install_command()}") from None
 else:
     from gossipd.ctl.commands.render.template import Record, Template, TemplateBug
 

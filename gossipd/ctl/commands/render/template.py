@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterator
 from functools import wraps
 from traceback import extract_tb
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 import jinja2
 from jinja2 import nodes
@@ -224,6 +224,14 @@ class Loader(jinja2.FileSystemLoader):
             raise jinja2.TemplateSyntaxError("is not UTF-8 text: save it as UTF-8", line, template, path) from None
 
 
+class Reference(NamedTuple):
+    """A place where one template includes, imports or extends another."""
+
+    name: str
+    line: int
+    is_optional: bool  # True if the other template may be missing
+
+
 class Template:
     """A template file, which may include other templates from its directory."""
 
@@ -240,11 +248,42 @@ class Template:
         try:
             return self._environment.get_template(os.path.basename(self._path)).render(members=records)
         except jinja2.TemplateSyntaxError as error:
-            raise TemplateBug(f"{error.filename or self._path}:{error.lineno}: {error.message}") from None
+            raise self._syntax_bug(error) from None
         except TemplateBug as error:
             raise TemplateBug(self._describe_error(error)) from None
         except Exception as error:  # a template can raise anything
             raise Rejected(self._describe_error(error)) from None
+
+    def compile(self, name: str) -> list[Reference]:
+        """Compile the file `name` in the template's directory, and return its references with constant names.
+
+        Raises TemplateBug.
+        """
+        environment = self._environment
+        assert environment.loader is not None
+        try:
+            source, path, _ = environment.loader.get_source(environment, name)
+            environment.compile(source, name, path)
+            tree = environment.parse(source, name, path)
+        except jinja2.TemplateSyntaxError as error:
+            raise self._syntax_bug(error) from None
+        except Exception as error:  # for example, the name leads out of the directory, or the nesting is too deep
+            raise TemplateBug(self._describe_error(error)) from None
+        references = []
+        for node in tree.find_all((nodes.Include, nodes.Import, nodes.FromImport, nodes.Extends)):
+            target = node.template  # type: ignore[attr-defined]
+            has_choices = isinstance(target, (nodes.List, nodes.Tuple))
+            is_optional = has_choices or (isinstance(node, nodes.Include) and node.ignore_missing)
+            references += [
+                Reference(choice.value, node.lineno, is_optional)
+                for choice in (target.items if has_choices else [target])
+                if isinstance(choice, nodes.Const) and isinstance(choice.value, str)
+            ]
+        return references
+
+    def _syntax_bug(self, error: jinja2.TemplateSyntaxError) -> TemplateBug:
+        """Return the error to report for invalid syntax, which names the file and the line."""
+        return TemplateBug(f"{error.filename or self._path}:{error.lineno}: {error.message}")
 
     def _describe_error(self, error: Exception) -> str:
         """Return the message for `error`, with the template's file name and, if known, the line number."""

@@ -19,6 +19,7 @@ OTHER_PROGRAMS = ("ctl", "client", "serfcli")
 ALLOWED_LATE_IMPORTS = {
     # These run while the program starts.
     ("gossipd.__main__", "gossipd.serfcli.main"),
+    ("gossipd.daemon.check", "gossipd.daemon.check_templates"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # The only version of cryptography that needs this module loads it together with the ciphers.
