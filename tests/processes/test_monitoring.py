@@ -65,7 +65,7 @@ def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
 def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     promtool("check", "metrics", text=plug_in("/usr/bin/gossipctl", "metrics").stdout)
     (tmp_path / "rules").write_text(FILES[RULES])
-    assert "SUCCESS: 6 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+    assert "SUCCESS: 7 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
 @pytest.mark.parametrize(
@@ -88,6 +88,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
         ),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
+        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="handler"}': "1x20"}, ["GossipdHandler"]),
         ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
         ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
         ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
