@@ -235,7 +235,7 @@ def _result(path: Path, verdicts: list[Verdict], since: float) -> PathResult:
             tests.append(PathTest(test.value, None, "not tested, because an earlier test failed"))
         else:
             passed = {Outcome.PASSED: True, Outcome.FAILED: False}.get(verdict.outcome)
-            tests.append(PathTest(test.value, passed, verdict.observed))
+            tests.append(PathTest(test.value, passed, verdict.observed, verdict.outcome is Outcome.OPEN))
     is_listed = path.report is None or path.listings.passed_since(since)
     is_reached = path.incoming_udp.passed_since(since) or path.incoming_tcp.passed_since(since)
     seen_from = path.report.seen_from if path.report and path.report_at >= since else ""
