@@ -233,10 +233,10 @@ TEXTS = {
             "Without NAME, the command pings all live members with a query. With NAME, it tests the path to that "
             "member, even if it has failed: ping, packet loss, delay, large packets, TCP, whether the member lists "
             "this node, and whether it reaches this node by UDP and TCP. It prints each result, followed by the "
-            "troubles of that member and of this machine. The result is unknown if a test could not be run or was not "
-            "conclusive, for example because the member runs Serf. Write -- before a NAME that begins with a hyphen. "
-            "Exit status 3: NAME is unknown, is this node, or has left. Exit status 4: some live members did not "
-            "respond; or, with NAME, a test failed or none passed."
+            "troubles of that member and of this machine. A test is skipped if an earlier one has failed, or if the "
+            "member does not support it, as with Serf. Write -- before a NAME that begins with a hyphen. Exit status "
+            "3: NAME is unknown, is this node, or has left. Exit status 4: some live members did not respond; or, "
+            "with NAME, a test failed or was inconclusive."
         ),
         examples=(
             ("gossipctl reachability", "show the response time of each member"),

@@ -92,9 +92,9 @@ def test_commands_that_serf_does_not_support_explain_why(cluster):
 
 
 def test_the_path_to_a_serf_agent_can_be_tested(cluster):
-    tests = {test["test"]: test["passed"] for test in document(cluster.g1, "PATH", "reachability", "s1")["tests"]}
-    assert tests["ping"] and tests["size"] and tests["tcp"] and tests["incoming udp"]
-    assert tests["listed"] is None  # Serf sends no report
+    tests = {test["test"]: test["result"] for test in document(cluster.g1, "PATH", "reachability", "s1")["tests"]}
+    assert tests["ping"] == tests["size"] == tests["tcp"] == tests["incoming udp"] == "passed"
+    assert tests["listed"] == "skipped"  # Serf sends no report
 
 
 def test_monitor_follows_the_log_of_a_serf_agent(cluster):

@@ -31,11 +31,11 @@ def test_all_tests_of_a_healthy_member_pass_and_a_crashed_one_fails_the_first(la
     code, out, _ = ana.ctl("reachability", "bea", "--json")
     path = json.loads(out)
     assert (code, schema_problems(path, "PATH")) == (0, []), out
-    assert [(test["test"], test["passed"]) for test in path["tests"]] == [(name, True) for name in TESTS]
+    assert [(test["test"], test["result"]) for test in path["tests"]] == [(name, "passed") for name in TESTS]
 
     bea.kill()
     wait_until(lambda: ana.statuses()["bea"] == "failed", "the crash is detected")
     code, out, _ = ana.ctl("reachability", "bea", "--json")
     path = json.loads(out)
-    assert (code, path["tests"][0]["passed"]) == (4, False)
+    assert (code, path["tests"][0]["result"]) == (4, "failed")
     assert [trouble["cause"] for trouble in path["troubles"] if trouble["members"]] == ["crash"]

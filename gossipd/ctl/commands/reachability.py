@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from time import monotonic, time
 
-from gossipd.client.blocking import Client, PathResult, Query
+from gossipd.client.blocking import Client, PathResult, PathTest, Query
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
@@ -13,7 +13,7 @@ from gossipd.ctl.progress import Progress
 from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
 
 PING_QUERY = "_serf_ping"  # Serf's internal query that members only acknowledge
-RESULT_WORDS = {True: "passed", False: "failed", None: "unknown"}  # for each value of `PathTest.passed`
+PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 CANNOT_TEST = (
     "Serf's agent and earlier versions of gossipd cannot test a single member; "
     "to ping all members, run: gossipctl reachability"
@@ -34,8 +34,7 @@ def _test_member(arguments: Arguments, name: str) -> int:
     path = next((path for path in checked.paths if path.name == name), None)
     if path is None:
         raise CommandFailed(Exit.ERROR, f"{name!r} could not be tested; for the reason, run: gossipctl status")
-    results = [test.passed for test in path.tests]
-    is_ok = True in results and False not in results
+    is_ok = set(map(_result, path.tests)) - {SKIPPED} == {PASSED}
     troubles = [trouble for trouble in checked.troubles if name in trouble.members or not trouble.members]
     show(
         arguments,
@@ -43,7 +42,7 @@ def _test_member(arguments: Arguments, name: str) -> int:
             "node": path.name,
             "address": path.address,
             "ok": is_ok,
-            "tests": [{"test": test.test, "passed": test.passed, "observed": test.observed} for test in path.tests],
+            "tests": [{"test": test.test, "result": _result(test), "observed": test.observed} for test in path.tests],
             "seen_from": path.seen_from or None,
             "troubles": [trouble_json(trouble) for trouble in by_importance(troubles)],
         },
@@ -69,11 +68,18 @@ def _require_testable(client: Client, name: str, arguments: Arguments) -> None:
         raise CommandFailed(Exit.NO_MATCH, f"{name!r} has left the cluster")
 
 
+def _result(test: PathTest) -> str:
+    """Return one of RESULTS."""
+    if test.passed is None:
+        return INCONCLUSIVE if test.inconclusive else SKIPPED
+    return PASSED if test.passed else FAILED
+
+
 def _path_text(path: PathResult) -> str:
     """Format a summary of the tests, and a table with each result."""
-    results = [test.passed for test in path.tests]
-    counts = [f"{results.count(value)} {word}" for value, word in RESULT_WORDS.items() if value in results]
-    rows = [[printable(test.test), RESULT_WORDS[test.passed], printable(test.observed)] for test in path.tests]
+    results = [_result(test) for test in path.tests]
+    counts = [f"{results.count(result)} {result}" for result in RESULTS if result in results]
+    rows = [[printable(test.test), _result(test), printable(test.observed)] for test in path.tests]
     summary = printable(f"{path.name} at {path.address}: {', '.join(counts)}")
     return f"{summary}\n\n{table(['TEST', 'RESULT', 'OBSERVED'], rows, color_column=1)}"
 

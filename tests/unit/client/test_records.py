@@ -20,7 +20,7 @@ RPC_KEYS = {
     "NewInvitation": "line=Line id=Id uses=Uses expires=Expires encrypted=Encrypted new_key=NewKey loopback=Loopback "
     "label=Label",
     "PathResult": "name=Name address=Address tests=Tests lists_this_node=ListsThisNode seen_from=SeenFrom",
-    "PathTest": "test=Test passed=Passed observed=Observed",
+    "PathTest": "test=Test passed=Passed observed=Observed inconclusive=Inconclusive",
     "Reloaded": "applied=Applied needs_restart=NeedsRestart warnings=Warnings",
     "SettingInfo": "name=Name value=Value source=Source needs_restart=Waiting changed=Changed",
     "Sighting": "name=Name host=Addr port=Port interfaces=Interfaces source=Source heard=Heard expires=Expires "

@@ -30,11 +30,11 @@ def test_each_result_is_followed_by_the_troubles_of_the_member_and_of_this_machi
     code, out, err = ctl("reachability", "beta")
     assert (code, err, daemon.backend.commands) == (4, "", [CheckPaths(("beta",))])
     assert out.splitlines() == [
-        "beta at [fd00::2]:7946: 1 passed, 1 failed, 1 unknown",
+        "beta at [fd00::2]:7946: 1 passed, 1 failed, 1 skipped",
         "",
         "TEST  RESULT   OBSERVED",
         "ping  passed   seen",
-        "loss  unknown  seen",
+        "loss  skipped  seen",
         "tcp   failed   seen",
         "",
         "beta: TCP fails",
@@ -51,6 +51,13 @@ def test_success_needs_a_test_that_passed_and_none_that_failed(ctl, daemon, pass
     set_results(daemon, "beta", *passed)
     found, out, _ = ctl("reachability", "beta", "--json")
     assert (found, json.loads(out)["ok"]) == (code, code == 0)
+
+
+def test_an_inconclusive_test_has_not_passed(ctl, daemon):
+    tests = PathTest("ping", True, "acknowledged"), PathTest("loss", None, "3 of 90 pings lost", inconclusive=True)
+    daemon.backend.results[CheckPaths] = [PathResult("beta", ("192.0.2.12", 7946), tests, True, "")], ""
+    code, out, _ = ctl("reachability", "beta")
+    assert code == 4 and out.startswith("beta at 192.0.2.12:7946: 1 passed, 1 inconclusive\n")
 
 
 def test_a_member_without_results_is_an_error(ctl):

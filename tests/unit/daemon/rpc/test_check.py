@@ -23,7 +23,7 @@ def test_the_reply_has_the_results_and_the_health_after_the_tests():
             "ListsThisNode": True,
             "Name": "beta",
             "SeenFrom": "::2",
-            "Tests": [{"Observed": "refused", "Passed": False, "Test": "tcp"}],
+            "Tests": [{"Inconclusive": False, "Observed": "refused", "Passed": False, "Test": "tcp"}],
         }
     ]
 
