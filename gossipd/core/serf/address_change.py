@@ -14,7 +14,8 @@ some of them after a change.
 
 A former address is not proof that the record is this node's. The machine may be a copy of another one that still runs
 there. So the node first pings the address. If a node with its name responds, there is no handover, and the cluster
-votes on the name instead (see queries/name_conflict.py).
+votes on the name instead (see queries/name_conflict.py). An address that the machine still has is not pinged, because
+the node would receive its own ping.
 
 If the machine has kept its address and changed its name, `OldNames` lets the old name leave, so that it is not reported
 as failed.
@@ -22,7 +23,7 @@ as failed.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from math import inf
 
 from gossipd.core.addresses import Address, format_address, unpack_ip
@@ -100,6 +101,14 @@ class AddressChange:
         self._sync_rounds_left = 0
         self._reclaim_limit = TokenBucket(RECLAIMS_PER_S, RECLAIMS_BURST)
         self._leave_message: Dead | None = None  # For step 3 of the latest handover. None before the first one.
+        self._listens_at: Callable[[Address], bool] | None = None
+
+    def set_listening_check(self, listens_at: Callable[[Address], bool]) -> None:
+        """Set the function that returns True if packets to an address reach this node itself.
+
+        A driver whose socket is bound to all of the machine's addresses calls this before it starts the node.
+        """
+        self._listens_at = listens_at
 
     def start(self, now: float, out: list[Effect]) -> None:
         """If the snapshot has another address for this node, ping it and schedule the search for old records.
@@ -151,6 +160,8 @@ class AddressChange:
         self._schedule_sync(now)
         if self._memberlist.any_other_up():
             self._start_handover(old_record, now, out)
+        elif not self._roster.leaving:
+            self._memberlist.announce(now, out)  # This replaces the queued alive message with the former address.
 
     def is_own_address(self, address: Address) -> bool:
         """Return True if `address` is this node's current address or one of its former ones."""
@@ -179,6 +190,9 @@ class AddressChange:
         """
         if address in self._pinging:
             return
+        if self._listens_at is not None and self._listens_at(address):
+            self._finish_pings(address, now, out)
+            return
         outstanding = PINGS
 
         def on_ping_done(acked: bool, now: float, out: list[Effect]) -> None:
@@ -189,16 +203,20 @@ class AddressChange:
             if outstanding:
                 return
             self._pinging.remove(address)
-            record = self._pending_record
-            self._pending_record = None
-            if address in self._former:
-                self._former[address] = now
-                if record is not None:
-                    self._reclaim_name(record, now, out)
+            self._finish_pings(address, now, out)
 
         self._pinging.add(address)
         for _ in range(PINGS):
             self._memberlist.ping(self._memberlist.local.name, address, on_ping_done, now, out)
+
+    def _finish_pings(self, address: Address, now: float, out: list[Effect]) -> None:
+        """Note that no namesake runs at `address` if it is still a former one, and act on the pending old record."""
+        record = self._pending_record
+        self._pending_record = None
+        if address in self._former:
+            self._former[address] = now
+            if record is not None:
+                self._reclaim_name(record, now, out)
 
     def _reclaim_name(self, old_record: Alive, now: float, out: list[Effect]) -> None:
         """Start a handover from a record that a peer reported, if the rate limit allows it.

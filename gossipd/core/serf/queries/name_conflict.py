@@ -145,17 +145,19 @@ class NameConflict:
         If the name is this node's, ping that address, and start a vote if it responds. Otherwise only log the conflict.
         """
         other_address = _address_of(other.addr, other.port)
+        is_own_name = existing.name == self._memberlist.config.name
+        if is_own_name and other_address is not None and self._address_change.is_own_address(other_address):
+            return  # This is an old record of this node itself.
         if other_address is None:
             other_text = "an unusable address"
         else:
             other_text = format_address(other_address)
-            self._record_sighting(other_address[0], existing.name, now)
-        if existing.name != self._memberlist.config.name:
+            if not other.stopping:  # A member that has moved gives up its former address with such a message.
+                self._record_sighting(other_address[0], existing.name, now)
+        if not is_own_name:
             known_text = format_address(existing.address)
             out.append(Notice(INFO, f"name conflict name={existing.name!r} known={known_text} other={other_text}"))
             return
-        if other_address is not None and self._address_change.is_own_address(other_address):
-            return  # This is an old record of this node itself.
         self._conflict_seen = True
         if (
             other_address is None

@@ -68,6 +68,20 @@ def test_an_address_where_a_node_with_its_name_responds_is_not_its_own(bench: Mo
     assert bench.count_leaves() == 0 and not bench.reported(FORMER)
 
 
+def test_a_former_address_that_leads_to_this_node_itself_is_still_its_own(bench: MovedNode) -> None:
+    bench.memberlist.acks_pings = True
+    bench.serf.address_change.set_listening_check(lambda address: address == (FORMER, 7946))
+    assert bench.reported(FORMER) and bench.count_leaves() == 1 and bench.reported(FORMER)
+
+
+def test_the_messages_of_a_handover_are_not_taken_for_another_machine(bench: MovedNode) -> None:
+    bench.member_joins("a")
+    for name, stopping in (("me", False), ("a", True)):
+        former = Alive(7, name, pack_ip(FORMER), 7946, b"", VERSIONS, stopping=stopping)
+        bench.serf.on_conflict(bench.serf.roster.table[name], former, bench.now, bench.out)
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now) == {}
+
+
 def test_members_that_invent_old_records_do_not_make_it_leave_all_the_time(bench: MovedNode) -> None:
     started = bench.now
     while bench.now < started + 100.0:
