@@ -275,4 +275,18 @@ class Discovery:
                 self._count("mdns address of no use")
             elif (host, server.port) != self.service.address:
                 self.peers.add(name, (host, server.port), server.ttl, source, link.interface, now)
+            elif self._is_from_other_node(server, source, link):
+                # Both machines have this address, as Vagrant's do. A join through this link makes them give it up.
+                self.peers.add(name, (source, server.port), server.ttl, source, link.interface, now)
         out.append(PeersFound(self.peers.addresses(now)))
+
+    def _is_from_other_node(self, server: Record, source: str, link: Link) -> bool:
+        """Return True if an SRV record with this node's address is another node's, which can be joined at `source`."""
+        service = self.service
+        return (
+            fold_case(server.name, service.name) != fold_case(service.instance, service.name)
+            and source != service.address[0]
+            and (":" in source) in self._families
+            and link.has(source)
+            and link.may_have(source)
+        )

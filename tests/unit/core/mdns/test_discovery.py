@@ -271,6 +271,13 @@ def test_the_addresses_of_one_host_in_a_packet_are_limited():
     assert len(host.found) == 100 * HOST_ADDRESSES_MAX
 
 
+@pytest.mark.parametrize(("name", "found"), [("other", [("192.0.2.9", OWN[1])]), ("", [])])
+def test_another_node_with_this_nodes_address_is_joined_at_the_source_of_its_announcement(name, found):
+    host = Host()
+    host.receive(ServiceRecords("app", name or host.machine.service.node, OWN).announcement(), ("192.0.2.9", 5353))
+    assert host.found == found
+
+
 def test_a_node_does_not_discover_itself():
     host = Host()
     for second in range(10):
