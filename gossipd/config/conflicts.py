@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gossipd.config.schema import Config
-from gossipd.config.value_types import show_duration
+from gossipd.config.value_types import is_port_only, show_duration
 from gossipd.core.addresses import WILDCARDS, is_loopback, parse_address
 
 
@@ -45,5 +45,5 @@ def _spelling(config: Config, section: str, key: str, next_to: str) -> str:
 
 
 def _host_of(address: str) -> str:
-    """Return the host part of `address`, or "" if the address is empty."""
-    return parse_address(address, 0)[0] if address else ""
+    """Return the host part of `address`, or "" if it has none."""
+    return parse_address(address, 0)[0] if address and not is_port_only(address) else ""

@@ -70,7 +70,8 @@ class NetworkSection:
         AddressText(required=True),
         "::",
         'The address that the UDP and TCP gossip sockets listen on. The default, "::", means all addresses, and '
-        f'"0.0.0.0" means all IPv4 addresses. The port defaults to {DEFAULT_PORT}.',
+        f'"0.0.0.0" means all IPv4 addresses. The port defaults to {DEFAULT_PORT}. A port alone, such as ":7980", '
+        "means that port on all addresses.",
     )
     interface: str = _setting(
         InterfaceText(),
@@ -80,11 +81,13 @@ class NetworkSection:
         "Otherwise, bind must be one of the interface's addresses. If empty, any interface may be used.",
     )
     advertise: str = _setting(
-        AddressText(),
+        AddressText(any_host=True),
         "",
         "The address that other members use to reach this node. If empty, the bind address is used. If that is a "
         "wildcard, the daemon picks a private address of this machine, or else a public one. In that case it waits "
-        "until the machine has an address, and follows when the address changes. The port defaults to the bind port.",
+        "until the machine has an address, follows when the address changes, and moves to another address of this "
+        "machine if members see that one and cannot reach the first. The port defaults to the bind port. A port alone, "
+        'such as ":7980", changes only the port.',
     )
     profile: str = _setting(
         Choice(*PROFILES),

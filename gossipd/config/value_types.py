@@ -207,11 +207,12 @@ class Durations(ValueType):
 class AddressText(ValueType):
     """An address, kept as text: `host`, `host:port`, `[IPv6]:port` or a bare IPv6 address.
 
-    The empty string is valid unless `required` is true. With `port_required`, an address must have a port, and `:port`
-    alone means that port on all addresses.
+    The empty string is valid unless `required` is true. With `port_required`, an address must have a port. `:port`
+    alone means that port on all addresses. With `any_host`, it is kept as it is, and the daemon picks the host.
     """
 
-    def __init__(self, required: bool = False, port_required: bool = False) -> None:
+    def __init__(self, required: bool = False, port_required: bool = False, any_host: bool = False) -> None:
+        self._any_host = any_host
         self._required = required
         self._port_required = port_required
         if port_required:
@@ -223,18 +224,22 @@ class AddressText(ValueType):
         """Return the address without resolving it, or raise ValueError if it is malformed."""
         if not isinstance(value, str) or (self._required and not value):
             raise ValueError(self.expected)
-        if self._port_required and value.startswith(":"):
-            value = f"[{ANY_IP6}]{value}"
+        with_host = f"[{ANY_IP6}]{value}" if is_port_only(value) else value
         if value:
             no_port = -1
             try:
-                host, port = parse_address(value, no_port)
+                host, port = parse_address(with_host, no_port)
                 check_host(host)
             except (OSError, ValueError):
                 raise ValueError(self.expected) from None
             if port == no_port and self._port_required:
                 raise ValueError(self.expected)
-        return value
+        return value if self._any_host else with_host
+
+
+def is_port_only(address: str) -> bool:
+    """Return True if `address` is a port without a host, such as ":7980"."""
+    return address.startswith(":") and address.count(":") == 1
 
 
 class SeedText(ValueType):

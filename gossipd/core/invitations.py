@@ -97,6 +97,11 @@ class Invitations:
         """Return the number of invitations to which this node replies, including recently ended ones."""
         return len(self._stored)
 
+    @property
+    def admissions(self) -> int:
+        """The number of invitees that this node has admitted."""
+        return self.counters["invitations used"]
+
     def make(self, uses: int, ttl_s: float, now: float) -> Invitation:
         """Issue an invitation that admits up to `uses` machines during the next `ttl_s` seconds.
 

@@ -79,7 +79,8 @@ TEXTS = {
             "encrypted cluster admits only machines that have its key: see `gossipctl accept`. The list may "
             "include this machine's own address, but at least one other node must respond. To keep retrying until "
             "a node responds, set join.seeds instead. Exit status 4: some of the addresses could not be "
-            "contacted; the daemon's log names them."
+            "contacted; the daemon's log names them. The command succeeds only when a member lists this node; "
+            "otherwise it fails after several seconds, and names the address that could not be reached."
         ),
         examples=(
             ("gossipctl join 10.0.0.5", "the address of any one member is enough"),
@@ -109,7 +110,8 @@ TEXTS = {
             "keeps the secret out of the process list. The daemon adopts the cluster's keys, joins the cluster, "
             "and rejoins it after each restart. If gossipd is not running and you are root, this command starts "
             "it and enables it at boot. If this machine is already a member, nothing changes. Exit status 4: the "
-            "machine has joined, but UDP packets do not get through."
+            "machine has joined, but UDP packets do not get through. If no member lists this node within several "
+            "seconds, the command fails and names the address that could not be reached."
         ),
         examples=(
             ("gossipctl accept 10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen", "run this on the new machine"),

@@ -3,6 +3,10 @@
 `invite` creates a line with this node's address and a secret. `accept`, on the new machine, presents the secret to that
 address, receives the cluster's keys and name, and joins. core/invitations.py answers such requests on the inviting
 node, and core/wire/invitation.py has their format.
+
+A node without members cannot know which of its networks the new machine is on, so its line may have several addresses,
+separated by commas. They are tried from last to first. The advertised one is last, because earlier versions of
+gossipctl read only that one.
 """
 
 from __future__ import annotations
@@ -24,7 +28,9 @@ from gossipd.core.invitations import Invitation
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.core.swim.table import Member
 from gossipd.core.wire.invitation import SECRET_BYTES, InvitationGrant, Invitee, read_secret
+from gossipd.daemon.address_learning import AddressLearner
 from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.gossip.confirmation import Confirmation, confirming
 from gossipd.daemon.gossip.exchange import CHUNK_BYTES, os_error_text
 from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seeds import Seeds
@@ -34,13 +40,14 @@ from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.settings import Settings
 from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.daemon.system.threads import in_thread
-from gossipd.daemon.tasks import Tasks
+from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError, WireError
 
 NEW_KEY_BYTES = 32
 REPLY_TIMEOUT_S = 5.0  # This covers connecting to the inviter, sending the request and reading the reply.
 ATTEMPTS_MAX = 2  # Attempts repeat the same request, so together they count as one use of the invitation.
-ADDRESSES_MAX = 8  # At most this many addresses of a host name are tried.
+ADDRESSES_MAX = 8  # At most this many addresses of a line are tried.
+HEAD_START_S = 0.5  # An address has this long to reply before the next one is tried as well.
 SHELL_SAFE_HOST = re.compile(r"[\w.:%-]+", re.ASCII)
 REPLY_BYTES_MAX = 65536  # A real reply has about 200 bytes.
 SAVE_TIMEOUT_S = 10.0  # `accept` waits this long for the snapshot to be written.
@@ -62,7 +69,14 @@ class InvitationCommands:
     """
 
     def __init__(
-        self, engine: Engine, connect: Connect, tasks: Tasks, settings: Settings, seeds: Seeds, snapshot: SnapshotWriter
+        self,
+        engine: Engine,
+        connect: Connect,
+        tasks: Tasks,
+        settings: Settings,
+        seeds: Seeds,
+        snapshot: SnapshotWriter,
+        learner: AddressLearner,
     ) -> None:
         self._engine = engine
         self._connect = connect
@@ -70,6 +84,7 @@ class InvitationCommands:
         self._settings = settings
         self._seeds = seeds
         self._snapshot = snapshot
+        self._learner = learner
         self._lock = trio.Lock()
         # The secret and its request are kept until the join succeeds, so that a retry is not counted as another use.
         self._pending: tuple[bytes, Invitee] | None = None
@@ -142,6 +157,7 @@ class InvitationCommands:
         engine = self._engine
         node = engine.node
         host, port = parse_inviter_address(address, node.address[1]) if address else node.address
+        hosts = [host] if address else [host, *self._learner.alternative_hosts()]
         # The first use of cryptography takes 50 ms. It happens in a thread, so that probes are still answered.
         await in_thread(Invitee, bytes(SECRET_BYTES), "", "", os.urandom)
         invitation = node.invitations.make(uses, ttl_s, engine.clock())
@@ -155,7 +171,7 @@ class InvitationCommands:
                 raise
         log.info("invitation made id=%d uses=%d ttl_s=%d", invitation.id, uses, ttl_s)
         # Omitting the default port saves the brackets around an IPv6 address, which some shells treat as a pattern.
-        where = host if port == DEFAULT_PORT else format_address((host, port))
+        where = ",".join(each if port == DEFAULT_PORT else format_address((each, port)) for each in reversed(hosts))
         return {
             **self._invitation_body(invitation),
             "Line": f"{where}/{invitation.text}",
@@ -170,10 +186,13 @@ class InvitationCommands:
     async def _accept(self, line: str) -> dict[str, Any]:
         """Join the inviter's cluster, unless this node is in it already or in another one. Raises CommandError."""
         engine = self._engine
-        address, secret = _parse_line(line)
-        (resolved,) = await resolve_all([format_address(address)], DEFAULT_PORT, engine.guard)
-        if isinstance(resolved, LookupFailure):
-            raise CommandError(f"{address[0]}: {resolved.description}")
+        named, secret = _parse_line(line)
+        resolved: list[Address] = []
+        results = await resolve_all([format_address(address) for address in named], DEFAULT_PORT, engine.guard)
+        for (host, _), found in zip(named, results, strict=True):
+            if isinstance(found, LookupFailure):
+                raise CommandError(f"{host}: {found.description}")
+            resolved += found
         # If the line leads only to this node, the request is sent anyway, and the refusal explains the error.
         addresses = [candidate for candidate in resolved if not is_own_endpoint(engine, candidate)] or resolved
         if self.may_have_cluster():  # Just after a start, the other members may not have been found yet.
@@ -182,13 +201,16 @@ class InvitationCommands:
                     await trio.sleep(POLL_INTERVAL_S)
         others = self._other_members()
         if others and not is_own_endpoint(engine, addresses[0]):
-            if result := await self._check_current_cluster(addresses, others):
-                return result
+            with confirming(engine, addresses) as confirmation:
+                if result := await self._check_current_cluster(addresses, others):
+                    await _require_listing(confirmation, result["Udp"])
+                    return result
         if not others and (invitee := engine.node.invitations.recent_invitee(engine.clock())):
             raise CommandError(f"{invitee} is joining this machine: try again in a few seconds")
         engine.node.invitations.accepting = True
         try:
-            return await self._join_inviter(addresses, secret, others)
+            with confirming(engine, addresses) as confirmation:
+                return await self._join_inviter(addresses, [host for host, _ in resolved], secret, others, confirmation)
         finally:
             engine.node.invitations.accepting = False
 
@@ -218,10 +240,18 @@ class InvitationCommands:
             )
         return None
 
-    async def _join_inviter(self, addresses: list[Address], secret: bytes, others: list[Member]) -> dict[str, Any]:
+    async def _join_inviter(
+        self,
+        addresses: list[Address],
+        inviter_hosts: list[str],
+        secret: bytes,
+        others: list[Member],
+        confirmation: Confirmation,
+    ) -> dict[str, Any]:
         """Fetch the cluster's keys and name from the inviter, adopt them and join. Raises CommandError.
 
-        `others` are the members that were alive when `accept` began.
+        `inviter_hosts` has all addresses in the line, including any that this machine has too. `others` are the members
+        that were alive when `accept` began.
         """
         engine = self._engine
         node = engine.node
@@ -233,6 +263,7 @@ class InvitationCommands:
         if required and (refusal := node.config.swim.refusal(grant.cluster)):
             raise CommandError(f"cannot join {format_address(inviter)}: {refusal}")
         cluster = required if ("network", "cluster") in config.explicit else grant.cluster
+        self._learner.on_admitted(inviter, inviter_hosts)
         # A key rotation may be in progress without this node, so the keys are fetched again after the join.
         for _ in range(ATTEMPTS_MAX):
             await self._change_keyring(AdoptCluster(grant.keys, cluster, grant.inviter_name, inviter))
@@ -251,6 +282,7 @@ class InvitationCommands:
         self._pending = None
         await self._snapshot.save(SAVE_TIMEOUT_S)  # From here on, the membership survives a power failure.
         udp_works = await self._any_acks_ping([inviter])
+        await _require_listing(confirmation, udp_works)
         result = {
             **self._membership_body(),
             "Peer": format_address(inviter),
@@ -303,18 +335,45 @@ class InvitationCommands:
         return config.where("encryption", "key")
 
     async def _request_grant(self, addresses: list[Address], secret: bytes) -> tuple[Address, InvitationGrant]:
-        """Present the secret at each address in turn. Return the first address that accepts it, with its grant.
+        """Present the secret at the addresses. Return the first address that accepts it, with its grant.
 
-        A single address is tried again if it does not reply. Raises CommandError with the last failure.
+        A single address is tried again if it does not reply. Raises CommandError if none accepts.
         """
         if self._pending is None or self._pending[0] != secret:
             cluster = self._settings.config.core.get("swim.cluster", "")
             self._pending = secret, await in_thread(Invitee, secret, self._engine.node.name, cluster, os.urandom)
         _, invitee = self._pending
+        addresses = list(dict.fromkeys(addresses))[:ADDRESSES_MAX]
+        attempts = ATTEMPTS_MAX if len(addresses) == 1 else 1
+        failures: dict[Address, str] = {}
+        answers: list[tuple[Address, InvitationGrant | str]] = []
+
+        async def ask(address: Address, failed: trio.Event) -> None:
+            try:
+                answers.append((address, await self._present(invitee, address, attempts)))
+                tasks.cancel_scope.cancel()
+            except CommandError as error:
+                failures[address] = str(error)
+                failed.set()
+
+        async with open_tasks(self._engine.guard) as tasks:
+            for address in addresses:
+                failed = trio.Event()
+                tasks.start(ask, address, failed)
+                with trio.move_on_after(HEAD_START_S):
+                    await failed.wait()
+        if not answers:
+            raise CommandError("; ".join(failures.get(address, "internal error") for address in addresses))
+        address, answer = answers[0]
+        if isinstance(answer, str):
+            raise CommandError(f"{format_address(address)} refused: {answer}")
+        return address, answer
+
+    async def _present(self, invitee: Invitee, address: Address, attempts: int) -> InvitationGrant | str:
+        """Send the request to `address`, and return its grant or its refusal. Raises CommandError without either."""
+        where = format_address(address)
         failure = ""
-        attempts = addresses[:ADDRESSES_MAX] if len(addresses) > 1 else addresses * ATTEMPTS_MAX
-        for address in attempts:
-            where = format_address(address)
+        for _ in range(attempts):
             failure = f"{where} did not reply within {REPLY_TIMEOUT_S:.0f} s: is its TCP port {address[1]} open?"
             with trio.move_on_after(REPLY_TIMEOUT_S):
                 try:
@@ -326,9 +385,15 @@ class InvitationCommands:
                     f"{where} does not know this invitation, perhaps because its gossipd was restarted. "
                     "On that machine, run: gossipctl invite"
                 )
-                if reply and (grant := _read_grant(invitee, reply, where)):
-                    return address, grant
-                if reply and len(addresses) == 1:
+                if reply:
+                    with suppress(WireError):
+                        return invitee.read(reply)
+                if not is_loopback(address[0]) and is_own_endpoint(self._engine, address):
+                    failure = (
+                        f"{where} leads to this machine, which does not know this invitation. If the inviting machine "
+                        "has that address too, run there: gossipctl invite --address ANOTHER-OF-ITS-ADDRESSES"
+                    )
+                if reply:
                     break
         raise CommandError(failure)
 
@@ -354,6 +419,16 @@ class InvitationCommands:
         return False
 
 
+async def _require_listing(confirmation: Confirmation, udp_works: bool) -> None:
+    """Raise CommandError unless a member lists this node. Without UDP, the list that it has sent is proof enough."""
+    if not udp_works:
+        await confirmation.join_again()
+        if confirmation.is_listed:
+            return
+    if failure := await confirmation.failure():
+        raise CommandError(f"not joined: {failure}")
+
+
 def parse_inviter_address(text: str, default_port: int) -> Address:
     """Parse the address for an invitation, which must be safe to paste into a shell. Raises CommandError."""
     try:
@@ -365,27 +440,16 @@ def parse_inviter_address(text: str, default_port: int) -> Address:
     return host, port
 
 
-def _parse_line(line: str) -> tuple[Address, bytes]:
-    """Return the address and the secret of an invitation. Raises CommandError."""
+def _parse_line(line: str) -> tuple[list[Address], bytes]:
+    """Return the addresses of an invitation in the order in which to try them, and its secret. Raises CommandError."""
     where, slash, text = line.strip().rpartition("/")
-    try:
-        address = parse_address(where, DEFAULT_PORT) if slash and "/" not in where else None
-    except ValueError:
-        address = None
-    if address is None:
+    addresses = []
+    if slash and "/" not in where:
+        with suppress(ValueError):
+            addresses = [parse_address(part, DEFAULT_PORT) for part in where.split(",")[::-1][:ADDRESSES_MAX]]
+    if not addresses:
         raise CommandError("expected ADDRESS/SECRET, as gossipctl invite prints it")
     try:
-        return address, read_secret(text)
+        return addresses, read_secret(text)
     except ValueError as error:
         raise CommandError(str(error)) from None
-
-
-def _read_grant(invitee: Invitee, reply: bytes, where: str) -> InvitationGrant | None:
-    """Decrypt the inviter's reply. Return None if it does not know the secret; raise CommandError if it refuses."""
-    try:
-        grant = invitee.read(reply)
-    except WireError:
-        return None
-    if isinstance(grant, str):
-        raise CommandError(f"{where} refused: {grant}")
-    return grant

@@ -7,6 +7,7 @@ from typing import Any
 from gossipd.config.schema import Config
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import Permission
+from gossipd.daemon.address_learning import AddressLearner
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
 from gossipd.daemon.engine import Done, Engine
@@ -71,8 +72,9 @@ def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, c
     settings = Settings(config, lambda: engine.tags)
     snapshot = SnapshotWriter(engine, None)
     address = AddressMonitor(engine, config, lambda address: None)
+    learner = AddressLearner(engine, config, address)
     seeds = Seeds(engine, config.join, 7946)
-    invitations = InvitationCommands(engine, connect, tasks, settings, seeds, snapshot)
+    invitations = InvitationCommands(engine, connect, tasks, settings, seeds, snapshot, learner)
     return Backend(
         engine=engine,
         joiner=Joiner(engine, tasks, 7946, accepts_own_address=True),

@@ -10,12 +10,12 @@ from gossipd.ctl.progress import Progress
 
 
 def run(arguments: Arguments) -> int:
-    """Make one attempt to join, report how many addresses responded, and return the exit status."""
+    """Join, wait until a member lists this node, report how many addresses responded, and return the exit status."""
     addresses = arguments.words
     with connect(arguments) as client:
         try:
             with Progress(lambda: "joining"):
-                count = client.join(addresses, replay=arguments.flag("replay"))
+                count = client.join(addresses, replay=arguments.flag("replay"), confirm=True)
         except JoinFailed as error:
             arguments.check_names(addresses)
             raise ClientError(_failure_message(error)) from None
@@ -24,7 +24,7 @@ def run(arguments: Arguments) -> int:
         if count < len(addresses):
             warn(f"{len(addresses) - count} of {len(addresses)} addresses could not be contacted")
             return Exit.PARTIAL
-        # The join may have reached only this node. Serf's agent allows that, and with gossipd it can happen behind NAT.
+        # The join may have reached only this node. Serf's agent and earlier versions of gossipd allow that.
         if len(client.members(status="alive")) < 2:
             warn("no other member is alive yet: if you gave this machine's own address, join another machine")
     return Exit.OK

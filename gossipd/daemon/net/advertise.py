@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 import socket
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from ipaddress import ip_address, ip_network
+from itertools import islice
 
 from gossipd.config.schema import Config
+from gossipd.config.value_types import is_port_only
 from gossipd.core.addresses import (
     ANY_IP4,
     ANY_IP6,
@@ -19,20 +21,19 @@ from gossipd.core.addresses import (
     parse_address,
 )
 from gossipd.core.swim.config import DEFAULT_PORT
-from gossipd.daemon.net.interfaces import address_on_interface, has_ipv6, interface_addresses, is_loopback_or_link_local
+from gossipd.daemon.net.candidates import Candidate, Drawback, is_private, lasting_candidate, ranked_candidates
+from gossipd.daemon.net.interfaces import address_on_interface, has_ipv6, route_source
 from gossipd.daemon.net.sockets import from_sockaddr
 from gossipd.errors import ConfigError, GossipdError
 
 LOOPBACK = "127.0.0.1"
-PRIVATE_NETWORKS = (
-    ip_network("10.0.0.0/8"),  # RFC 1918
-    ip_network("172.16.0.0/12"),  # RFC 1918
-    ip_network("192.168.0.0/16"),  # RFC 1918
-    ip_network("100.64.0.0/10"),  # RFC 6598
-    ip_network("fc00::/7"),  # RFC 4193
-)
-"""The networks whose addresses are preferred for advertising. The `is_private` of `ipaddress` would not do: it omits
-RFC 6598, and includes the ranges that are reserved for documentation."""
+ROUTED_MEMBERS_MAX = 16  # The routes to this many members decide whether a former address is still the right one.
+DRAWBACK_TEXT = {
+    Drawback.DEPRECATED: "it is deprecated",
+    Drawback.FLOATING: "it may be a floating address",
+    Drawback.NO_CARRIER: "that interface has no carrier",
+    Drawback.GUESTS_ONLY: "it leads only to containers or VMs",
+}
 _IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 log = logging.getLogger("gossipd.address")
@@ -43,7 +44,8 @@ class Advertised:
     """The address that this node advertises, and where it came from."""
 
     address: Address
-    origin: str  # This is a phrase for the log, such as "private address of eth0".
+    origin: str  # This is a phrase for people, such as "private address of eth0".
+    is_makeshift: bool = False  # The address has a drawback, and was picked because the machine has no better one.
 
 
 def node_name(config: Config) -> str:
@@ -69,7 +71,7 @@ def drop_loopback_advertise(config: Config) -> Config:
             log.warning("network.bind: %s resolves to %s, so other machines cannot reach this node", bind_host, bind_ip)
 
     advertise = config.network.advertise
-    if not advertise:
+    if not names_advertised_host(config):
         return config
     advertise_host, advertise_port = parse_address(advertise, bind_port)
     if is_loopback(advertise_host):
@@ -99,9 +101,24 @@ def bind_address(config: Config) -> Address:
     return address
 
 
+def names_advertised_host(config: Config) -> bool:
+    """Return True if `network.advertise` has a host, and is neither empty nor only a port."""
+    return bool(config.network.advertise) and not is_port_only(config.network.advertise)
+
+
+def _advertised_port(config: Config, bound: Address) -> int:
+    """Return the port to advertise, given that `network.advertise` has no host."""
+    return int(config.network.advertise.removeprefix(":") or 0) or bound[1]
+
+
 def is_autodetected(config: Config) -> bool:
     """Return True if the settings name no address to advertise, so that the daemon picks one of the machine's."""
-    return not config.network.advertise and parse_address(config.network.bind, 0)[0] in WILDCARDS
+    return not names_advertised_host(config) and parse_address(config.network.bind, 0)[0] in WILDCARDS
+
+
+def may_choose_address(config: Config) -> bool:
+    """Return True if the settings name neither an address nor an interface, so that any address may be advertised."""
+    return is_autodetected(config) and not config.network.interface
 
 
 def advertised_address(config: Config, bound: Address) -> Advertised | None:
@@ -111,42 +128,47 @@ def advertised_address(config: Config, bound: Address) -> Advertised | None:
     the address of the configured interface, the bound address unless it is a wildcard, and the machine's best address.
     Raises GossipdError.
     """
-    host, port = bound
     interface = config.network.interface
-    if config.network.advertise:
-        configured = resolve(config.network.advertise, port)
+    if names_advertised_host(config):
+        configured = resolve(config.network.advertise, bound[1])
         if configured[0] in WILDCARDS:
             raise ConfigError(f"network.advertise: {format_address(configured)} is a wildcard address")
-        return Advertised(configured, "configured")
+        return Advertised(configured, "set by network.advertise")
+    host = bound[0]
+    port = _advertised_port(config, bound)
     if interface and is_autodetected(config):
         address = address_on_interface(interface, (ANY_IP6, port))
-        return Advertised(address, f"address of {interface}") if address else None
+        return Advertised(address, f"address of {interface}, set by network.interface") if address else None
     if host not in WILDCARDS:
-        return Advertised(bound, "the bind address")
-    return _best_machine_address(port, ipv4_only=host == ANY_IP4)
+        return Advertised((host, port), "set by network.bind")
+    best = next(iter(ranked_candidates(ipv4_only=host == ANY_IP4)), None)
+    return Advertised((best.host, port), _describe(best), is_makeshift=bool(best.drawback)) if best else None
 
 
-def _best_machine_address(port: int, ipv4_only: bool) -> Advertised | None:
-    """Pick an address of this machine, preferring private to public and then IPv4 to IPv6.
+def _describe(candidate: Candidate) -> str:
+    """Return the reason why `candidate` is the machine's best address."""
+    text = f"{'private' if is_private(candidate.host) else 'public'} address of {candidate.interface}"
+    if candidate.drawback:
+        return f"{text}, for lack of a better one: {DRAWBACK_TEXT[candidate.drawback]}"
+    if candidate.has_default_route or candidate.is_default_source:
+        return f"{text}, which has the default route"
+    return text
 
-    Loopback and link-local addresses are never picked. Returns None if there are no others.
+
+def resumed_address(config: Config, bound: Address, former_host: str, members: Iterable[Address]) -> Advertised | None:
+    """Return a former address of this node if the machine has it and sends from it to one of `members`, else None.
+
+    `bound` is the address of the gossip sockets. The result is also None if the settings determine the address.
     """
-    candidates = [
-        (interface, host)
-        for interface, host in interface_addresses()
-        if not is_loopback_or_link_local(host) and not (ipv4_only and ":" in host)
-    ]
-    if not candidates:
+    if not may_choose_address(config):
         return None
-    interface, host = min(candidates, key=lambda candidate: (not is_private(candidate[1]), ":" in candidate[1]))
-    kind = "private" if is_private(host) else "public"
-    return Advertised((host, port), f"{kind} address of {interface}")
-
-
-def is_private(host: str) -> bool:
-    """Return True if the numeric address `host` is in one of the PRIVATE_NETWORKS."""
-    address = ip_address(host)
-    return any(address in network for network in PRIVATE_NETWORKS)
+    if not any(route_source(host) == former_host for host, _ in islice(members, ROUTED_MEMBERS_MAX)):
+        return None
+    candidate = lasting_candidate(former_host, ipv4_only=bound[0] == ANY_IP4)
+    if candidate is None or candidate.host != former_host:
+        return None
+    address = former_host, _advertised_port(config, bound)
+    return Advertised(address, f"address of {candidate.interface}, at which the members know this node")
 
 
 def advertised_bytes(address: Address, is_detected: bool) -> bytes:

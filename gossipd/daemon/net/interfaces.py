@@ -1,18 +1,19 @@
 """Asks the kernel for this machine's network interfaces and their IP addresses.
 
-IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses from /proc.
+IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses and routes from /proc. The
+service's sandbox allows no netlink sockets.
 """
 
 from __future__ import annotations
 
 import fcntl
-import os
 import socket
 import struct
 import sys
 from array import array
 from collections.abc import Iterator
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_network
+from itertools import islice
 from typing import NamedTuple
 
 from gossipd.core.addresses import WILDCARDS, Address
@@ -23,6 +24,8 @@ LINK_LOCAL_PREFIXES = ("169.254.", "fe8", "fe9", "fea", "feb")
 _LOOPBACK_PREFIXES = ("127.", "::1")
 IPV4_ADDRESSES_MAX = 1024
 """The number of entries in the buffer that the kernel fills. Any further addresses are ignored."""
+ROUTES_MAX = 64
+"""The number of routes that are searched for the default route. A router may have a million."""
 
 # These are the interface flags and the ioctl requests from netdevice(7).
 IFF_UP = 0x1
@@ -32,6 +35,15 @@ IFF_MULTICAST = 0x1000
 _SIOCGIFCONF = 0x8912
 _SIOCGIFFLAGS = 0x8913
 _SIOCGIFNETMASK = 0x891B
+
+# These requests and their sizes come from linux/sockios.h, linux/ethtool.h and linux/if_bridge.h.
+_SIOCETHTOOL = 0x8946
+_ETHTOOL_GDRVINFO = 3
+_DRVINFO_BYTES = 196
+_DRVINFO_DRIVER = slice(4, 36)
+_SIOCDEVPRIVATE = 0x89F0
+_BRCTL_GET_PORT_LIST = 7
+_BRIDGE_PORTS_MAX = 1024
 
 # A struct ifreq holds the interface's name, followed by a union of the flags, a struct sockaddr_in and other values.
 _IFREQ_BYTES = 40 if sys.maxsize > 1 << 32 else 32
@@ -45,9 +57,10 @@ _IFA_F_DEPRECATED = 0x20
 _IFA_F_TENTATIVE = 0x40
 
 _PROC_IF_INET6 = "/proc/self/net/if_inet6"  # The service has no /proc/net, because its unit sets ProcSubset=pid.
-_BRIDGE_PATH = "/sys/class/net/{}/bridge"  # This exists if the interface is a bridge.
+_PROC_ROUTE = "/proc/self/net/route"
 # These addresses are reserved for documentation, so normally only a default route matches them.
-_ROUTE_PROBES = {socket.AF_INET: ("192.0.2.1", 9), socket.AF_INET6: ("2001:db8::1", 9)}
+_ROUTE_PROBES = ("192.0.2.1", "2001:db8::1")
+_DISCARD_PORT = 9
 
 InterfaceAddress = tuple[str, str]
 """The name of an interface, and one of its addresses in numeric form."""
@@ -60,26 +73,6 @@ class _Ipv6Entry(NamedTuple):
     host: str
     prefix_length: int
     flags: int
-
-
-def interface_addresses() -> list[InterfaceAddress]:
-    """Return the addresses that this node could advertise, starting with the source addresses of the default routes.
-
-    The others follow in the kernel's order, IPv4 before IPv6. Addresses of bridges are omitted unless a default route
-    uses them, because they lead to containers on this machine. Deprecated addresses are included only if all others are
-    loopback or link-local.
-    """
-    routed = default_route_sources()
-    addresses = [
-        (interface, host)
-        for interface, host in _all_addresses()
-        if host in routed or not os.path.exists(_BRIDGE_PATH.format(interface))
-    ]
-    deprecated = [entry.host for entry in _read_ipv6_table() if entry.flags & _IFA_F_DEPRECATED]
-    preferred = [(interface, host) for interface, host in addresses if host not in deprecated]
-    if any(not is_loopback_or_link_local(host) for _, host in preferred):
-        addresses = preferred
-    return sorted(addresses, key=lambda address: address[1] not in routed)
 
 
 def _all_addresses() -> list[InterfaceAddress]:
@@ -95,6 +88,11 @@ def is_loopback_or_link_local(host: str) -> bool:
 def is_local_ip(host: str) -> bool:
     """Return True if this machine currently has the address `host`, and it is neither loopback nor link-local."""
     return not is_loopback_or_link_local(host) and any(host == own_host for _, own_host in _all_addresses())
+
+
+def own_hosts() -> set[str]:
+    """Return all addresses that this machine currently has, including loopback, link-local and temporary ones."""
+    return {host for _, host in ipv4_addresses()} | {entry.host for entry in _read_ipv6_table()}
 
 
 def has_ipv6() -> bool:
@@ -113,11 +111,11 @@ def address_on_interface(interface: str, bind: Address) -> Address | None:
     None if it has none at the moment. Any other `bind` is returned unchanged. Raises GossipdError with Serf's error
     text if the interface does not exist or does not have that address.
     """
-    own_hosts = _hosts_of(interface)
+    hosts = _hosts_of(interface)
     host, port = bind
     if host in WILDCARDS:
-        return next(((own, port) for own in own_hosts if not own.startswith(LINK_LOCAL_PREFIXES)), None)
-    if host.partition("%")[0] not in own_hosts:
+        return next(((own, port) for own in hosts if not own.startswith(LINK_LOCAL_PREFIXES)), None)
+    if host.partition("%")[0] not in hosts:
         raise GossipdError(f"Interface '{interface}' has no '{host}' address")
     return bind
 
@@ -156,6 +154,30 @@ def _read_flags(sock: socket.socket, ifreq: bytes) -> int:
     except OSError:
         return 0
     return int(struct.unpack_from("16xH", result)[0])
+
+
+def bridge_ports(interface: str) -> list[str] | None:
+    """Return the names of a bridge's ports, or None if `interface` is not a bridge or cannot be examined.
+
+    /sys has the same information, but it may show another network namespace than that of this process.
+    """
+    driver_info = array("B", struct.pack("I", _ETHTOOL_GDRVINFO).ljust(_DRVINFO_BYTES, b"\0"))
+    indexes = array("i", [0] * _BRIDGE_PORTS_MAX)
+    request = array("L", [_BRCTL_GET_PORT_LIST, indexes.buffer_info()[0], len(indexes), 0])
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            fcntl.ioctl(sock, _SIOCETHTOOL, _ifreq_pointing_to(interface, driver_info))
+            if driver_info[_DRVINFO_DRIVER].tobytes().rstrip(b"\0") != b"bridge":
+                return None
+            fcntl.ioctl(sock, _SIOCDEVPRIVATE, _ifreq_pointing_to(interface, request))
+        return [socket.if_indextoname(index) for index in indexes if index]
+    except OSError:
+        return None
+
+
+def _ifreq_pointing_to(interface: str, data: array[int]) -> bytes:
+    """Return a struct ifreq for `interface` whose data pointer is the address of `data`."""
+    return struct.pack("16sP", interface.encode(), data.buffer_info()[0]).ljust(_IFREQ_BYTES, b"\0")
 
 
 def ipv4_addresses() -> list[InterfaceAddress]:
@@ -212,6 +234,11 @@ def ipv6_addresses_with_networks() -> list[tuple[str, IPv6Interface]]:
     ]
 
 
+def deprecated_hosts() -> list[str]:
+    """Return the IPv6 addresses that the network is about to withdraw."""
+    return [entry.host for entry in _read_ipv6_table() if entry.flags & _IFA_F_DEPRECATED]
+
+
 def _read_ipv6_table() -> list[_Ipv6Entry]:
     """Return all IPv6 addresses that the kernel lists, or an empty list on a machine without IPv6."""
     try:
@@ -225,14 +252,33 @@ def _read_ipv6_table() -> list[_Ipv6Entry]:
     ]
 
 
+def default_route_interface() -> str:
+    """Return the interface of the IPv4 default route with the lowest metric in the main table, or "" without one.
+
+    Packets may take another way, because a VPN can override that route without removing it.
+    """
+    try:
+        with open(_PROC_ROUTE, errors="replace") as lines:
+            # The kernel lists the routes by destination and then by metric, so 0.0.0.0 is among the first.
+            for line in islice(lines, 1, ROUTES_MAX):
+                interface, _destination, _gateway, _flags, _references, _uses, _metric, mask, *_ = line.split()
+                if not int(mask, 16):
+                    return interface
+    except OSError:
+        pass
+    return ""
+
+
 def default_route_sources() -> list[str]:
     """Return the source addresses of the IPv4 and IPv6 default routes, if there are such routes."""
-    hosts = []
-    for family, target in _ROUTE_PROBES.items():
-        try:
-            with socket.socket(family, socket.SOCK_DGRAM) as sock:
-                sock.connect(target)  # Connecting a UDP socket selects a route, but sends nothing.
-                hosts.append(str(sock.getsockname()[0]))
-        except OSError:
-            pass  # There is no default route, or the family is not supported.
-    return hosts
+    return [source for target in _ROUTE_PROBES if (source := route_source(target))]
+
+
+def route_source(host: str) -> str:
+    """Return the source address of this machine's packets to the numeric address `host`, or "" without a route."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            sock.connect((host, _DISCARD_PORT))  # Connecting a UDP socket selects a route, but sends nothing.
+            return str(sock.getsockname()[0])
+    except OSError:
+        return ""

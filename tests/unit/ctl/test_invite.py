@@ -317,6 +317,17 @@ def test_words_before_a_numeric_address_are_not_part_of_it(text):
     assert extract_invitation(f"{text}/{SECRET}.") == f"10.0.0.5/{SECRET}"
 
 
+@pytest.mark.parametrize("wrap", ["\n", "\n> ", " "])
+@pytest.mark.parametrize("command", ["", "Hello, run gossipctl accept ", "at 10:15:00, "])
+@pytest.mark.parametrize(
+    "addresses", ["192.168.56.2,10.0.2.15", "[fd00::5]:80,[fd01::5]:80", "fd00::1,fd01::2,fd02::3"]
+)
+def test_all_addresses_of_an_invitation_are_extracted(addresses, command, wrap):
+    line = f"{addresses}/{SECRET}"
+    places = range(addresses.index(",") if command.startswith("at") else 0, len(line))
+    assert {extract_invitation(command + line[:at] + wrap + line[at:]) for at in places} == {line}
+
+
 # JSON output and invalid arguments
 
 

@@ -9,8 +9,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from gossipd.config.schema import Config
+from gossipd.config.schema import Config, NetworkSection
 from gossipd.daemon import address_monitor
+from gossipd.daemon.net.advertise import Advertised
 from gossipd.errors import GossipdError
 from tests.support.virtual import in_virtual_time
 
@@ -20,18 +21,21 @@ FIRST, SECOND, BRIDGE = "10.0.0.1", "10.0.0.2", "172.17.0.1"
 class Machine:
     """A machine and its engine, whose node starts at FIRST. Every address except BRIDGE has a default route."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, bound: str = "0.0.0.0") -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, bound: str = "0.0.0.0", **network: str) -> None:
         self.ips, self.moves, self.error = [FIRST], [], None
         self.node, self.port = SimpleNamespace(address=(FIRST, 7946)), SimpleNamespace(address=(bound, 7946))
+        self.members: set[tuple[str, int]] = set()
+        self.node.live_addresses = lambda: self.members
         self.has_address = trio.Event()
         self.has_address.set()
-        self.monitor = address_monitor.AddressMonitor(self, Config(), self.rebind)
+        self.monitor = address_monitor.AddressMonitor(self, Config(network=NetworkSection(**network)), self.rebind)
         monkeypatch.setattr(address_monitor, "is_local_ip", lambda ip: ip in self.ips)
+        monkeypatch.setattr(address_monitor, "own_hosts", lambda: set(self.ips))
         monkeypatch.setattr(address_monitor, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
         monkeypatch.setattr(address_monitor, "advertised_address", self.detect)
 
     def detect(self, config, bound):
-        return SimpleNamespace(address=(self.ips[0], 7946)) if self.ips else None
+        return Advertised((self.ips[0], 7946), "the first", is_makeshift=self.ips[0] == BRIDGE) if self.ips else None
 
     def rebind(self, address) -> None:
         if self.error:
@@ -64,7 +68,7 @@ async def test_a_node_leaves_a_fallback_address_for_one_with_a_route_and_then_st
             await machine.has(*ips)
     assert machine.moves == [(BRIDGE, 16), (SECOND, 16)]
     assert machine.port.address == ("0.0.0.0", 7946)
-    assert caplog.messages[0] == f"this node's address changed to {BRIDGE}:7946 (was {FIRST}:7946)"
+    assert caplog.messages[0] == f"this node's address changed to {BRIDGE}:7946 (was {FIRST}:7946): the first"
 
 
 @in_virtual_time
@@ -89,3 +93,35 @@ async def test_the_node_moves_only_when_its_sockets_have_moved(monkeypatch, erro
         machine.error = None
         await machine.has(SECOND)
     assert (machine.port.address, machine.moves) == ((SECOND, 7946), [(SECOND, 4)])
+
+
+@pytest.mark.parametrize("has_members", [False, True])
+@in_virtual_time
+async def test_a_makeshift_address_is_given_up_for_a_better_one_unless_members_use_it(monkeypatch, has_members):
+    machine = Machine(monkeypatch)
+    machine.ips = []
+    async with machine.monitored():
+        await machine.has(BRIDGE)
+        machine.members = {("172.17.0.2", 7946)} if has_members else set()
+        await machine.has(FIRST, BRIDGE)
+    assert [host for host, _ in machine.moves] == ([BRIDGE] if has_members else [BRIDGE, FIRST])
+
+
+@pytest.mark.parametrize(("bound", "setting"), [("0.0.0.0", "advertise"), (FIRST, "bind")])
+@in_virtual_time
+async def test_a_configured_address_is_a_trouble_while_the_machine_has_lost_it(monkeypatch, bound, setting):
+    async with Machine(monkeypatch, bound, **{setting: FIRST}).monitored() as machine:
+        await machine.has(SECOND)
+        [trouble] = machine.monitor.troubles(5.0)
+        assert (trouble.cause, trouble.members) == ("address", ())
+        assert trouble.reason == f"no longer has the address {FIRST}, which network.{setting} names"
+        await machine.has(FIRST)
+        assert (machine.monitor.troubles(6.0), machine.moves) == ([], [])
+
+
+@in_virtual_time
+async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(monkeypatch):
+    machine = Machine(monkeypatch, advertise=FIRST)
+    machine.ips = [SECOND]
+    async with machine.monitored():
+        assert machine.monitor.troubles(5.0) == []

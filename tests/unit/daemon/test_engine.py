@@ -232,6 +232,8 @@ def test_stats_are_strings_in_serfs_sections_and_count_refused_input():
     assert {"agent", "runtime", "serf", "tags", "event_handlers"} <= set(stats)
     assert stats["agent"] == {"name": "ann"} and stats["tags"] == {"role": "web"}
     assert stats["gossipd"] == {
+        "advertise": "127.0.0.1:7946",
+        "advertise_reason": "",
         "flaps": "0",
         "send ENOBUFS": "1",
         "status": "alone, no encryption key",

@@ -22,6 +22,7 @@ from gossipd.core.serf.change_queue import OnSaved
 from gossipd.core.wire.invitation import Invitee, read_secret, secret_text
 from gossipd.daemon.invitations import (
     ATTEMPTS_MAX,
+    HEAD_START_S,
     PING_TIMEOUT_S,
     REPLY_BYTES_MAX,
     REPLY_TIMEOUT_S,
@@ -344,15 +345,27 @@ async def test_a_failed_join_is_retried():
 
 @in_virtual_time
 async def test_a_closed_udp_port_is_noticed_within_two_seconds():
+    # All streams of this network come from 127.0.0.1, so only that machine is listed without acknowledging a ping.
+    async with started(2) as (one, two):
+        line = (await two.invite())["Line"]
+        one.port.send = lambda data, to: ""  # type: ignore[method-assign]
+        began = trio.current_time()
+        accepted = await one.accept(line)
+        assert (accepted["Udp"], accepted["Peer"], accepted["Members"]) == (False, "127.0.0.2:7946", 2)
+        assert PING_TIMEOUT_S <= trio.current_time() - began < PING_TIMEOUT_S + 0.5
+        again = await one.accept(line)
+        assert (again["Already"], again["Udp"], again["Peer"]) == (True, False, "127.0.0.2:7946")
+
+
+@in_virtual_time
+async def test_a_machine_that_no_member_lists_is_neither_joined_nor_already_a_member():
     async with started(2) as (one, two):
         line = (await one.invite())["Line"]
         two.port.send = lambda data, to: ""  # type: ignore[method-assign]
-        began = trio.current_time()
-        accepted = await two.accept(line)
-        assert (accepted["Udp"], accepted["Peer"], accepted["Members"]) == (False, "127.0.0.1:7946", 2)
-        assert PING_TIMEOUT_S <= trio.current_time() - began < PING_TIMEOUT_S + 0.5
-        again = await two.accept(line)
-        assert (again["Already"], again["Udp"], again["Peer"]) == (True, False, "127.0.0.1:7946")
+        for _ in range(2):
+            error = await two.accept(line)
+            assert error.startswith("not joined: n1 has not reached this node at its advertised address 127.0.0.2:7946")
+        assert one.sees() == alive(1)
 
 
 @in_virtual_time
@@ -645,3 +658,20 @@ async def test_an_inviter_does_not_move_to_another_cluster_until_its_invitee_has
         assert await two.accept(to_one) == "n3 is joining this machine: try again in a few seconds"
         await trio.sleep(SAME_NAME_S)
         assert (await two.accept(to_one))["Members"] == 2
+
+
+@in_virtual_time
+async def test_a_silent_address_in_the_line_only_delays_the_next_one():
+    async with started(2) as (one, two):
+        two.network.refuses = False
+        secret = (await one.invite())["Line"].rpartition("/")[2]
+        began = trio.current_time()
+        assert (await two.accept(f"127.0.0.1,127.0.0.9/{secret}"))["Peer"] == "127.0.0.1:7946"
+        assert HEAD_START_S <= trio.current_time() - began < 2 * HEAD_START_S
+
+
+@in_virtual_time
+async def test_the_failure_of_each_address_in_the_line_is_reported():
+    async with started(1) as [one]:
+        error = await one.accept(f"127.0.0.8,127.0.0.9/{secret_text(bytes(15))}")
+        assert error == "127.0.0.9:7946: connection refused; 127.0.0.8:7946: connection refused"

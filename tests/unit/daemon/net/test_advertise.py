@@ -23,11 +23,11 @@ from gossipd.daemon.net.advertise import (
     resolve,
 )
 from gossipd.daemon.net.interfaces import (
-    interface_addresses,
     ipv4_addresses,
     ipv6_addresses,
 )
 from gossipd.errors import GossipdError
+from tests.support.addresses import fake_interfaces
 from tests.support.fakenode import FakeNode
 from tests.support.virtual import in_virtual_time
 
@@ -42,7 +42,7 @@ def machine(monkeypatch):
     """Return a function that sets the (interface, host) pairs of this machine."""
 
     def has(*addresses: tuple[str, str]) -> None:
-        monkeypatch.setattr(advertise, "interface_addresses", lambda: list(addresses))
+        fake_interfaces(monkeypatch, lambda: list(addresses))
 
     return has
 
@@ -75,6 +75,13 @@ def test_an_advertised_address_without_a_port_has_the_port_that_was_bound():
     assert advertised_address(a_config("127.0.0.5:0"), ("127.0.0.5", 4711)).address == ("127.0.0.5", 4711)
     assert advertised_address(a_config(advertise="192.0.2.9"), ("0.0.0.0", 4711)).address == ("192.0.2.9", 4711)
     assert advertised_address(a_config(advertise="192.0.2.9:80"), ("0.0.0.0", 4711)).address == ("192.0.2.9", 80)
+
+
+def test_a_port_alone_changes_only_the_advertised_port(machine):
+    machine(("eth0", "10.0.0.5"))
+    config = drop_loopback_advertise(a_config(advertise=":80"))
+    assert advertised_address(config, ("0.0.0.0", 4711)).address == ("10.0.0.5", 80)
+    assert advertised_address(a_config("10.0.0.6", advertise=":80"), ("10.0.0.6", 4711)).address == ("10.0.0.6", 80)
 
 
 @pytest.fixture
@@ -164,20 +171,12 @@ def test_a_detected_ipv4_address_is_sent_in_16_bytes_and_a_configured_one_in_4()
 
 
 def test_the_addresses_come_from_the_kernel():
-    found = interface_addresses()
-    assert ("lo", "127.0.0.1") in ipv4_addresses() and sorted(found) == sorted([*ipv4_addresses(), *ipv6_addresses()])
+    assert ("lo", "127.0.0.1") in ipv4_addresses() and "127.0.0.1" in interfaces.own_hosts()
 
 
 def test_a_machine_without_ipv6_has_no_ipv6_addresses(monkeypatch):
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", "/nonexistent")
     assert ipv6_addresses() == []
-
-
-def test_addresses_of_default_routes_come_first(monkeypatch):
-    monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("docker0", "172.17.0.1"), ("eth0", "10.0.0.5")])
-    monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [("eth0", "fd00::5")])
-    monkeypatch.setattr(interfaces, "default_route_sources", lambda: ["10.0.0.5"])
-    assert interface_addresses() == [("eth0", "10.0.0.5"), ("docker0", "172.17.0.1"), ("eth0", "fd00::5")]
 
 
 @pytest.mark.parametrize(
@@ -190,6 +189,8 @@ def test_an_address_that_the_network_withdraws_is_the_last_choice(monkeypatch, t
     table.write_text("".join(f"{row} 02 40 00 {flag}     eth0\n" for row, flag in zip(rows, flags, strict=True)))
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(table))
     monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("lo", "127.0.0.1")])
+    monkeypatch.setattr(interfaces, "interface_flags", lambda name: interfaces.IFF_RUNNING)
+    monkeypatch.setattr(interfaces, "bridge_ports", lambda name: None)
     monkeypatch.setattr(interfaces, "default_route_sources", lambda: [])
     found = advertised_address(a_config("[::]"), ("::", 7946))
     assert found and found.address == (chosen, 7946)
@@ -267,7 +268,9 @@ def test_an_interface_that_is_not_there_is_refused_by_name(name):
 def test_the_address_of_an_interface_is_advertised(addresses):
     addresses(*ETH0)
     found = advertised_address(a_config(interface="eth0"), ("192.0.2.5", 7946))
-    assert found and found.address == ("192.0.2.5", 7946) and found.origin == "address of eth0"
+    assert (
+        found and found.address == ("192.0.2.5", 7946) and found.origin == "address of eth0, set by network.interface"
+    )
 
 
 # --- addresses that come and go
@@ -279,8 +282,7 @@ class Machine:
     def __init__(self, monkeypatch, bound: str = "0.0.0.0") -> None:
         self.addresses: list[tuple[str, str]] = []
         self.binds: list[tuple[str, int]] = []
-        monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: self.addresses)
-        monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [])
+        fake_interfaces(monkeypatch, lambda: self.addresses)
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
         port = SimpleNamespace(address=(bound, 7946))
         self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0, has_address=False)
@@ -330,7 +332,7 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
 
 
 @in_virtual_time
-async def test_a_configured_address_is_not_monitored(monkeypatch):
+async def test_a_configured_address_is_not_polled(monkeypatch):
     for config in (a_config("10.0.0.1"), a_config(advertise="10.0.0.1")):
         await Machine(monkeypatch).run(config)
 
@@ -365,12 +367,3 @@ def test_unstable_and_unusable_ipv6_addresses_are_omitted(monkeypatch, tmp_path,
     (tmp_path / "if_inet6").write_text(f"fd000000000000000000000000000001 02 40 00 {flags}     eth0\n")
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(tmp_path / "if_inet6"))
     assert ipv6_addresses() == []
-
-
-def test_the_address_of_a_bridge_counts_only_if_a_default_route_uses_it(addresses, monkeypatch, tmp_path):
-    addresses(("docker0", "172.17.0.1"), ("eth0", "10.0.1.5"), ("br0", "10.0.0.5"))
-    (tmp_path / "docker0").touch()
-    (tmp_path / "br0").touch()
-    monkeypatch.setattr(interfaces, "_BRIDGE_PATH", f"{tmp_path}/{{}}")
-    monkeypatch.setattr(interfaces, "default_route_sources", lambda: ["10.0.0.5"])
-    assert interface_addresses() == [("br0", "10.0.0.5"), ("eth0", "10.0.1.5")]

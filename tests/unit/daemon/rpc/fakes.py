@@ -160,7 +160,7 @@ class FakeBackend:
                 part(value)
         self._end(done, *self.results.get(type(command), (None, "")))
 
-    def join(self, addresses: list[str], replay: bool, done: Done, own_client: bool) -> None:
+    def join(self, addresses: list[str], replay: bool, done: Done, own_client: bool, confirm: bool) -> None:
         self.joins.append((addresses, replay))
         self._end(done, *self.join_outcome)
 

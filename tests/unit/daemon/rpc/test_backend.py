@@ -9,12 +9,15 @@ from gossipd.config.schema import Config
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 
-QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4", "query_timeout_s": "16", "status": "3 members"}
+QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4"}
+QUIET |= {"advertise": "10.0.0.5:7946", "advertise_reason": "set by network.bind"}
+QUIET |= {"query_timeout_s": "16", "status": "3 members"}
 
 
 def a_quiet_backend() -> Backend:
     node = Fake(name="ann", flaps=4, name_conflict="", keeps_tags=False, isolated_since=None, query_timeout_s=16.0)
     node.is_adding_members = False
+    node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
     node.serf = Fake(roster=Fake(left={}))
@@ -25,8 +28,8 @@ def a_quiet_backend() -> Backend:
         "settings": Fake(config=Config()),
         "health": Fake(status_line=lambda: "3 members"),
         "seeds": Fake(report=dict),
-        "address": Fake(waiting_for=""),
         "handler_failures": dict,
+        "address": Fake(waiting_for="", origin="set by network.bind"),
         "readiness": Fake(not_ready_reason=str),
     }
     return Backend(**{field.name: parts.get(field.name) for field in fields(Backend)})
@@ -47,7 +50,8 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
     backend.seeds.report = lambda: {"db": "joined"}
     stats = backend.stats()
     assert stats["seeds"] == {"db": "joined"}
-    assert stats["gossipd"] == QUIET | {
+    without_address = {key: value for key, value in QUIET.items() if not key.startswith("advertise")}
+    assert stats["gossipd"] == without_address | {
         "name_conflict": "lost",
         "keeps_tags": "true",
         "waiting_for": "eth0",

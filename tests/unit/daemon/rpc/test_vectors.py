@@ -151,7 +151,7 @@ class RecordedBackend(FakeBackend):
         coord = body["Coord"]
         return Coordinate(**{key.lower(): value for key, value in coord.items()}) if body["Ok"] else None
 
-    def join(self, addresses: list[str], replay: bool, done: Any, own_client: bool) -> None:
+    def join(self, addresses: list[str], replay: bool, done: Any, own_client: bool, confirm: bool) -> None:
         error, body = self._outcomes["join"].pop(0)
         done(body["Num"], error)
 
