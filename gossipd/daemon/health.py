@@ -100,10 +100,7 @@ class Health:
         if names := self._settings.needing_restart():
             reason = f"{', '.join(names)}: changed, but not in effect until a restart"
             troubles.append(Trouble(TroubleCause.RESTART, (), now, reason, "run: systemctl restart gossipd"))
-        if self._address.waiting_for:
-            reason = f"waiting for {self._address.waiting_for}"
-            troubles.append(Trouble(TroubleCause.ADDRESS, (), now, reason, "run: ip addr"))
-        return troubles
+        return troubles + self._address.troubles(now)
 
     def _check_descriptors(self) -> None:
         """Report a fault while no file can be opened. A daemon in that state still responds to UDP probes."""

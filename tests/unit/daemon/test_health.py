@@ -16,6 +16,7 @@ from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
 from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
@@ -66,7 +67,12 @@ class Machine:
         self.rejoiner = self.serf = self
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
-        self.health = Health(self, self, self, self)
+        self.health = Health(self, self, self, self.address_monitor())
+
+    def address_monitor(self) -> AddressMonitor:
+        monitor = AddressMonitor(self, self.config, lambda address: None)
+        monitor.waiting_for = self.waiting_for
+        return monitor
 
     def causes(self) -> list[str]:
         return [trouble.cause for trouble in self.health.troubles()]
