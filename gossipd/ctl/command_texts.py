@@ -236,7 +236,7 @@ TEXTS = {
             "member, even if it has failed: ping, packet loss, delay, large packets, TCP, whether the member lists "
             "this node, and whether it reaches this node by UDP and TCP. It prints each result, followed by the "
             "troubles of that member and of this machine. A test is skipped if an earlier one has failed, or if the "
-            "member does not support it, as with Serf. Write -- before a NAME that begins with a hyphen. Exit status "
+            "member does not support it, as with Serf. A NAME that begins with a hyphen must follow --. Exit status "
             "3: NAME is unknown, is this node, or has left. Exit status 4: some live members did not respond; or, "
             "with NAME, a test failed or was inconclusive."
         ),
