@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.browser import Browser
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, Gossipd, Lab, die_with_parent, wait_until
+from tests.unit.ctl.daemon import running_fake_daemon
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 # A visible page polls every 2 s. The deadline is below the 20 s between the polls of a hidden one.
@@ -114,3 +115,17 @@ def test_a_saved_page_is_self_contained(members, tmp_path):
     with Browser() as browser:
         browser.open(f"file://{path}")
         assert "4 members" in browser.text() and browser.complaints() == []
+
+
+def test_a_trouble_from_a_peer_stays_text_and_short(tmp_path):
+    names = [f"web{number}" for number in range(300)]
+    page = tmp_path / "page.html"
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
+        daemon.backend.troubles = [
+            {"Cause": "handler", "Members": names, "Since": 1.7e9, "Reason": HOSTILE, "Advice": ""}
+        ]
+        subprocess.run([*GOSSIPCTL, "web", "--rpc-socket", daemon.path, "--write", page], cwd=ROOT, check=True)
+    with Browser() as browser:
+        browser.open(page.as_uri())
+        assert f"web19 and 280 more: {HOSTILE}" in browser.run("return document.getElementById('wrong').textContent")
+        assert browser.run("return document.querySelectorAll('#wrong img, #wrong code').length") == 0
