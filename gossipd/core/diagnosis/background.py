@@ -6,12 +6,14 @@ members, so each member has that many watchers at any cluster size, and any cut 
 * A node gives its successor a *routine* check every `ROUTINE_INTERVALS`: a ping, a padded ping and a TCP ping.
 * A watched member gets all tests after a probe that it acknowledged only by another route. The check is repeated while
   it has a finding, with a pause that doubles as long as the finding stays the same.
-* A member that is not watched gets only pings, after two such probes in a row, and only if no hint names it.
+* A member that is not watched gets only the ping test, after `LOST_PROBES` such probes in a row, unless a hint shows
+  that other nodes are testing it.
 * After a new finding, other watched members are tested as controls.
 
 The checks must not harm failure detection. A late or missing ack therefore starts no check, since its member may be
-overloaded, and a node whose own timers are late sends nothing. One member gets one trial every `TRIAL_GAP_S`, and a
-token bucket limits the packets of all checks together, including the responses.
+overloaded, and a node whose own timers are late sends nothing. Two limits keep the cost for any node below three
+packets a second. Both count the responses too, so each side sends half: `PACKETS_PER_S` for all checks of one node, and
+`MEMBER_PACKETS_PER_S` for its checks of one member.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ ROUTINE_INTERVALS = 30
 REPEAT_INTERVALS_MIN = 8
 REPEAT_INTERVALS_MAX = 32
 """The shortest and the longest pause before a finding is checked again, in probe intervals."""
-TRIAL_GAP_S = 2.0
+LOST_PROBES = 3
 TRIALS_MAX = 120
 """A check that is still open after this many trials ends without a result. Its observations are kept."""
 CHECKS_MAX = 8
@@ -49,10 +51,15 @@ ACKS_NEEDED = 3
 """A path passes the test for loss after this many acks, unless it is tested as a control."""
 PACKETS_PER_S = 2.0
 PACKETS_AT_ONCE = 24
+MEMBER_PACKETS_PER_S = 0.7
+"""The budget for all checks together, its burst size, and the budget for the checks of one member."""
 PING_PACKETS = 2
 RELAY_PACKETS = 4
 CONNECTION_PACKETS = 10
-"""The budget of all checks together, and the cost of a ping, an indirect ping and a TCP ping."""
+"""The cost of a ping, an indirect ping and a TCP ping."""
+LOST_BEFORE_OTHER_ROUTES = 3
+OTHER_ROUTES_EVERY = 12
+"""After a few lost pings in a row, and then at long intervals, the member is also pinged by TCP and by a helper."""
 CONNECTION_TIMEOUTS = 4
 """The time that a connection gets, in probe timeouts."""
 
@@ -69,7 +76,6 @@ class _Check:
     started: float
     acks_needed: int
     trials: int = 0
-    next_trial: float = -inf
 
 
 @dataclass(slots=True)
@@ -105,6 +111,14 @@ class BackgroundChecks:
         """Return True while a member other than `name` is being tested as a control."""
         return any(check.acks_needed == CONTROL_ACKS and other != name for other, check in self._checks.items())
 
+    def silent_members(self) -> list[str]:
+        """Return the members that are being checked and have left several pings in a row unanswered."""
+        return [
+            name
+            for name, check in self._checks.items()
+            if len(check.path.pings.unanswered()) >= LOST_BEFORE_OTHER_ROUTES
+        ]
+
     def watched(self, now: float) -> list[Member]:
         """Return the next members on the ring. The result may be a few seconds old, since finding them takes a scan."""
         states = self._memberlist.states
@@ -119,14 +133,14 @@ class BackgroundChecks:
 
     # Reasons for a check
 
-    def on_lost_ping(self, member: Member, is_repeated: bool, is_hinted: bool, now: float) -> None:
+    def on_lost_ping(self, member: Member, lost_probes: int, is_hinted: bool, now: float) -> None:
         """Follow up a probe that `member` acknowledged only by another route, or whose ping could not be sent."""
         path = self._tester.paths.get(member.name)
         if path is not None and path.finding is not None:
             return  # The check is repeated anyway.
         if member in self.watched(now):
             self._start(member, TESTS, now)
-        elif is_repeated and not is_hinted:
+        elif lost_probes >= LOST_PROBES and not is_hinted:
             self._start(member, (Test.PING,), now)
 
     def check_this_node(self, now: float) -> None:
@@ -183,7 +197,7 @@ class BackgroundChecks:
         self._start_due_checks(now)
         has_budget = True
         # The check that has waited longest comes first. If it cannot be afforded yet, cheaper ones must wait too.
-        for check in sorted(self._checks.values(), key=lambda check: check.next_trial):
+        for check in sorted(self._checks.values(), key=lambda check: check.path.rests_until):
             path = check.path
             member = self._memberlist.members.get(path.name)
             is_current = self._tester.paths.get(path.name) is path
@@ -195,7 +209,7 @@ class BackgroundChecks:
             test = next((verdict.test for verdict in verdicts if verdict.outcome is Outcome.OPEN), None)
             if test is None or check.trials >= TRIALS_MAX:
                 self._end(check, verdicts, now)
-            elif has_budget and now >= check.next_trial and not _is_waiting(judge):
+            elif has_budget and now >= path.rests_until and not _is_waiting(judge):
                 has_budget = self._send_trial(check, test, judge, out)
 
     def _send_trial(self, check: _Check, test: Test, judge: Judge, out: list[Effect]) -> bool:
@@ -204,8 +218,9 @@ class BackgroundChecks:
         path = check.path
         now = judge.now
         lost = len(path.pings.unanswered())
-        # If several pings in a row are lost, every third trial tries another route too.
-        tries_routes = test is Test.PING and lost >= 3 and check.trials % 3 == 0
+        has_tried = path.relayed.last_sent >= check.started or path.connections.last_sent >= check.started
+        is_due = not has_tried or lost % OTHER_ROUTES_EVERY == LOST_BEFORE_OTHER_ROUTES
+        tries_routes = test is Test.PING and lost >= LOST_BEFORE_OTHER_ROUTES and is_due
         call_back = test is Test.INCOMING_TCP
         connects = self._config.tcp_pings and (tries_routes or call_back or test is Test.TCP)
         pads = test in (Test.SIZE, Test.LISTED)
@@ -225,7 +240,7 @@ class BackgroundChecks:
             tester.request_ping(path, now, out)
         tester.ping(path, now, out)
         check.trials += 1
-        check.next_trial = now + TRIAL_GAP_S
+        path.rests_until = now + cost / MEMBER_PACKETS_PER_S
         return True
 
     def _end(self, check: _Check, verdicts: list[Verdict], now: float) -> None:

@@ -12,8 +12,8 @@ The tests run thoroughly when somebody asks (on_demand.py), and slowly the rest 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from itertools import chain
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain, takewhile
 from math import inf
 from random import Random
 
@@ -26,6 +26,7 @@ from gossipd.core.diagnosis.messages import Hint, PathReport, decode_hints
 from gossipd.core.diagnosis.on_demand import OnDemandChecks, Targets
 from gossipd.core.diagnosis.path import Test, Trial
 from gossipd.core.diagnosis.responder import CheckResponder
+from gossipd.core.diagnosis.rules import Evidence, find_troubles
 from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Signs
 from gossipd.core.diagnosis.tester import NEW_MEMBER_S, Tester
 from gossipd.core.effects import Effect
@@ -75,8 +76,8 @@ class Diagnosis:
         self._tester = Tester(memberlist, self.signs, rng, self._on_report)
         self._on_demand = OnDemandChecks(self._config, self._tester, self._choose_targets)
         self._background = BackgroundChecks(memberlist, self._tester, rng)
-        self.findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
-        self.responder = CheckResponder(memberlist, self.signs, rng, self._own_hints, self.findings.unreached)
+        self._findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
+        self.responder = CheckResponder(memberlist, self.signs, rng, self._own_hints, self._findings.unreached)
         self.own_troubles: OwnTroubles = tuple
         self.is_confirmed = False  # True once a member has pinged this node at its advertised address.
         self._own: tuple[Hint, ...] = ()
@@ -112,7 +113,7 @@ class Diagnosis:
     def _tick(self, now: float, out: list[Effect]) -> None:
         """Renew the findings and hints, and send the trials of the background checks."""
         own_name = self._config.name
-        for name in self.findings.refresh(now):
+        for name in (*self._findings.refresh(now), *self._background.silent_members()):
             self.hints.add(Hint(name, None), now)
         self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S - BUSY_TICK_S), now)
         self.hints.expire(now)
@@ -167,7 +168,7 @@ class Diagnosis:
         """Return the members `names`, or else the nodes that look most unusual, followed by members as controls."""
         roster = self._roster
         local = self._memberlist.local
-        newcomers = {} if names else self.findings.testable_newcomers(now)
+        newcomers = {} if names else self._findings.testable_newcomers(now)
         targets: dict[str, Address] = {}
         for name in names or chain(newcomers, self._unusual_names(now)):
             member = roster.table.get(name)
@@ -203,6 +204,42 @@ class Diagnosis:
         """Return False for this node, and for a member that is restarting, leaving or has left."""
         is_listed = member.status in (Status.ALIVE, Status.FAILED)
         return is_listed and member is not self._memberlist.local and now >= member.back_by
+
+    # Results
+
+    def troubles(
+        self,
+        key_mismatches: Mapping[str, tuple[float, bool]],
+        name_conflicts: Mapping[str, tuple[str, float]],
+        missing: Mapping[str, Address],
+        isolated_since: float | None,
+        now: float,
+    ) -> list[Trouble]:
+        """Return the troubles of the cluster. The arguments are the parts of `Evidence` that others have gathered."""
+        local = self._memberlist.local
+        evidence = Evidence(
+            local=local,
+            history=self._history,
+            others=[member for member in self._memberlist.members.up if member is not local],
+            failed=list(self._roster.failed.values()),
+            suspects=self._findings.suspects(now),
+            newcomers=self._findings.newcomers(now),
+            reported=self.hints.troubles_of_others(),
+            between_others=self._findings.between_others(now),
+            key_mismatches=key_mismatches,
+            # Without a sign of life from the host, the claim may be outdated gossip about a member's former address.
+            name_conflicts={
+                host: claim for host, claim in name_conflicts.items() if self.signs.has_heard_host(host, claim[1])
+            },
+            missing=list(missing),
+            missing_with_life={
+                name for name, address in missing.items() if self.signs.latest(name, address).at > now - SIGN_KEPT_S
+            },
+            isolated_since=isolated_since,
+            is_confirmed=self.is_confirmed,
+            has_label=bool(self._config.label),
+        )
+        return find_troubles(evidence, now)
 
     def observed_hosts(self, now: float) -> list[str]:
         """Return the IP addresses from which members have recently received this node's packets."""
@@ -271,7 +308,7 @@ class Diagnosis:
         """Use a probe as a trial or as a reason for a check. Probes during a stall of this process are ignored."""
         member = probe.member
         if result is ProbeResult.ACKED:
-            self.findings.note_timely_ack(member.name, now)
+            self._findings.note_timely_ack(member.name, now)
             if member.name in self._tester.paths:
                 self._add_round_trip(member, probe.started, now)
         elif self._history.is_behind or self._history.has_just_stalled(now):
@@ -279,10 +316,10 @@ class Diagnosis:
         elif result is ProbeResult.LATE:
             self._add_round_trip(member, probe.started, now)
         elif result in _PING_WAS_LOST:
-            self.findings.note_lost_ping(member.name, now)
+            self._findings.note_lost_ping(member.name, now)
             recent = self._history.recent.get(member.name)
-            is_repeated = recent is not None and len(recent.results) > 1 and recent.results[-2] in _PING_WAS_LOST
-            self._background.on_lost_ping(member, is_repeated, self.hints.suggests_testing(member.name), now)
+            lost = list(takewhile(_PING_WAS_LOST.__contains__, reversed(recent.results))) if recent else []
+            self._background.on_lost_ping(member, len(lost), self.hints.suggests_testing(member.name), now)
             self._tick_soon(now)
 
     def _add_round_trip(self, member: Member, sent: float, now: float) -> None:

@@ -183,10 +183,6 @@ class Findings:
         paths = self._tester.paths.values()
         return any(path.name != name and path.passed_at.get(finding.test, -inf) >= finding.since for path in paths)
 
-    def shows_life(self, name: str, address: Address, now: float) -> bool:
-        """Return True if something has recently arrived from the node `name`."""
-        return self._signs.latest(name, address).at > now - SIGN_KEPT_S
-
     # Nodes that could not become members
 
     def newcomers(self, now: float) -> list[Suspect]:

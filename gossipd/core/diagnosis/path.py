@@ -139,6 +139,7 @@ class Path:
     incoming_tcp: Trials = field(default_factory=Trials)
     round_trips: deque[Trial] = field(default_factory=lambda: deque(maxlen=TRIALS_KEPT))  # Probes are included.
 
+    rests_until: float = -inf  # Background checks send no trial before this time.
     refused_at: float = -inf  # The last time that the UDP port was refused.
     send_error: str = ""  # The reason why a packet last could not leave this machine.
     send_error_at: float = -inf

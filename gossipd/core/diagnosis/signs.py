@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-from itertools import islice
+from itertools import islice, takewhile
 from math import inf
 from typing import NamedTuple, TypeVar
 
@@ -85,6 +85,11 @@ class Signs:
         if stream.at > sign.at and not self._shares_host(name, address[0]):
             sign = stream
         return sign
+
+    def has_heard_host(self, host: str, since: float) -> bool:
+        """Return True if anything has arrived from any port of `host` at the time `since` or later."""
+        recent = takewhile(lambda sign: sign.at >= since, reversed(self._by_address.values()))
+        return any(sign.host == host for sign in recent)
 
     def other_member_at(self, name: str, address: Address) -> str:
         """Return the name of another member that is up at `address`, possibly this node's, or "" if there is none."""

@@ -19,9 +19,6 @@ def test_the_sentences_keep_their_bytes() -> None:
         Cause.PORT_REFUSED: "port refused",
         Cause.STOPPED: "gossipd there was stopped",
         Cause.NO_RESPONSE: "no response",
-        Cause.LOCAL_FIREWALL: "the firewall here drops what gossipd sends",
-        Cause.OUTBOUND_UDP_LOST: "UDP from here does not arrive there",
-        Cause.INBOUND_UDP_LOST: "UDP from there does not arrive here",
         Cause.MISSED_DEPARTURE: "gone since this node last ran",
     }
 

@@ -93,7 +93,7 @@ def test_an_unhealthy_node_does_not_act_on_a_suspicion_that_no_other_confirms(ac
     bench, bea = suspected_by(*accusers)
     bench.states.health = health
     if pinged:
-        bench.states.probe_history.note_ping_from("cal", 5.0)
+        bench.states.probe_history.last_ping_received = 5.0
     bench.run(MAX_S + 1.0)
     assert bea.state == state
     bench.states.health = 0

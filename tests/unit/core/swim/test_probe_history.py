@@ -1,4 +1,4 @@
-"""The diagnosis of a cause from the results of recent probes."""
+"""The cause of death that recent probes show, and the record of outages and stalls."""
 
 from __future__ import annotations
 
@@ -7,7 +7,12 @@ import pytest
 from gossipd.core.swim.causes import CAUSE_TEXT, Cause
 from gossipd.core.swim.probe_history import (
     AFTER_STALL_S,
+    BEHIND_S,
+    BEHIND_TIMERS,
     HISTORY_LENGTH,
+    OUTAGE_GAP_S,
+    OUTAGE_MEMBERS_MAX,
+    OUTAGES_KEPT,
     REFUTATION_MEMORY_S,
     STALL_S,
     ProbeHistory,
@@ -31,45 +36,45 @@ LETTERS = {
 
 
 @pytest.mark.parametrize(
-    ("probes", "pings_us", "impairment", "cause_of_death"),
+    ("probes", "cause_of_death"),
     [
-        ("r", True, None, None),  # One packet was lost.
-        ("rr", True, None, None),
-        ("rr.", True, None, None),
-        ("rr.r", True, None, None),
-        ("rtr", True, Cause.OUTBOUND_UDP_LOST, None),  # Blocked UDP is never a cause of death.
-        ("rtr", False, Cause.INBOUND_UDP_LOST, None),
-        ("u", False, None, None),  # The member may have restarted between the two pings.
-        ("tut", False, Cause.OUTBOUND_UDP_LOST, None),  # The refusal shows the direction.
-        ("l.s", False, Cause.OVERLOADED, Cause.OVERLOADED),
-        ("..s", False, None, Cause.OVERLOADED),
-        ("l.n", False, None, None),  # The member was slow once, and now its machine is down.
-        ("nnn", False, None, None),  # Its machine or its network is down.
-        ("nk", False, Cause.KEY_MISMATCH, Cause.KEY_MISMATCH),
-        ("nb", False, Cause.LOCAL_FIREWALL, None),  # Other nodes would blame their own firewall.
-        ("np", False, Cause.PORT_REFUSED, Cause.PORT_REFUSED),
+        ("rtr", None),  # Blocked UDP is never a cause of death.
+        ("u", None),
+        ("..s", Cause.OVERLOADED),
+        ("l.n", None),  # The member was slow once, and now its machine is down.
+        ("nnn", None),  # Its machine or its network is down.
+        ("nk", Cause.KEY_MISMATCH),
+        ("nb", None),  # Other nodes would blame their own firewall.
+        ("np", Cause.PORT_REFUSED),
     ],
 )
-def test_a_cause_follows_from_the_last_probes(
-    probes: str, pings_us: bool, impairment: Cause | None, cause_of_death: Cause | None
-) -> None:
+def test_the_cause_of_death_follows_from_the_last_probe(probes: str, cause_of_death: Cause | None) -> None:
     history = ProbeHistory()
     for letter in probes:
         history.add("bea", LETTERS[letter], 1.0)
-    if pings_us:
-        history.note_ping_from("bea", 1.0)
-    assert (history.impairment("bea"), history.cause_of_death("bea")) == (impairment, cause_of_death)
+    assert history.cause_of_death("bea") is cause_of_death
 
 
-@pytest.mark.parametrize(("before", "after"), [("r.", "rrr"), ("r", "r" * HISTORY_LENGTH)])
-def test_a_ping_from_before_the_latest_losses_does_not_show_their_direction(before: str, after: str) -> None:
+def test_this_process_is_behind_only_while_its_timers_are_late_again_and_again() -> None:
     history = ProbeHistory()
-    for letter in before:
-        history.add("bea", LETTERS[letter], 1.0)
-    history.note_ping_from("bea", 2.0)
-    for letter in after:
-        history.add("bea", LETTERS[letter], 3.0)
-    assert history.impairment("bea") is Cause.INBOUND_UDP_LOST
+    for _ in range(BEHIND_TIMERS):
+        assert not history.is_behind
+        history.note_timer_delay(2 * BEHIND_S, 1.0)
+        history.note_timer_delay(-1.0, 1.0)  # No probe timer was due.
+    assert history.is_behind
+    history.note_timer_delay(BEHIND_S, 2.0)
+    assert not history.is_behind
+
+
+def test_outages_are_merged_and_limited() -> None:
+    history = ProbeHistory()
+    for began in (0.0, OUTAGE_GAP_S / 2, OUTAGE_GAP_S):
+        history.note_outage("bea", began)
+    assert list(history.outages["bea"]) == [0.0, OUTAGE_GAP_S]
+    for number in range(OUTAGE_MEMBERS_MAX):
+        history.note_outage(f"web{number}", 10.0)
+        history.note_outage("cal", 10.0 * number)
+    assert len(history.outages) == OUTAGE_MEMBERS_MAX and len(history.outages["cal"]) == OUTAGES_KEPT
 
 
 def test_refutations_are_remembered_for_a_limited_time() -> None:

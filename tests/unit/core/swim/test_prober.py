@@ -9,7 +9,7 @@ from gossipd.core.effects import Notice, Rejected
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.pings import PINGS_MAX
-from gossipd.core.swim.probe_history import LOST_MIN, ProbeResult
+from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.swim.prober import STRAY_REFUSAL_GAP_S, TICK, VERIFICATIONS_MAX, ProberTimer
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
@@ -109,10 +109,10 @@ def test_a_member_that_crashed_and_runs_again_is_in_no_trouble() -> None:
     bench, bea, _, sent = probing("cal", "dan", "eve")
     bench.prober.on_port_refused(bea.address, sent + 0.01, bench.out)
     advance_to(bench, sent + 1.0)
-    assert bench.states.probe_history.impairment("bea") is Cause.PORT_REFUSED
+    assert bench.states.probe_history.cause_of_death("bea") is Cause.PORT_REFUSED
     restarted = alive("bea", bea.incarnation + 1, addr=bea.addr)
     bench.states.on_alive(restarted, bea.address, sent + 1.5, bench.out)
-    assert bea.state == ALIVE and bench.states.probe_history.impairment("bea") is None
+    assert bea.state == ALIVE and bench.states.probe_history.cause_of_death("bea") is None
 
 
 def test_a_tcp_ack_from_another_cluster_does_not_prevent_the_suspicion() -> None:
@@ -575,20 +575,18 @@ def test_the_failure_of_the_tcp_ping_becomes_the_result_of_the_probe(
     assert results_of(bench, "bea") == [result] and bea.state == SUSPECT
 
 
-def test_a_member_that_only_helpers_reach_is_probed_again_until_the_cause_is_known() -> None:
+def test_listeners_get_the_result_of_a_probe_and_no_further_probe_follows() -> None:
     bench = Bench(probe_interval_s=1000)
     bea, cal = bench.add("bea", "cal")
+    results = []
+    bench.prober.listeners.append(lambda probe, result, now: results.append((probe.member, result, now)))
     bench.prober.verify(bea, 0.0, bench.out)
-    for number in range(1, LOST_MIN + 1):
-        advance_to(bench, 0.5 * number)
-        bench.prober.on_ack(Ack(bench.sent(Ping, bea.address)[-1].seq), cal.address, 0.5 * number, bench.out)
-    assert len(bench.sent(Ping, bea.address)) == LOST_MIN
-    assert bench.states.probe_history.impairment("bea") is Cause.INBOUND_UDP_LOST
-    bench.prober.on_ping(Ping(7, "me", bea.addr, bea.port, "bea"), bea.address, 2.0, bench.out)
-    assert bench.states.probe_history.impairment("bea") is Cause.OUTBOUND_UDP_LOST
+    advance_to(bench, 0.5)
+    bench.prober.on_ack(Ack(bench.sent(Ping, bea.address)[-1].seq), cal.address, 0.5, bench.out)
+    assert results == [(bea, ProbeResult.RELAYED, 0.5)] and len(bench.sent(Ping, bea.address)) == 1
 
 
-def test_a_tcp_ack_improves_the_health_score_and_starts_another_probe() -> None:
+def test_a_tcp_ack_improves_the_health_score() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     ping, sent = probe_of(bench, "bea")
@@ -597,7 +595,6 @@ def test_a_tcp_ack_improves_the_health_score_and_starts_another_probe() -> None:
     bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, bench.out)
     advance_to(bench, sent + 1.0)
     assert results_of(bench, "bea") == [ProbeResult.TCP_ONLY] and bench.states.health == 1
-    assert len(bench.sent(Ping, bea.address)) > 1
 
 
 @pytest.mark.parametrize(("error", "result"), [("EPERM", ProbeResult.BLOCKED), ("ENOBUFS", ProbeResult.NO_EVIDENCE)])

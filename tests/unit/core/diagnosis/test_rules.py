@@ -10,27 +10,30 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import pack_ip
+from gossipd.core.diagnosis.blame import Suspect
+from gossipd.core.diagnosis.path import Outcome, Test, Verdict
 from gossipd.core.diagnosis.rules import (
     EXPLANATIONS,
+    FLAP_QUIET_MIN_S,
     KEY_MISMATCH_AGE_MAX_S,
-    STALL_WINDOW_S,
+    LONG_STALL_S,
     TOGETHER_S,
+    Evidence,
     explain,
     find_troubles,
 )
 from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause, classify
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.probe_history import LOST_MIN, ProbeHistory, ProbeResult
+from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory, ProbeResult
 from gossipd.core.swim.table import DEAD, Member
-from gossipd.core.troubles import Trouble
+from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.core.wire.messages import Dead
 from tests.support.swim import Bench
 
 NOW = 1000.0
-HOSTS = {name: f"192.0.2.{number}" for number, name in enumerate(("ann", "bea", "cal", "dan"), 1)}
+HOSTS = {name: f"192.0.2.{number}" for number, name in enumerate(("ann", "bea", "cal", "dan", "me"), 1)}
 OTHER_HOST = "192.0.2.99"
 SILENT = "no response for 4.0 s, suspected by ann"
-LOST = [ProbeResult.TCP_ONLY] * LOST_MIN
 
 
 def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
@@ -41,28 +44,43 @@ def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
     return record
 
 
+def suspect(name: str, cause: str, test: str = "ping", has_control: bool = True) -> Suspect:
+    finding = Verdict(Test(test), Outcome.FAILED, "what was seen", TroubleCause(cause), 950.0)
+    return Suspect(name, (HOSTS[name], 7980), finding, has_control)
+
+
+def uncontrolled(cause: str, test: str = "ping", names: Iterable[str] = ("ann", "bea")) -> dict[str, Any]:
+    """Return the evidence that these members fail a test, and that no member passes it."""
+    return {"up": list(names), "suspects": [suspect(name, cause, test, has_control=False) for name in names]}
+
+
 def troubles(
     up: Iterable[str] = ("ann",),
     failed: Iterable[Member] = (),
     probes: Mapping[str, list[ProbeResult]] = {},
-    pings_us: Iterable[str] = (),
+    outages: Mapping[str, list[float]] = {},
+    stall_s: float = 1.6,
     stalls: Iterable[float] = (),
     key_mismatches: Mapping[str, float] = {},
     dialled: bool = True,
     **evidence: Any,
 ) -> list[Trouble]:
-    """Return the troubles for this evidence. Further keyword arguments are passed to `find_troubles`."""
+    """Return the troubles for this evidence. Further keyword arguments are fields of `Evidence`."""
     history = ProbeHistory()
     for name, results in probes.items():
         for result in results:
             history.add(name, result, 900.0)
-    for name in pings_us:
-        history.note_ping_from(name, 0.0)
+    for name, times in outages.items():
+        for began in times:
+            history.note_outage(name, began)
     for moment in stalls:
-        history.note_timer_delay(1.6, moment)
+        history.note_timer_delay(stall_s, moment)
     mismatches = {host: (since, dialled) for host, since in key_mismatches.items()}
-    arguments = {"name_conflicts": {}, "missing": [], "isolated_since": None, "now": NOW, **evidence}
-    return find_troubles([member(name) for name in up], list(failed), history, mismatches, **arguments)
+    others = [member(name) for name in up]
+    known = Evidence(
+        local=member("me"), history=history, others=others, failed=list(failed), key_mismatches=mismatches, **evidence
+    )
+    return find_troubles(known, NOW)
 
 
 def causes(*arguments: Any, **evidence: Any) -> list[tuple[str, str]]:
@@ -110,23 +128,33 @@ def test_every_known_cause_has_an_explanation():
     ("evidence", "expected"),
     [
         ({}, []),
-        # members that are up
-        ({"probes": {"ann": LOST}, "pings_us": ["ann"], "up": ["ann", "bea"]}, [("udp there", "ann")]),
-        ({"probes": {"ann": LOST}, "up": ["ann", "bea"]}, [("udp here", "ann")]),
-        ({"probes": {"ann": [ProbeResult.STUCK, ProbeResult.LATE]}}, [("overload", "ann")]),
-        ({"probes": {"ann": [ProbeResult.KEY_MISMATCH]}}, [("key", "ann")]),
-        ({"probes": {"ann": [ProbeResult.REFUSED]}}, [("crash", "ann")]),
-        ({"probes": {"ann": [ProbeResult.BLOCKED]}, "up": ["ann", "bea", "cal"]}, [("own firewall", "ann")]),
-        # the same of at least half of them, and of two: this machine
-        ({"probes": {"ann": LOST, "bea": LOST}, "up": ["ann", "bea", "cal", "dan"]}, [("udp here", "")]),
-        (
-            {"probes": {"ann": LOST, "bea": LOST}, "up": ["ann", "bea", "cal", "dan", "eve"]},
-            [("udp here", "ann"), ("udp here", "bea")],
-        ),
-        (
-            {"probes": {"ann": [ProbeResult.BLOCKED], "bea": [ProbeResult.BLOCKED]}, "up": ["ann", "bea"]},
-            [("own firewall", "")],
-        ),
+        # blame needs a control
+        ({"suspects": [suspect("ann", "loss", "loss")]}, [("loss", "ann")]),
+        ({"suspects": [suspect("ann", "tcp", "tcp"), suspect("bea", "tcp", "tcp")]}, [("tcp", "ann"), ("tcp", "bea")]),
+        (uncontrolled("loss", "loss"), [("loss", "")]),
+        (uncontrolled("loss", "loss", ["ann"]), [("loss", "ann")]),
+        (uncontrolled("udp there"), [("udp here", "")]),
+        (uncontrolled("key"), [("own key", "")]),
+        (uncontrolled("down"), [("isolated", "")]),
+        (uncontrolled("own firewall", names=["ann"]), [("own firewall", "")]),
+        (uncontrolled("advertise", "listed", ["ann"]), [("advertise", "")]),
+        (uncontrolled("crash"), [("crash", "ann"), ("crash", "bea")]),
+        (uncontrolled("advertise"), [("advertise", "ann"), ("advertise", "bea")]),
+        # A node that gets no acks cannot know who has failed.
+        ({**uncontrolled("udp here"), "failed": [member("cal", SILENT)]}, [("udp here", "")]),
+        ({**uncontrolled("tcp", "tcp"), "failed": [member("cal", SILENT)]}, [("tcp", ""), ("down", "cal")]),
+        # A sign of life replaces the cause of death.
+        ({"suspects": [suspect("cal", "unreachable")], "failed": [member("cal", SILENT)]}, [("unreachable", "cal")]),
+        # "All is well" needs proof.
+        ({"is_confirmed": False}, [("starting", "")]),
+        ({"is_confirmed": False, "up": []}, []),
+        ({"is_confirmed": False, **uncontrolled("unlisted", "listed")}, [("unlisted", "")]),
+        # outages
+        ({"outages": {"ann": [980.0, 990.0]}}, []),
+        ({"outages": {"ann": [970.0, 980.0, 990.0]}}, [("flapping", "ann")]),
+        ({"outages": {"ann": [NOW - FLAP_QUIET_MIN_S - back for back in (10, 5, 0)]}}, []),
+        ({"outages": {"ann": [800.0, 860.0, 920.0]}}, [("flapping", "ann")]),
+        ({"outages": {"me": [970.0, 980.0, 990.0]}}, [("flapping", "")]),
         # keys
         ({"key_mismatches": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)]}, [("key", "cal")]),
         # that of another node at the same address, as the member was up meanwhile
@@ -164,10 +192,11 @@ def test_every_known_cause_has_an_explanation():
         # members that are gone
         ({"missing": ["cal", "dan"]}, [("missing", "cal dan")]),
         ({"missing": ["cal"], "up": []}, [("isolated", "")]),
-        ({"isolated_since": 990.0, "failed": [member("cal", SILENT)], "probes": {"ann": LOST}}, [("isolated", "")]),
+        ({"isolated_since": 990.0, "failed": [member("cal", SILENT)]}, [("isolated", "")]),
         # this process
         ({"stalls": [NOW - STALL_WINDOW_S + 1, NOW]}, [("own overload", "")]),
         ({"stalls": [NOW - STALL_WINDOW_S, NOW]}, []),
+        ({"stalls": [NOW], "stall_s": LONG_STALL_S}, [("own overload", "")]),
     ],
 )
 def test_evidence_leads_to_a_cause(evidence, expected):
@@ -216,8 +245,8 @@ def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
     (own_key,) = troubles(up=[], key_mismatches={OTHER_HOST: 990.0})
     assert own_key.reason == f"encryption key does not match that of {OTHER_HOST}"
     assert own_key.advice == f'run "gossipctl invite" on {OTHER_HOST}, then run its output here'
-    (other_key,) = troubles(probes={"ann": [ProbeResult.KEY_MISMATCH]})
-    assert other_key.advice == 'run "gossipctl invite" here, then run its output on ann'
+    (other_key,) = troubles(key_mismatches={HOSTS["cal"]: 990.0}, failed=[member("cal", SILENT)])
+    assert other_key.advice == 'run "gossipctl invite" here, then run its output on cal'
 
 
 def test_a_machine_that_replaces_a_failed_one_is_not_asked_to_change_its_name():
@@ -235,7 +264,8 @@ def test_the_failure_of_half_a_large_cluster_does_not_stop_this_node():
 
 @pytest.mark.parametrize("name", ["web 2", "$(reboot)", "{0}", "a;b", "it's", "--rpc-addr=x"])
 @pytest.mark.parametrize(
-    "trouble_for", [lambda name: explain(name, Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing=[name])[0]]
+    "trouble_for",
+    [lambda name: explain(member(name), Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing=[name])[0]],
 )
 def test_a_name_is_quoted_in_commands(name, trouble_for):
     trouble = trouble_for(name)
@@ -245,6 +275,28 @@ def test_a_name_is_quoted_in_commands(name, trouble_for):
     assert command == ["gossipctl", "forget", *separator, name]
 
 
-@pytest.mark.parametrize("cause", [cause for cause in EXPLANATIONS if cause is not Cause.LOCAL_FIREWALL])
+@pytest.mark.parametrize("cause", EXPLANATIONS)
 def test_a_name_is_also_quoted_where_it_only_identifies_the_machine(cause):
-    assert "'$(reboot) {0}'" in explain("$(reboot) {0}", cause, 1.0).advice
+    assert "'$(reboot) {0}'" in explain(member("$(reboot) {0}"), cause, 1.0).advice
+
+
+def test_advice_names_the_members_port():
+    (trouble,) = troubles(suspects=[suspect("ann", "tcp", "tcp")])
+    assert trouble.advice.startswith("allow TCP port 7980 in the firewall of ann")
+
+
+def test_without_a_control_the_advice_admits_that_either_end_may_be_at_fault():
+    (trouble,) = troubles(**uncontrolled("tcp", "tcp", ["ann"]))
+    assert "the fault may also be on this machine" in trouble.advice
+
+
+def test_a_long_missing_member_that_shows_life_is_not_to_be_forgotten():
+    silent, running = troubles(missing=["cal", "dan"], missing_with_life={"dan"})
+    assert (silent.members, running.members) == (("cal",), ("dan",))
+    assert "forget cal" in silent.advice and "forget" not in running.advice
+
+
+def test_equal_troubles_of_several_members_are_combined_and_get_local_advice():
+    reported = [Trouble(TroubleCause.HANDLER, (name,), at, "it fails", "") for name, at in (("bea", 5.0), ("ann", 7.0))]
+    (trouble,) = troubles(reported=reported)
+    assert (trouble.members, trouble.since) == (("ann", "bea"), 5.0) and trouble.advice.startswith("on ann, run: ")
