@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence, Sized
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -33,7 +35,7 @@ from gossipd.core.serf.queries.keys import SaveKeys
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.state.files import replace_file, state_file, try_replacing
-from gossipd.daemon.state.write_faults import write_fault, writing
+from gossipd.daemon.state.write_faults import VERIFY_S, removal_fault, write_fault, writing
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError, ConfigError
@@ -80,6 +82,7 @@ class ChangeWriter(Generic[T]):
 
     The order matters because a new key that is lost in a crash would cut this node off. The write runs in a thread, so
     only the change itself waits for the disk. After a failure, the file is a fault until it can be written again.
+    A file that disappears is a fault too. It is not written again, because the removal may be deliberate.
     """
 
     def __init__(
@@ -106,6 +109,9 @@ class ChangeWriter(Generic[T]):
         self._log = logging.getLogger(f"gossipd.{name}")
         self._error: OSError | None = None  # This is why the last write failed.
         self._unwritten: bytes | None = None  # The daemon started with this content, but could not write it.
+        self._has_existed = False
+        self._next_verification = 0.0
+        self._idle = trio.CancelScope()  # `run` waits for a change in this scope.
         # One slot is enough, because the core waits for each write to finish before it requests the next.
         self._send, self._receive = trio.open_memory_channel[tuple[T, OnSaved]](1)
 
@@ -121,19 +127,37 @@ class ChangeWriter(Generic[T]):
 
     async def run(self, engine: Engine) -> None:
         """Write each queued change and report the result to the core, until cancelled."""
+        self._has_existed = self._has_existed or os.path.exists(self._path)
         while True:
+            self._next_verification = trio.current_time() + VERIFY_S
             if self._error:
                 engine.faults.report(self, write_fault(self._path, self._error))
             else:
                 engine.faults.clear(self)
             change = None
-            with trio.move_on_after(RETRY_S if self._error else inf):
+            with trio.move_on_after(RETRY_S if self._error else inf) as self._idle:
                 change = await self._receive.receive()
             with writing(engine.faults, self._path):
-                if change is None:
-                    await self._retry()
-                else:
+                if change is not None:
                     await self._write_change(engine, *change)
+                elif self._error:
+                    await self._retry()
+                await self._verify(engine)
+
+    def verify_if_due(self) -> None:
+        """Make `run` look for the file every VERIFY_S. This is a check of `Faults`, so it needs no timer."""
+        if self._has_existed and trio.current_time() >= self._next_verification:
+            self._idle.cancel()
+
+    async def _verify(self, engine: Engine) -> None:
+        """Report a fault if the file has existed and is gone, and otherwise end that fault."""
+        with suppress(OSError):  # No thread could be started.
+            exists = await in_thread(os.path.exists, self._path)
+            self._has_existed = self._has_existed or exists
+            if self._has_existed and not exists:
+                engine.faults.report((self, "removed"), removal_fault(self._path))
+            else:
+                engine.faults.clear((self, "removed"))
 
     async def _write_change(self, engine: Engine, content: T, on_saved: OnSaved) -> None:
         """Write one change, and pass the result to the core."""
@@ -226,8 +250,9 @@ class StateStore:
         """Start the tasks that write changed keys and tags, and one that retries failed writes of the record."""
         if self._applied_path:
             tasks.start_loop(self._retry_writing_applied, engine)
-        tasks.start_loop(self._keyring_writer.run, engine)
-        tasks.start_loop(self._tags_writer.run, engine)
+        for writer in (self._keyring_writer, self._tags_writer):
+            tasks.start_loop(writer.run, engine)
+            engine.faults.add_check(writer.verify_if_due)
 
     # --- restoring keys and tags ---
 

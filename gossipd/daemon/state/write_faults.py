@@ -9,6 +9,7 @@ from shlex import quote
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.faults import Fault, Faults, shortage_fault
 
+VERIFY_S = 10.0  # While a file does not change, the daemon looks this often whether it is still there.
 WRITE_TIME_MAX_S = 10.0  # A write that takes longer than this is a fault until it ends.
 
 
@@ -18,6 +19,12 @@ def write_fault(path: str, error: OSError) -> Fault:
     reason = f"cannot write {path}: {error.strerror or error}"
     advice = f"run: df -h {directory}; df -i {directory}; ls -la {directory}"
     return shortage_fault(error) or Fault(TroubleCause.DISK, reason, advice)
+
+
+def removal_fault(path: str) -> Fault:
+    """Return the fault of a file that existed while this daemon ran, and is gone."""
+    reason = f"{path} has been removed, so the next start would lack its content"
+    return Fault(TroubleCause.DISK, reason, "restore the file; every member has the same keyring")
 
 
 def writing(faults: Faults, path: str) -> AbstractContextManager[None]:

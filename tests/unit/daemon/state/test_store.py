@@ -31,6 +31,7 @@ from gossipd.daemon.state.store import (
     keyring_writer,
     tags_writer,
 )
+from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import ConfigError
 from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
@@ -317,4 +318,30 @@ async def test_what_could_not_be_written_at_the_start_or_a_reload_is_a_fault_unt
             assert engine.reasons() == [f"cannot write {state / APPLIED_FILE}: No space left on device"]
         await trio.sleep(RETRY_S)
         assert engine.reasons() == [] and json.loads((state / APPLIED_FILE).read_text())["key"] == fingerprint(B)
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_keyring_that_has_been_removed_is_a_fault_until_it_is_back(state, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    engine, saved, keyring = (
+        Engine(),
+        StateStore(Config(encryption=EncryptionSection(key=A)), True),
+        state / KEYRING_FILE,
+    )
+
+    async def reasons_later() -> list[str]:
+        await trio.sleep(VERIFY_S + 1)
+        engine.reasons()
+        await trio.sleep(1)
+        return engine.reasons()
+
+    saved.restore()
+    async with trio.open_nursery() as nursery:
+        saved.start(Tasks(nursery, Guard()), engine)
+        assert await reasons_later() == []
+        keyring.rename(state / "away")
+        assert await reasons_later() == [f"{keyring} has been removed, so the next start would lack its content"]
+        (state / "away").rename(keyring)
+        assert await reasons_later() == []
         nursery.cancel_scope.cancel()
