@@ -43,7 +43,17 @@ NOT_LOGGED = (
     TroubleCause.STARTING,
 )
 # Each of these troubles explains why this node is alone, so the seeds are not reported as well.
-EXPLAIN_FAILING_SEEDS = (TroubleCause.OWN_KEY, TroubleCause.ISOLATED, TroubleCause.ADDRESS)
+EXPLAIN_FAILING_SEEDS = (
+    TroubleCause.ADDRESS,
+    TroubleCause.ADVERTISE,
+    TroubleCause.ISOLATED,
+    TroubleCause.KEY,
+    TroubleCause.OWN_FIREWALL,
+    TroubleCause.OWN_KEY,
+    TroubleCause.REJECTED,
+    TroubleCause.UNLISTED,
+    TroubleCause.UNREACHABLE,
+)
 
 _BROADCASTS_DROPPED = Fault(
     TroubleCause.RESOURCES,
@@ -73,7 +83,10 @@ class Health:
         now = engine.clock()
         troubles = self._local_troubles(now)
         with engine.guard:  # A bug in the diagnosis must not end the daemon.
-            troubles += engine.node.troubles(engine.log.key_mismatches(now), now)
+            diagnosed = engine.node.troubles(engine.log.key_mismatches(now), now)
+            # The core may see the symptoms of a trouble that the daemon knows first-hand, such as a crash loop.
+            known = {(trouble.cause, members) for trouble in troubles for members in ((), (engine.node.name,))}
+            troubles += [trouble for trouble in diagnosed if (trouble.cause, trouble.members) not in known]
         alone = self._alone_trouble(now)
         if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):
             troubles.append(alone)

@@ -35,9 +35,9 @@ def test_seeds_are_a_trouble_only_if_they_fail_and_the_node_is_alone():
     assert causes(members=2) == causes(failing=False) == []
 
 
-@pytest.mark.parametrize("cause", [TroubleCause.OWN_KEY, TroubleCause.ISOLATED])
+@pytest.mark.parametrize("cause", ["own key", "isolated", "advertise", "unreachable", "rejected", "unlisted"])
 def test_a_trouble_that_explains_the_failing_seeds_is_reported_in_their_place(cause):
-    assert causes(cause) == [cause]
+    assert causes(TroubleCause(cause)) == [cause]
 
 
 def test_a_node_without_an_address_does_not_blame_its_seeds():
@@ -56,7 +56,7 @@ class Machine:
         self.of_core, self.down, self.seeds, self.changed = [], [], [], []
         self.name_conflict = self.waiting_for = ""
         self.config, self.searched, self.known, self.has_met_member, self.resolving = Config(), {}, {}, False, False
-        self.dropped_broadcasts = 0
+        self.name, self.dropped_broadcasts = "ann", 0
         vars(self).update(state)
         self.node, self.guard, self.life = self, nullcontext(), Lifecycle()
         self.log = SimpleNamespace(key_mismatches=lambda now: {})
@@ -205,3 +205,9 @@ def test_dropped_broadcasts_are_a_trouble_until_none_has_been_dropped_for_a_whil
     assert machine.causes() == ["resources"]
     machine.now += QUIET_MIN_S
     assert machine.causes() == []
+
+
+def test_a_trouble_that_the_daemon_knows_replaces_the_same_one_from_the_core():
+    seen = [Trouble(TroubleCause.NAME, (name,), 1.0, name, "") for name in ("ann", "bea")]
+    machine = Machine(name_conflict="lost", of_core=seen)
+    assert [trouble.reason for trouble in machine.health.troubles()] == ["lost", "bea"]
