@@ -90,7 +90,7 @@ class Health:
         alone = self._alone_trouble(now)
         if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):
             troubles.append(alone)
-        return self._with_start_times(troubles, now)
+        return self._with_start_times(_without_symptoms_of_shortages(troubles), now)
 
     def shared_troubles(self) -> list[Trouble]:
         """Return the troubles of this machine that other members should show, the most important ones first.
@@ -234,6 +234,19 @@ class Health:
         if len(troubles) > NAMES_MAX:
             parts.append(f"{len(troubles) - NAMES_MAX} more")
         return "".join(f"; {part}" for part in parts)
+
+
+def _without_symptoms_of_shortages(troubles: list[Trouble]) -> list[Trouble]:
+    """Leave out the `tcp` troubles of machines that lack resources. No connection works without a file descriptor."""
+    shortages = [trouble.members for trouble in troubles if trouble.cause is TroubleCause.RESOURCES]
+    is_here = () in shortages
+    names = {name for members in shortages for name in members}
+
+    def is_symptom(trouble: Trouble) -> bool:
+        concerns_only_those = bool(trouble.members) and names.issuperset(trouble.members)
+        return trouble.cause is TroubleCause.TCP and (is_here or concerns_only_those)
+
+    return [trouble for trouble in troubles if not is_symptom(trouble)]
 
 
 def _first_few(names: Sequence[str]) -> str:

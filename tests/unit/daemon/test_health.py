@@ -211,3 +211,10 @@ def test_a_trouble_that_the_daemon_knows_replaces_the_same_one_from_the_core():
     seen = [Trouble(TroubleCause.NAME, (name,), 1.0, name, "") for name in ("ann", "bea")]
     machine = Machine(name_conflict="lost", of_core=seen)
     assert [trouble.reason for trouble in machine.health.troubles()] == ["lost", "bea"]
+
+
+@pytest.mark.parametrize(("lacking", "expected"), [(("bea",), [("cid",), ()]), ((), [])])
+def test_tcp_is_not_blamed_for_a_machine_that_lacks_resources(lacking, expected):
+    found = [Trouble(TroubleCause.TCP, members, 1.0, "", "") for members in (("bea",), ("cid",), ())]
+    machine = Machine(of_core=[*found, Trouble(TroubleCause.RESOURCES, lacking, 1.0, "", "")])
+    assert [trouble.members for trouble in machine.health.troubles() if trouble.cause == "tcp"] == expected
