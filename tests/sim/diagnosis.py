@@ -84,18 +84,19 @@ class CheckCosts:
             self._observe(host)
 
     def _observe(self, host: Host) -> None:
-        advance = host.core.diagnosis.advance
+        listeners = host.core.prober.tick_listeners
+        (tick,) = listeners
 
-        def counting_advance(now: float, out: list[Effect]) -> None:
+        def counting_tick(now: float, out: list[Effect]) -> None:
             before = len(out)
-            advance(now, out)
+            tick(now, out)
             for effect in out[before:]:
                 if isinstance(effect, (SendDatagram, OpenExchange)):
                     packets = 1 if isinstance(effect, SendDatagram) else CONNECTION_PACKETS // 2
                     for name in (host.name, self._names[effect.to]):
                         self.packets[name, int(now / WINDOW_S)] += packets
 
-        host.core.diagnosis.advance = counting_advance
+        listeners[0] = counting_tick
 
 
 def check_costs(run: Run) -> None:

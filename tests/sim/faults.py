@@ -118,7 +118,7 @@ FAULTS = {
     "UDP closed": Fault(impair(LinkFault(target=SICK, loss=1.0)), ["udp here"], ["udp there n1"]),
     "no UDP out": Fault(impair(LinkFault(source=SICK, loss=1.0)), ["udp here"], ["udp here n1"]),
     "UDP rejected": Fault(lambda world: world.network.reject_udp(SICK), ["udp here"], ["udp there n1"]),
-    "all rejected": Fault(reject_all, ["udp here"], ["unreachable n1"]),
+    "all rejected": Fault(reject_all, ["unreachable"], ["unreachable n1"]),
     "address moved away": Fault(
         readdress, ["advertise"], ["advertise n1"], lambda world: world.readdress(SICK, "10.0.0.1")
     ),

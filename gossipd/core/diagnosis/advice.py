@@ -15,10 +15,12 @@ from gossipd.core.troubles import TroubleCause
 
 INVITE = 'run "gossipctl invite" here, then run its output on {name}'
 FORGET = "if {name} is gone for good, run: gossipctl forget {name}"
-START = "unless a firewall rejects port {port}, on {name}, run: journalctl -eu gossipd; systemctl start gossipd"
+START = "on {name}, run: journalctl -eu gossipd; systemctl start gossipd  # if it runs, a firewall rejects port {port}"
 OVERLOAD = "on {name}, run: uptime; systemctl status gossipd"
 CHECK_NETWORK = "run: ip addr; ip route; nft list ruleset"
-FLAPPING = "on {name}, run: journalctl -eu gossipd; ip -s link"
+FLAPPING = (
+    "look for restarts, stalls and a bad link; on {name}, run: gossipctl status; journalctl -eu gossipd; ip -s link"
+)
 
 _SET_ADVERTISE = "set network.advertise to an address that the members can reach by UDP and TCP"
 _OWN_ADVERTISE = f"on this machine, {_SET_ADVERTISE}; behind NAT, also forward port {{own_port}}"
@@ -67,13 +69,13 @@ _ABOUT_THIS_MACHINE = {
     TroubleCause.UDP_HERE: "allow UDP port {own_port} in both directions in the firewall of this machine, "
     "or in the firewalls of all these members",
     TroubleCause.UNLISTED: f"check that port {{own_port}} is open for UDP and TCP; if it is, {_SET_ADVERTISE}",
-    TroubleCause.UNREACHABLE: "a firewall or a route blocks this machine's traffic, or another host has its address; "
-    + CHECK_NETWORK,
+    TroubleCause.UNREACHABLE: "a firewall or a route blocks port {own_port} of this machine, or another machine has "
+    f"its address; {CHECK_NETWORK}",
 }
 """For a test that fails with all members."""
 
 _ABOUT_OWN_ADDRESS = {
-    Test.INCOMING_UDP: f"allow incoming UDP on port {{own_port}}; if it is open, or behind NAT, {_SET_ADVERTISE}",
+    Test.INCOMING_UDP: f"allow incoming UDP and TCP on port {{own_port}}, or {_SET_ADVERTISE}",
     Test.INCOMING_TCP: "allow incoming TCP on port {own_port} in the firewall of this machine; behind NAT, forward it",
 }
 

@@ -43,6 +43,8 @@ REPEAT_INTERVALS_MIN = 8
 REPEAT_INTERVALS_MAX = 32
 """The shortest and the longest pause before a finding is checked again, in probe intervals."""
 LOST_PROBES = 3
+SPARED_S = 120.0
+"""A member that has reported being behind gets no check for this long."""
 TRIALS_MAX = 120
 """A check that is still open after this many trials ends without a result. Its observations are kept."""
 CHECKS_MAX = 8
@@ -201,7 +203,8 @@ class BackgroundChecks:
             path = check.path
             member = self._memberlist.members.get(path.name)
             is_current = self._tester.paths.get(path.name) is path
-            if not is_current or member is None or member.state != ALIVE or now < member.back_by:
+            is_spared = path.report is not None and path.report.is_behind and now < path.report_at + SPARED_S
+            if not is_current or is_spared or member is None or member.state != ALIVE or now < member.back_by:
                 del self._checks[path.name]
                 continue
             judge = self._tester.judge(path, check.started, now, check.acks_needed)
@@ -210,7 +213,22 @@ class BackgroundChecks:
             if test is None or check.trials >= TRIALS_MAX:
                 self._end(check, verdicts, now)
             elif has_budget and now >= path.rests_until and not _is_waiting(judge):
-                has_budget = self._send_trial(check, test, judge, out)
+                has_budget = self._send_trial(check, test, judge, out) if check.trials else self._ask(check, now, out)
+
+    def _ask(self, check: _Check, now: float, out: list[Effect]) -> bool:
+        """Begin a check with a single padded ping, whose report shows whether the member must be spared."""
+        if not self._pay(check, PING_PACKETS, now):
+            return False
+        self._tester.ping_padded(check.path, now, out)
+        return True
+
+    def _pay(self, check: _Check, packets: int, now: float) -> bool:
+        """Charge a trial to both budgets, or return False if the budget of all checks does not allow it yet."""
+        if not self._budget.take(now, packets):
+            return False
+        check.trials += 1
+        check.path.rests_until = now + packets / MEMBER_PACKETS_PER_S
+        return True
 
     def _send_trial(self, check: _Check, test: Test, judge: Judge, out: list[Effect]) -> bool:
         """Send one trial for `test`, followed by a small ping. Return False if the budget does not allow that yet."""
@@ -227,7 +245,7 @@ class BackgroundChecks:
         cost = PING_PACKETS + (PING_PACKETS if pads else 0)
         cost += CONNECTION_PACKETS * (2 if call_back else 1) if connects else 0
         cost += RELAY_PACKETS if tries_routes or test is Test.INCOMING_UDP else 0
-        if not self._budget.take(now, cost):
+        if not self._pay(check, cost, now):
             return False
         if connects:
             deadline = now + CONNECTION_TIMEOUTS * self._config.probe_timeout_s
@@ -239,8 +257,6 @@ class BackgroundChecks:
         if test is Test.INCOMING_UDP:
             tester.request_ping(path, now, out)
         tester.ping(path, now, out)
-        check.trials += 1
-        path.rests_until = now + cost / MEMBER_PACKETS_PER_S
         return True
 
     def _end(self, check: _Check, verdicts: list[Verdict], now: float) -> None:

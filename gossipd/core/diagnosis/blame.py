@@ -22,14 +22,14 @@ NAMES_SHOWN = 3
 _SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD)
 """A member's own responses show these causes, so they need no control."""
 _SUMMARIES = {
-    Test.PING: "gets no ack from any member tested",
-    Test.LOSS: "loses packets with every member tested",
-    Test.DELAY: "gets late acks from every member tested",
-    Test.SIZE: "cannot exchange large packets with any member tested",
-    Test.TCP: "cannot connect to any member tested",
-    Test.LISTED: "is not listed as alive by any member tested",
-    Test.INCOMING_UDP: "cannot be reached at its advertised address",
-    Test.INCOMING_TCP: "cannot be reached by TCP",
+    Test.PING: "gets no ack from any member tested ({})",
+    Test.LOSS: "loses packets with every member tested ({})",
+    Test.DELAY: "gets late acks from every member tested ({})",
+    Test.SIZE: "cannot exchange large packets with any member tested ({})",
+    Test.TCP: "cannot connect to any member tested ({})",
+    Test.LISTED: "is not listed as alive by any member tested ({})",
+    Test.INCOMING_UDP: "is not reached at its advertised address by any member tested ({})",
+    Test.INCOMING_TCP: "is not reached by TCP by any member tested ({})",
 }
 """What it means for this machine that a test fails with all members."""
 _CAUSE_OF_THIS_MACHINE = {
@@ -47,6 +47,7 @@ class Suspect(NamedTuple):
     finding: Verdict
     has_control: bool  # Another member has passed the same test since the finding began.
     is_up: bool = True
+    alike: tuple[str, ...] = ()  # Other members that came close to failing the same test.
 
 
 class Blame(NamedTuple):
@@ -57,15 +58,15 @@ class Blame(NamedTuple):
     is_cut_off: bool  # No member acknowledges this node's pings, so it cannot know which members have failed.
 
 
-def assign_blame(suspects: Sequence[Suspect], own_address: Address) -> Blame:
-    """Return the troubles that follow from the findings of `suspects`."""
+def assign_blame(suspects: Sequence[Suspect], own_address: Address, twin: str) -> Blame:
+    """Return the troubles that follow from the findings of `suspects`. `twin` also advertises `own_address`."""
     own: dict[Test, Trouble] = {}
     of_members = []
     for test in TESTS:
         failing = [suspect for suspect in suspects if suspect.finding.test is test]
         comparable = [one for one in failing if test in TESTS_OF_THIS_NODE or one.finding.cause not in _SELF_EVIDENT]
         if _points_to_this_machine(test, comparable):
-            own[test] = _trouble_of_this_machine(comparable, own_address)
+            own[test] = _trouble_of_this_machine(comparable, own_address, twin if test in TESTS_OF_THIS_NODE else "")
             failing = [suspect for suspect in failing if suspect not in comparable]
         of_members += [trouble_of_member(suspect, own_address) for suspect in failing]
     return Blame(next(iter(own.values()), None), of_members, Test.PING in own)
@@ -75,13 +76,13 @@ def _points_to_this_machine(test: Test, failing: Sequence[Suspect]) -> bool:
     """Return True if no member passes `test`, and enough fail it to blame this machine."""
     if any(suspect.has_control for suspect in failing):
         return False
-    if len(failing) != 1:
-        return len(failing) > 1
+    if len(failing) != 1 or failing[0].alike:
+        return bool(failing)
     # These findings are about this machine in the first place.
     return test in (Test.LISTED, Test.INCOMING_UDP) or failing[0].finding.cause is TroubleCause.OWN_FIREWALL
 
 
-def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address) -> Trouble:
+def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address, twin: str) -> Trouble:
     """Return one trouble for a test that fails with all members. It describes the most common way of failing."""
     causes = Counter(suspect.finding.cause for suspect in failing)
     cause = max(
@@ -89,14 +90,17 @@ def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address) -
     )
     example = next(suspect for suspect in failing if suspect.finding.cause is cause)
     own_cause = _CAUSE_OF_THIS_MACHINE.get(cause, cause)
-    others = sorted(suspect.name for suspect in failing if suspect is not example)
+    names = sorted({*(suspect.name for suspect in failing), *example.alike})
     if cause is TroubleCause.OWN_FIREWALL:
         reason = example.finding.observed
     elif cause is TroubleCause.DOWN:
         reason = "no member responds"
     else:
-        likewise = f"; likewise {_first_few(others)}" if others else ""
-        reason = f"{_SUMMARIES[example.finding.test]} ({example.name}: {example.finding.observed}{likewise})"
+        reason = _SUMMARIES[example.finding.test].format(_first_few(names))
+        reason += f". {example.name}: {example.finding.observed}"
+    if twin:
+        own_cause = TroubleCause.ADVERTISE
+        reason += f"; {twin} advertises the same address as this machine"
     template = advice.about_this_machine(example.finding.test, own_cause)
     since = min(suspect.finding.since for suspect in failing)
     return Trouble(own_cause, (), since, reason, advice.fill(template, example.name, example.address, own_address[1]))

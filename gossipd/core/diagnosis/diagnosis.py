@@ -37,11 +37,12 @@ from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.swim.table import ALIVE, Member, Status
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
+from gossipd.core.wire.reasons import WRONG_LABEL
 from gossipd.errors import CommandError
 
-IDLE_TICK_S = 5.0
-"""The time between two ticks while there is nothing to check or to pass on."""
-BUSY_TICK_S = 1.0
+IDLE_TICK_S = 4.5
+"""The background work runs with the prober's ticks, so that it needs no wake-up of its own. While there is nothing to
+check or to pass on, ticks are skipped for this long."""
 OWN_TROUBLES_FRESH_S = 1.0
 """A report uses this machine's troubles as they were up to this long ago."""
 UNUSUAL_MAX = 8
@@ -82,51 +83,48 @@ class Diagnosis:
         self.is_confirmed = False  # True once a member has pinged this node at its advertised address.
         self._own: tuple[Hint, ...] = ()
         self._own_read_at = -inf
-        self._next_tick = inf
+        self._idle_until = -inf
         self._next_self_check = -inf
         memberlist.prober.listeners.append(self._on_probe_ended)
-
-    def start(self, now: float) -> None:
-        """Schedule the first tick."""
-        self._next_tick = now + IDLE_TICK_S * self._rng.random()
+        memberlist.prober.tick_listeners.append(self._on_tick)
 
     def next_deadline(self) -> float:
-        """Return the time at which `advance` next has work, in monotonic seconds."""
-        if self._has_first_contact():
-            return 0.0
-        return min(self._next_tick, self._on_demand.next_step)
+        """Return the time at which `advance` next has work, in monotonic seconds, or inf if there is none."""
+        return 0.0 if self._has_first_contact() else self._on_demand.next_step
 
     def _has_first_contact(self) -> bool:
         return self._tester.first_contact == inf and self._memberlist.up_count() > 1
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Run the round of checks and the tick, if they are due."""
+        """Take the next step of the thorough checks. Once the first member is known, ask it for a ping at once."""
+        if self._has_first_contact():
+            self._idle_until = -inf
+            self._on_tick(now, out)
+        self._on_demand.advance(now, out)
+
+    def _on_tick(self, now: float, out: list[Effect]) -> None:
+        """Renew the findings and hints, and send the trials of the background checks."""
+        self.signs.now = now
         if self._has_first_contact():
             self._tester.first_contact = now
-            self._next_tick = now
-        self.signs.now = now
-        self._on_demand.advance(now, out)
-        if now >= self._next_tick:
-            self._next_tick = now + IDLE_TICK_S
-            self._tick(now, out)
-
-    def _tick(self, now: float, out: list[Effect]) -> None:
-        """Renew the findings and hints, and send the trials of the background checks."""
+        if now < self._idle_until:
+            return
+        self._idle_until = now + IDLE_TICK_S
         own_name = self._config.name
         for name in (*self._findings.refresh(now), *self._background.silent_members()):
             self.hints.add(Hint(name, None), now)
-        self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S - BUSY_TICK_S), now)
+        self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S), now)
         self.hints.expire(now)
         self._memberlist.outbox.set_hints(self.hints.encode_sample(now))
-        may_check = self._config.probe_interval_s > 0 and not self._roster.leaving and self._memberlist.any_other_up()
+        may_check = self._config.probe_interval_s > 0 and not self._roster.leaving and self._memberlist.up_count() > 1
         if may_check and not self._history.is_behind and not self._on_demand.is_running:
             self._check_this_node(now, out)
             self._background.advance(now, out)
         if self.hints or self._background.is_busy or (may_check and not self.is_confirmed):
-            self._tick_soon(now)
+            self._use_next_tick()
 
-    def _tick_soon(self, now: float) -> None:
-        self._next_tick = min(self._next_tick, now + BUSY_TICK_S)
+    def _use_next_tick(self) -> None:
+        self._idle_until = -inf
 
     def _check_this_node(self, now: float, out: list[Effect]) -> None:
         """Find out whether members reach this node, if none has yet or if a hint names it."""
@@ -226,7 +224,13 @@ class Diagnosis:
             newcomers=self._findings.newcomers(now),
             reported=self.hints.troubles_of_others(),
             between_others=self._findings.between_others(now),
-            key_mismatches=key_mismatches,
+            # A reply with another label cannot be decrypted either, and is taken for a wrong key.
+            key_mismatches={
+                host: mismatch
+                for host, mismatch in key_mismatches.items()
+                if not self.signs.has_heard_host(host, now - SIGN_KEPT_S, rejection=WRONG_LABEL)
+            },
+            twin=self._findings.twin(),
             # Without a sign of life from the host, the claim may be outdated gossip about a member's former address.
             name_conflicts={
                 host: claim for host, claim in name_conflicts.items() if self.signs.has_heard_host(host, claim[1])
@@ -255,6 +259,8 @@ class Diagnosis:
         if ping.source_node:
             self.signs.note_ping(ping.source_node, source, now)
         if ping.node != self._config.name:
+            if ping.node and ping.source_node == self._config.name:
+                self.signs.note_echo(source, now)
             return
         sender = members.get(ping.source_node)
         if sender is not None and sender.is_up and sender is not self._memberlist.local:
@@ -274,7 +280,7 @@ class Diagnosis:
     def on_hints(self, data: bytes, now: float) -> None:
         """Keep the hints from a packet. Raises WireError."""
         self.hints.on_received(decode_hints(data), now)
-        self._tick_soon(now)
+        self._use_next_tick()
 
     def on_stream(self, message: Message, peer: Address, now: float) -> None:
         """Observe a message on a connection with `peer`, which either side may have opened."""
@@ -320,7 +326,7 @@ class Diagnosis:
             recent = self._history.recent.get(member.name)
             lost = list(takewhile(_PING_WAS_LOST.__contains__, reversed(recent.results))) if recent else []
             self._background.on_lost_ping(member, len(lost), self.hints.suggests_testing(member.name), now)
-            self._tick_soon(now)
+            self._use_next_tick()
 
     def _add_round_trip(self, member: Member, sent: float, now: float) -> None:
         """Record a direct ack of a probe, and judge the tests on which it bears."""

@@ -29,6 +29,7 @@ UNREACHED_FRESH_S = 15.0
 """A member that does not acknowledge pings is reported to others only this long after that was last observed."""
 UNREACHED_MAX = 3
 
+_CAUSES_OF_PAIRS = (TroubleCause.KEY, TroubleCause.REJECTED, TroubleCause.UDP_HERE, TroubleCause.UDP_THERE)
 _MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
 _ENDED_BY_ANY_SIGN = (*_MAY_BE_GONE, TroubleCause.OVERLOAD)
 
@@ -120,7 +121,9 @@ class Findings:
                 continue
             if finding.cause in _MAY_BE_GONE and name in self._seen_running:
                 finding = self._running(member, self._signs.latest(name, member.address), finding.since)
-            suspects.append(Suspect(name, path.address, finding, self._has_control(name, finding)))
+            paths = self._tester.paths.values() if finding.test is Test.LOSS else ()
+            alike = tuple(other.name for other in paths if other.finding is None and other.lossy_at >= finding.since)
+            suspects.append(Suspect(name, path.address, finding, self._has_control(name, finding), alike=alike))
         # A single finding is held back while it is still open whether other members fail in the same way.
         if len(suspects) == 1 and not suspects[0].has_control and self._awaits_control(suspects[0].name):
             if self._tester.paths[suspects[0].name].confirmed_at > self._tester.last_round_end:
@@ -154,8 +157,15 @@ class Findings:
         return None
 
     def _is_elsewhere(self, address: Address, sign: Sign) -> bool:
-        """Return True if a node advertises this node's address, but has sent from another host."""
-        return address == self._memberlist.local.address and sign.host not in ("", address[0])
+        """Return True if a node advertises an address of this machine, but has sent from another host."""
+        return self._signs.leads_back(address) and sign.host not in ("", address[0])
+
+    def twin(self) -> str:
+        """Return the name of another node that has advertised this node's address, or "" if none has."""
+        local = self._memberlist.local
+        candidates = self._memberlist.claim_checks.unanswered.items()
+        names = (name for name, (address, _) in candidates if address == local.address)
+        return self._signs.other_member_at(local.name, local.address) or next(names, "")
 
     def _running(self, member: Member, sign: Sign, since: float) -> Verdict:
         cause, observed = explain_running(member.address, sign)
@@ -164,15 +174,20 @@ class Findings:
     def _with_shared_address(self, suspect: Suspect) -> Suspect:
         """Add to the finding of a member that does not respond that another member has its address, if that is so."""
         finding = suspect.finding
-        other = self._signs.other_member_at(suspect.name, suspect.address) if finding.test is Test.PING else ""
-        if not other:
+        if finding.test is not Test.PING:
+            return suspect
+        other = self._signs.other_member_at(suspect.name, suspect.address)
+        if self._signs.leads_back(suspect.address):
+            remark = "this machine has that address too"
+        elif other:
+            remark = f"{other} advertises the same address"
+        else:
             return suspect
         sign = self._signs.by_name(suspect.name)
         if self._is_elsewhere(suspect.address, sign):
             cause, observed = explain_running(suspect.address, sign)
             finding = finding._replace(cause=cause, observed=observed)
-        owner = "this machine" if other == self._memberlist.config.name else other
-        finding = finding._replace(observed=f"{finding.observed}; {owner} advertises the same address")
+        finding = finding._replace(observed=f"{finding.observed}; {remark}")
         return suspect._replace(finding=finding)
 
     def _has_control(self, name: str, finding: Verdict) -> bool:
@@ -240,7 +255,7 @@ class Findings:
                 target = self._tester.paths[hint.name].address
                 reason = f"{name} reports that {hint.name} does not acknowledge its pings at {format_address(target)}"
                 text = advice.for_pair(name, hint.name)
-                cause = TroubleCause.KEY if hint.cause is TroubleCause.KEY else TroubleCause.UNREACHABLE
+                cause = hint.cause if hint.cause in _CAUSES_OF_PAIRS else TroubleCause.UNREACHABLE
                 pairs.setdefault(pair, Trouble(cause, pair, path.report_at - hint.lasted_s, reason, text))
         return list(pairs.values())
 

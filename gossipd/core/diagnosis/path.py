@@ -148,4 +148,5 @@ class Path:
 
     finding: Verdict | None = None  # The first test that fails.
     confirmed_at: float = -inf  # The last time that a finding was observed.
+    lossy_at: float = -inf  # The last time that a check ended with many lost pings, but too few for a finding.
     passed_at: dict[Test, float] = field(default_factory=dict)  # When each test last passed in a way fit for a control.

@@ -72,6 +72,7 @@ class Evidence:
     missing: Sequence[str] = ()  # The members that failed so long ago that they are no longer listed.
     missing_with_life: Collection[str] = ()  # Those of them from which something has recently arrived.
     isolated_since: float | None = None  # The time since which no member has responded.
+    twin: str = ""  # Another node that has advertised this node's address.
     is_confirmed: bool = True  # A member has listed and reached this node.
     has_label: bool = False  # This node has an `encryption.label`. A reply with another one looks like a wrong key.
 
@@ -90,11 +91,10 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     """
     evidence = _without_old_key_mismatches(evidence)
     troubles = _stall_troubles(evidence.history, now)
-    is_rejecting = any(suspect.finding.cause is TroubleCause.REJECTED for suspect in evidence.suspects)
-    if not evidence.others and not is_rejecting and (own_key := _own_key_trouble(evidence)):
+    if not evidence.others and (own_key := _own_key_trouble(evidence)):
         return [*troubles, own_key]
 
-    blame = assign_blame(evidence.suspects, evidence.local.address)
+    blame = assign_blame(evidence.suspects, evidence.local.address, evidence.twin)
     if blame.of_this_machine is not None:
         troubles.append(blame.of_this_machine)
         if blame.is_cut_off:
@@ -166,7 +166,6 @@ def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) ->
 
     live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
     candidates = [
-        *(trouble for trouble in running if trouble.cause is TroubleCause.REJECTED),
         *(
             explain(failed_by_host[host], Cause.KEY_MISMATCH, since)
             for host, (since, _) in mismatches.items()
@@ -237,9 +236,7 @@ def _flapping_troubles(members: Iterable[Member], history: ProbeHistory, now: fl
     troubles = []
     for member in members if history.outages else ():
         if outages := _recent_outages(member.name, history, now):
-            reason = (
-                f"has stopped responding {len(outages)} times, because gossipd restarts or stalls, or its link fails"
-            )
+            reason = f"has stopped responding {len(outages)} times in the last few minutes"
             text = advice.fill(advice.FLAPPING, member.name)
             troubles.append(Trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, text))
     return troubles

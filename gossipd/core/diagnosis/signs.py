@@ -40,6 +40,7 @@ class Signs:
         self._by_address: dict[Address, Sign] = {}
         self._by_name: dict[str, Sign] = {}
         self._pinged_at: dict[str, float] = {}
+        self._echoed_at: dict[Address, float] = {}
         self.now = 0.0  # The latest time that is known. The diagnosis advances it while nothing arrives.
 
     def note_packet(self, source: Address, now: float, rejection: str = "") -> None:
@@ -64,6 +65,14 @@ class Signs:
         self.note_sender(name, source, now)
         remember(self._pinged_at, name, now)
 
+    def note_echo(self, source: Address, now: float) -> None:
+        """Record that this node received its own ping for another member, who advertises an address of this machine."""
+        remember(self._echoed_at, source, now)
+
+    def leads_back(self, address: Address) -> bool:
+        """Return True if packets to `address` arrive at this node itself."""
+        return address == self._states.local.address or self._echoed_at.get(address, -inf) > self.now - SIGN_KEPT_S
+
     def pinged_at(self, name: str) -> float:
         """Return when the node `name` last pinged this one by UDP, or -inf."""
         return self._pinged_at.get(name, -inf)
@@ -78,6 +87,8 @@ class Signs:
         Input from an address or a host counts only if no other member that is up could have sent it.
         """
         sign = self.by_name(name)
+        if self.leads_back(address):
+            return sign
         packet = self._by_address.get(address, NO_SIGN)
         stream = self._by_address.get((address[0], _ANY_PORT), NO_SIGN)
         if packet.at > sign.at and not self.other_member_at(name, address):
@@ -86,10 +97,10 @@ class Signs:
             sign = stream
         return sign
 
-    def has_heard_host(self, host: str, since: float) -> bool:
-        """Return True if anything has arrived from any port of `host` at the time `since` or later."""
+    def has_heard_host(self, host: str, since: float, rejection: str = "") -> bool:
+        """Return True if anything, or with `rejection` something rejected for that reason, has come from `host`."""
         recent = takewhile(lambda sign: sign.at >= since, reversed(self._by_address.values()))
-        return any(sign.host == host for sign in recent)
+        return any(sign.host == host and rejection in ("", sign.rejection) for sign in recent)
 
     def other_member_at(self, name: str, address: Address) -> str:
         """Return the name of another member that is up at `address`, possibly this node's, or "" if there is none."""

@@ -22,6 +22,7 @@ from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.prober import SEQ_BITS
 from gossipd.core.swim.table import ALIVE
+from gossipd.core.troubles import TroubleCause
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ack, Err, IndirectPing, Message, Ping
 from gossipd.core.wire.reasons import OTHER_CLUSTER
@@ -95,7 +96,8 @@ class Tester:
         """Ask the member to ping this node at its advertised address. All versions of Serf and gossipd do that."""
         local = self._memberlist.local
         path.incoming_udp.add(Trial(now))
-        self._send(IndirectPing(self._new_seq(), local.addr, local.port, local.name), path.address, out)
+        request = IndirectPing(self._new_seq(), local.addr, local.port, local.name, source_node=local.name)
+        self._send(request, path.address, out)
 
     def connect(self, path: Path, deadline: float, now: float, out: list[Effect], *, call_back: bool) -> None:
         """Send a ping by TCP that asks for a report and, with `call_back`, for a TCP ping in return."""
@@ -202,6 +204,8 @@ class Tester:
                 return
             if verdict.outcome is Outcome.PASSED and verdict.is_control:
                 path.passed_at[verdict.test] = now
+            if verdict.test is Test.LOSS and verdict.outcome is Outcome.OPEN and verdict.cause is TroubleCause.LOSS:
+                path.lossy_at = now
             if is_repeated and verdict.outcome is not Outcome.OPEN:
                 path.finding = None
 

@@ -20,7 +20,7 @@ from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.probe import FIREWALL_ERROR
 from gossipd.core.troubles import TroubleCause
-from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER
+from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, WRONG_LABEL
 
 SILENT_PINGS = 5
 """A member does not respond if this many pings in a row are lost, and TCP fails too."""
@@ -46,6 +46,8 @@ KEY_MISMATCH = "encryption key is missing or does not match this node's"
 LOCAL_FIREWALL = "the local firewall drops gossipd's outgoing packets"
 NOT_RUNNING = "gossipd is not running"
 OVERLOADED = "gossipd responds late or not at all, although its machine is reachable"
+_NO_REPORTS = "Serf and earlier versions of gossipd do not support this test"
+_NO_TCP_PINGS = "TCP pings are turned off"
 
 
 @dataclass(frozen=True)
@@ -114,10 +116,9 @@ class Judge:
         sign = lost[-1].sign
         has_sign = sign.at > max(lost[1].sent, self.now - SIGN_KEPT_S)
         if failure and failure.reason in (*KEY_REASONS, OTHER_CLUSTER):
-            # A reply with another label cannot be decrypted either, so the member's own messages are more telling.
-            return explain_rejection(
-                sign.rejection if sign.at > self.now - SIGN_KEPT_S and sign.rejection else failure.reason
-            )
+            # A reply with another label cannot be decrypted either.
+            has_other_label = sign.rejection == WRONG_LABEL and sign.at > self.now - SIGN_KEPT_S
+            return explain_rejection(WRONG_LABEL if has_other_label else failure.reason)
         if has_sign and sign.rejection:
             return explain_rejection(sign.rejection)
 
@@ -128,7 +129,7 @@ class Judge:
             if len(lost) < needed:
                 return None
             if connection and connection.passed:
-                return self._explain_lost_udp(silent_from, seen) if lost[-1].sent >= connection.ended else None
+                return self._explain_lost_udp(silent_from) if lost[-1].sent >= connection.ended else None
             return TroubleCause.UNREACHABLE, f"responds to other members, but not to this node at {where} ({seen})"
         kind = failure.kind if failure else None
         if kind is FailureKind.READ_TIMEOUT:
@@ -151,25 +152,32 @@ class Judge:
             return f"cannot be sent, {self.path.send_error}"
         return "refused" if self.path.refused_at >= since else "no response"
 
-    def _explain_lost_udp(self, since: float, seen: str) -> tuple[TroubleCause, str]:
-        """Return the direction in which UDP is lost, for a member that responds by TCP."""
+    def _explain_lost_udp(self, since: float) -> tuple[TroubleCause, str] | None:
+        """Return the direction in which traffic is lost, for a member that replies by TCP, or None if that is open."""
         path = self.path
+        seen = f"(UDP: {self._udp_failure(since)}; TCP: works)"
         if path.report is not None and path.report_at - path.report.pinged_ago_s >= since:
-            return TroubleCause.UDP_HERE, "receives this node's pings, but its UDP packets do not arrive; TCP works"
+            if path.incoming_tcp.last_sent < self.since or path.incoming_tcp.passed_since(self.since):
+                return TroubleCause.UDP_HERE, f"receives this node's pings, but its UDP packets do not arrive {seen}"
+            if len(path.incoming_tcp.failures(self.now - 2 * self.wait_s)) < FAILED_CONNECTIONS - 1:
+                return None
+            own = format_address(self.own_address)
+            return TroubleCause.UNREACHABLE, f"is reached by this node, but cannot reach it at {own} by UDP or TCP"
         if path.report is not None or path.refused_at >= since or path.incoming_udp.passed_since(since):
-            return TroubleCause.UDP_THERE, f"does not receive this node's UDP packets ({seen}); TCP works"
-        return TroubleCause.UDP_HERE, f"responds by TCP, but not by UDP ({seen})"
+            return TroubleCause.UDP_THERE, f"does not receive this node's UDP packets {seen}"
+        return TroubleCause.UDP_HERE, f"responds by TCP, but not by UDP {seen}"
 
     # How good is the path?
 
     def _loss(self) -> Verdict:
         losses = self.losses
         if losses.has_failed and losses.fresh_lost and self.path.pings.passed_since(self.since):
-            observed = f"{losses.lost} of {losses.sent} pings or their acks were lost ({losses.lost / losses.sent:.0%})"
+            observed = f"{losses.lost / losses.sent:.0%} loss: {losses.lost} of {losses.sent} pings got no ack"
             return Verdict(Test.LOSS, Outcome.FAILED, observed, TroubleCause.LOSS, losses.since)
         observed = f"{losses.fresh_lost} of {losses.fresh_sent} pings lost"
         if losses.has_failed or losses.fresh_evidence > loss.evidence_of_acks(self.acks_needed):
-            return Verdict(Test.LOSS, Outcome.OPEN, observed)
+            cause = TroubleCause.LOSS if losses.evidence >= LOSSY_EVIDENCE else TroubleCause.UNKNOWN
+            return Verdict(Test.LOSS, Outcome.OPEN, observed, cause)
         is_control = losses.fresh_evidence <= loss.evidence_of_acks(CONTROL_ACKS)
         return Verdict(Test.LOSS, Outcome.PASSED, observed, is_control=is_control)
 
@@ -210,7 +218,7 @@ class Judge:
     def _tcp(self) -> Verdict:
         connections = self.path.connections
         if not self.config.tcp_pings:
-            return Verdict(Test.TCP, Outcome.SKIPPED, "TCP pings are turned off")
+            return Verdict(Test.TCP, Outcome.SKIPPED, _NO_TCP_PINGS)
         if connections.passed_since(self.since):
             return Verdict(Test.TCP, Outcome.PASSED, "acknowledged")
         failed = self._confirmed_failures(connections, FAILED_CONNECTIONS, wait_s=float("inf"))
@@ -235,7 +243,7 @@ class Judge:
         if path.report is None:
             has_been_asked = path.padded.passed_since(self.since) or path.connections.passed_since(self.since)
             if has_been_asked:
-                return Verdict(Test.LISTED, Outcome.SKIPPED, "it runs Serf or an earlier version, and sends no report")
+                return Verdict(Test.LISTED, Outcome.SKIPPED, _NO_REPORTS)
             return Verdict(Test.LISTED, Outcome.OPEN, "no report yet")
         if path.listings.passed_since(self.since):
             return Verdict(Test.LISTED, Outcome.PASSED, f"lists this node at {own}")
@@ -254,7 +262,7 @@ class Judge:
         if not lost or self.is_new_member:
             return Verdict(Test.INCOMING_UDP, Outcome.OPEN, "no ping from it yet")
         observed = f"responds, but its own pings do not reach this node at {own}"
-        return self._failure_of_own_address(Test.INCOMING_UDP, TroubleCause.UDP_HERE, observed, lost[0].sent)
+        return self._failure_of_own_address(Test.INCOMING_UDP, TroubleCause.UNREACHABLE, observed, lost[0].sent)
 
     def _incoming_tcp(self) -> Verdict:
         path = self.path
@@ -264,11 +272,12 @@ class Judge:
         reply = path.connections.last_pass()
         is_declined = reply is not None and reply.sent >= self.since and path.incoming_tcp.last_sent < self.since
         if is_declined or not self.config.tcp_pings:
-            return Verdict(Test.INCOMING_TCP, Outcome.SKIPPED, "it did not offer to connect to this node")
+            why = "it is busy, or does not list this node" if path.report else _NO_REPORTS
+            return Verdict(Test.INCOMING_TCP, Outcome.SKIPPED, why if is_declined else _NO_TCP_PINGS)
         failed = self._confirmed_failures(path.incoming_tcp, FAILED_CONNECTIONS, 2 * self.wait_s)
         if not failed:
             return Verdict(Test.INCOMING_TCP, Outcome.OPEN, "no connection from it yet")
-        observed = f"cannot connect to this node at {own} by TCP, although UDP works"
+        observed = f"cannot connect to this node at {own} by TCP"
         return Verdict(Test.INCOMING_TCP, Outcome.FAILED, observed, TroubleCause.TCP, failed[0].sent)
 
     def _failure_of_own_address(self, test: Test, cause: TroubleCause, observed: str, since: float) -> Verdict:
