@@ -86,6 +86,8 @@ class Health:
             diagnosed = engine.node.troubles(engine.log.key_mismatches(now), now)
             # The core may see the symptoms of a trouble that the daemon knows first-hand, such as a crash loop.
             known = {(trouble.cause, members) for trouble in troubles for members in ((), (engine.node.name,))}
+            if (TroubleCause.ADDRESS, ()) in known:
+                known.add((TroubleCause.ADVERTISE, ()))
             troubles += [trouble for trouble in diagnosed if (trouble.cause, trouble.members) not in known]
         alone = self._alone_trouble(now)
         if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):

@@ -44,6 +44,11 @@ def test_a_node_without_an_address_does_not_blame_its_seeds():
     assert causes(waiting_for="an address") == ["address"]
 
 
+def test_a_missing_address_explains_why_members_cannot_reach_the_advertised_one():
+    of_core = [Trouble(TroubleCause.ADVERTISE, (), 1.0, "", "")]
+    assert Machine(of_core=of_core, waiting_for="an address").causes() == ["address"]
+
+
 def test_an_unrelated_trouble_does_not_hide_the_failing_seeds():
     assert causes(TroubleCause.OVERLOAD) == ["overload", "seeds"]
 
