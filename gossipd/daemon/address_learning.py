@@ -8,13 +8,16 @@ shows that it is useless:
 * The peer lists another node at that very address. Under Vagrant, every machine has 10.0.2.15.
 * An invitation came from a machine that has that address too, or an invitee arrived at the other address, although it
   tries the advertised one first.
-* No member reaches this node in path checks that go on for GRACE_S.
+* No member reaches this node in path checks that go on for GRACE_S. They run while no member has confirmed the node
+  yet, and when members report that they cannot reach it.
 
 The first two take effect before the member lists are merged, so the wrong address does not spread. The node never
 returns to an address that it gave up in this way, and therefore cannot oscillate.
 """
 
 from __future__ import annotations
+
+from itertools import islice
 
 import trio
 
@@ -25,7 +28,7 @@ from gossipd.core.swim.table import ALIVE, SUSPECT
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.net.advertise import Advertised, may_choose_address
+from gossipd.daemon.net.advertise import ROUTED_MEMBERS_MAX, Advertised, may_choose_address
 from gossipd.daemon.net.candidates import Drawback, lasting_candidate, ranked_candidates
 from gossipd.daemon.net.contacts import Contact
 from gossipd.daemon.net.interfaces import own_hosts, route_source
@@ -33,7 +36,10 @@ from gossipd.daemon.net.interfaces import own_hosts, route_source
 GRACE_S = 1.5  # Members have this long to admit a new node before a failed check counts against its address.
 RECHECK_PAUSE_S = 0.25
 ALTERNATIVES_MAX = 3  # An invitation has at most this many addresses besides the advertised one.
+REVIEW_INTERVAL_S = 5.0  # The members' reports are looked at this often.
+BACKOFF_MAX_S = 600.0  # After each check that finds the address usable, the pause before the next doubles up to this.
 INCOMING_TESTS = ("incoming udp", "incoming tcp")
+UNREACHABLE_CAUSES = (TroubleCause.ADVERTISE, TroubleCause.UNLISTED)
 
 
 class AddressLearner:
@@ -46,6 +52,7 @@ class AddressLearner:
         self._abandoned_hosts: set[str] = set()
         self._doubt: Contact | None = None  # This is the latest contact that calls for path checks.
         self._has_doubt = trio.Event()
+        self._next_review = 0.0
 
     @property
     def _may_move(self) -> bool:
@@ -56,13 +63,33 @@ class AddressLearner:
         """Follow the contacts until cancelled. Return immediately if the settings determine the address."""
         if not self._may_move:
             return
+        backoff_s = GRACE_S
         with self._engine.watching_contacts(self._on_contact):
             while True:
                 await self._has_doubt.wait()
                 contact = self._doubt
                 self._has_doubt = trio.Event()
-                if contact is not None:
-                    await self._move_if_unreachable(contact)
+                if contact is not None and await self._stands_check(contact):
+                    await trio.sleep(backoff_s)
+                    backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
+                    if self._engine.node.is_confirmed:
+                        self._has_doubt = trio.Event()  # A doubt that persists is raised again by `review`.
+
+    def review(self) -> None:
+        """Start path checks if members report that they cannot reach this node. The next contact may be 30 s away."""
+        now = self._engine.clock()
+        if now < self._next_review or not self._may_move:
+            return
+        self._next_review = now + REVIEW_INTERVAL_S
+        if not self._is_reported_unreachable():
+            return
+        node = self._engine.node
+        observed = [host for host in node.observed_hosts(now) if host != node.address[0]]
+        for peer in islice(node.live_addresses(), ROUTED_MEMBERS_MAX):
+            if (source := route_source(peer[0])) in observed:  # Otherwise NAT may have translated the address.
+                self._doubt = Contact(source, peer, dialled=True, entries=[])
+                self._has_doubt.set()
+                return
 
     def alternative_hosts(self) -> list[str]:
         """Return the addresses on other interfaces to which this node would move if an invitee arrived there."""
@@ -71,8 +98,7 @@ class AddressLearner:
         current = self._engine.node.address[0]
         hosts: dict[str, str] = {}  # These are the best addresses by interface.
         for candidate in ranked_candidates(self._is_ipv4_only()):
-            is_same_family = (":" in candidate.host) == (":" in current)
-            if candidate.host == current or (is_same_family and candidate.drawback is Drawback.NONE):
+            if candidate.host == current or candidate.drawback is Drawback.NONE:
                 hosts.setdefault(candidate.interface, candidate.host)
         unwanted = {current, *self._abandoned_hosts}
         return [host for host in hosts.values() if host not in unwanted][:ALTERNATIVES_MAX]
@@ -127,20 +153,22 @@ class AddressLearner:
         if all(host == node.address[0] for host in node.observed_hosts(now)):
             return False
         troubles = node.troubles({}, now)
-        return any(trouble.cause is TroubleCause.ADVERTISE and not trouble.members for trouble in troubles)
+        return any(trouble.cause in UNREACHABLE_CAUSES and not trouble.members for trouble in troubles)
 
-    async def _move_if_unreachable(self, contact: Contact) -> None:
-        """Check the paths, and move to the local address of `contact` if no member reaches the current one."""
+    async def _stands_check(self, contact: Contact) -> bool:
+        """Check the paths, and return True if a member reaches this node. If none does, move to where `contact` was."""
         engine = self._engine
         if not self._better_address(contact.local_host, contact.peer):
-            return
+            return False
         checked_address = engine.node.address
         grace_ends = trio.current_time() + GRACE_S
         while True:
             reply = await engine.run_command(CheckPaths())
             results = reply.result if isinstance(reply.result, list) else []
-            if engine.node.address != checked_address or any(map(_reaches_this_node, results)):
-                return
+            if engine.node.address != checked_address:
+                return False
+            if any(map(_reaches_this_node, results)):
+                return True
             if trio.current_time() >= grace_ends:
                 break
             await trio.sleep(RECHECK_PAUSE_S)
@@ -148,6 +176,7 @@ class AddressLearner:
             self._move_to(better, "no member reached {}")
             if contact.dialled:
                 await engine.run_command(Join([contact.peer], replay=True, intent=False))
+        return False
 
     def _better_address(self, local_host: str, peer: Address) -> Advertised | None:
         """Return the address to advertise to `peer`, which sees `local_host`, or None if it gives no reason to move."""

@@ -53,6 +53,7 @@ class AddressMonitor:
         self._on_fallback = False
         # Members know the node at this address. The node returns to it if its interface comes up late or comes back.
         self._home_host = former_host
+        self._has_been_home = False
         self._announced: Address | None = None  # This is None while the machine has no usable address.
         self._held_hosts: set[str] = set()  # These are the configured addresses that the machine has had.
 
@@ -93,8 +94,11 @@ class AddressMonitor:
             return {host: setting for host, setting in settings.items() if host in self._held_hosts - present}
         return {}
 
-    async def run(self) -> None:
-        """Poll the machine's addresses until cancelled. Return immediately if the address is configured."""
+    async def run(self, on_poll: Callable[[], None] | None = None) -> None:
+        """Poll the machine's addresses until cancelled. Return immediately if the address is configured.
+
+        `on_poll` is called after each poll, which saves other periodic work a timer of its own.
+        """
         if not is_autodetected(self._config):
             self._lost_hosts()  # This notes the addresses that the machine has at the start.
             return
@@ -113,12 +117,16 @@ class AddressMonitor:
             if waiting_for and waiting_for != self.waiting_for:
                 log.warning("this machine has no address that other members could use: waiting for %s", waiting_for)
             self.waiting_for = waiting_for
+            if on_poll is not None:
+                with self._engine.guard:
+                    on_poll()
             await trio.sleep(POLL_INTERVAL_S)
 
     def settle_at(self, advertised: Advertised) -> None:
         """Move the node to an address that members are known to use, and stay there while the machine has it."""
         self._move_to(advertised)
         self._home_host = advertised.address[0]
+        self._has_been_home = True
 
     def _follow_machine(self) -> None:
         """Move the node if the machine has lost its address, or has gained one that is known to be better."""
@@ -150,7 +158,15 @@ class AddressMonitor:
         """Return the address at which members knew this node, if it is elsewhere now and can go back."""
         node = self._engine.node
         home = self._home_host
-        if not home or (self._announced and self._announced[0] == home) or not is_local_ip(home):
+        if not home:
+            return None
+        if self._announced and self._announced[0] == home:
+            self._has_been_home = True
+            return None
+        if node.is_confirmed and not self._has_been_home:
+            self._home_host = ""  # The members reach the node at its new address, so the snapshot's is obsolete.
+            return None
+        if not is_local_ip(home):
             return None
         members = [member.address for member in node.members() if member.name != node.name]
         members += [known.address for known in node.rejoiner.known.values()]

@@ -193,8 +193,13 @@ class InvitationCommands:
             if isinstance(found, LookupFailure):
                 raise CommandError(f"{host}: {found.description}")
             resolved += found
-        # If the line leads only to this node, the request is sent anyway, and the refusal explains the error.
+        # If the line leads only to this node and it has invitations, the refusal of the request explains the error.
         addresses = [candidate for candidate in resolved if not is_own_endpoint(engine, candidate)] or resolved
+        if not engine.node.invitations and is_own_endpoint(engine, addresses[0]) and not is_loopback(addresses[0][0]):
+            raise CommandError(
+                f"{format_address(addresses[0])} is an address of this machine. If the inviting machine has it too, "
+                "run gossipctl invite there with --address and another of its addresses"
+            )
         if self.may_have_cluster():  # Just after a start, the other members may not have been found yet.
             with trio.move_on_after(PING_TIMEOUT_S):
                 while not self._other_members():
@@ -388,12 +393,6 @@ class InvitationCommands:
                 if reply:
                     with suppress(WireError):
                         return invitee.read(reply)
-                if not is_loopback(address[0]) and is_own_endpoint(self._engine, address):
-                    failure = (
-                        f"{where} leads to this machine, which does not know this invitation. If the inviting machine "
-                        "has that address too, run there: gossipctl invite --address ANOTHER-OF-ITS-ADDRESSES"
-                    )
-                if reply:
                     break
         raise CommandError(failure)
 

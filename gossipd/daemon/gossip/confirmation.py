@@ -18,8 +18,8 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.net.contacts import Contact
 
 CONFIRM_S = 6.0
-"""No check starts later than this after the join. It leaves time for a node to find out that its address is useless,
-and to move. A probe interval of more than a second lengthens it in proportion."""
+"""No check starts later than this after the join, or after this node's first move to another address, because the peer
+may have to move next. A probe interval of more than a second lengthens it in proportion."""
 FIRST_PAUSE_S = 0.05  # The pause between two checks doubles up to PAUSE_MAX_S.
 PAUSE_MAX_S = 0.5
 REJOIN_S = 2.0  # The push/pull is repeated this often, in case a peer has given up pinging this node.
@@ -42,6 +42,7 @@ class Confirmation:
         self._engine = engine
         self._peers = frozenset(peers)
         self._known_before = engine.node.live_addresses()
+        self._first_address = engine.node.address
         self._joined_at = 0.0  # This is the time of the first reply.
         self._replied: list[Address] = []
         self._members: dict[str, Address] = {}  # These are the live members of the joined cluster, except this node.
@@ -80,7 +81,9 @@ class Confirmation:
         engine = self._engine
         if not self._members:
             return "only a node with this node's name responded: join another machine, or change node.name on one"
-        deadline = self._joined_at + CONFIRM_S * max(1.0, engine.node.config.swim.probe_interval_s)
+        patience_s = CONFIRM_S * max(1.0, engine.node.config.swim.probe_interval_s)
+        deadline = self._joined_at + patience_s
+        has_moved = False
         next_join = self._joined_at + REJOIN_S
         pause_s = FIRST_PAUSE_S
         witnesses_max = 1  # A check lasts as long as its slowest member, so the first one asks only one.
@@ -93,6 +96,9 @@ class Confirmation:
                 if not self._is_listed_elsewhere:
                     return ""
                 next_join = 0.0
+            if not has_moved and engine.node.address != self._first_address:
+                has_moved = True
+                deadline = trio.current_time() + patience_s
             if trio.current_time() >= deadline or engine.life.end_requested.is_set():
                 return self._explain(results)
             if trio.current_time() >= next_join:

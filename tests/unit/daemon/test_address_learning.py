@@ -11,12 +11,12 @@ import trio
 
 from gossipd.config.schema import Config, NetworkSection
 from gossipd.core.addresses import pack_ip
-from gossipd.core.commands import CheckPaths, PathResult, PathTest
+from gossipd.core.commands import CheckPaths, Command, PathResult, PathTest
 from gossipd.core.effects import Reply
 from gossipd.core.swim.table import ALIVE, DEAD
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.core.wire.messages import PushPullEntry
-from gossipd.daemon.address_learning import ALTERNATIVES_MAX, GRACE_S, AddressLearner
+from gossipd.daemon.address_learning import ALTERNATIVES_MAX, BACKOFF_MAX_S, GRACE_S, REVIEW_INTERVAL_S, AddressLearner
 from gossipd.daemon.net.advertise import Advertised
 from gossipd.daemon.net.contacts import Contact
 from tests.support.addresses import fake_interfaces
@@ -55,8 +55,8 @@ class Machine:
         self.listener = listener
         yield
 
-    async def run_command(self, command: CheckPaths) -> Reply:
-        self.checks += 1
+    async def run_command(self, command: Command) -> Reply:
+        self.checks += isinstance(command, CheckPaths)
         tests = (PathTest(self.reached_by, True, ""),)
         return Reply(1, [PathResult("peer", address, tests, False, "") for address in self.members])
 
@@ -98,12 +98,39 @@ async def test_a_node_stays_if_a_member_reaches_it_within_the_grace_period(monke
 
 
 @in_virtual_time
+async def test_checks_back_off_while_they_find_the_address_usable(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.reached_by = "incoming udp"
+        for _ in range(2):
+            machine.checks = 0
+            began = trio.current_time()
+            while trio.current_time() < began + 3 * BACKOFF_MAX_S:
+                await machine.is_dialled()
+        assert machine.checks == 3
+
+
+@in_virtual_time
 async def test_a_confirmed_node_checks_nothing_until_members_report_its_address(monkeypatch):
     async with Machine(monkeypatch).running() as machine:
         machine.node.is_confirmed = True
         assert await machine.is_dialled(listing=CHOSEN) == [] and machine.checks == 0
         machine.troubles = [Trouble(TroubleCause.ADVERTISE, (), 0.0, "", "")]
         assert await machine.is_dialled() == [OTHER]
+
+
+@pytest.mark.parametrize("cause", [TroubleCause.ADVERTISE, TroubleCause.UNLISTED])
+@pytest.mark.parametrize(("observed", "moves"), [(OTHER, [OTHER]), ("198.51.100.1", [])])
+@in_virtual_time
+async def test_reports_of_members_move_a_node_unless_the_address_is_translated(monkeypatch, cause, observed, moves):
+    monkeypatch.setattr("gossipd.daemon.address_learning.route_source", lambda host: OTHER)
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.observed_hosts = lambda now: [observed]
+        machine.learner.review()
+        machine.troubles = [Trouble(cause, (), 0.0, "", "")]
+        for expected in ([], moves):
+            machine.learner.review()
+            await trio.sleep(REVIEW_INTERVAL_S + 0.1)
+            assert machine.moves == expected
 
 
 @pytest.mark.parametrize(("state", "moves"), [(ALIVE, [OTHER]), (DEAD, [])])
@@ -135,7 +162,7 @@ async def test_only_a_node_without_members_offers_a_few_addresses_of_other_inter
     machine = Machine(monkeypatch)
     assert machine.learner.alternative_hosts() == []
     machine.members = set()
-    machine.addresses += [("eth0", "10.5.0.1"), ("eth2", "fd00::1"), ("docker0", "172.17.0.1")]
+    machine.addresses += [("eth0", "10.5.0.1"), ("eth1", "fd00::1"), ("docker0", "172.17.0.1")]
     assert machine.learner.alternative_hosts() == [OTHER]
     machine.addresses += [(f"vlan{number}", f"10.6.{number}.1") for number in range(ALTERNATIVES_MAX)]
     assert len(machine.learner.alternative_hosts()) == ALTERNATIVES_MAX

@@ -125,3 +125,15 @@ async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(mon
     machine.ips = [SECOND]
     async with machine.monitored():
         assert machine.monitor.troubles(5.0) == []
+
+
+@pytest.mark.parametrize(("is_confirmed", "moves"), [(False, [SECOND]), (True, [])])
+@in_virtual_time
+async def test_the_snapshots_address_is_resumed_unless_members_reach_the_new_one(monkeypatch, is_confirmed, moves):
+    machine = Machine(monkeypatch)
+    machine.monitor = address_monitor.AddressMonitor(machine, Config(), machine.rebind, former_host=SECOND)
+    vars(machine.node).update(is_confirmed=is_confirmed, members=list, rejoiner=SimpleNamespace(known={}))
+    monkeypatch.setattr(address_monitor, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
+    async with machine.monitored():
+        await machine.has(FIRST, SECOND)
+    assert [host for host, _ in machine.moves] == moves

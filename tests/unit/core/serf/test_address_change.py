@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import StartQuery
+from gossipd.core.effects import SendDatagram
+from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.address_change import (
     FORMER_MAX,
     RECLAIMS_BURST,
@@ -14,13 +18,17 @@ from gossipd.core.serf.address_change import (
     SILENCE_VALID_S,
     SYNC_ROUNDS,
 )
+from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import JoinIntent, LeaveIntent, QueryMessage, decode
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.wire.messages import Alive
+from gossipd.core.swim.table import ALIVE
+from gossipd.core.wire.messages import Alive, PushPull, PushPullEntry
+from tests.support.fakenode import a_swim_config
 from tests.support.serf import FakeMemberlist, SerfBench
 
 OURS, FORMER = "127.0.47.1", "10.0.0.7"
+PEER = ("10.0.0.9", 7946)
 
 
 class MovedNode(SerfBench):
@@ -80,6 +88,19 @@ def test_the_messages_of_a_handover_are_not_taken_for_another_machine(bench: Mov
         former = Alive(7, name, pack_ip(FORMER), 7946, b"", VERSIONS, stopping=stopping)
         bench.serf.on_conflict(bench.serf.roster.table[name], former, bench.now, bench.out)
     assert bench.serf.name_conflict.conflicting_hosts(bench.now) == {}
+
+
+def test_a_node_that_moves_while_alone_replaces_its_queued_alive_message() -> None:
+    config = NodeConfig(a_swim_config("me", (FORMER, 7946), compress=False), SerfConfig())
+    node = Node(config, rng=Random(1), entropy=Random(1).randbytes)
+    node.start(0.0)
+    node.move(pack_ip("10.0.0.8"), 7946, 1.0)
+    node.receive_stream(
+        PushPull(False, [PushPullEntry("a", pack_ip(PEER[0]), PEER[1], b"", 1, ALIVE, VERSIONS)], b""), PEER, 1.0
+    )
+    effects = node.advance(2.0)
+    sent = b"".join(effect.data for effect in effects if isinstance(effect, SendDatagram))
+    assert pack_ip("10.0.0.8") in sent and pack_ip(FORMER) not in sent
 
 
 def test_members_that_invent_old_records_do_not_make_it_leave_all_the_time(bench: MovedNode) -> None:

@@ -68,3 +68,20 @@ async def test_a_name_that_is_taken_is_reported():
         assert await join(two, "127.0.0.1") == 1
         error = await join(namesake, "127.0.0.1")
         assert error.startswith("the cluster lists n2 at 127.0.0.2:7946, not at 127.0.0.3:7946")
+
+
+@in_virtual_time
+async def test_the_wait_begins_again_only_after_the_first_move():
+    async with started(2) as (_, two), trio.open_nursery() as nursery:
+
+        async def keep_moving() -> None:
+            for number in range(10, 40):
+                advertise(two, f"127.0.0.{number}")
+                await trio.sleep(CONFIRM_S / 2)
+
+        nursery.start_soon(keep_moving)
+        await trio.sleep(0.1)
+        began = trio.current_time()
+        assert isinstance(await join(two, "127.0.0.1"), str)
+        assert 1.5 * CONFIRM_S - 0.1 <= trio.current_time() - began < 1.5 * CONFIRM_S + 3 * CHECK_S
+        nursery.cancel_scope.cancel()
