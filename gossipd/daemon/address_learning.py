@@ -9,7 +9,7 @@ shows that it is useless:
 * An invitation came from a machine that has that address too, or an invitee arrived at the other address, although it
   tries the advertised one first.
 * No member reaches this node in path checks that go on for GRACE_S. They run while no member has confirmed the node
-  yet, and when members report that they cannot reach it.
+  yet, and when members report that they cannot reach it or list it as failed.
 
 The first two take effect before the member lists are merged, so the wrong address does not spread. The node never
 returns to an address that it gave up in this way, and therefore cannot oscillate.
@@ -24,7 +24,7 @@ import trio
 from gossipd.config.schema import Config
 from gossipd.core.addresses import ANY_IP4, WILDCARDS, Address, is_loopback, pack_ip, plain_ip
 from gossipd.core.commands import CheckPaths, Join, PathResult
-from gossipd.core.swim.table import ALIVE, SUSPECT
+from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.engine import Engine
@@ -73,7 +73,7 @@ class AddressLearner:
                     await trio.sleep(backoff_s)
                     backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
                     if self._engine.node.is_confirmed:
-                        self._has_doubt = trio.Event()  # A doubt that persists is raised again by `review`.
+                        self._has_doubt = trio.Event()  # A doubt that persists is raised again.
 
     def review(self) -> None:
         """Start path checks if members report that they cannot reach this node. The next contact may be 30 s away."""
@@ -122,7 +122,7 @@ class AddressLearner:
         else:
             reason = "another member has {} too" if self._lists_other_node_here(contact) else ""
         if not reason:
-            if contact.entries is not None and (not node.is_confirmed or self._is_reported_unreachable()):
+            if contact.entries is not None and (not node.is_confirmed or self._lists_this_node_as_dead(contact)):
                 self._doubt = contact
                 self._has_doubt.set()
         elif better := self._better_address(contact.local_host, contact.peer):
@@ -145,6 +145,11 @@ class AddressLearner:
             for entry in contact.entries or ()
             if entry.state in (ALIVE, SUSPECT)
         )
+
+    def _lists_this_node_as_dead(self, contact: Contact) -> bool:
+        """Return True if the peer has declared this node failed. A node that reaches all members may not notice."""
+        name = self._engine.node.name
+        return any(entry.state == DEAD and entry.name == name for entry in contact.entries or ())
 
     def _is_reported_unreachable(self) -> bool:
         """Return True if members see this node's packets come from another address, and cannot reach it."""
@@ -176,6 +181,8 @@ class AddressLearner:
             self._move_to(better, "no member reached {}")
             if contact.dialled:
                 await engine.run_command(Join([contact.peer], replay=True, intent=False))
+            await trio.sleep(GRACE_S)
+            await engine.run_command(CheckPaths())  # This replaces the findings about the former address.
         return False
 
     def _better_address(self, local_host: str, peer: Address) -> Advertised | None:

@@ -110,12 +110,12 @@ async def test_checks_back_off_while_they_find_the_address_usable(monkeypatch):
 
 
 @in_virtual_time
-async def test_a_confirmed_node_checks_nothing_until_members_report_its_address(monkeypatch):
+async def test_a_confirmed_node_checks_nothing_until_a_member_lists_it_as_failed(monkeypatch):
     async with Machine(monkeypatch).running() as machine:
         machine.node.is_confirmed = True
         assert await machine.is_dialled(listing=CHOSEN) == [] and machine.checks == 0
-        machine.troubles = [Trouble(TroubleCause.ADVERTISE, (), 0.0, "", "")]
-        assert await machine.is_dialled() == [OTHER]
+        machine.node.name = "peer"
+        assert await machine.is_dialled(listing=CHOSEN, state=DEAD) == [OTHER]
 
 
 @pytest.mark.parametrize("cause", [TroubleCause.ADVERTISE, TroubleCause.UNLISTED])
