@@ -9,7 +9,9 @@ from shlex import quote
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.faults import Fault, Faults, shortage_fault
 
-VERIFY_S = 10.0  # While a file does not change, the daemon looks this often whether it is still there.
+# While a file does not change, the daemon checks this often that it is still there. trio ends a thread that has been
+# idle for 10 s, so a longer interval would start a new one each time.
+VERIFY_S = 9.0
 WRITE_TIME_MAX_S = 10.0  # A write that takes longer than this is a fault until it ends.
 
 
