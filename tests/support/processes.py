@@ -388,8 +388,10 @@ class Gossipd(Agent):
         Use this where the other members must not notice the restart. Most of a start is spent on imports, which take
         seconds on a busy machine, so the new process does them before the block runs.
         """
-        python, _, _, *flags = self.argv(join)
-        successor = spawn([python, "-c", PAUSED_GOSSIPD, *flags], self.log, self.place)
+        argv = self.argv(join)
+        module = argv.index("-m")
+        argv[module : module + 2] = ["-c", PAUSED_GOSSIPD]
+        successor = spawn(argv, self.log, self.place)
         try:
             _wait_until_stopped(successor)
             yield
