@@ -28,6 +28,9 @@ def put_behind_nat(cluster: Cluster) -> None:
     router = cluster["g3"]
     private = cluster.add_private_host("private", router, PRIVATE_HOST, ROUTER_HOST)
     router.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-o", "eth0", "-j", "MASQUERADE")
+    # Without this rule, connection tracking would assign a member's packets to the router itself, and would keep doing
+    # so after the port is forwarded.
+    cluster.firewall("g3", "INPUT -i eth0 -j DROP")
     cluster.configure("g3", namespace=private)
 
 
