@@ -52,7 +52,7 @@ def run_row(row: Row, checkout: Path, logs: Path | None) -> Result:
             finally:
                 if logs is not None:
                     _save_logs(trial.cluster.lab.directory, logs / row.name)
-    except Exception:
+    except (Exception, pytest.skip.Exception):
         result.error = traceback.format_exc()
     print(f"{_table_line(result)}\n", end="", flush=True)  # One write keeps the lines of two threads apart.
     return result
