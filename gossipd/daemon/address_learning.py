@@ -122,7 +122,7 @@ class AddressLearner:
         else:
             reason = "another member has {} too" if self._lists_other_node_here(contact) else ""
         if not reason:
-            if contact.entries is not None and (not node.is_confirmed or self._lists_this_node_as_dead(contact)):
+            if contact.entries is not None and (not node.is_confirmed or self._has_lost_this_node(contact)):
                 self._doubt = contact
                 self._has_doubt.set()
         elif better := self._better_address(contact.local_host, contact.peer):
@@ -146,10 +146,13 @@ class AddressLearner:
             if entry.state in (ALIVE, SUSPECT)
         )
 
-    def _lists_this_node_as_dead(self, contact: Contact) -> bool:
-        """Return True if the peer has declared this node failed. A node that reaches all members may not notice."""
-        name = self._engine.node.name
-        return any(entry.state == DEAD and entry.name == name for entry in contact.entries or ())
+    def _has_lost_this_node(self, contact: Contact) -> bool:
+        """Return True if the peer has declared this node failed. A node that reaches all members may not notice.
+
+        A failed node soon vanishes from the lists. It is also missing from that of a newcomer, which dials this node.
+        """
+        states = [entry.state for entry in contact.entries or () if entry.name == self._engine.node.name]
+        return DEAD in states or (contact.dialled and not states)
 
     def _is_reported_unreachable(self) -> bool:
         """Return True if members see this node's packets come from another address, and cannot reach it."""

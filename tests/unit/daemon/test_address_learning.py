@@ -118,6 +118,15 @@ async def test_a_confirmed_node_checks_nothing_until_a_member_lists_it_as_failed
         assert await machine.is_dialled(listing=CHOSEN, state=DEAD) == [OTHER]
 
 
+@in_virtual_time
+async def test_a_confirmed_node_is_checked_if_a_member_that_it_dials_no_longer_lists_it(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = True
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+        await trio.sleep(2 * GRACE_S)
+        assert machine.moves == [OTHER]
+
+
 @pytest.mark.parametrize("cause", [TroubleCause.ADVERTISE, TroubleCause.UNLISTED])
 @pytest.mark.parametrize(("observed", "moves"), [(OTHER, [OTHER]), ("198.51.100.1", [])])
 @in_virtual_time
