@@ -22,6 +22,11 @@ FLAPPING = (
     "look for restarts, stalls and a bad link; on {name}, run: gossipctl status; journalctl -eu gossipd; ip -s link"
 )
 
+UNSERVED = (
+    "gossipd may lack resources, or a proxy or another program may take the connections; "
+    "on {name}, run: gossipctl status; ss -tlnp"
+)
+
 _SET_ADVERTISE = "set network.advertise to an address that the members can reach by UDP and TCP"
 _OWN_ADVERTISE = f"on this machine, {_SET_ADVERTISE}; behind NAT, also forward port {{own_port}}"
 _SAME_SETTINGS = "give all members the same network.cluster, encryption.label and encryption keys"

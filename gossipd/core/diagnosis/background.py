@@ -11,9 +11,9 @@ members, so each member has that many watchers at any cluster size, and any cut 
 * After a new finding, other watched members are tested as controls.
 
 The checks must not harm failure detection. A late or missing ack therefore starts no check, since its member may be
-overloaded, and a node whose own timers are late sends nothing. Two limits keep the cost for any node below three
-packets a second. Both count the responses too, so each side sends half: `PACKETS_PER_S` for all checks of one node, and
-`MEMBER_PACKETS_PER_S` for its checks of one member.
+overloaded. A node whose own timers are late sends no trials, and asks in a hint to get none. Two limits keep the cost
+for any node below three packets a second. They are `PACKETS_PER_S` for all checks of one node, and
+`MEMBER_PACKETS_PER_S` for its checks of one member. Both count the responses too, so each side sends half.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from heapq import nsmallest
 from math import inf
 from random import Random
 
+from gossipd.core.diagnosis.hints import Hints
 from gossipd.core.diagnosis.path import TESTS, Outcome, Path, Test, Verdict
 from gossipd.core.diagnosis.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.verdicts import CONTROL_ACKS, Judge
@@ -43,8 +44,6 @@ REPEAT_INTERVALS_MIN = 8
 REPEAT_INTERVALS_MAX = 32
 """The shortest and the longest pause before a finding is checked again, in probe intervals."""
 LOST_PROBES = 3
-SPARED_S = 120.0
-"""A member that has reported being behind gets no check for this long."""
 TRIALS_MAX = 120
 """A check that is still open after this many trials ends without a result. Its observations are kept."""
 CHECKS_MAX = 8
@@ -91,7 +90,8 @@ class _Repeat:
 class BackgroundChecks:
     """Decides which members are checked when, and sends their trials within the budget."""
 
-    def __init__(self, memberlist: Memberlist, tester: Tester, rng: Random) -> None:
+    def __init__(self, memberlist: Memberlist, tester: Tester, hints: Hints, rng: Random) -> None:
+        self._hints = hints
         self._rng = rng
         self._memberlist = memberlist
         self._config = memberlist.config
@@ -135,14 +135,14 @@ class BackgroundChecks:
 
     # Reasons for a check
 
-    def on_lost_ping(self, member: Member, lost_probes: int, is_hinted: bool, now: float) -> None:
+    def on_lost_ping(self, member: Member, lost_probes: int, now: float) -> None:
         """Follow up a probe that `member` acknowledged only by another route, or whose ping could not be sent."""
         path = self._tester.paths.get(member.name)
         if path is not None and path.finding is not None:
             return  # The check is repeated anyway.
         if member in self.watched(now):
             self._start(member, TESTS, now)
-        elif lost_probes >= LOST_PROBES and not is_hinted:
+        elif lost_probes >= LOST_PROBES and not self._hints.suggests_testing(member.name):
             self._start(member, (Test.PING,), now)
 
     def check_this_node(self, now: float) -> None:
@@ -203,7 +203,7 @@ class BackgroundChecks:
             path = check.path
             member = self._memberlist.members.get(path.name)
             is_current = self._tester.paths.get(path.name) is path
-            is_spared = path.report is not None and path.report.is_behind and now < path.report_at + SPARED_S
+            is_spared = self._hints.is_behind(path.name)
             if not is_current or is_spared or member is None or member.state != ALIVE or now < member.back_by:
                 del self._checks[path.name]
                 continue
@@ -213,22 +213,7 @@ class BackgroundChecks:
             if test is None or check.trials >= TRIALS_MAX:
                 self._end(check, verdicts, now)
             elif has_budget and now >= path.rests_until and not _is_waiting(judge):
-                has_budget = self._send_trial(check, test, judge, out) if check.trials else self._ask(check, now, out)
-
-    def _ask(self, check: _Check, now: float, out: list[Effect]) -> bool:
-        """Begin a check with a single padded ping, whose report shows whether the member must be spared."""
-        if not self._pay(check, PING_PACKETS, now):
-            return False
-        self._tester.ping_padded(check.path, now, out)
-        return True
-
-    def _pay(self, check: _Check, packets: int, now: float) -> bool:
-        """Charge a trial to both budgets, or return False if the budget of all checks does not allow it yet."""
-        if not self._budget.take(now, packets):
-            return False
-        check.trials += 1
-        check.path.rests_until = now + packets / MEMBER_PACKETS_PER_S
-        return True
+                has_budget = self._send_trial(check, test, judge, out)
 
     def _send_trial(self, check: _Check, test: Test, judge: Judge, out: list[Effect]) -> bool:
         """Send one trial for `test`, followed by a small ping. Return False if the budget does not allow that yet."""
@@ -245,7 +230,7 @@ class BackgroundChecks:
         cost = PING_PACKETS + (PING_PACKETS if pads else 0)
         cost += CONNECTION_PACKETS * (2 if call_back else 1) if connects else 0
         cost += RELAY_PACKETS if tries_routes or test is Test.INCOMING_UDP else 0
-        if not self._pay(check, cost, now):
+        if not self._budget.take(now, cost):
             return False
         if connects:
             deadline = now + CONNECTION_TIMEOUTS * self._config.probe_timeout_s
@@ -257,6 +242,8 @@ class BackgroundChecks:
         if test is Test.INCOMING_UDP:
             tester.request_ping(path, now, out)
         tester.ping(path, now, out)
+        check.trials += 1
+        path.rests_until = now + cost / MEMBER_PACKETS_PER_S
         return True
 
     def _end(self, check: _Check, verdicts: list[Verdict], now: float) -> None:

@@ -101,7 +101,7 @@ def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address, t
     if twin:
         own_cause = TroubleCause.ADVERTISE
         reason += f"; {twin} advertises the same address as this machine"
-    template = advice.about_this_machine(example.finding.test, own_cause)
+    template = example.finding.advice or advice.about_this_machine(example.finding.test, own_cause)
     since = min(suspect.finding.since for suspect in failing)
     return Trouble(own_cause, (), since, reason, advice.fill(template, example.name, example.address, own_address[1]))
 
@@ -110,7 +110,7 @@ def trouble_of_member(suspect: Suspect, own_address: Address) -> Trouble:
     """Return the trouble of one member with a finding."""
     finding = suspect.finding
     is_locked_out = finding.cause is TroubleCause.KEY and not suspect.is_up
-    template = advice.INVITE if is_locked_out else advice.about_member(finding.test, finding.cause)
+    template = advice.INVITE if is_locked_out else finding.advice or advice.about_member(finding.test, finding.cause)
     text = advice.fill(template, suspect.name, suspect.address, own_address[1])
     if not suspect.has_control and finding.cause not in _SELF_EVIDENT:
         text = f"no other member could be compared, so the fault may also be on this machine; {text}"

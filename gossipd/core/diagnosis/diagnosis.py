@@ -76,7 +76,7 @@ class Diagnosis:
         self.hints = Hints(memberlist.states, rng)
         self._tester = Tester(memberlist, self.signs, rng, self._on_report)
         self._on_demand = OnDemandChecks(self._config, self._tester, self._choose_targets)
-        self._background = BackgroundChecks(memberlist, self._tester, rng)
+        self._background = BackgroundChecks(memberlist, self._tester, self.hints, rng)
         self._findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
         self.responder = CheckResponder(memberlist, self.signs, rng, self._own_hints, self._findings.unreached)
         self.own_troubles: OwnTroubles = tuple
@@ -107,7 +107,9 @@ class Diagnosis:
         self.signs.now = now
         if self._has_first_contact():
             self._tester.first_contact = now
-        if now < self._idle_until:
+        if self._history.is_behind:
+            self.hints.note_behind(now)
+        elif now < self._idle_until:
             return
         self._idle_until = now + IDLE_TICK_S
         own_name = self._config.name
@@ -117,7 +119,7 @@ class Diagnosis:
         self.hints.expire(now)
         self._memberlist.outbox.set_hints(self.hints.encode_sample(now))
         may_check = self._config.probe_interval_s > 0 and not self._roster.leaving and self._memberlist.up_count() > 1
-        if may_check and not self._history.is_behind and not self._on_demand.is_running:
+        if may_check and not self._history.late_timers and not self._on_demand.is_running:
             self._check_this_node(now, out)
             self._background.advance(now, out)
         if self.hints or self._background.is_busy or (may_check and not self.is_confirmed):
@@ -144,6 +146,13 @@ class Diagnosis:
                     by_cause.setdefault(trouble.cause, Hint("", trouble.cause, trouble.reason, now - trouble.since))
             self._own = tuple(by_cause.values())[:TROUBLES_MAX]
         return self._own
+
+    def on_moved(self) -> None:
+        """Discard all observations, because they were made with this node's former address."""
+        self._tester.paths.clear()
+        self.is_confirmed = False
+        self._next_self_check = -inf
+        self._tester.first_contact = inf
 
     # Commands
 
@@ -265,6 +274,8 @@ class Diagnosis:
         sender = members.get(ping.source_node)
         if sender is not None and sender.is_up and sender is not self._memberlist.local:
             self.is_confirmed = True
+        elif ping.source_node in self._roster.failed:
+            self._findings.note_probe_from_failed(ping.source_node, now)
         path = self._tester.paths.get(ping.source_node)
         if path is not None:
             path.incoming_udp.pass_all(now)
@@ -325,7 +336,7 @@ class Diagnosis:
             self._findings.note_lost_ping(member.name, now)
             recent = self._history.recent.get(member.name)
             lost = list(takewhile(_PING_WAS_LOST.__contains__, reversed(recent.results))) if recent else []
-            self._background.on_lost_ping(member, len(lost), self.hints.suggests_testing(member.name), now)
+            self._background.on_lost_ping(member, len(lost), now)
             self._use_next_tick()
 
     def _add_round_trip(self, member: Member, sent: float, now: float) -> None:

@@ -62,6 +62,15 @@ class Findings:
         if len(self._timely_acks) > 2:
             del self._timely_acks[next(iter(self._timely_acks))]
 
+    def note_probe_from_failed(self, name: str, now: float) -> None:
+        """Record that a member probes this node although it is listed as failed."""
+        self._seen_running[name] = now
+
+    def _was_seen_running(self, name: str) -> bool:
+        """Return True if the member has recently run while listed as failed, and has acknowledged no ping since."""
+        path = self._tester.paths.get(name)
+        return name in self._seen_running and not (path and path.pings.passed_since(self._seen_running[name]))
+
     def note_lost_ping(self, name: str, now: float) -> None:
         """Record that a probe's direct ping was lost, which confirms a finding of the same kind."""
         path = self._tester.paths.get(name)
@@ -119,7 +128,7 @@ class Findings:
             finding = self._finding_of(name, now)
             if member is None or not member.is_up or finding is None:
                 continue
-            if finding.cause in _MAY_BE_GONE and name in self._seen_running:
+            if finding.cause in _MAY_BE_GONE and self._was_seen_running(name):
                 finding = self._running(member, self._signs.latest(name, member.address), finding.since)
             paths = self._tester.paths.values() if finding.test is Test.LOSS else ()
             alike = tuple(other.name for other in paths if other.finding is None and other.lossy_at >= finding.since)
@@ -149,7 +158,7 @@ class Findings:
             if now >= sign.at + RETURN_S:
                 self._seen_running[member.name] = sign.at
             return self._running(member, sign, since)
-        if member.name in self._seen_running or self._is_elsewhere(member.address, sign):
+        if self._was_seen_running(member.name) or self._is_elsewhere(member.address, sign):
             return self._running(member, sign, since)
         has_other_cause = member.cause not in (Cause.PORT_REFUSED, Cause.STOPPED, Cause.KEY_MISMATCH)
         if tested is not None and tested.cause is TroubleCause.CRASH and has_other_cause:

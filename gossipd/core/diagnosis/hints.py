@@ -27,6 +27,8 @@ HINT_BYTES_MAX = 400
 TROUBLES_MAX = 3
 """The most troubles that are shared for one member."""
 
+_BEHIND = TroubleCause.OWN_OVERLOAD  # This hint never has a reason, and is therefore not displayed.
+
 
 @dataclass(slots=True)
 class _Held:
@@ -106,6 +108,14 @@ class Hints:
     def suggests_testing(self, name: str) -> bool:
         """Return True if some node has a finding that concerns the member `name`."""
         return (name, None) in self._held
+
+    def note_behind(self, now: float) -> None:
+        """Ask the other nodes to send this one no background checks, because its timers are late."""
+        self.add(Hint(self._states.local.name, _BEHIND), now)
+
+    def is_behind(self, name: str) -> bool:
+        """Return True if the member `name` has recently asked to be spared."""
+        return (name, _BEHIND) in self._held
 
     def troubles_of_others(self) -> list[Trouble]:
         """Return the troubles that the other members have reported about themselves, without advice."""

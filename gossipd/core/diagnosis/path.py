@@ -59,6 +59,7 @@ class Verdict(NamedTuple):
     observed: str = ""  # What was observed. In a finding, it is displayed after the member's name.
     cause: TroubleCause = TroubleCause.UNKNOWN
     since: float = inf  # The time of the first failed trial.
+    advice: str = ""  # A template of advice.py, if the way of failing calls for other advice than the cause.
     is_control: bool = True  # False if a pass is too weak to show that this machine's side works.
 
 

@@ -13,7 +13,7 @@ from functools import cached_property
 from statistics import median
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.diagnosis import loss
+from gossipd.core.diagnosis import advice, loss
 from gossipd.core.diagnosis.path import Outcome, Path, Test, Trial, Trials, Verdict
 from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Sign
 from gossipd.core.failures import ExchangeFailure, FailureKind
@@ -46,6 +46,7 @@ KEY_MISMATCH = "encryption key is missing or does not match this node's"
 LOCAL_FIREWALL = "the local firewall drops gossipd's outgoing packets"
 NOT_RUNNING = "gossipd is not running"
 OVERLOADED = "gossipd responds late or not at all, although its machine is reachable"
+_CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
 _NO_REPORTS = "Serf and earlier versions of gossipd do not support this test"
 _NO_TCP_PINGS = "TCP pings are turned off"
 
@@ -157,12 +158,15 @@ class Judge:
         path = self.path
         seen = f"(UDP: {self._udp_failure(since)}; TCP: works)"
         if path.report is not None and path.report_at - path.report.pinged_ago_s >= since:
-            if path.incoming_tcp.last_sent < self.since or path.incoming_tcp.passed_since(self.since):
-                return TroubleCause.UDP_HERE, f"receives this node's pings, but its UDP packets do not arrive {seen}"
-            if len(path.incoming_tcp.failures(self.now - 2 * self.wait_s)) < FAILED_CONNECTIONS - 1:
-                return None
+            incoming = path.incoming_tcp
             own = format_address(self.own_address)
-            return TroubleCause.UNREACHABLE, f"is reached by this node, but cannot reach it at {own} by UDP or TCP"
+            if not path.report.listed_at:
+                return TroubleCause.UNREACHABLE, f"receives this node's pings, but cannot reach it at {own} {seen}"
+            if incoming.last_sent < self.since or incoming.passed_since(self.since):
+                return TroubleCause.UDP_HERE, f"receives this node's pings, but its UDP packets do not arrive {seen}"
+            if len(incoming.failures(self.now - 2 * self.wait_s)) < FAILED_CONNECTIONS - 1:
+                return None
+            return TroubleCause.UNREACHABLE, f"receives this node's pings, but cannot reach it at {own} by UDP or TCP"
         if path.report is not None or path.refused_at >= since or path.incoming_udp.passed_since(since):
             return TroubleCause.UDP_THERE, f"does not receive this node's UDP packets {seen}"
         return TroubleCause.UDP_HERE, f"responds by TCP, but not by UDP {seen}"
@@ -225,7 +229,11 @@ class Judge:
         if not failed:
             failure = next((trial.failure for trial in reversed(connections.unanswered()) if trial.failure), None)
             return Verdict(Test.TCP, Outcome.OPEN, describe(failure) if failure else "no reply yet")
-        observed = f"UDP works, but TCP does not ({describe(failed[-1].failure)}), so joins and state exchanges fail"
+        failure = failed[-1].failure
+        if failure is not None and failure.kind not in _CONNECT_FAILURES:
+            observed = f"UDP works and TCP connects, but the request fails ({describe(failure)})"
+            return Verdict(Test.TCP, Outcome.FAILED, observed, TroubleCause.TCP, failed[0].sent, advice=advice.UNSERVED)
+        observed = f"UDP works, but TCP does not ({describe(failure)}), so joins and state exchanges fail"
         return Verdict(Test.TCP, Outcome.FAILED, observed, TroubleCause.TCP, failed[0].sent)
 
     def _confirmed_failures(self, trials: Trials, needed: int, wait_s: float) -> list[Trial]:

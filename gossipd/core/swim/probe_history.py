@@ -22,7 +22,9 @@ OUTAGE_GAP_S = 2.0
 """Suspicions that begin within this time of each other belong to the same outage."""
 BEHIND_S = 0.05
 BEHIND_TIMERS = 3
-"""This process is behind if this many probe timers in a row were more than `BEHIND_S` late."""
+LATE_TIMERS_MAX = 8
+"""This process is behind if `BEHIND_TIMERS` more probe timers were over `BEHIND_S` late than were not. The count stops
+at `LATE_TIMERS_MAX`, so that the state ends soon after its cause."""
 STALL_WINDOW_S = 60.0
 """This process is stalling if it has stalled twice within this time."""
 STALL_S = 0.5
@@ -88,7 +90,7 @@ class ProbeHistory:
         # The times at which the last two stalls ended, oldest first, in monotonic seconds.
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
-        self._late_timers = 0  # The number of timers in a row that were late.
+        self.late_timers = 0  # Each late timer raises this number, and each other one lowers it.
         self.outages: dict[str, deque[float]] = {}  # The start times by name. This node's outages are its isolations.
         self.last_ping_received = -inf  # The time at which any member last pinged this node.
         self._refuted_at: OrderedDict[str, float] = OrderedDict()  # The oldest comes first.
@@ -96,7 +98,7 @@ class ProbeHistory:
     def note_timer_delay(self, late_s: float, now: float) -> None:
         """Record a stall of this process if a timer that fired `late_s` seconds late indicates one."""
         if late_s >= 0:
-            self._late_timers = self._late_timers + 1 if late_s > BEHIND_S else 0
+            self.late_timers = min(max(0, self.late_timers + (1 if late_s > BEHIND_S else -1)), LATE_TIMERS_MAX)
         if late_s > STALL_S:
             self.stall_ends.append(now)
             self.last_stall_s = late_s
@@ -104,7 +106,7 @@ class ProbeHistory:
     @property
     def is_behind(self) -> bool:
         """True while this process runs its timers late, and must be spared any extra work."""
-        return self._late_timers >= BEHIND_TIMERS
+        return self.late_timers >= BEHIND_TIMERS
 
     def is_stalling(self, now: float) -> bool:
         """Return True if this process has stalled twice within the last `STALL_WINDOW_S`."""

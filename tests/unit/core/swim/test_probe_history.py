@@ -10,6 +10,7 @@ from gossipd.core.swim.probe_history import (
     BEHIND_S,
     BEHIND_TIMERS,
     HISTORY_LENGTH,
+    LATE_TIMERS_MAX,
     OUTAGE_GAP_S,
     OUTAGE_MEMBERS_MAX,
     OUTAGES_KEPT,
@@ -62,7 +63,11 @@ def test_this_process_is_behind_only_while_its_timers_are_late_again_and_again()
         history.note_timer_delay(2 * BEHIND_S, 1.0)
         history.note_timer_delay(-1.0, 1.0)  # No probe timer was due.
     assert history.is_behind
-    history.note_timer_delay(BEHIND_S, 2.0)
+    for _ in range(100):
+        history.note_timer_delay(2 * BEHIND_S, 2.0)
+    for _ in range(LATE_TIMERS_MAX - BEHIND_TIMERS + 1):
+        assert history.is_behind
+        history.note_timer_delay(BEHIND_S, 3.0)
     assert not history.is_behind
 
 
