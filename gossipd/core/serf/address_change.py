@@ -23,7 +23,7 @@ as failed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from math import inf
 
 from gossipd.core.addresses import Address, format_address, unpack_ip
@@ -101,14 +101,6 @@ class AddressChange:
         self._sync_rounds_left = 0
         self._reclaim_limit = TokenBucket(RECLAIMS_PER_S, RECLAIMS_BURST)
         self._leave_message: Dead | None = None  # For step 3 of the latest handover. None before the first one.
-        self._listens_at: Callable[[Address], bool] | None = None
-
-    def set_listening_check(self, listens_at: Callable[[Address], bool]) -> None:
-        """Set the function that returns True if packets to an address reach this node itself.
-
-        A driver whose socket is bound to all of the machine's addresses calls this before it starts the node.
-        """
-        self._listens_at = listens_at
 
     def start(self, now: float, out: list[Effect]) -> None:
         """If the snapshot has another address for this node, ping it and schedule the search for old records.
@@ -190,7 +182,7 @@ class AddressChange:
         """
         if address in self._pinging:
             return
-        if self._listens_at is not None and self._listens_at(address):
+        if self._memberlist.listens_at(address):
             self._finish_pings(address, now, out)
             return
         outstanding = PINGS

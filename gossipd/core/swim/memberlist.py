@@ -242,6 +242,10 @@ class Memberlist:
         for member in self.members.pick(COPIES_MAX, lambda member: member.is_up and member is not self.local):
             self.outbox.send_alone([encode(message)], member.address, member, out)
 
+    def listens_at(self, address: Address) -> bool:
+        """Return True if packets to `address` reach this node itself."""
+        return self.states.listens_at(address)
+
     def any_other_up(self) -> bool:
         """Return True if any other member is alive or suspect."""
         return self.states.any_other_up()

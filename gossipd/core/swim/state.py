@@ -98,6 +98,8 @@ class MemberStates:
         self.suspicions: dict[str, Suspicion] = {}
         self.incarnation = 0  # The local node's incarnation.
         self.leaving = False
+        # A driver whose socket is bound to all of the machine's addresses replaces this.
+        self.listens_at: Callable[[Address], bool] = lambda address: address == self.local.address
         self.version = 0  # This increases with every change to the table.
         self._timers: TimerQueue[SuspicionTimer] = TimerQueue()
         self._delegate: Delegate | None = None
@@ -218,7 +220,12 @@ class MemberStates:
         )
 
     def may_take_over_name(self, member: Member, now: float) -> bool:
-        """Return True if a node at another address may take the name, because `member` left or has long been dead."""
+        """Return True if a node at another address may take the name, because `member` left or has long been dead.
+
+        It may also if the record's address leads to this node itself, so that the member cannot be there.
+        """
+        if member is not self.local and self.listens_at(member.address):
+            return True
         reclaim_s = self.config.dead_node_reclaim_s
         return member.state == LEFT or (member.state == DEAD and 0 < reclaim_s < now - member.changed)
 

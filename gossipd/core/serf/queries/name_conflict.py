@@ -152,7 +152,8 @@ class NameConflict:
             other_text = "an unusable address"
         else:
             other_text = format_address(other_address)
-            if not other.stopping:  # A member that has moved gives up its former address with such a message.
+            # A member that has moved gives up its former address with a stop. That address may be one of this machine.
+            if not other.stopping and not self._address_change.is_own_address(other_address):
                 self._record_sighting(other_address[0], existing.name, now)
         if not is_own_name:
             known_text = format_address(existing.address)

@@ -78,7 +78,7 @@ def test_an_address_where_a_node_with_its_name_responds_is_not_its_own(bench: Mo
 
 def test_a_former_address_that_leads_to_this_node_itself_is_still_its_own(bench: MovedNode) -> None:
     bench.memberlist.acks_pings = True
-    bench.serf.address_change.set_listening_check(lambda address: address == (FORMER, 7946))
+    bench.memberlist.listens_at = lambda address: address == (FORMER, 7946)
     assert bench.reported(FORMER) and bench.count_leaves() == 1 and bench.reported(FORMER)
 
 
