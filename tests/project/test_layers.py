@@ -38,7 +38,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "__main__": ("daemon", "serfcli"),
     "": (),
 }
-LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "node")  # each may import those before it, and what no layer owns
+# Each layer may import those before it, and the modules that no layer owns.
+LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "node")
 
 # These packages get time, randomness and bytes as arguments, and may not import a module that could fetch them.
 WITHOUT_IO = ("core", "re2")
