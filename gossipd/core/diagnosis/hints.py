@@ -93,10 +93,11 @@ class Hints:
         own = [key for key in self._held if key[0] == own_name and key[1]]
         keys = self._rng.sample(own, min(1, len(own)))
         keys += self._rng.sample(list(self._held), min(HINTS_PER_PACKET, len(self._held)))
+        used_until = now + self._states.config.probe_interval_s  # An age must never be understated.
         chosen: list[Hint] = []
         for key in dict.fromkeys(keys):
             held = self._held[key]
-            hint = Hint(*key, held.reason, held.confirmed_at - held.since, now - held.confirmed_at)
+            hint = Hint(*key, held.reason, held.confirmed_at - held.since, used_until - held.confirmed_at)
             if not chosen or len(encode_hints([*chosen, hint])) <= HINT_BYTES_MAX:
                 chosen.append(hint)
         return encode_hints(chosen) if chosen else b""

@@ -96,11 +96,9 @@ class OnDemandChecks:
 
     def on_response(self, now: float) -> None:
         """Bring the next step forward if all small pings of the round have been acknowledged."""
-        if self._round is not None and all(self._is_answered(path) for path in self._round.paths):
+        current = self._round
+        if current is not None and all(path.pings.all_passed_since(current.started) for path in current.paths):
             self.next_step = min(self.next_step, now)
-
-    def _is_answered(self, path: Path) -> bool:
-        return not path.pings.all or path.pings.all[-1].passed
 
     def advance(self, now: float, out: list[Effect]) -> None:
         """Start a round, take its next step, or end it."""

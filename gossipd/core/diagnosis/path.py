@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
+from itertools import takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -102,6 +103,10 @@ class Trials:
         """Return True if a trial that was sent at `since` or later has passed."""
         trial = self.last_pass()
         return trial is not None and trial.sent >= since
+
+    def all_passed_since(self, since: float) -> bool:
+        """Return True if every trial that was sent at `since` or later has passed."""
+        return all(trial.passed for trial in takewhile(lambda trial: trial.sent >= since, reversed(self.all)))
 
     def unanswered(self) -> list[Trial]:
         """Return the trials after the last one that passed, oldest first."""
