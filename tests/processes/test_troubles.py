@@ -22,7 +22,7 @@ KNOWN_S = 90.0  # A cause is usually known within 20 s.
 SAMPLE = (
     "nat",
     "docker0",
-    "reject-port-both-pair",
+    "reject-port-both-all",
     "tcp-in",
     "udp-pair",
     "own-firewall",
