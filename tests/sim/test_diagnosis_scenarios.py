@@ -88,6 +88,27 @@ def test_a_lossy_member_gets_a_limited_number_of_pings():
     assert world.hosts["n0"].sent_packets - sent_before < PINGS_KEPT
 
 
+def test_a_machine_whose_link_comes_and_goes_blames_no_other_member():
+    world = new_cluster(seed=1)
+    for _ in range(5):
+        world.split([SICK])
+        for _ in range(3):
+            assert all(not trouble.members for trouble in status(world, SICK))
+        world.heal()
+        world.run_for(12.0)
+    assert answer(status(world, SICK)) == ["flapping"]
+
+
+def test_a_cut_between_two_members_is_never_taken_for_a_machine_that_is_down():
+    world = new_cluster(seed=1)
+    world.network.cut("n0", SICK)
+    world.network.cut(SICK, "n0")
+    for _ in range(20):
+        world.run_for(3.0)
+        assert answer(troubles(world, "n0")) in ([], ["unreachable n1"])
+        assert answer(status(world, "n0")) == ["unreachable n1"]
+
+
 def test_two_members_have_no_control_and_say_so():
     world = new_cluster(seed=1, nodes=2)
     FAULTS["10 % loss"].begin(world)

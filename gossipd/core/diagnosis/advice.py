@@ -23,9 +23,11 @@ FLAPPING = (
 )
 
 UNSERVED = (
-    "gossipd may lack resources, or a proxy or another program may take the connections; "
+    "a firewall, a proxy or a wrong MTU may drop the data, or gossipd may lack resources; "
     "on {name}, run: gossipctl status; ss -tlnp"
 )
+INCOMING_BLOCKED = "allow incoming UDP and TCP on port {own_port} of this machine, and outgoing traffic on {name}"
+NO_ROUTE = "on this machine, run: ip addr; ip route get {host}"
 
 _SET_ADVERTISE = "set network.advertise to an address that the members can reach by UDP and TCP"
 _OWN_ADVERTISE = f"on this machine, {_SET_ADVERTISE}; behind NAT, also forward port {{own_port}}"
@@ -84,6 +86,11 @@ _ABOUT_OWN_ADDRESS = {
     Test.INCOMING_TCP: "allow incoming TCP on port {own_port} in the firewall of this machine; behind NAT, forward it",
 }
 
+_INSTEAD_FOR_THIS_MACHINE = {
+    UNSERVED: "a firewall, a proxy or a wrong MTU at this machine may drop the data; run: nft list ruleset; ip link",
+    INCOMING_BLOCKED: "allow incoming UDP and TCP on port {own_port} in the firewall of this machine",
+}
+
 _ABOUT_SHARED_TROUBLE = {
     TroubleCause.DISK: "on {name}, run: df -h; gossipctl status",
     TroubleCause.FLAPPING: "on {name}, run: journalctl -eu gossipd",
@@ -98,8 +105,10 @@ def about_member(test: Test, cause: TroubleCause) -> str:
     return _ABOUT_MEMBERS_VIEW.get(test) or _ABOUT_MEMBER[cause]
 
 
-def about_this_machine(test: Test, cause: TroubleCause) -> str:
-    """Return the template for a finding that concerns this machine."""
+def about_this_machine(test: Test, cause: TroubleCause, for_member: str) -> str:
+    """Return the template for a finding that concerns this machine. `for_member` is the finding's own advice."""
+    if for_member in _INSTEAD_FOR_THIS_MACHINE:
+        return _INSTEAD_FOR_THIS_MACHINE[for_member]
     if cause is not TroubleCause.ADVERTISE and test in _ABOUT_OWN_ADDRESS:
         return _ABOUT_OWN_ADDRESS[test]
     return _ABOUT_THIS_MACHINE[cause]

@@ -238,7 +238,7 @@ class BackgroundChecks:
         if pads:
             tester.ping_padded(path, now, out)
         if tries_routes:
-            tester.ping_through_helper(path, now, out)
+            tester.ping_through_helpers(path, 1, now, out)
         if test is Test.INCOMING_UDP:
             tester.request_ping(path, now, out)
         tester.ping(path, now, out)

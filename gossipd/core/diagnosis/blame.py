@@ -56,26 +56,41 @@ class Blame(NamedTuple):
     of_this_machine: Trouble | None  # The first test that fails with all members.
     of_members: list[Trouble]
     is_cut_off: bool  # No member acknowledges this node's pings, so it cannot know which members have failed.
+    excused: set[str]  # The members to which this machine has no route, and which may be running.
 
 
 def assign_blame(suspects: Sequence[Suspect], own_address: Address, twin: str) -> Blame:
     """Return the troubles that follow from the findings of `suspects`. `twin` also advertises `own_address`."""
-    own: dict[Test, Trouble] = {}
+    unrouted = [suspect for suspect in suspects if suspect.finding.lacks_route]
+    own = [_missing_route(unrouted)] if unrouted else []
+    is_cut_off = bool(unrouted) and own[0].cause is TroubleCause.ISOLATED
     of_members = []
     for test in TESTS:
-        failing = [suspect for suspect in suspects if suspect.finding.test is test]
-        comparable = [one for one in failing if test in TESTS_OF_THIS_NODE or one.finding.cause not in _SELF_EVIDENT]
-        if _points_to_this_machine(test, comparable):
-            own[test] = _trouble_of_this_machine(comparable, own_address, twin if test in TESTS_OF_THIS_NODE else "")
-            failing = [suspect for suspect in failing if suspect not in comparable]
+        failing = [suspect for suspect in suspects if suspect.finding.test is test and suspect not in unrouted]
+        # A member with a control has been failing since before the others began to, for a reason of its own.
+        together = [
+            suspect
+            for suspect in failing
+            if not suspect.has_control and (test in TESTS_OF_THIS_NODE or suspect.finding.cause not in _SELF_EVIDENT)
+        ]
+        if _points_to_this_machine(test, together):
+            own.append(_trouble_of_this_machine(together, own_address, twin if test in TESTS_OF_THIS_NODE else ""))
+            is_cut_off = is_cut_off or test is Test.PING
+            failing = [suspect for suspect in failing if suspect not in together]
         of_members += [trouble_of_member(suspect, own_address) for suspect in failing]
-    return Blame(next(iter(own.values()), None), of_members, Test.PING in own)
+    return Blame(own[0] if own else None, of_members, is_cut_off, {suspect.name for suspect in unrouted})
+
+
+def _missing_route(unrouted: Sequence[Suspect]) -> Trouble:
+    """Return the trouble of a machine that has no route to some members or, without a control, to any."""
+    cause = TroubleCause.UNREACHABLE if any(suspect.has_control for suspect in unrouted) else TroubleCause.ISOLATED
+    reason = f"has no route to {_first_few(sorted(suspect.name for suspect in unrouted))}"
+    since = min(suspect.finding.since for suspect in unrouted)
+    return Trouble(cause, (), since, reason, advice.fill(advice.NO_ROUTE, unrouted[0].name, unrouted[0].address))
 
 
 def _points_to_this_machine(test: Test, failing: Sequence[Suspect]) -> bool:
-    """Return True if no member passes `test`, and enough fail it to blame this machine."""
-    if any(suspect.has_control for suspect in failing):
-        return False
+    """Return True if enough members fail `test` without a control to blame this machine."""
     if len(failing) != 1 or failing[0].alike:
         return bool(failing)
     # These findings are about this machine in the first place.
@@ -101,7 +116,7 @@ def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address, t
     if twin:
         own_cause = TroubleCause.ADVERTISE
         reason += f"; {twin} advertises the same address as this machine"
-    template = example.finding.advice or advice.about_this_machine(example.finding.test, own_cause)
+    template = advice.about_this_machine(example.finding.test, own_cause, example.finding.advice)
     since = min(suspect.finding.since for suspect in failing)
     return Trouble(own_cause, (), since, reason, advice.fill(template, example.name, example.address, own_address[1]))
 

@@ -344,8 +344,9 @@ class Diagnosis:
         path = self._tester.path(member.name, member.address, now)
         trial = Trial(sent, now)
         path.round_trips.append(trial)
-        if path.finding is not None and path.finding.test is Test.PING:
-            # Other acks are left out of the pings, because lost probes are too, and the loss would seem lower.
+        if path.pings.unanswered():
+            # The ack ends a run of lost pings. Other probes are left out, because the loss would otherwise seem lower.
             path.pings.add(trial)
+        if path.finding is not None and path.finding.test is Test.PING:
             path.finding = None
         self._tester.conclude(path, [self._tester.judge(path, sent, now, acks_needed=1).verdict(Test.DELAY)], now)

@@ -177,7 +177,7 @@ class Findings:
         return self._signs.other_member_at(local.name, local.address) or next(names, "")
 
     def _running(self, member: Member, sign: Sign, since: float) -> Verdict:
-        cause, observed = explain_running(member.address, sign)
+        cause, observed, _ = explain_running(member.address, sign)
         return Verdict(Test.PING, Outcome.FAILED, observed, cause, since)
 
     def _with_shared_address(self, suspect: Suspect) -> Suspect:
@@ -194,7 +194,7 @@ class Findings:
             return suspect
         sign = self._signs.by_name(suspect.name)
         if self._is_elsewhere(suspect.address, sign):
-            cause, observed = explain_running(suspect.address, sign)
+            cause, observed, _ = explain_running(suspect.address, sign)
             finding = finding._replace(cause=cause, observed=observed)
         finding = finding._replace(observed=f"{finding.observed}; {remark}")
         return suspect._replace(finding=finding)
@@ -202,8 +202,11 @@ class Findings:
     def _has_control(self, name: str, finding: Verdict) -> bool:
         """Return True if another member has passed the test of `finding` since that began."""
         if finding.test in (Test.PING, Test.DELAY):
-            if any(other != name and at > finding.since for other, at in self._timely_acks.items()):
-                return True
+            for other, at in self._timely_acks.items():
+                path = self._tester.paths.get(other)
+                has_failed_since = path is not None and path.finding is not None and path.finding.since > at
+                if other != name and at > finding.since and not has_failed_since:
+                    return True
         paths = self._tester.paths.values()
         return any(path.name != name and path.passed_at.get(finding.test, -inf) >= finding.since for path in paths)
 
@@ -220,7 +223,7 @@ class Findings:
                 continue
             finding = self._finding_of(name, now)
             if finding is None or finding.test is not Test.PING or finding.cause in _MAY_BE_GONE:
-                cause, observed = explain_running(address, sign)
+                cause, observed, _ = explain_running(address, sign)
                 finding = Verdict(Test.PING, Outcome.FAILED, observed, cause, failed_at)
             suspect = self._with_shared_address(Suspect(name, address, finding, self._has_control(name, finding)))
             observed = f"cannot join: {suspect.finding.observed}"

@@ -42,6 +42,8 @@ ACKS_NEEDED = 32
 """A path passes the test for loss after this many acks, or equivalent evidence."""
 SPARED_ACKS_NEEDED = 2
 """The same number for a member that does not keep up."""
+HELPERS = 3
+"""The number of members that are asked to ping one that does not respond."""
 PAUSE_S = 0.25
 """The shortest time from the start of one round to the start of the next."""
 WAITING_MAX = 256
@@ -193,7 +195,7 @@ class OnDemandChecks:
             tester.request_ping(path, now, out)
         is_silent = Test.PING in tests and now >= current.started + timeout_s
         if is_silent and path.relayed.last_sent <= connection_due:
-            tester.ping_through_helper(path, now, out)
+            tester.ping_through_helpers(path, HELPERS, now, out)
 
         # Every other trial is followed by a small ping, which shows that the member was responding at the time.
         needs_pings = Test.PING in tests or Test.LOSS in tests

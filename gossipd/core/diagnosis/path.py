@@ -61,6 +61,7 @@ class Verdict(NamedTuple):
     cause: TroubleCause = TroubleCause.UNKNOWN
     since: float = inf  # The time of the first failed trial.
     advice: str = ""  # A template of advice.py, if the way of failing calls for other advice than the cause.
+    lacks_route: bool = False  # This machine has no route to the member, whatever other members do.
     is_control: bool = True  # False if a pass is too weak to show that this machine's side works.
 
 

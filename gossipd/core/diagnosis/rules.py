@@ -102,6 +102,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     elif isolation := _isolation_trouble(evidence, now):
         return [*troubles, isolation]
 
+    evidence = replace(evidence, failed=[member for member in evidence.failed if member.name not in blame.excused])
     troubles += _missing_troubles(evidence, now)
     troubles += _member_troubles(evidence, blame.of_members, now)
     if not blame.of_this_machine:

@@ -81,15 +81,15 @@ class Tester:
         ping.check = encode_request(Request(padding=self._rng.randbytes(max(0, room))))
         self._send(ping, path.address, out)
 
-    def ping_through_helper(self, path: Path, now: float, out: list[Effect]) -> None:
-        """Ask a random live member to ping the path's member, if there is one."""
+    def ping_through_helpers(self, path: Path, count: int, now: float, out: list[Effect]) -> None:
+        """Ask up to `count` random live members to ping the path's member. Without any, the trial simply fails."""
         members = self._memberlist.members
         local = self._memberlist.local
         target = members.get(path.name)
+        seq = self._await(path, path.relayed.add(Trial(now)), now)
         if target is None:
             return
-        for helper in members.pick(1, lambda member: member.state == ALIVE and member not in (local, target)):
-            seq = self._await(path, path.relayed.add(Trial(now)), now)
+        for helper in members.pick(count, lambda member: member.state == ALIVE and member not in (local, target)):
             self._send(IndirectPing(seq, target.addr, target.port, target.name), helper.address, out)
 
     def request_ping(self, path: Path, now: float, out: list[Effect]) -> None:

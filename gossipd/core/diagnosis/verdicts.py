@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from statistics import median
+from typing import NamedTuple
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis import advice, loss
@@ -41,6 +42,7 @@ LOSSY_EVIDENCE = 5.0
 """With this much evidence (loss.py), a path is suspected of loss."""
 CONTROL_ACKS = 64
 """A path is a control for loss after this many acks, or equivalent evidence."""
+NO_ROUTE_ERROR = "ENETUNREACH"
 
 KEY_MISMATCH = "encryption key is missing or does not match this node's"
 LOCAL_FIREWALL = "the local firewall drops gossipd's outgoing packets"
@@ -49,6 +51,14 @@ OVERLOADED = "gossipd responds late or not at all, although its machine is reach
 _CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
 _NO_REPORTS = "Serf and earlier versions of gossipd do not support this test"
 _NO_TCP_PINGS = "TCP pings are turned off"
+
+
+class Explained(NamedTuple):
+    """The reason why a member acknowledges no ping."""
+
+    cause: TroubleCause
+    observed: str
+    advice: str = ""  # A template of advice.py, if the cause's usual advice does not fit.
 
 
 @dataclass(frozen=True)
@@ -100,15 +110,18 @@ class Judge:
             explanation = self._explain_silence(lost)
         if explanation is None:
             return Verdict(Test.PING, Outcome.OPEN, "no ack yet")
-        cause, observed = explanation
-        return Verdict(Test.PING, Outcome.FAILED, observed, cause, lost[0].sent)
+        cause, observed, template = explanation
+        lacks_route = template == advice.NO_ROUTE
+        return Verdict(Test.PING, Outcome.FAILED, observed, cause, lost[0].sent, template, lacks_route)
 
-    def _explain_silence(self, lost: list[Trial]) -> tuple[TroubleCause, str] | None:
+    def _explain_silence(self, lost: list[Trial]) -> Explained | None:
         """Return why the pings `lost` got no ack, and what was observed, or None if more trials are needed."""
         path = self.path
         silent_from = max(self.since, lost[1].sent)
         if path.send_error == FIREWALL_ERROR and path.send_error_at >= silent_from:
-            return TroubleCause.OWN_FIREWALL, LOCAL_FIREWALL
+            return Explained(TroubleCause.OWN_FIREWALL, LOCAL_FIREWALL)
+        if path.send_error == NO_ROUTE_ERROR and path.send_error_at >= silent_from:
+            return Explained(TroubleCause.UNREACHABLE, "this machine has no route to it", advice.NO_ROUTE)
         ended = [trial for trial in path.connections.all if trial.sent >= silent_from and trial.ended <= self.now]
         if self.config.tcp_pings and not ended:
             return None
@@ -131,21 +144,24 @@ class Judge:
                 return None
             if connection and connection.passed:
                 return self._explain_lost_udp(silent_from) if lost[-1].sent >= connection.ended else None
-            return TroubleCause.UNREACHABLE, f"responds to other members, but not to this node at {where} ({seen})"
+            return Explained(
+                TroubleCause.UNREACHABLE, f"responds to other members, but not to this node at {where} ({seen})"
+            )
+        if not any(silent_from <= trial.sent <= self.now - self.wait_s for trial in path.relayed.all):
+            return None
         kind = failure.kind if failure else None
         if kind is FailureKind.READ_TIMEOUT:
-            return TroubleCause.OVERLOAD, OVERLOADED
+            return Explained(TroubleCause.OVERLOAD, OVERLOADED)
         if has_sign:
-            cause, observed = explain_running(path.address, sign)
-            return cause, f"{observed} ({seen})"
+            running = explain_running(path.address, sign)
+            return running._replace(observed=f"{running.observed} ({seen})")
         if kind in (FailureKind.BAD_REPLY, FailureKind.REMOTE_ERROR):
-            return (
-                TroubleCause.UNREACHABLE,
-                f"something listens at {where}, but does not respond as this member ({seen})",
+            return Explained(
+                TroubleCause.UNREACHABLE, f"something listens at {where}, but does not respond as this member ({seen})"
             )
         if kind is FailureKind.REFUSED or path.refused_at >= silent_from:
-            return TroubleCause.CRASH, NOT_RUNNING
-        return TroubleCause.DOWN, f"does not respond at {where} ({seen})"
+            return Explained(TroubleCause.CRASH, NOT_RUNNING)
+        return Explained(TroubleCause.DOWN, f"does not respond at {where} ({seen})")
 
     def _udp_failure(self, since: float) -> str:
         """Describe how the pings since `since` have failed."""
@@ -153,7 +169,7 @@ class Judge:
             return f"cannot be sent, {self.path.send_error}"
         return "refused" if self.path.refused_at >= since else "no response"
 
-    def _explain_lost_udp(self, since: float) -> tuple[TroubleCause, str] | None:
+    def _explain_lost_udp(self, since: float) -> Explained | None:
         """Return the direction in which traffic is lost, for a member that replies by TCP, or None if that is open."""
         path = self.path
         seen = f"(UDP: {self._udp_failure(since)}; TCP: works)"
@@ -161,15 +177,25 @@ class Judge:
             incoming = path.incoming_tcp
             own = format_address(self.own_address)
             if not path.report.listed_at:
-                return TroubleCause.UNREACHABLE, f"receives this node's pings, but cannot reach it at {own} {seen}"
+                return Explained(
+                    TroubleCause.UNREACHABLE,
+                    f"receives this node's pings, but cannot reach it at {own} {seen}",
+                    advice.INCOMING_BLOCKED,
+                )
             if incoming.last_sent < self.since or incoming.passed_since(self.since):
-                return TroubleCause.UDP_HERE, f"receives this node's pings, but its UDP packets do not arrive {seen}"
+                return Explained(
+                    TroubleCause.UDP_HERE, f"receives this node's pings, but its UDP packets do not arrive {seen}"
+                )
             if len(incoming.failures(self.now - 2 * self.wait_s)) < FAILED_CONNECTIONS - 1:
                 return None
-            return TroubleCause.UNREACHABLE, f"receives this node's pings, but cannot reach it at {own} by UDP or TCP"
+            return Explained(
+                TroubleCause.UNREACHABLE,
+                f"receives this node's pings, but cannot reach it at {own} by UDP or TCP",
+                advice.INCOMING_BLOCKED,
+            )
         if path.report is not None or path.refused_at >= since or path.incoming_udp.passed_since(since):
-            return TroubleCause.UDP_THERE, f"does not receive this node's UDP packets {seen}"
-        return TroubleCause.UDP_HERE, f"responds by TCP, but not by UDP {seen}"
+            return Explained(TroubleCause.UDP_THERE, f"does not receive this node's UDP packets {seen}")
+        return Explained(TroubleCause.UDP_HERE, f"responds by TCP, but not by UDP {seen}")
 
     # How good is the path?
 
@@ -297,21 +323,23 @@ class Judge:
         return Verdict(test, Outcome.FAILED, observed, cause, since)
 
 
-def explain_running(address: Address, sign: Sign) -> tuple[TroubleCause, str]:
+def explain_running(address: Address, sign: Sign) -> Explained:
     """Return the cause and the description for a member that shows `sign`, but does not respond at `address`."""
     where = format_address(address)
     if sign.rejection:
         return explain_rejection(sign.rejection)
     if sign.host != address[0]:
-        return TroubleCause.ADVERTISE, f"runs and sends from {sign.host}, but does not respond at its address {where}"
-    return TroubleCause.UNREACHABLE, f"runs and sends packets, but does not respond at {where}"
+        return Explained(
+            TroubleCause.ADVERTISE, f"runs and sends from {sign.host}, but does not respond at its address {where}"
+        )
+    return Explained(TroubleCause.UNREACHABLE, f"runs and sends packets, but does not respond at {where}")
 
 
-def explain_rejection(reason: str) -> tuple[TroubleCause, str]:
+def explain_rejection(reason: str) -> Explained:
     """Return the cause and the description for a member whose messages are rejected for `reason`."""
     if reason in KEY_REASONS:
-        return TroubleCause.KEY, KEY_MISMATCH
-    return TroubleCause.REJECTED, f"sends messages that this node rejects ({reason})"
+        return Explained(TroubleCause.KEY, KEY_MISMATCH)
+    return Explained(TroubleCause.REJECTED, f"sends messages that this node rejects ({reason})")
 
 
 def describe(failure: ExchangeFailure | None) -> str:

@@ -49,6 +49,11 @@ def suspect(name: str, cause: str, test: str = "ping", has_control: bool = True)
     return Suspect(name, (HOSTS[name], 7980), finding, has_control)
 
 
+def unrouted(name: str, has_control: bool) -> Suspect:
+    one = suspect(name, "unreachable", has_control=has_control)
+    return one._replace(finding=one.finding._replace(lacks_route=True))
+
+
 def uncontrolled(cause: str, test: str = "ping", names: Iterable[str] = ("ann", "bea")) -> dict[str, Any]:
     """Return the evidence that these members fail a test, and that no member passes it."""
     return {"up": list(names), "suspects": [suspect(name, cause, test, has_control=False) for name in names]}
@@ -140,6 +145,13 @@ def test_every_known_cause_has_an_explanation():
         (uncontrolled("advertise", "listed", ["ann"]), [("advertise", "")]),
         (uncontrolled("crash"), [("crash", "ann"), ("crash", "bea")]),
         (uncontrolled("advertise"), [("advertise", "ann"), ("advertise", "bea")]),
+        # An older trouble of one member does not make it a control for the others.
+        (
+            {"suspects": [suspect("cal", "tcp", "tcp"), *uncontrolled("tcp", "tcp")["suspects"]]},
+            [("tcp", ""), ("tcp", "cal")],
+        ),
+        ({"suspects": [unrouted("cal", True)], "failed": [member("cal", SILENT)]}, [("unreachable", "")]),
+        ({"suspects": [unrouted("cal", False)], "failed": [member("dan", SILENT)]}, [("isolated", "")]),
         # A node that gets no acks cannot know who has failed.
         ({**uncontrolled("udp here"), "failed": [member("cal", SILENT)]}, [("udp here", "")]),
         ({**uncontrolled("tcp", "tcp"), "failed": [member("cal", SILENT)]}, [("tcp", ""), ("down", "cal")]),
