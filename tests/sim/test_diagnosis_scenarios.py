@@ -140,6 +140,16 @@ def test_two_machines_with_the_same_address_both_know_it():
     assert answer(status(world, "n0")) == ["advertise twin"]
 
 
+def test_a_member_learns_from_the_others_that_a_clone_uses_its_name():
+    world = new_cluster(seed=1)
+    world.add("clone", name=SICK)
+    world.join("clone", "n0")
+    world.run_for(15.0)
+    assert [answer(status(world, name)) for name in ("n0", SICK)] == [["name n1"]] * 2
+    world.run_for(90.0)
+    assert [answer(status(world, name)) for name in ("n0", SICK)] == [[]] * 2
+
+
 def test_a_newcomer_in_an_unfinished_key_rotation_is_blamed_on_keys():
     world = new_cluster(seed=1, keys=(KEY, NEW_KEY))
     world.restart("n2", keys=(NEW_KEY, KEY))

@@ -20,7 +20,7 @@ from random import Random
 from gossipd.core.addresses import Address
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.background import REPEAT_INTERVALS_MAX, BackgroundChecks
-from gossipd.core.diagnosis.findings import Findings
+from gossipd.core.diagnosis.findings import REPORT_FRESH_S, Findings
 from gossipd.core.diagnosis.hints import TROUBLES_MAX, Hints
 from gossipd.core.diagnosis.messages import Hint, PathReport, decode_hints
 from gossipd.core.diagnosis.on_demand import OnDemandChecks, Targets
@@ -30,6 +30,7 @@ from gossipd.core.diagnosis.rules import Evidence, find_troubles
 from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Signs
 from gossipd.core.diagnosis.tester import NEW_MEMBER_S, Tester
 from gossipd.core.effects import Effect
+from gossipd.core.serf.queries.name_conflict import NameConflict
 from gossipd.core.serf.roster import Roster
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.probe import Probe
@@ -66,11 +67,12 @@ _PING_WAS_LOST = (
 class Diagnosis:
     """The state machine that checks paths, responds to the checks of others, and passes hints on."""
 
-    def __init__(self, memberlist: Memberlist, roster: Roster, rng: Random) -> None:
+    def __init__(self, memberlist: Memberlist, roster: Roster, name_conflict: NameConflict, rng: Random) -> None:
         self._memberlist = memberlist
         self._config = memberlist.config
         self._history = memberlist.states.probe_history
         self._roster = roster
+        self._name_conflict = name_conflict
         self._rng = rng
         self.signs = Signs(memberlist.states)
         self.hints = Hints(memberlist.states, rng)
@@ -78,7 +80,7 @@ class Diagnosis:
         self._on_demand = OnDemandChecks(self._config, self._tester, self._choose_targets)
         self._background = BackgroundChecks(memberlist, self._tester, self.hints, rng)
         self._findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
-        self.responder = CheckResponder(memberlist, self.signs, rng, self._own_hints, self._findings.unreached)
+        self.responder = CheckResponder(memberlist, self.signs, rng, self._add_troubles)
         self.own_troubles: OwnTroubles = tuple
         self.is_confirmed = False  # True once a member has pinged this node at its advertised address.
         self._own: tuple[Hint, ...] = ()
@@ -217,7 +219,6 @@ class Diagnosis:
     def troubles(
         self,
         key_mismatches: Mapping[str, tuple[float, bool]],
-        name_conflicts: Mapping[str, tuple[str, float]],
         missing: Mapping[str, Address],
         isolated_since: float | None,
         now: float,
@@ -240,10 +241,7 @@ class Diagnosis:
                 if not self.signs.has_heard_host(host, now - SIGN_KEPT_S, rejection=WRONG_LABEL)
             },
             twin=self._findings.twin(),
-            # Without a sign of life from the host, the claim may be outdated gossip about a member's former address.
-            name_conflicts={
-                host: claim for host, claim in name_conflicts.items() if self.signs.has_heard_host(host, claim[1])
-            },
+            name_conflicts=self._reported_namesakes(now) | self._name_conflicts(now),
             missing=list(missing),
             missing_with_life={
                 name for name, address in missing.items() if self.signs.latest(name, address).at > now - SIGN_KEPT_S
@@ -253,6 +251,26 @@ class Diagnosis:
             has_label=bool(self._config.label),
         )
         return find_troubles(evidence, now)
+
+    def _name_conflicts(self, now: float) -> dict[str, tuple[str, float]]:
+        """Return the hosts that claim a member's name. Without a sign of life, a claim may be outdated gossip."""
+        claims = self._name_conflict.conflicting_hosts(now)
+        return {host: claim for host, claim in claims.items() if self.signs.has_heard_host(host, claim[1])}
+
+    def _reported_namesakes(self, now: float) -> dict[str, tuple[str, float]]:
+        """Return the hosts that use this node's name according to members. A namesake never contacts this node."""
+        return {
+            path.report.namesake_host: (self._config.name, now)
+            for path in self._tester.paths.values()
+            if path.report and path.report.namesake_host and now < path.report_at + REPORT_FRESH_S
+        }
+
+    def _add_troubles(self, report: PathReport, asker: str, now: float) -> None:
+        """Add to the report for the member `asker` what this node knows to be wrong."""
+        report.troubles = self._own_hints(now)
+        report.unreached = self._findings.unreached(now)
+        hosts = [host for host, (name, _) in self._name_conflicts(now).items() if name == asker]
+        report.namesake_host = hosts[0] if hosts else ""
 
     def observed_hosts(self, now: float) -> list[str]:
         """Return the IP addresses from which members have recently received this node's packets."""

@@ -25,8 +25,8 @@ RETURN_S = 0.5
 """A failed member that sends to this node is listed as alive within this time, unless something prevents that."""
 SAME_ADDRESS_KEPT_S = 600.0
 """A node that tried to join with this node's address is reported for this long. Its packets cannot arrive here."""
-UNREACHED_FRESH_S = 15.0
-"""A member that does not acknowledge pings is reported to others only this long after that was last observed."""
+REPORT_FRESH_S = 15.0
+"""What a report says about a third node counts for this long, both before it is sent and after it has arrived."""
 UNREACHED_MAX = 3
 
 _CAUSES_OF_PAIRS = (TroubleCause.KEY, TroubleCause.REJECTED, TroubleCause.UDP_HERE, TroubleCause.UDP_THERE)
@@ -244,7 +244,7 @@ class Findings:
         """Return the members that are up but do not acknowledge this node's pings, although others do."""
         hints = []
         for name, path in self._tester.paths.items():
-            finding = self._finding_of(name, now) if now < path.confirmed_at + UNREACHED_FRESH_S else None
+            finding = self._finding_of(name, now) if now < path.confirmed_at + REPORT_FRESH_S else None
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 continue
             if self._roster.is_active(name) and self._has_control(name, finding):
@@ -258,7 +258,7 @@ class Findings:
         """
         pairs: dict[tuple[str, ...], Trouble] = {}
         for name, path in self._tester.paths.items():
-            if path.report is None or now >= path.report_at + UNREACHED_FRESH_S:
+            if path.report is None or now >= path.report_at + REPORT_FRESH_S:
                 continue
             for hint in path.report.unreached[:UNREACHED_MAX]:
                 pair = tuple(sorted({name, hint.name}))
@@ -276,4 +276,4 @@ class Findings:
         path = self._tester.paths.get(name)
         if path is None or path.finding is not None or name in self._explained_at:
             return False
-        return path.passed_at.get(Test.PING, -inf) > at - UNREACHED_FRESH_S
+        return path.passed_at.get(Test.PING, -inf) > at - REPORT_FRESH_S

@@ -1,10 +1,10 @@
 """The messages of path checks. Each is a MessagePack map inside an extension of a ping, an ack or a nack.
 
-| Carrier   | Key     | Content                                                     |
-|-----------|---------|-------------------------------------------------------------|
-| ping      | `Check` | A `Request` for a report                                    |
-| ack       | `Check` | The `PathReport`                                            |
-| nack 0    | `Hints` | A list of `Hint`, which travels with ordinary pings and acks |
+| Carrier | Key     | Content                                                      |
+|---------|---------|--------------------------------------------------------------|
+| ping    | `Check` | A `Request` for a report                                     |
+| ack     | `Check` | The `PathReport`                                             |
+| nack 0  | `Hints` | A list of `Hint`, which travels with ordinary pings and acks |
 
 Serf ignores these keys. The decoders raise WireError. Advice is never sent, because people paste it into a shell.
 """
@@ -15,8 +15,19 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.troubles import TroubleCause
-from gossipd.core.wire.codec import NAME_MAX, Fields, pack, take_flag, take_list, take_str, take_uint, unpack_map
+from gossipd.core.wire.codec import (
+    NAME_MAX,
+    Fields,
+    pack,
+    take_bytes,
+    take_flag,
+    take_list,
+    take_str,
+    take_uint,
+    unpack_map,
+)
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
 from gossipd.text import to_bytes, to_text
@@ -61,6 +72,7 @@ class PathReport:
     is_stalling: bool = False  # The member's process has stalled repeatedly.
     troubles: tuple[Hint, ...] = ()  # All of the member's own troubles.
     unreached: tuple[Hint, ...] = ()  # The other members that do not acknowledge its pings, with the causes.
+    namesake_host: str = ""  # The IP address of another machine that uses the asker's name.
 
 
 def encode_request(request: Request) -> bytes:
@@ -80,6 +92,7 @@ def encode_report(report: PathReport, padding: bytes = b"") -> bytes:
             b"Behind": report.is_behind,
             b"CallsBack": report.calls_back,
             b"ListedAt": report.listed_at,
+            b"Namesake": pack_ip(report.namesake_host) if report.namesake_host else b"",
             b"Padding": padding,
             b"PingedAgoMs": int(1000 * min(report.pinged_ago_s, SECONDS_MAX)),
             b"SeenFrom": report.seen_from,
@@ -93,6 +106,7 @@ def encode_report(report: PathReport, padding: bytes = b"") -> bytes:
 def decode_report(data: bytes) -> PathReport:
     """Decode an ack's `Check`."""
     fields = unpack_map(data)
+    namesake = take_bytes(fields, b"Namesake")  # It appears in advice, so it travels as an address and not as text.
     return PathReport(
         seen_from=take_str(fields, b"SeenFrom", ADDRESS_BYTES_MAX),
         listed_at=take_str(fields, b"ListedAt", ADDRESS_BYTES_MAX),
@@ -102,6 +116,7 @@ def decode_report(data: bytes) -> PathReport:
         is_stalling=take_flag(fields, b"Stalling"),
         troubles=tuple(_take_hints(fields, b"Troubles")),
         unreached=tuple(_take_hints(fields, b"Unreached")),
+        namesake_host=unpack_ip(namesake) if namesake else "",
     )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.diagnosis.messages import Hint, PathReport, decode_request, encode_report
+from gossipd.core.diagnosis.messages import PathReport, decode_request, encode_report
 from gossipd.core.diagnosis.signs import Signs
 from gossipd.core.diagnosis.tester import PADDING_HEADER_BYTES
 from gossipd.core.effects import Effect
@@ -23,21 +23,18 @@ CALL_BACKS_AT_ONCE = 20
 """The rate limit for TCP pings that members request. Beyond it, this node also asks them to send few pings."""
 CALL_BACK_TIMEOUT_S = 2.0
 
-ListHints = Callable[[float], tuple[Hint, ...]]
-"""Called with `now`."""
+AddTroubles = Callable[[PathReport, str, float], None]
+"""Called with (report, name of the asker, now) to fill in what only a member may learn."""
 
 
 class CheckResponder:
     """Builds the responses to pings that have a `Check`."""
 
-    def __init__(
-        self, memberlist: Memberlist, signs: Signs, rng: Random, own_troubles: ListHints, unreached: ListHints
-    ) -> None:
+    def __init__(self, memberlist: Memberlist, signs: Signs, rng: Random, add_troubles: AddTroubles) -> None:
         self._memberlist = memberlist
         self._signs = signs
         self._rng = rng
-        self._own_troubles = own_troubles
-        self._unreached = unreached
+        self._add_troubles = add_troubles
         self._call_backs = TokenBucket(CALL_BACKS_PER_S, CALL_BACKS_AT_ONCE)
         self._crowded_until = float("-inf")
 
@@ -80,16 +77,16 @@ class CheckResponder:
         """Return the report for the node `asker`. Only a member learns of troubles."""
         history = self._memberlist.states.probe_history
         member = self._memberlist.members.get(asker)
-        is_member = member is not None and member.is_up
-        return PathReport(
+        report = PathReport(
             seen_from=source[0],
-            listed_at=format_address(member.address) if member and is_member else "",
             pinged_ago_s=now - self._signs.pinged_at(asker),
             is_behind=history.is_behind or now < self._crowded_until,
             is_stalling=history.is_stalling(now),
-            troubles=self._own_troubles(now) if is_member else (),
-            unreached=self._unreached(now) if is_member else (),
         )
+        if member is not None and member.is_up:
+            report.listed_at = format_address(member.address)
+            self._add_troubles(report, asker, now)
+        return report
 
 
 def _ignore_reply(message: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]) -> None:

@@ -25,11 +25,16 @@ FAILING = Hint("bea", TroubleCause.HANDLER, "it fails", 5, 0)
 
 
 def responder_of(bench: Bench) -> CheckResponder:
-    return CheckResponder(bench.memberlist, Signs(bench.states), Random(1), lambda now: (FAILING,), lambda now: ())
+    def add_troubles(report, asker, now):
+        report.troubles = (FAILING,)
+
+    return CheckResponder(bench.memberlist, Signs(bench.states), Random(1), add_troubles)
 
 
 def test_a_report_survives_the_wire():
-    report = PathReport("fd00::1", "[fd00::2]:7946", 1.5, True, True, True, (FAILING,), (Hint("c\udcff", None),))
+    report = PathReport(
+        "fd00::1", "[fd00::2]:7946", 1.5, True, True, True, (FAILING,), (Hint("c\udcff", None),), "fd00::3"
+    )
     assert messages.decode_report(messages.encode_report(report, b"padding")) == report
 
 
