@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+
+NAMES_SHOWN = 3
+"""The text of a trouble names at most this many members or addresses."""
 
 
 class TroubleCause(StrEnum):
@@ -45,6 +49,10 @@ class TroubleCause(StrEnum):
     UNREACHABLE = "unreachable"
 
 
+MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
+"""With these causes, nothing shows that the member still runs."""
+
+
 @dataclass(frozen=True, slots=True)
 class Trouble:
     """One problem, with advice on how to fix it. The field names become keys in RPC replies."""
@@ -54,3 +62,9 @@ class Trouble:
     since: float  # The start of the trouble, in monotonic seconds.
     reason: str  # A description that is displayed after the members' names.
     advice: str
+
+
+def first_few(names: Sequence[str]) -> str:
+    """Join the first `NAMES_SHOWN` names with commas, and say how many more there are."""
+    text = ", ".join(names[:NAMES_SHOWN])
+    return f"{text} and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else text

@@ -8,8 +8,8 @@ shows that it is useless:
 * The peer lists another node at that very address. Under Vagrant, every machine has 10.0.2.15.
 * An invitation came from a machine that has that address too, or an invitee arrived at the other address, although it
   tries the advertised one first.
-* No member reaches this node in path checks that go on for GRACE_S. They run while no member has confirmed the node
-  yet, and when members report that they cannot reach it or list it as failed.
+* This node reaches the members, but none reaches it, in path checks that go on for GRACE_S. They run while no member
+  has confirmed the node yet, and when members report that they cannot reach it or list it as failed.
 
 The first two take effect before the member lists are merged, so the wrong address does not spread. The node never
 returns to an address that it gave up in this way, and therefore cannot oscillate.
@@ -28,6 +28,7 @@ from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS
 from gossipd.daemon.net.advertise import ROUTED_MEMBERS_MAX, Advertised, may_choose_address
 from gossipd.daemon.net.candidates import Drawback, lasting_candidate, ranked_candidates
 from gossipd.daemon.net.contacts import Contact
@@ -180,7 +181,11 @@ class AddressLearner:
             if trio.current_time() >= grace_ends:
                 break
             await trio.sleep(RECHECK_PAUSE_S)
-        if results and (better := self._better_address(contact.local_host, contact.peer)):
+        # If this node reaches no member either, the network is down, which says nothing about the address. An address
+        # that has worked before is given up only if no member is out of reach, since one may depend on it.
+        reached = [_is_reached(result) for result in results]
+        is_useless = any(reached) and (all(reached) or not engine.node.is_confirmed)
+        if is_useless and (better := self._better_address(contact.local_host, contact.peer)):
             self._move_to(better, "no member reached {}")
             if contact.dialled:
                 await engine.run_command(Join([contact.peer], replay=True, intent=False))
@@ -207,6 +212,11 @@ class AddressLearner:
     def _is_ipv4_only(self) -> bool:
         """Return True if the gossip sockets receive nothing by IPv6."""
         return self._engine.port.address[0] == ANY_IP4
+
+
+def _is_reached(result: PathResult) -> bool:
+    """Return True if this node has reached the member, by UDP or by TCP."""
+    return any(test.passed for test in result.tests if test.test in OUTGOING_TESTS)
 
 
 def _reaches_this_node(result: PathResult) -> bool:

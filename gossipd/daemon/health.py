@@ -16,7 +16,7 @@ import trio
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.failures import JoinFailure
-from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.core.troubles import Trouble, TroubleCause, first_few
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.faults import QUIET_MIN_S, Fault, shortage_fault
@@ -26,10 +26,8 @@ from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.settings import Settings
 
 POLL_INTERVAL_S = 5.0  # The troubles are compared this often, to log those that began or ended.
-NAMES_MAX = 3  # The status line names at most this many members, seeds or troubles.
-STARTING_MAX_S = (
-    15.0  # A node that has searched in vain for this long reports that, even if attempts are still running.
-)
+TROUBLES_SHOWN = 3  # The status line names at most this many troubles.
+STARTING_MAX_S = 15.0  # After searching in vain for this long, a node reports that even if attempts are still running.
 DISCOVERY_START_S = 3.0  # A node that mDNS has led to no other node in this time is taken to be the first one.
 
 # These troubles are not logged here. Most are logged already, as member events or by the code that notices them.
@@ -153,11 +151,11 @@ class Health:
             return None
         if self._searching_since is None:
             self._searching_since = now
-        targets = _first_few(untried) or "its cluster"
+        targets = first_few(untried) or "its cluster"
         if is_trying and now < self._searching_since + STARTING_MAX_S:
             reason = f"alone, still trying to join {targets}"
             return Trouble(TroubleCause.STARTING, (), now, reason, "to wait for it, run: gossipctl status --wait 30s")
-        reason = f"alone, cannot join {_first_few(failures) or f'{targets} (no response yet)'}"
+        reason = f"alone, cannot join {first_few(failures) or f'{targets} (no response yet)'}"
         return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice([*searched]))
 
     def _describe_failures(self, searched: dict[Address, JoinFailure | None]) -> list[str]:
@@ -173,7 +171,7 @@ class Health:
         """Return what to check if these addresses cannot be joined. Without any, no seed could be resolved."""
         if not addresses:
             return "check join.seeds, and that this machine can resolve them"
-        ports = _first_few([str(port) for port in sorted({port for _, port in addresses})])
+        ports = first_few([str(port) for port in sorted({port for _, port in addresses})])
         seeds = "join.seeds, " if self._settings.config.join.seeds else ""
         return (
             f"check {seeds}that gossipd runs there with the same network.cluster and encryption.label, "
@@ -221,7 +219,7 @@ class Health:
             clock_time = strftime("%H:%M:%S", localtime(self._engine.wall(isolated_since)))
             text = f"isolated, no member has responded since {clock_time}: {text}"
         if is_alone and (seeds := self._seeds.other_nodes()):
-            text += f", waiting for {_first_few(seeds)}"
+            text += f", waiting for {first_few(seeds)}"
         return text
 
     def _trouble_summary(self) -> str:
@@ -231,10 +229,10 @@ class Health:
             skipped.append(TroubleCause.SEEDS)
         troubles = [trouble for trouble in self.troubles() if trouble.cause not in skipped]
         parts = [
-            f"{_first_few(trouble.members) or 'this machine'}: {trouble.reason}" for trouble in troubles[:NAMES_MAX]
+            f"{first_few(trouble.members) or 'this machine'}: {trouble.reason}" for trouble in troubles[:TROUBLES_SHOWN]
         ]
-        if len(troubles) > NAMES_MAX:
-            parts.append(f"{len(troubles) - NAMES_MAX} more")
+        if len(troubles) > TROUBLES_SHOWN:
+            parts.append(f"{len(troubles) - TROUBLES_SHOWN} more")
         return "".join(f"; {part}" for part in parts)
 
 
@@ -249,9 +247,3 @@ def _without_symptoms_of_shortages(troubles: list[Trouble]) -> list[Trouble]:
         return trouble.cause is TroubleCause.TCP and (is_here or concerns_only_those)
 
     return [trouble for trouble in troubles if not is_symptom(trouble)]
-
-
-def _first_few(names: Sequence[str]) -> str:
-    """Join the first NAMES_MAX names with commas, and say how many more there are."""
-    text = ", ".join(names[:NAMES_MAX])
-    return f"{text} and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else text

@@ -14,7 +14,19 @@ from gossipd.core.swim.config import PROFILES
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.errors import CommandError
 from tests.sim.diagnosis import CheckCosts, wrong_answers
-from tests.sim.faults import FAULTS, KEY, NEW_KEY, SICK, answer, check, new_cluster, status, troubles
+from tests.sim.faults import (
+    FAULTS,
+    KEY,
+    NEW_KEY,
+    SICK,
+    answer,
+    both_ways,
+    check,
+    new_cluster,
+    restart,
+    status,
+    troubles,
+)
 from tests.sim.network import LinkFault
 from tests.sim.run import Settings
 from tests.sim.scenarios import play
@@ -107,6 +119,66 @@ def test_a_cut_between_two_members_is_never_taken_for_a_machine_that_is_down():
         world.run_for(3.0)
         assert answer(troubles(world, "n0")) in ([], ["unreachable n1"])
         assert answer(status(world, "n0")) == ["unreachable n1"]
+
+
+@pytest.mark.parametrize("title", ["no TCP out", "MTU", "600 ms"])
+def test_after_this_machine_is_repaired_the_members_that_were_not_tested_again_get_no_blame(title):
+    world = new_cluster(seed=1, nodes=16)
+    FAULTS[title].begin(world)
+    world.run_for(20.0)
+    for _ in range(5):
+        assert answer(status(world, SICK)) == FAULTS[title].here
+    world.heal()
+    world.run_for(2.0)
+    assert status(world, SICK) == []
+
+
+@pytest.mark.parametrize("round_trip_s", [0.9, 1.2])
+def test_a_slow_link_is_not_taken_for_a_fault_of_tcp(round_trip_s):
+    world = new_cluster(seed=1)
+    both_ways(delay_s=round_trip_s / 2)(world)
+    assert answer(status(world, "n0")) == ["slow n1"]
+
+
+def test_a_member_that_does_not_respond_in_time_is_never_well():
+    world = new_cluster(seed=1)
+    world.pause(SICK)
+    world.at(world.now + 3.0, world.resume, SICK)
+    check(world, "n0")
+    world.run_for(1.5)
+    world.silence(SICK)
+    assert [trouble.members for trouble in status(world, "n0")] == [(SICK,)]
+
+
+@pytest.mark.parametrize(
+    "settings", [{"probe_interval_s": 8.0, "probe_timeout_s": 4.0}, {"probe_interval_s": 0.0}], ids=str
+)
+@pytest.mark.parametrize("title", ["power off", "MTU", "UDP closed"])
+def test_faults_are_found_with_any_timing(title, settings):
+    world = new_cluster(seed=1, **settings)
+    FAULTS[title].begin(world)
+    check(world, "n0", within_s=6.0)
+    assert answer(troubles(world, "n0")) == FAULTS[title].elsewhere
+
+
+def test_a_node_that_a_full_cluster_has_pinged_but_not_admitted_is_not_well():
+    world = new_cluster(seed=1, members_max=4)
+    world.add("late", members_max=10)
+    world.join("late", "n0")
+    world.run_for(0.1)
+    assert answer(status(world, "late")) == ["starting"]
+    world.run_for(2.0)
+    assert answer(status(world, "late")) == ["unlisted"]
+
+
+def test_a_trouble_that_a_restart_has_ended_ends_everywhere():
+    world = new_cluster(seed=1)
+    world.hosts[SICK].core.share_troubles(lambda: [HANDLER])
+    world.run_for(15.0)
+    assert answer(troubles(world, "n2")) == ["handler n1"]
+    restart()(world)
+    world.run_for(10.0)
+    assert [troubles(world, name) for name in world.hosts] == [[]] * 4
 
 
 def test_two_members_have_no_control_and_say_so():

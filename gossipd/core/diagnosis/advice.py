@@ -27,6 +27,7 @@ UNSERVED = (
     "on {name}, run: gossipctl status; ss -tlnp"
 )
 INCOMING_BLOCKED = "allow incoming UDP and TCP on port {own_port} of this machine, and outgoing traffic on {name}"
+TEST_AGAIN = "run: gossipctl reachability {name}"
 NO_ROUTE = "on this machine, run: ip addr; ip route get {host}"
 
 _SET_ADVERTISE = "set network.advertise to an address that the members can reach by UDP and TCP"

@@ -14,13 +14,10 @@ from typing import NamedTuple
 from gossipd.core.addresses import Address
 from gossipd.core.diagnosis import advice
 from gossipd.core.diagnosis.path import TESTS, TESTS_OF_THIS_NODE, Test, Verdict
-from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.core.troubles import Trouble, TroubleCause, first_few
 
-NAMES_SHOWN = 3
-"""A trouble of this machine names at most this many of the members that were tested."""
-
-_SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD)
-"""A member's own responses show these causes, so they need no control."""
+_SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
+"""A member's own responses show these causes, or they blame nothing, so they need no control."""
 _SUMMARIES = {
     Test.PING: "gets no ack from any member tested ({})",
     Test.LOSS: "loses packets with every member tested ({})",
@@ -84,7 +81,7 @@ def assign_blame(suspects: Sequence[Suspect], own_address: Address, twin: str) -
 def _missing_route(unrouted: Sequence[Suspect]) -> Trouble:
     """Return the trouble of a machine that has no route to some members or, without a control, to any."""
     cause = TroubleCause.UNREACHABLE if any(suspect.has_control for suspect in unrouted) else TroubleCause.ISOLATED
-    reason = f"has no route to {_first_few(sorted(suspect.name for suspect in unrouted))}"
+    reason = f"has no route to {first_few(sorted(suspect.name for suspect in unrouted))}"
     since = min(suspect.finding.since for suspect in unrouted)
     return Trouble(cause, (), since, reason, advice.fill(advice.NO_ROUTE, unrouted[0].name, unrouted[0].address))
 
@@ -111,7 +108,7 @@ def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address, t
     elif cause is TroubleCause.DOWN:
         reason = "no member responds"
     else:
-        reason = _SUMMARIES[example.finding.test].format(_first_few(names))
+        reason = _SUMMARIES[example.finding.test].format(first_few(names))
         reason += f". {example.name}: {example.finding.observed}"
     if twin:
         own_cause = TroubleCause.ADVERTISE
@@ -130,8 +127,3 @@ def trouble_of_member(suspect: Suspect, own_address: Address) -> Trouble:
     if not suspect.has_control and finding.cause not in _SELF_EVIDENT:
         text = f"no other member could be compared, so the fault may also be on this machine; {text}"
     return Trouble(finding.cause, (suspect.name,), finding.since, finding.observed, text)
-
-
-def _first_few(names: Sequence[str]) -> str:
-    text = ", ".join(names[:NAMES_SHOWN])
-    return f"{text} and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else text

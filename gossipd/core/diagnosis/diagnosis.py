@@ -247,10 +247,17 @@ class Diagnosis:
                 name for name, address in missing.items() if self.signs.latest(name, address).at > now - SIGN_KEPT_S
             },
             isolated_since=isolated_since,
-            is_confirmed=self.is_confirmed,
+            is_confirmed=self.is_confirmed and not self._is_omitted(now),
             has_label=bool(self._config.label),
         )
         return find_troubles(evidence, now)
+
+    def _is_omitted(self, now: float) -> bool:
+        """Return True if this node has just joined, and no member that has reported so far lists it."""
+        if now >= self._tester.first_contact + NEW_MEMBER_S + REPORT_FRESH_S:
+            return False  # From now on, the test "listed" fails instead.
+        reports = [path.report for path in self._tester.paths.values() if path.report]
+        return bool(reports) and not any(report.listed_at for report in reports)
 
     def _name_conflicts(self, now: float) -> dict[str, tuple[str, float]]:
         """Return the hosts that claim a member's name. Without a sign of life, a claim may be outdated gossip."""

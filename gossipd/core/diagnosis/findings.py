@@ -17,7 +17,7 @@ from gossipd.core.serf.roster import Roster
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
-from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.core.troubles import MAY_BE_GONE, Trouble, TroubleCause
 
 FINDING_KEPT_INTERVALS = 90
 """A finding expires this many probe intervals after it was last observed, plus the time for two rounds of probes."""
@@ -30,8 +30,7 @@ REPORT_FRESH_S = 15.0
 UNREACHED_MAX = 3
 
 _CAUSES_OF_PAIRS = (TroubleCause.KEY, TroubleCause.REJECTED, TroubleCause.UDP_HERE, TroubleCause.UDP_THERE)
-_MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
-_ENDED_BY_ANY_SIGN = (*_MAY_BE_GONE, TroubleCause.OVERLOAD)
+_ENDED_BY_ANY_SIGN = (*MAY_BE_GONE, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
 
 
 class Findings:
@@ -50,17 +49,13 @@ class Findings:
         self._tester = tester
         self._signs = signs
         self._awaits_control = awaits_control
-        self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
         self._seen_running: dict[str, float] = {}  # When each member was last seen to run while listed as failed.
         self._explained_at: dict[str, float] = {}  # When each member last had a finding.
 
     def note_timely_ack(self, name: str, now: float) -> None:
         """Record that a member acknowledged a probe directly and in time."""
         self._seen_running.pop(name, None)
-        self._timely_acks.pop(name, None)
-        self._timely_acks[name] = now
-        if len(self._timely_acks) > 2:
-            del self._timely_acks[next(iter(self._timely_acks))]
+        self._tester.note_timely_ack(name, now)
 
     def note_probe_from_failed(self, name: str, now: float) -> None:
         """Record that a member probes this node although it is listed as failed."""
@@ -75,7 +70,7 @@ class Findings:
         """Record that a probe's direct ping was lost, which confirms a finding of the same kind."""
         path = self._tester.paths.get(name)
         if path is not None and path.finding is not None and path.finding.test is Test.PING:
-            path.confirmed_at = now
+            self._tester.confirm(path, now)
 
     def refresh(self, now: float) -> list[str]:
         """Drop what has expired, and return the names that hints should suggest for testing."""
@@ -99,7 +94,8 @@ class Findings:
         return names
 
     def _kept_s(self) -> float:
-        return (FINDING_KEPT_INTERVALS + 2 * self._memberlist.up_count()) * self._memberlist.config.probe_interval_s
+        interval_s = max(1.0, self._memberlist.config.probe_interval_s)
+        return (FINDING_KEPT_INTERVALS + 2 * self._memberlist.up_count()) * interval_s
 
     def _holds(self, path: Path, finding: Verdict, now: float) -> bool:
         """Return False if a finding has expired, or if later events have overtaken it."""
@@ -128,18 +124,24 @@ class Findings:
             finding = self._finding_of(name, now)
             if member is None or not member.is_up or finding is None:
                 continue
-            if finding.cause in _MAY_BE_GONE and self._was_seen_running(name):
+            if finding.cause in MAY_BE_GONE and self._was_seen_running(name):
                 finding = self._running(member, self._signs.latest(name, member.address), finding.since)
+            if (
+                not path.has_control
+                and self._tester.has_control(name, finding)
+                and finding.cause not in _ENDED_BY_ANY_SIGN
+            ):
+                continue  # The fault may have been on this machine and have ended, so it must be observed again.
             paths = self._tester.paths.values() if finding.test is Test.LOSS else ()
             alike = tuple(other.name for other in paths if other.finding is None and other.lossy_at >= finding.since)
-            suspects.append(Suspect(name, path.address, finding, self._has_control(name, finding), alike=alike))
+            suspects.append(Suspect(name, path.address, finding, path.has_control, alike=alike))
         # A single finding is held back while it is still open whether other members fail in the same way.
         if len(suspects) == 1 and not suspects[0].has_control and self._awaits_control(suspects[0].name):
             if self._tester.paths[suspects[0].name].confirmed_at > self._tester.last_round_end:
                 suspects.clear()
         for member in self._roster.failed.values():
             if finding := self._finding_of_failed(member, now):
-                has_control = self._has_control(member.name, finding)
+                has_control = self._tester.has_control(member.name, finding)
                 suspects.append(Suspect(member.name, member.address, finding, has_control, is_up=False))
         return [self._with_shared_address(suspect) for suspect in suspects]
 
@@ -150,8 +152,10 @@ class Findings:
     def _finding_of_failed(self, member: Member, now: float) -> Verdict | None:
         """Return what a test or a sign of life shows about a failed member, beyond its cause of death."""
         tested = self._finding_of(member.name, now)
+        if tested is not None and tested.cause is TroubleCause.UNKNOWN:
+            tested = None
         since = min(member.changed, tested.since) if tested else member.changed
-        if tested is not None and tested.cause not in _MAY_BE_GONE:
+        if tested is not None and tested.cause not in MAY_BE_GONE:
             return tested._replace(since=since)
         sign = self._signs.latest(member.name, member.address)
         if sign.at > max(member.changed, now - SIGN_KEPT_S) and member.cause is not Cause.OVERLOADED:
@@ -199,17 +203,6 @@ class Findings:
         finding = finding._replace(observed=f"{finding.observed}; {remark}")
         return suspect._replace(finding=finding)
 
-    def _has_control(self, name: str, finding: Verdict) -> bool:
-        """Return True if another member has passed the test of `finding` since that began."""
-        if finding.test in (Test.PING, Test.DELAY):
-            for other, at in self._timely_acks.items():
-                path = self._tester.paths.get(other)
-                has_failed_since = path is not None and path.finding is not None and path.finding.since > at
-                if other != name and at > finding.since and not has_failed_since:
-                    return True
-        paths = self._tester.paths.values()
-        return any(path.name != name and path.passed_at.get(finding.test, -inf) >= finding.since for path in paths)
-
     # Nodes that could not become members
 
     def newcomers(self, now: float) -> list[Suspect]:
@@ -222,10 +215,12 @@ class Findings:
             if name in self._roster.table or not (is_running or is_twin):
                 continue
             finding = self._finding_of(name, now)
-            if finding is None or finding.test is not Test.PING or finding.cause in _MAY_BE_GONE:
+            if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 cause, observed, _ = explain_running(address, sign)
                 finding = Verdict(Test.PING, Outcome.FAILED, observed, cause, failed_at)
-            suspect = self._with_shared_address(Suspect(name, address, finding, self._has_control(name, finding)))
+            suspect = self._with_shared_address(
+                Suspect(name, address, finding, self._tester.has_control(name, finding))
+            )
             observed = f"cannot join: {suspect.finding.observed}"
             suspects.append(suspect._replace(finding=suspect.finding._replace(observed=observed)))
         return suspects
@@ -247,7 +242,7 @@ class Findings:
             finding = self._finding_of(name, now) if now < path.confirmed_at + REPORT_FRESH_S else None
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 continue
-            if self._roster.is_active(name) and self._has_control(name, finding):
+            if self._roster.is_active(name) and self._tester.has_control(name, finding):
                 hints.append(Hint(name, finding.cause, lasted_s=now - finding.since))
         return tuple(hints[:UNREACHED_MAX])
 

@@ -18,7 +18,7 @@ from gossipd.core.troubles import Trouble, TroubleCause
 HINTS_MAX = 256
 """The most hints that a node holds. Further ones are ignored, unless they are its own."""
 KEPT_INTERVALS = 60
-"""A hint expires this many probe intervals after its author last confirmed it."""
+"""A hint expires this many probe intervals, or seconds if that is longer, after its author last confirmed it."""
 HOP_S = 1
 """A hint ages by at least this much each time it is passed on, so that it cannot circulate for ever."""
 HINTS_PER_PACKET = 6
@@ -68,6 +68,8 @@ class Hints:
         for hint in hints:
             if hint.cause is None or hint.name != self._states.local.name:
                 self.add(hint._replace(age_s=hint.age_s + HOP_S), now)
+            elif hint.reason and (hint.name, hint.cause) not in self._held:
+                self.add(Hint(hint.name, hint.cause), now)  # The trouble has ended with a restart.
 
     def replace_troubles(self, name: str, troubles: Sequence[Hint], now: float) -> None:
         """Take `troubles` as all current troubles of the member `name`, which has just stated them itself."""
@@ -80,7 +82,7 @@ class Hints:
 
     def expire(self, now: float) -> None:
         """Drop the hints that are too old, or whose member is no longer up."""
-        oldest = now - KEPT_INTERVALS * self._states.config.probe_interval_s
+        oldest = now - KEPT_INTERVALS * max(1.0, self._states.config.probe_interval_s)
         self._held = {
             key: held
             for key, held in self._held.items()

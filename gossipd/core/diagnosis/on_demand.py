@@ -15,11 +15,13 @@ from math import inf
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import PathResult, PathTest
+from gossipd.core.diagnosis import advice
 from gossipd.core.diagnosis.path import TESTS, Outcome, Path, Test, Verdict
 from gossipd.core.diagnosis.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.verdicts import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.swim.config import SwimConfig
+from gossipd.core.troubles import TroubleCause
 from gossipd.errors import CommandError
 
 ROUND_TIMEOUTS = 3.6
@@ -137,7 +139,8 @@ class OnDemandChecks:
         for path in current.paths:
             keeps_up = self._keeps_up(path, current.started)
             acks_needed = CONTROL_ACKS if current.has_seen_loss else ACKS_NEEDED
-            judge = self._tester.judge(path, current.started, now, acks_needed if keeps_up else SPARED_ACKS_NEEDED)
+            acks_needed = acks_needed if keeps_up else SPARED_ACKS_NEEDED
+            judge = self._tester.judge(path, current.started, now, acks_needed, self._timeout_s())
             if path.name in current.names:
                 verdicts = [judge.verdict(test) for test in TESTS]
             else:
@@ -214,11 +217,23 @@ class OnDemandChecks:
         self._round = None
         self._tester.last_round_end = now
         self.next_step = max(now, self._next_round) if self._waiting else inf
-        results = []
         for path in current.paths:
             verdicts = current.verdicts[path.name]
+            if (
+                not path.pings.passed_since(current.started)
+                and verdicts[0].outcome is Outcome.OPEN
+                and not path.finding
+            ):
+                # Nothing shows why, but the member has not proved to be well either.
+                observed = f"has not acknowledged any ping within {now - current.started:.1f} s"
+                verdicts[0] = Verdict(
+                    Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started, advice.TEST_AGAIN
+                )
             self._tester.conclude(path, verdicts, now)
-            results.append(_result(path, verdicts, current.started))
+        for path in current.paths:
+            if path.confirmed_at == now and path.finding is not None:
+                self._tester.confirm(path, now)  # Its controls may have been concluded after it.
+        results = [_result(path, current.verdicts[path.name], current.started) for path in current.paths]
         out += [Reply(id, results) for id in current.commands]
 
 

@@ -155,5 +155,6 @@ class Path:
 
     finding: Verdict | None = None  # The first test that fails.
     confirmed_at: float = -inf  # The last time that a finding was observed.
+    has_control: bool = False  # By then, another member had passed the same test since the finding began.
     lossy_at: float = -inf  # The last time that a check ended with many lost pings, but too few for a finding.
     passed_at: dict[Test, float] = field(default_factory=dict)  # When each test last passed in a way fit for a control.

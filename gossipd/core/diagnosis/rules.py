@@ -17,7 +17,7 @@ from gossipd.core.diagnosis.verdicts import KEY_MISMATCH, NOT_RUNNING, OVERLOADE
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
 from gossipd.core.swim.table import Member
-from gossipd.core.troubles import Trouble, TroubleCause
+from gossipd.core.troubles import MAY_BE_GONE, Trouble, TroubleCause
 
 TOGETHER_S = 30.0
 """Members that fall silent within this time of the first one probably have a common cause."""
@@ -30,8 +30,6 @@ FLAP_WINDOW_S = 300.0
 """A member is flapping if it has had `FLAPS_MIN` outages within this time."""
 FLAP_QUIET_MIN_S = 30.0
 """Flapping ends after this long without an outage, or after twice the longest time between outages."""
-
-_MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
 
 
 class Explanation(NamedTuple):
@@ -128,7 +126,7 @@ def _isolation_trouble(evidence: Evidence, now: float) -> Trouble | None:
     """Return a trouble if no member responds, unless the members themselves have shown why."""
     members = [*evidence.others, *evidence.failed]
     is_explained = all(member.announced_stop for member in members) or any(
-        suspect.finding.cause is not TroubleCause.DOWN for suspect in evidence.suspects
+        suspect.finding.cause not in (TroubleCause.DOWN, TroubleCause.UNKNOWN) for suspect in evidence.suspects
     )
     if (evidence.isolated_since is None or is_explained) and (
         evidence.others or evidence.suspects or not evidence.missing
@@ -162,8 +160,8 @@ def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) ->
     mismatches = evidence.key_mismatches
     troubles = _name_troubles(evidence.name_conflicts, live_hosts, evidence.failed, evidence.history)
     named = {name for trouble in troubles for name in trouble.members}
-    running = [one for one in findings if one.cause not in _MAY_BE_GONE and one.members[0] not in named]
-    gone = [one for one in findings if one.cause in _MAY_BE_GONE]
+    running = [one for one in findings if one.cause not in MAY_BE_GONE and one.members[0] not in named]
+    gone = [one for one in findings if one.cause in MAY_BE_GONE]
 
     live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
     candidates = [

@@ -54,6 +54,7 @@ class Tester:
         self._on_report = on_report
         self._awaited: dict[int, tuple[Path, Trial, bool]] = {}  # By sequence number. The flag marks a direct ping.
         self.paths: dict[str, Path] = {}
+        self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
         self.first_contact = inf  # The time at which another member was first up.
         self.last_round_end = -inf  # The time at which the last round of thorough checks ended.
 
@@ -184,10 +185,13 @@ class Tester:
 
     # Findings
 
-    def judge(self, path: Path, since: float, now: float, acks_needed: int) -> Judge:
-        """Return the judge for a check of `path` that began at `since`."""
+    def judge(self, path: Path, since: float, now: float, acks_needed: int, timeout_s: float = inf) -> Judge:
+        """Return the judge for a check that began at `since`. `timeout_s` may shorten the wait for an ack."""
         is_new_member = now < self.first_contact + NEW_MEMBER_S
-        return Judge(path, self._config, self._memberlist.local.address, since, now, acks_needed, is_new_member)
+        timeout_s = min(timeout_s, self._config.probe_timeout_s)
+        return Judge(
+            path, self._config, self._memberlist.local.address, since, now, acks_needed, is_new_member, timeout_s
+        )
 
     def conclude(self, path: Path, verdicts: Iterable[Verdict], now: float) -> None:
         """Make the first failed test the path's finding. An earlier finding stays while its own test is open."""
@@ -198,7 +202,7 @@ class Tester:
                 if path.finding is None or TESTS.index(verdict.test) <= TESTS.index(path.finding.test):
                     since = min(verdict.since, previous.since) if previous and is_repeated else verdict.since
                     path.finding = verdict._replace(since=since)
-                    path.confirmed_at = now
+                    self.confirm(path, now)
                 for test in TESTS[TESTS.index(verdict.test) :]:
                     path.passed_at.pop(test, None)
                 return
@@ -208,6 +212,30 @@ class Tester:
                 path.lossy_at = now
             if is_repeated and verdict.outcome is not Outcome.OPEN:
                 path.finding = None
+
+    def confirm(self, path: Path, now: float) -> None:
+        """Record that the path's finding has just been observed."""
+        assert path.finding is not None
+        path.confirmed_at = now
+        path.has_control = self.has_control(path.name, path.finding)
+
+    def note_timely_ack(self, name: str, now: float) -> None:
+        """Record that a member acknowledged a probe directly and in time, which makes it a control."""
+        self._timely_acks.pop(name, None)
+        self._timely_acks[name] = now
+        if len(self._timely_acks) > 2:
+            del self._timely_acks[next(iter(self._timely_acks))]
+
+    def has_control(self, name: str, finding: Verdict) -> bool:
+        """Return True if a member other than `name` has passed the test of `finding` since that began."""
+        if finding.test in (Test.PING, Test.DELAY):
+            for other, at in self._timely_acks.items():
+                path = self.paths.get(other)
+                has_failed_since = path is not None and path.finding is not None and path.finding.since > at
+                if other != name and at > finding.since and not has_failed_since:
+                    return True
+        paths = self.paths.values()
+        return any(path.name != name and path.passed_at.get(finding.test, -inf) >= finding.since for path in paths)
 
 
 def until_first_failure(judge: Judge, tests: Iterable[Test] = TESTS) -> list[Verdict]:

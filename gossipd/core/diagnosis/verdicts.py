@@ -72,6 +72,7 @@ class Judge:
     now: float
     acks_needed: int  # The path passes the test for loss after this many acks, or equivalent evidence.
     is_new_member: bool  # This node has just joined, so the member need not list it yet.
+    timeout_s: float  # The shortest wait for an ack.
 
     def verdict(self, test: Test) -> Verdict:
         """Return the verdict of one test."""
@@ -90,8 +91,8 @@ class Judge:
     @cached_property
     def wait_s(self) -> float:
         """The time after which a ping without an ack counts as lost."""
-        slowest_s = max((trial.rtt_s for trial in self.path.round_trips), default=0.0)
-        return max(self.config.probe_timeout_s, 2 * slowest_s)
+        latest = list(self.path.round_trips)[-LATE_ACKS:]
+        return max([self.timeout_s, *(2 * trial.rtt_s for trial in latest)])
 
     @cached_property
     def losses(self) -> loss.Loss:
@@ -227,8 +228,7 @@ class Judge:
         observed = f"round trip {_milliseconds(median(trial.rtt_s for trial in late or trips))}"
         if not late:
             return Verdict(Test.DELAY, Outcome.PASSED, observed)
-        # A single stall makes all pings late that are waiting, but none that is sent after its end.
-        if len(late) < LATE_ACKS or late[-1].sent < late[0].ended:
+        if len(late) < LATE_ACKS or _may_be_one_stall(late, timeout_s):
             return Verdict(Test.DELAY, Outcome.OPEN, observed)
         observed += f", more than the probe timeout of {_milliseconds(timeout_s)}"
         return Verdict(Test.DELAY, Outcome.FAILED, observed, TroubleCause.SLOW, late[0].sent)
@@ -264,6 +264,9 @@ class Judge:
 
     def _confirmed_failures(self, trials: Trials, needed: int, wait_s: float) -> list[Trial]:
         """Return the latest failures in a row if there are enough, and the member was acknowledging pings meanwhile."""
+        trips = self.path.round_trips
+        if trips and trips[-1].rtt_s > self.timeout_s:
+            return []  # The trials may merely have had too little time.
         failed = trials.failures(self.now - wait_s)
         if len(failed) < needed or failed[-1].sent < self.since or self.path.refused_at >= failed[-needed].sent:
             return []
@@ -321,6 +324,15 @@ class Judge:
             cause = TroubleCause.ADVERTISE
             observed += f", and receives this node's packets from {seen_from}"
         return Verdict(test, Outcome.FAILED, observed, cause, since)
+
+
+def _may_be_one_stall(late: list[Trial], timeout_s: float) -> bool:
+    """Return True if the late acks may come from a single stall, after which all waiting pings are answered at once."""
+    sent_within_s = late[-1].sent - late[0].sent
+    acked_within_s = late[-1].ended - late[0].ended
+    if late[-1].sent >= late[0].ended:
+        return False
+    return sent_within_s < timeout_s / 2 or acked_within_s < sent_within_s / 2
 
 
 def explain_running(address: Address, sign: Sign) -> Explained:

@@ -47,16 +47,17 @@ class Confirmation:
         self._replied: list[Address] = []
         self._members: dict[str, Address] = {}  # These are the live members of the joined cluster, except this node.
         self._listed_at: Address | None = None  # The latest list has this node's name at this address.
+        self._is_listed_as_failed = False
 
     @property
     def is_listed(self) -> bool:
-        """True if the peer's latest list has this node at its address. That does not prove that UDP arrives there."""
-        return self._listed_at == self._engine.node.address
+        """True if the peer's latest list has this node alive at its address, even if no UDP arrives there."""
+        return self._listed_at == self._engine.node.address and not self._is_listed_as_failed
 
     @property
     def _is_listed_elsewhere(self) -> bool:
         """True if the peer's latest list has this node's name at another address."""
-        return self._listed_at is not None and not self.is_listed
+        return self._listed_at not in (None, self._engine.node.address)
 
     def on_contact(self, contact: Contact) -> None:
         """Record the member list in a reply of one of the peers."""
@@ -71,6 +72,9 @@ class Confirmation:
             and (entry.state in (ALIVE, SUSPECT) or (entry.state == DEAD and entry.name == own_name))
         }
         self._listed_at = members.pop(own_name, None)
+        self._is_listed_as_failed = any(
+            entry.name == own_name and entry.state == DEAD for entry in contact.entries or ()
+        )
         if members and contact.peer not in self._replied and len(self._replied) < WITNESSES_MAX:
             self._replied.append(contact.peer)
         if contact.peer in self._replied:
