@@ -119,7 +119,7 @@ def run_info(flags: Flags) -> int:
     """Run `serf info`: print the agent's statistics, sorted by section and key."""
     with connect(flags) as client:
         stats = client.stats()
-    sections = {name: dict(sorted(stats[name].items())) for name in sorted(stats)}
+    sections = {name: dict(sorted(stats[name].items())) for name in sorted(stats) if name != "handler_failures"}
     if wants_json(flags):
         print_json(sections)
         return EXIT_OK

@@ -112,7 +112,7 @@ class Daemon:
         self._open.append(exchange)
         return len(self._open) < EXCHANGES_MAX
 
-    def _join(self, addresses: list[str], replay: bool, done: Done, own_client: bool) -> None:
+    def _join(self, addresses: list[str], replay: bool, done: Done, own_client: bool, confirm: bool) -> None:
         self.engine.submit(Join([PEERS[0]], replay), done)
 
     @staticmethod

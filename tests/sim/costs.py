@@ -28,7 +28,7 @@ LOSS_SETTLES_S = 10.0  # The time in which suspicions and refutations reach thei
 
 
 def quiet(run: Run) -> None:
-    """An idle cluster, for measuring its traffic. No node fails, and only probes and push/pulls are sent."""
+    """An idle cluster, for measuring its traffic. No node fails, and only probes, push/pulls and routine checks are sent."""
     world = run.new_world()
     world.run_until(run.seconds)
     run.facts["packets_per_node_s"] = round(_packets(world) / run.nodes / run.seconds, 3)
@@ -58,7 +58,7 @@ def eager(run: Run) -> None:
 def events(run: Run) -> None:
     """User events, with and without eager copies, for measuring the packets and the time that each event takes."""
     for eagerly in (False, True):
-        world = run.new_world(eager=eagerly)
+        world = run.new_world(eager=eagerly, background_checks=False)  # Their packets are not evenly spread.
         recorder = EventRecorder(world)
         world.run_until(EVENTS_BEGIN_S)
         before = _packets(world)

@@ -48,10 +48,10 @@ def faults(run: Run) -> None:
     """In each fault of faults.py, every observer names the right machine and cause, and nothing after the repair."""
     run.new_world(nodes=1)
     for title in FAULTS:
-        run.problems += wrong_answers(title, run.settings.seed, run.nodes)
+        run.problems += _wrong_answers(title, run.settings.seed, run.nodes)
 
 
-def wrong_answers(title: str, seed: int, nodes: int) -> list[str]:
+def _wrong_answers(title: str, seed: int, nodes: int) -> list[str]:
     """Inject one fault into a new cluster, repair it, and return the answers that differ from the expected ones."""
     fault = FAULTS[title]
     world = new_cluster(seed, nodes)

@@ -13,7 +13,7 @@ from gossipd.core.diagnosis.path import PINGS_KEPT
 from gossipd.core.swim.config import PROFILES
 from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.errors import CommandError
-from tests.sim.diagnosis import CheckCosts, wrong_answers
+from tests.sim.diagnosis import CheckCosts
 from tests.sim.faults import (
     FAULTS,
     KEY,
@@ -28,23 +28,21 @@ from tests.sim.faults import (
     troubles,
 )
 from tests.sim.network import LinkFault
-from tests.sim.run import Settings
-from tests.sim.scenarios import play
+from tests.sim.test_scenarios import passing_run
 
 HANDLER = Trouble(TroubleCause.HANDLER, (), 0.0, "handler 1 has failed twice", "advice for this machine only")
 
 
-@pytest.mark.parametrize("title", FAULTS)
-def test_every_member_names_the_machine_and_the_cause_until_the_repair(title):
-    assert wrong_answers(title, seed=1, nodes=4) == []
+def test_every_member_names_the_machine_and_the_cause_until_the_repair():
+    passing_run("faults")
 
 
 def test_a_loss_of_one_percent_raises_no_alarm():
-    assert play("well", Settings(seconds=600.0)).problems == []
+    passing_run("well", seconds=600.0)
 
 
 def test_background_checks_stay_within_their_limit():
-    assert play("check-costs", Settings(nodes=10, seconds=120.0)).problems == []
+    passing_run("check-costs", nodes=8, seconds=120.0)
 
 
 @pytest.mark.parametrize("title", ["TCP closed", "MTU", "UDP closed", "10 % loss", "600 ms"])

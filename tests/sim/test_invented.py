@@ -45,14 +45,16 @@ def test_a_crash_is_detected_as_usual_during_a_flood_of_invented_members() -> No
 
 def test_hosts_named_by_a_stranger_get_a_few_pings_and_nothing_else() -> None:
     siege = Siege()
-    streams = siege.world.counters["stream ping"]
+    dialled = []
+    open_exchange = siege.world._open
+    siege.world._open = lambda host, effect: (dialled.append(effect.to[0]), open_exchange(host, effect))
     sent = sum(siege.send_alives(invented(first, PER_PACKET), "n0") for first in range(0, 200, PER_PACKET))
     for number in range(20):
         siege.recorder.send("n1", f"event{number}")
         siege.world.run_for(3.0)
     received = sum(len(data) for to, packets in siege.sent_to.items() if to[0] == VICTIM[0] for data in packets)
     assert 0 < received < 4 * sent
-    assert siege.world.counters["stream ping"] == streams
+    assert dialled and VICTIM[0] not in dialled
     siege.assert_still_works()
 
 

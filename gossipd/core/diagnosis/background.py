@@ -226,7 +226,7 @@ class BackgroundChecks:
         tries_routes = test is Test.PING and lost >= LOST_BEFORE_OTHER_ROUTES and is_due
         call_back = test is Test.INCOMING_TCP
         connects = self._config.tcp_pings and (tries_routes or call_back or test is Test.TCP)
-        pads = test in (Test.SIZE, Test.LISTED)
+        pads = test in (Test.SIZE, Test.LISTED) or (check.trials == 0 and Test.SIZE in check.tests)
         cost = PING_PACKETS + (PING_PACKETS if pads else 0)
         cost += CONNECTION_PACKETS * (2 if call_back else 1) if connects else 0
         cost += RELAY_PACKETS if tries_routes or test is Test.INCOMING_UDP else 0

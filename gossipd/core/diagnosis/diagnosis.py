@@ -100,7 +100,7 @@ class Diagnosis:
     def advance(self, now: float, out: list[Effect]) -> None:
         """Take the next step of the thorough checks. Once the first member is known, ask it for a ping at once."""
         if self._has_first_contact():
-            self._idle_until = -inf
+            self._use_next_tick()
             self._on_tick(now, out)
         self._on_demand.advance(now, out)
 
@@ -120,7 +120,7 @@ class Diagnosis:
         self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S), now)
         self.hints.expire(now)
         self._memberlist.outbox.set_hints(self.hints.encode_sample(now))
-        may_check = self._config.probe_interval_s > 0 and not self._roster.leaving and self._memberlist.up_count() > 1
+        may_check = self._config.background_checks and not self._roster.leaving and self._memberlist.up_count() > 1
         if may_check and not self._history.late_timers and not self._on_demand.is_running:
             self._check_this_node(now, out)
             self._background.advance(now, out)

@@ -80,7 +80,7 @@ COMMAND, JOINED = f"gossipctl accept {LINE}\n", "joined shop: 3 members, encrypt
             (
                 "gossipctl: no UDP packets arrive from 10.0.0.5:7946: open UDP port 7946 on both "
                 "machines, or this one will "
-                "be declared failed\n"
+                "be declared failed. Then run: gossipctl status\n"
             ),
         ),
     ],
