@@ -28,7 +28,7 @@ LOSS_SETTLES_S = 10.0  # The time in which suspicions and refutations reach thei
 
 
 def quiet(run: Run) -> None:
-    """An idle cluster, for measuring its traffic. No node fails, and only probes, push/pulls and routine checks are sent."""
+    """An idle cluster, for measuring its traffic: probes, push/pulls and routine checks. No node fails."""
     world = run.new_world()
     world.run_until(run.seconds)
     run.facts["packets_per_node_s"] = round(_packets(world) / run.nodes / run.seconds, 3)

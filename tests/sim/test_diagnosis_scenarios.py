@@ -220,6 +220,16 @@ def test_a_member_learns_from_the_others_that_a_clone_uses_its_name():
     assert [answer(status(world, name)) for name in ("n0", SICK)] == [[]] * 2
 
 
+def test_a_member_that_has_restarted_at_another_address_is_not_its_own_clone():
+    world = new_cluster(seed=1)
+    snapshot = f"alive: {SICK} 10.0.0.1:7946\nalive: n0 10.0.0.0:7946\n".encode()
+    world.readdress(SICK, "10.9.9.9")
+    world.restart(SICK, snapshot=snapshot)
+    world.run_for(15.0)
+    assert world.hosts["n0"].core.member(SICK).address[0] == "10.9.9.9"
+    assert [status(world, name) for name in world.hosts] == [[]] * 4
+
+
 def test_a_newcomer_in_an_unfinished_key_rotation_is_blamed_on_keys():
     world = new_cluster(seed=1, keys=(KEY, NEW_KEY))
     world.restart("n2", keys=(NEW_KEY, KEY))

@@ -260,9 +260,15 @@ class Diagnosis:
         return bool(reports) and not any(report.listed_at for report in reports)
 
     def _name_conflicts(self, now: float) -> dict[str, tuple[str, float]]:
-        """Return the hosts that claim a member's name. Without a sign of life, a claim may be outdated gossip."""
-        claims = self._name_conflict.conflicting_hosts(now)
-        return {host: claim for host, claim in claims.items() if self.signs.has_heard_host(host, claim[1])}
+        """Return the hosts that claim a member's name, each with that name and the time of the first claim."""
+        conflicts = {}
+        for host, (name, since) in self._name_conflict.conflicting_hosts(now).items():
+            member = self._roster.table.get(name)
+            has_moved_there = member is not None and member.address[0] == host and member.since >= since
+            # Without a sign of life from the host, the claim may be outdated gossip about a former address.
+            if not has_moved_there and self.signs.has_heard_host(host, since):
+                conflicts[host] = name, since
+        return conflicts
 
     def _reported_namesakes(self, now: float) -> dict[str, tuple[str, float]]:
         """Return the hosts that use this node's name according to members. A namesake never contacts this node."""

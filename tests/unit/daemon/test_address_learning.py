@@ -45,6 +45,7 @@ class Machine:
         self.port = SimpleNamespace(address=("::", 7946))
         self.clock = trio.current_time
         self.reached_by = ""  # This is the name of the incoming test that passes.
+        self.out_of_reach: set[tuple[str, int]] = set()
         self.checks = 0
         self.moves: list[str] = []
         self.listener: Callable[[Contact], None] = lambda contact: None
@@ -57,8 +58,11 @@ class Machine:
 
     async def run_command(self, command: Command) -> Reply:
         self.checks += isinstance(command, CheckPaths)
-        tests = (PathTest(self.reached_by, True, ""),)
-        return Reply(1, [PathResult("peer", address, tests, False, "") for address in self.members])
+        results = []
+        for address in self.members:
+            tests = (PathTest("ping", address not in self.out_of_reach, ""), PathTest(self.reached_by, True, ""))
+            results.append(PathResult("peer", address, tests, False, ""))
+        return Reply(1, results)
 
     def settle_at(self, advertised: Advertised) -> None:
         self.node.address = advertised.address
@@ -85,6 +89,18 @@ async def test_a_node_that_no_member_reaches_moves_once_and_never_back(monkeypat
     async with Machine(monkeypatch).running() as machine:
         assert await machine.is_dialled() == [OTHER]
         assert await machine.is_dialled(at=CHOSEN, by="10.0.2.2") == [OTHER]
+
+
+@pytest.mark.parametrize(("is_confirmed", "out_of_reach"), [(False, 2), (True, 2), (True, 1)])
+@in_virtual_time
+async def test_an_outage_of_the_network_moves_no_node(monkeypatch, is_confirmed, out_of_reach):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = is_confirmed
+        machine.members.add(("10.0.2.99", 7946))
+        machine.out_of_reach = set(sorted(machine.members)[:out_of_reach])
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+        await trio.sleep(2 * GRACE_S)
+        assert machine.checks and machine.moves == []
 
 
 @pytest.mark.parametrize("test", ["incoming udp", "incoming tcp"])
