@@ -6,12 +6,13 @@ networks that both work. The node moves there only if no member depends on the a
 shows that it is useless:
 
 * The peer lists another node at that very address. Under Vagrant, every machine has 10.0.2.15.
+* The peer lists this node at the other address, whose interface came up only after the daemon had started.
 * An invitation came from a machine that has that address too, or an invitee arrived at the other address, although it
   tries the advertised one first.
 * This node reaches the members, but none reaches it, in path checks that go on for GRACE_S. They run while no member
   has confirmed the node yet, and when members report that they cannot reach it or list it as failed.
 
-The first two take effect before the member lists are merged, so the wrong address does not spread. The node never
+The first three take effect before the member lists are merged, so the wrong address does not spread. The node never
 returns to an address that it gave up in this way, and therefore cannot oscillate.
 """
 
@@ -120,8 +121,10 @@ class AddressLearner:
             reason = ""
         elif contact.entries is None:
             reason = "" if node.knows_others else "an invited machine did not use {}"
+        elif self._lists_other_node_here(contact):
+            reason = "another member has {} too"
         else:
-            reason = "another member has {} too" if self._lists_other_node_here(contact) else ""
+            reason = "the members know this node there, not at {}" if self._lists_this_node_there(contact) else ""
         if not reason:
             if contact.entries is not None and (not node.is_confirmed or self._has_lost_this_node(contact)):
                 self._doubt = contact
@@ -146,6 +149,12 @@ class AddressLearner:
             for entry in contact.entries or ()
             if entry.state in (ALIVE, SUSPECT)
         )
+
+    def _lists_this_node_there(self, contact: Contact) -> bool:
+        """Return True if the peer's list has this node at the local address of the connection."""
+        node = self._engine.node
+        there = node.name, pack_ip(contact.local_host), node.address[1]
+        return any((entry.name, plain_ip(entry.addr), entry.port) == there for entry in contact.entries or ())
 
     def _has_lost_this_node(self, contact: Contact) -> bool:
         """Return True if the peer has declared this node failed. A node that reaches all members may not notice.

@@ -51,6 +51,7 @@ OVERLOADED = "gossipd responds late or not at all, although its machine is reach
 _CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
 _NO_REPORTS = "Serf and earlier versions of gossipd do not support this test"
 _NO_TCP_PINGS = "TCP pings are turned off"
+_LISTED_ELSEWHERE = "it lists this node at another address"
 
 
 class Explained(NamedTuple):
@@ -291,8 +292,15 @@ class Judge:
             return Verdict(Test.LISTED, Outcome.OPEN, observed)
         return self._failure_of_own_address(Test.LISTED, TroubleCause.UNLISTED, observed, reports[0].sent)
 
+    def _lists_elsewhere(self) -> bool:
+        """Return True if the member has another address for this node, so its pings prove nothing about this one."""
+        report = self.path.report
+        return report is not None and report.listed_at not in ("", format_address(self.own_address))
+
     def _incoming_udp(self) -> Verdict:
         own = format_address(self.own_address)
+        if self._lists_elsewhere():
+            return Verdict(Test.INCOMING_UDP, Outcome.SKIPPED, _LISTED_ELSEWHERE)
         if self.path.incoming_udp.passed_since(self.since):
             return Verdict(Test.INCOMING_UDP, Outcome.PASSED, f"its pings arrive at {own}")
         lost = self._confirmed_failures(self.path.incoming_udp, LOST_PACKETS, self.wait_s)
@@ -304,6 +312,8 @@ class Judge:
     def _incoming_tcp(self) -> Verdict:
         path = self.path
         own = format_address(self.own_address)
+        if self._lists_elsewhere():
+            return Verdict(Test.INCOMING_TCP, Outcome.SKIPPED, _LISTED_ELSEWHERE)
         if path.incoming_tcp.passed_since(self.since):
             return Verdict(Test.INCOMING_TCP, Outcome.PASSED, f"its connections arrive at {own}")
         reply = path.connections.last_pass()

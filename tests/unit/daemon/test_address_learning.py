@@ -103,6 +103,15 @@ async def test_an_outage_of_the_network_moves_no_node(monkeypatch, is_confirmed,
         assert machine.checks and machine.moves == []
 
 
+@in_virtual_time
+async def test_a_node_returns_at_once_to_the_address_at_which_the_members_know_it(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members.clear()
+        entry = PushPullEntry("me", pack_ip(OTHER), 7946, b"", 1, ALIVE, b"")
+        machine.listener(Contact(OTHER, (PEER, 40000), dialled=False, entries=[entry]))
+        assert machine.moves == [OTHER] and not machine.checks
+
+
 @pytest.mark.parametrize("test", ["incoming udp", "incoming tcp"])
 @in_virtual_time
 async def test_a_node_stays_if_a_member_reaches_it_within_the_grace_period(monkeypatch, test):
