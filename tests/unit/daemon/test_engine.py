@@ -363,6 +363,25 @@ async def test_a_state_machine_runs_when_its_timer_is_due():
 
 
 @in_virtual_time
+async def test_a_wait_ends_with_the_input_that_makes_its_condition_true():
+    engine, _ = a_timed_engine()
+    received = []
+    engine.node.on_datagram = lambda data: received.append(data) or []
+
+    async def send_two():
+        for _ in range(2):
+            await trio.sleep(1)
+            engine.receive(b"x", BEA)
+
+    start = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send_two)
+        await engine.wait_until(lambda: len(received) == 2)
+        await engine.wait_until(lambda: True)
+        assert trio.current_time() == start + 2
+
+
+@in_virtual_time
 async def test_a_deadline_that_moves_earlier_is_met():
     engine, machine = a_timed_engine()
     start = trio.current_time()

@@ -39,6 +39,12 @@ def without_threads(monkeypatch):
     monkeypatch.setattr(module, "in_thread", call_without_thread)
 
 
+async def wait_until(condition):
+    """Stand in for `Engine.wait_until` of a node that gets an input ten times a second."""
+    while not condition():
+        await trio.sleep(0.1)
+
+
 class AFile(LockedFile):
     """A file whose writes raise `error` if that is set, and block while `gate` is clear."""
 
@@ -68,6 +74,7 @@ class Daemon:
         node = SimpleNamespace(serf=serf, config=SimpleNamespace(serf=config))
         self.faults = Faults(trio.current_time, Guard())
         engine = SimpleNamespace(node=node, guard=Guard(), count=self.counters.append, faults=self.faults)
+        engine.wait_until = wait_until
         self.writer = SnapshotWriter(engine, self.file)
 
     def joins(self, name: str) -> None:
