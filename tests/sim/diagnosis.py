@@ -46,7 +46,7 @@ def well(run: Run) -> None:
 
 def faults(run: Run) -> None:
     """In each fault of faults.py, every observer names the right machine and cause, and nothing after the repair."""
-    run.new_world(nodes=1)
+    run.new_world(nodes=1).run_for(1.0)  # A run needs a world for its report. Each fault gets one of its own.
     for title in FAULTS:
         run.problems += _wrong_answers(title, run.settings.seed, run.nodes)
 
