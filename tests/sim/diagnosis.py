@@ -67,7 +67,8 @@ def _wrong_answers(title: str, seed: int, nodes: int) -> list[str]:
     began = world.now
     for after_s in ASKED_AFTER_S:
         world.run_until(began + after_s)
-        ask(f"after {after_s:g} s", fault.here, fault.elsewhere)
+        if after_s >= fault.known_after_s:
+            ask(f"after {after_s:g} s", fault.here, fault.elsewhere)
     fault.end(world)
     world.run_for(REPAIRED_AFTER_S)
     ask("after the repair", [], [])

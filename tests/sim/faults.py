@@ -61,6 +61,7 @@ class Fault:
     here: list[str] | None  # None if the machine cannot be asked.
     elsewhere: list[str]
     end: Callable[[World], object] = World.heal
+    known_after_s: float = 0.0  # Before this time, the members need not have noticed.
 
 
 def impair(*faults: LinkFault) -> Callable[[World], None]:
@@ -85,7 +86,7 @@ def restart(**settings: object) -> Callable[[World], None]:
 
 
 def crash_loop(world: World) -> None:
-    """Crash the machine's process every five seconds, until `World.heal` is followed by a restart."""
+    """Crash the machine's process every four seconds, until `World.heal` is followed by a restart."""
     world.network.impair(LinkFault())  # This changes nothing, but `restricted` marks the time of the fault.
 
     def crash() -> None:
@@ -107,7 +108,8 @@ FAULTS = {
     "power off": Fault(lambda world: world.silence(SICK), None, ["down n1"], restart()),
     "paused": Fault(lambda world: world.pause(SICK), None, ["overload n1"], restart()),
     "cut off": Fault(lambda world: world.split([SICK]), ["isolated"], ["down n1"]),
-    "crash loop": Fault(crash_loop, None, ["flapping n1"]),
+    # No probe may reach the machine during a short outage, so it can take a while until three have been seen.
+    "crash loop": Fault(crash_loop, None, ["flapping n1"], known_after_s=60.0),
     "10 % loss": Fault(both_ways(loss=0.1), ["loss"], ["loss n1"]),
     "30 % loss": Fault(both_ways(loss=0.3), ["loss"], ["loss n1"]),
     "600 ms": Fault(both_ways(delay_s=0.3), ["slow"], ["slow n1"]),
