@@ -77,7 +77,7 @@ def test_prometheus_gets_metrics_by_file_and_by_http_and_never_stale_ones(web1):
 
 def test_the_journal_has_the_fields_that_the_page_names(web1):
     entry = json.loads(web1.run("journalctl GOSSIPD_EVENT=member-failed --since yesterday -o json").splitlines()[0])
-    fields = re.findall(r"^\| `(\w+)` \|", text_of("monitoring.md"), re.MULTILINE)
+    fields = re.findall(r"^\| `(\w+)` \|", text_of("monitoring.md").partition("## The journal")[2], re.MULTILINE)
     assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= set(entry)
     assert entry["GOSSIPD_MEMBER"] == "web2" and entry["GOSSIPD_REASON"].startswith("declared dead by ")
 
