@@ -41,7 +41,7 @@ from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
 from gossipd.core.wire.reasons import WRONG_LABEL
 from gossipd.errors import CommandError
 
-IDLE_TICK_S = 4.5
+IDLE_TICK_S = 9.5
 """The background work runs with the prober's ticks, so that it needs no wake-up of its own. While there is nothing to
 check or to pass on, ticks are skipped for this long."""
 OWN_TROUBLES_FRESH_S = 1.0
