@@ -271,7 +271,10 @@ class Judge:
         failed = trials.failures(self.now - wait_s)
         if len(failed) < needed or failed[-1].sent < self.since or self.path.refused_at >= failed[-needed].sent:
             return []
-        return failed if self.path.pings.passed_since(max(self.since, failed[-2].sent)) else []
+        # An ack is needed at both ends, because the member may have crashed or started in between.
+        pings = self.path.pings
+        was_running = any(ping.passed and failed[-needed].sent <= ping.sent < failed[-2].sent for ping in pings.all)
+        return failed if was_running and pings.passed_since(max(self.since, failed[-2].sent)) else []
 
     # Does the member know and reach this node?
 
