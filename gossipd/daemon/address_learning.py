@@ -29,7 +29,7 @@ from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.address_monitor import AddressMonitor
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS
+from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS, passed_any
 from gossipd.daemon.net.advertise import ROUTED_MEMBERS_MAX, Advertised, may_choose_address
 from gossipd.daemon.net.candidates import Drawback, lasting_candidate, ranked_candidates
 from gossipd.daemon.net.contacts import Contact
@@ -192,7 +192,7 @@ class AddressLearner:
             await trio.sleep(RECHECK_PAUSE_S)
         # If this node reaches no member either, the network is down, which says nothing about the address. An address
         # that has worked before is given up only if no member is out of reach, since one may depend on it.
-        reached = [_is_reached(result) for result in results]
+        reached = [passed_any(result, *OUTGOING_TESTS) for result in results]
         is_useless = any(reached) and (all(reached) or not engine.node.is_confirmed)
         if is_useless and (better := self._better_address(contact.local_host, contact.peer)):
             self._move_to(better, "no member reached {}")
@@ -223,11 +223,6 @@ class AddressLearner:
         return self._engine.port.address[0] == ANY_IP4
 
 
-def _is_reached(result: PathResult) -> bool:
-    """Return True if this node has reached the member, by UDP or by TCP."""
-    return any(test.passed for test in result.tests if test.test in OUTGOING_TESTS)
-
-
 def _reaches_this_node(result: PathResult) -> bool:
     """Return True if the member has reached this node at its advertised address, by UDP or by TCP."""
-    return result.lists_this_node or any(test.passed for test in result.tests if test.test in INCOMING_TESTS)
+    return result.lists_this_node or passed_any(result, *INCOMING_TESTS)

@@ -176,7 +176,6 @@ class Diagnosis:
     def _choose_targets(self, names: Sequence[str], now: float) -> Targets:
         """Return the members `names`, or else the nodes that look most unusual, followed by members as controls."""
         roster = self._roster
-        local = self._memberlist.local
         newcomers = {} if names else self._findings.testable_newcomers(now)
         targets: dict[str, Address] = {}
         for name in names or chain(newcomers, self._unusual_names(now)):
@@ -193,7 +192,7 @@ class Diagnosis:
 
         wanted = CONTROLS_MIN if names else max(CONTROLS_MIN, TESTED_MIN - len(targets))
         controls = self._memberlist.members.pick(wanted, is_control)
-        return [*targets.items(), *((member.name, member.address) for member in controls if member is not local)]
+        return [*targets.items(), *((member.name, member.address) for member in controls)]
 
     def _unusual_names(self, now: float) -> list[str]:
         """Return the members that look unusual. Those that are up come first, and then the latest failures."""

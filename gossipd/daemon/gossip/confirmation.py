@@ -95,7 +95,7 @@ class Confirmation:
             results = await self._check_witnesses(witnesses_max)
             witnesses_max = WITNESSES_MAX
             # A member that this node cannot reach is about to be declared failed, so its word does not count.
-            if any(result.lists_this_node and _passed(result, *OUTGOING_TESTS) for result in results):
+            if any(result.lists_this_node and passed_any(result, *OUTGOING_TESTS) for result in results):
                 # Serf's agents reach this node on request even if they keep its name for another address.
                 if not self._is_listed_elsewhere:
                     return ""
@@ -140,7 +140,7 @@ class Confirmation:
                 f"the cluster lists {node.name} at {format_address(self._listed_at)}, not at {own}. "
                 "If that is another machine, change node.name on this one"
             )
-        responding = [result for result in results if _passed(result, *OUTGOING_TESTS)]
+        responding = [result for result in results if passed_any(result, *OUTGOING_TESTS)]
         if not responding:
             name = results[0].name if results else self._witnesses()[0]
             address = results[0].address if results else self._members[name]
@@ -153,7 +153,7 @@ class Confirmation:
         text = f"{result.name} has not reached this node at its advertised address {own}"
         if result.seen_from and result.seen_from != node.address[0]:
             text += f", and sees its packets come from {result.seen_from}"
-        elif not _passed(result, "ping"):
+        elif not passed_any(result, "ping"):
             text += f", and no UDP packets arrive from {format_address(result.address)}"
         return (
             f"{text}. Open or forward port {node.address[1]} for UDP and TCP, or set network.advertise to an address "
@@ -161,6 +161,6 @@ class Confirmation:
         )
 
 
-def _passed(result: PathResult, *tests: str) -> bool:
+def passed_any(result: PathResult, *tests: str) -> bool:
     """Return True if the member has passed one of these tests."""
     return any(test.passed for test in result.tests if test.test in tests)
