@@ -19,6 +19,7 @@ MODULES = {
 }
 
 TEMPLATE_CHECK = "ctl.commands.render.check"  # `gossipd --check` compiles templates exactly as gossipctl does.
+SERVICE_RULES = ("core.services.tags", "core.services.catalog")  # Clients read services exactly as the daemon does.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # Each package or module of gossipd/, and the others that it may import.
     "cpython": (),
@@ -28,11 +29,11 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "panic_threshold": (),
     "text": (),
     "msgpack_reader": (),
-    "core": ("errors", "text", "re2"),
+    "core": ("errors", "text", "re2", "panic_threshold"),
     "config": ("errors", "paths", "core"),
-    "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2"),
+    "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2", *SERVICE_RULES),
     "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config", TEMPLATE_CHECK),
-    "ctl": ("cpython", "errors", "text", "paths", "re2", "panic_threshold", "config", "client"),
+    "ctl": ("cpython", "errors", "text", "paths", "re2", "panic_threshold", "config", "client", *SERVICE_RULES),
     "trioclient": ("client",),
     "serfcli": ("cpython", "errors", "text", "client", "config", "core", "daemon"),
     "__main__": ("daemon", "serfcli"),

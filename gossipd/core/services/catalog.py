@@ -1,0 +1,96 @@
+"""The services of a cluster, derived from its member list, and the rule for which instances get traffic.
+
+The instances that are *used* go into DNS answers and generated files. The rules are:
+
+* A drained instance is never used, and neither is one whose member leaves.
+* The instance of a failed member is dropped, unless the panic threshold keeps that member (`serving_members`). The
+  threshold counts the members that have the service.
+* Of the rest, those that announced themselves as up are used. If no live member does, all are used: a wrong check or a
+  dependency that all instances share is then more likely than their failure, and must not empty the list.
+
+The functions accept the daemon's member records as well as those of the clients.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from typing import Generic
+
+from gossipd.core.services.tags import Announcement, ServiceState, announcements
+from gossipd.panic_threshold import GONE, M, serving_members
+
+_LISTED = ("alive", "failed")  # Only members with these statuses have instances.
+
+
+class Instance(Generic[M]):
+    """One service on one member. `reason` is "" unless the state is DOWN."""
+
+    __slots__ = ("member", "port", "reason", "service", "state", "used")
+
+    def __init__(self, member: M, announcement: Announcement, used: bool) -> None:
+        self.member = member
+        self.used = used
+        self.service, self.port, self.state, self.reason = announcement
+        if member.status == "failed" and self.state is not ServiceState.DRAINED:
+            self.state = ServiceState.FAILED
+            self.reason = ""
+
+
+def instances_of(providers: Sequence[tuple[M, Announcement]], serving: Iterable[M]) -> list[Instance[M]]:
+    """Return the instances of one service, sorted by member.
+
+    `providers` has each member with the service, whatever its status, and `serving` those that `serving_members` keeps.
+    """
+    names = {member.name for member in serving}
+    listed = sorted((pair for pair in providers if pair[0].status in _LISTED), key=lambda pair: pair[0].name)
+    is_any_up = any(member.status == "alive" and said.state is ServiceState.UP for member, said in listed)
+    usable = (ServiceState.UP,) if is_any_up else (ServiceState.UP, ServiceState.DOWN)
+    return [Instance(member, said, member.name in names and said.state in usable) for member, said in listed]
+
+
+class Catalog(Generic[M]):
+    """The services in one version of the member list. The instances of a service are computed on first use."""
+
+    def __init__(self, members: Collection[M], services_of: Callable[[M], Iterable[Announcement]]) -> None:
+        """`members` is the whole cluster, and `services_of` returns what a member announces."""
+        self._providers: dict[str, list[tuple[M, Announcement]]] = {}
+        for member in members:
+            for announcement in services_of(member):
+                self._providers.setdefault(announcement.service, []).append((member, announcement))
+        self._live_by_address: dict[Hashable, M] = {}
+        if self._providers:
+            self._live_by_address = {member.address: member for member in members if member.status not in GONE}
+        self._instances: dict[str, list[Instance[M]]] = {}
+
+    @classmethod
+    def from_tags(cls, members: Collection[M], tags_of: Callable[[M], Mapping[str, str]]) -> Catalog[M]:
+        """Return the catalog of members whose tags `tags_of` returns."""
+        return cls(members, lambda member: announcements(tags_of(member)))
+
+    def names(self) -> list[str]:
+        """Return the names of the services that have instances, sorted."""
+        return sorted(name for name in self._providers if self.instances(name))
+
+    def instances(self, service: str) -> list[Instance[M]]:
+        """Return the instances of a service, sorted by member, or [] if there is no such service.
+
+        Each call returns the same list, which the caller must not change.
+        """
+        if service not in self._providers:
+            return []
+        if service not in self._instances:
+            providers = self._providers[service]
+            self._instances[service] = instances_of(providers, self._serving([member for member, _ in providers]))
+        return self._instances[service]
+
+    def _serving(self, members: list[M]) -> list[M]:
+        """Apply the panic threshold as for a new file, so that the result depends on the member list alone.
+
+        Members that failed before the daemon started count as listed, which keeps them while no other one is alive.
+        """
+        failed = [member for member in members if member.status == "failed"]
+        if not failed:
+            return members
+        successors = [self._live_by_address[one.address] for one in failed if one.address in self._live_by_address]
+        from_snapshot = {member.name for member in failed if member.incarnation == 0}
+        return serving_members(members, successors, {}, 0.0, from_snapshot)[0]
