@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from gossipd.config.schema import Config
 from gossipd.config.value_types import is_port_only, show_duration
 from gossipd.core.addresses import WILDCARDS, is_loopback, parse_address
+from gossipd.core.serf.tags import TAGS_SINCE
 
 
 def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
@@ -27,6 +28,14 @@ def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
         yield f"{config.where('node', 'tags_file')}: cannot be combined with {tags}"
     if _host_of(config.network.advertise) in WILDCARDS:
         yield f"{config.where('network', 'advertise')}: a wildcard address cannot be advertised"
+    if config.dns.bind and _host_of(config.dns.bind) in ("", *WILDCARDS):
+        yield f'{config.where("dns", "bind")}: needs one address such as "127.0.0.1", not all addresses'
+    managed = config.managed_tags()
+    if managed and config.serf_config().protocol < TAGS_SINCE:
+        yield f"{config.where('node', 'protocol')}: services and handlers with once need {TAGS_SINCE} or higher"
+    for name in managed:
+        if name in config.core.get("serf.tags", ()):
+            yield f"{config.where('node', 'tags')}: gossipd sets the tag {name} itself, so remove it here"
     if config.discovery.cluster and not (config.discovery.ipv4 or config.discovery.ipv6):
         yield f"{config.where('discovery', 'cluster')}: neither ipv4 nor ipv6 is enabled"
     if rpc_needs_key and rpc_is_open(config):

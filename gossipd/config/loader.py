@@ -21,6 +21,8 @@ from gossipd.config.schema import (
     HANDLER,
     HANDLER_SETTINGS,
     OBSOLETE,
+    SERVICE,
+    SERVICE_SETTINGS,
     SETTINGS,
     Config,
     ExplicitValue,
@@ -29,11 +31,13 @@ from gossipd.config.schema import (
     is_secret,
 )
 from gossipd.config.serf_json import SERF_RPC_ADDRESS, SETTING_BY_SERF_KEY, SerfFile, SerfSettings, apply_role
+from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource, did_you_mean, read_text
 from gossipd.config.syntax_errors import toml_syntax_error
 from gossipd.config.tags_file import restore_tags
 from gossipd.config.value_types import got_suffix
-from gossipd.core.events import MEMBERS
+from gossipd.core.event_filters import ANY, QUERY
+from gossipd.core.events import ISOLATED, MEMBERS, RECONNECTED
 from gossipd.errors import ConfigError
 
 TOML_SUFFIX = ".toml"
@@ -42,6 +46,8 @@ JSON_SUFFIX = ".json"
 """The file name suffix of Serf's settings files."""
 ERRORS_MAX = 50
 """Checking of keys stops after this many errors, because finding the line and a suggestion for each takes time."""
+_NOT_FOR_ONCE = (ANY, QUERY, ISOLATED, RECONNECTED)
+"""These kinds of events do not reach all members alike, so the members could not agree on who handles them."""
 
 
 class TomlFile(ConfigSource):
@@ -70,8 +76,8 @@ class TomlFile(ConfigSource):
 def load(paths: Iterable[str], flags: ConfigSource | None = None) -> Config:
     """Read the settings files or directories in `paths` in order, apply `flags` on top, and check the result.
 
-    Later values override earlier ones, but tags and handlers accumulate. If any file is in Serf's format, the RPC
-    address defaults to Serf's. If a tags file is set and exists, it supplies the tags.
+    Later values override earlier ones, but tags, handlers and services accumulate. If any file is in Serf's format, the
+    RPC address defaults to Serf's. If a tags file is set and exists, it supplies the tags.
 
     Raises ConfigError with one line for each error, which names the file, the line, the key and what was expected.
     """
@@ -162,14 +168,17 @@ def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), r
     errors = list(earlier_errors)
     given: dict[tuple[str, str], ExplicitValue] = {}
     handlers: list[Handler] = []
+    services: list[Service] = []
+    service_places: dict[str, Callable[[], str]] = {}
     notices: list[str] = []
     sources = list(sources)
     apply_role([source for source in sources if isinstance(source, SerfSettings)])
     for source in sources:
         notices += source.notices
         handlers += _read_handlers(source, errors)
+        services += _read_services(source, service_places, errors)
         for section in source.values:
-            if section == HANDLER:
+            if section in (HANDLER, SERVICE):
                 continue
             for key, value in _read_section(source, section, errors, notices).items():
                 earlier = given.get((section, key))
@@ -177,7 +186,7 @@ def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), r
                     value = _combine_values(earlier.value, value, source.appends_lists)
                 given[section, key] = ExplicitValue(value, source)
     if not errors:
-        config = build_config(given, tuple(handlers), tuple(notices))
+        config = build_config(given, tuple(handlers), tuple(notices), tuple(services))
         errors += conflict_errors(config, rpc_needs_key)
     if errors:
         raise ConfigError("\n".join(errors))
@@ -203,7 +212,7 @@ def _read_section(source: ConfigSource, section: str, errors: list[str], notices
     """
     table = source.values[section]
     if section not in SETTINGS:
-        errors.append(f"{source.where(section)}: unknown section{_suggestion(section, [*SETTINGS, HANDLER])}")
+        errors.append(f"{source.where(section)}: unknown section{_suggestion(section, [*SETTINGS, HANDLER, SERVICE])}")
         return {}
     if not isinstance(table, dict):
         errors.append(f"{source.where(section)}: expected a table, written as [{section}]")
@@ -237,12 +246,14 @@ def _read_table(
 
 
 def handlers_in(path: str) -> list[Handler]:
-    """Return the handlers that one settings file defines, without checking the values of its other settings.
+    """Return the handlers and the check commands in one settings file, without checking its other settings.
 
-    Raises ConfigError if the file cannot be parsed or a handler is invalid.
+    Raises ConfigError if the file cannot be parsed, or a handler or service is invalid.
     """
     errors: list[str] = []
-    handlers = list(_read_handlers(read_source(path), errors))
+    source = read_source(path)
+    handlers = list(_read_handlers(source, errors))
+    handlers += [service.script for service in _read_services(source, {}, errors) if service.run]
     if errors:
         raise ConfigError("\n".join(errors))
     return handlers
@@ -253,18 +264,16 @@ def _read_handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]
 
     Errors are appended to `errors`. The handlers must not be used if there are any.
     """
-    tables = source.values.get(HANDLER, [])
-    if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
-        errors.append(f"{source.where(HANDLER)}: expected tables, each written as [[{HANDLER}]]")
-        return
     defaults = {key: setting.default for key, setting in HANDLER_SETTINGS.items()}
-    for number, table in enumerate(tables, 1):
+    for number, table in _repeated_tables(source, HANDLER, errors):
         where = partial(source.where, HANDLER, table_number=number)
         values = defaults | _read_table(HANDLER_SETTINGS, table, where, errors)
         if "run" not in table:
             errors.append(f'{where()}: missing key "run" (the command for /bin/sh)')
         if "interval" in table and (MEMBERS, "") not in values["on"]:
             errors.append(f'{where("interval")}: is only for handlers with on = ["{MEMBERS}"]')
+        if values["once"] and any(kind in _NOT_FOR_ONCE for kind, _ in values["on"]):
+            errors.append(f'{where("once")}: needs the key "on", with only member events, user or {MEMBERS}')
         yield Handler(
             filters=values["on"],
             script=values["run"],
@@ -273,12 +282,55 @@ def _read_handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]
             user=values["user"],
             queue=values["queue"],
             interval_s=values["interval"],
+            once=values["once"],
         )
     for spec in source.handler_specs:
         try:
             yield from parse_handler_spec(spec)
         except ConfigError as error:
             errors.append(f"{source.handler_specs_location}: {error}")
+
+
+def _read_services(source: ConfigSource, places: dict[str, Callable[[], str]], errors: list[str]) -> Iterator[Service]:
+    """Yield the services of `source`. `places` has, by name, a function that locates each service so far.
+
+    Errors are appended to `errors`. The services must not be used if there are any.
+    """
+    defaults = {key: setting.default for key, setting in SERVICE_SETTINGS.items()}
+    for number, table in _repeated_tables(source, SERVICE, errors):
+        where = partial(source.where, SERVICE, table_number=number)
+        values = defaults | _read_table(SERVICE_SETTINGS, table, where, errors)
+        name = values["name"]
+        errors += [f'{where()}: missing key "{key}"' for key in ("name", "port") if key not in table]
+        if name in places:
+            errors.append(f"{where('name')}: the name {name} is already used by {places[name]()}")
+        elif name:
+            places[name] = partial(where, "name")
+        if values["run"] and values["http"]:
+            errors.append(f"{where('run')}: cannot be combined with http")
+        if values["user"] and not table.get("run"):
+            errors.append(f"{where('user')}: is only for services with run")
+        yield Service(
+            name=name,
+            port=values["port"],
+            http=values["http"],
+            run=values["run"],
+            user=values["user"],
+            unit=values["unit"].removesuffix(".service"),
+            interval_s=values["interval"],
+        )
+
+
+def _repeated_tables(source: ConfigSource, name: str, errors: list[str]) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield the [[name]] tables of `source` with their numbers, from 1, until there are ERRORS_MAX errors."""
+    tables = source.values.get(name, [])
+    if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
+        errors.append(f"{source.where(name)}: expected tables, each written as [[{name}]]")
+        return
+    for number, table in enumerate(tables, 1):
+        if len(errors) >= ERRORS_MAX:
+            return
+        yield number, table
 
 
 def _suggestion(name: str, valid_names: Iterable[str]) -> str:

@@ -1,4 +1,4 @@
-"""The settings that the daemon itself uses: one dataclass for each TOML section, and the keys of [[handler]].
+"""The settings that the daemon itself uses: one dataclass for each TOML section, and the keys of repeated tables.
 
 Two things here are public. Each field name is a TOML key (without the suffix `_s`), so renaming a field breaks users'
 files. Each class docstring is printed in gossipd.toml(5) and in the example file, as are the help texts.
@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipd.config.handlers import INTERVAL_S, TIMEOUT_S
+from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.config.setting import COUNT_MAX, Setting
 from gossipd.config.value_types import (
     AddressText,
@@ -26,12 +27,25 @@ from gossipd.config.value_types import (
     ValueType,
 )
 from gossipd.core.event_filters import ANY
+from gossipd.core.services.tags import NAME_LENGTH_MAX, PORT_MAX
 from gossipd.core.swim.config import DEFAULT_PORT, PROFILES
 
 NAME_BYTES_MAX = 255
 """The size limit for the name of this node."""
 DISCOVERY_CLUSTER_BYTES_MAX = 57
 """The size limit for `discovery.cluster`: `_serf_CLUSTER` must fit into a DNS label of 63 bytes."""
+DNS_PORT = 8600
+"""The default port of the name server, which is also Consul's."""
+DNS_DOMAIN_BYTES_MAX = 63
+"""The size limit for `dns.domain`. It leaves most of the 255 bytes of a DNS name for the name of a member."""
+HTTP_PATH_BYTES_MAX = 1024
+"""The size limit for the path that a check requests."""
+UNIT_BYTES_MAX = 200
+"""The size limit for a service's unit. The name gossipd-drain@UNIT.service must fit into systemd's 255 bytes."""
+
+_LABEL = r"[a-z0-9]([a-z0-9-]*[a-z0-9])?"
+_NAME_RULE = f"a name of at most {NAME_LENGTH_MAX} lowercase letters, digits and inner dashes"
+_OTHER_UNIT_TYPES = "socket|target|timer|path|mount|automount|swap|device|slice|scope"
 
 
 def _setting(value_type: ValueType, default: Any, help_text: str) -> Any:
@@ -144,6 +158,28 @@ class DiscoverySection:
     )
     ipv4: bool = _setting(Boolean(), True, "Discover members over IPv4.")
     ipv6: bool = _setting(Boolean(), True, "Discover members over IPv6.")
+
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class DnsSection:
+    """A name server for services and members, with names such as web.service.internal and web1.node.internal."""
+
+    bind: str = _setting(
+        AddressText(),
+        "",
+        'The address that the name server listens on for UDP and TCP, such as "127.0.0.1". The port defaults to '
+        f"{DNS_PORT}. Anyone who can reach it can read the names and addresses of members, so it cannot be a wildcard. "
+        "If empty, the name server is off.",
+    )
+    domain: str = _setting(
+        Text(
+            f'a domain of at most {DNS_DOMAIN_BYTES_MAX} bytes, such as "internal"',
+            bytes_max=DNS_DOMAIN_BYTES_MAX,
+            pattern=rf"(?ai){_LABEL}(\.{_LABEL})*\.?",
+        ),
+        "internal",
+        'The names end in .service.DOMAIN and .node.DOMAIN. With "consul", the basic names of Consul keep working.',
+    )
 
 
 _USERS_AND_GROUPS = ListOf(Text(), 'a list of users and @groups such as ["ann", "@staff"]')
@@ -260,6 +296,7 @@ SECTIONS: dict[str, type] = {
     "network": NetworkSection,
     "join": JoinSection,
     "discovery": DiscoverySection,
+    "dns": DnsSection,
     "rpc": RpcSection,
     "encryption": EncryptionSection,
     "snapshot": SnapshotSection,
@@ -304,6 +341,13 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "The minimum time between two runs of a members handler. The first change runs the script immediately, and "
         "further changes run it at most once per interval. Other handlers cannot have this key.",
     ),
+    "once": Setting(
+        Text(f'{_NAME_RULE}, such as "alert"', bytes_max=NAME_LENGTH_MAX, pattern=f"({_LABEL})?"),
+        "",
+        "Of the live members that have a handler with this name here, only the first by name runs the script. The "
+        "script may still run twice, and it runs in each part of a split cluster. The key on may then list only member "
+        "events, user and members. If empty, every member runs the script.",
+    ),
     "unsafe_names": Setting(
         Boolean(),
         False,
@@ -312,3 +356,56 @@ HANDLER_SETTINGS: dict[str, Setting] = {
     ),
 }
 """The keys of a [[handler]] table."""
+
+SERVICE = "service"
+"""The name of the [[service]] tables, of which a file may have any number."""
+SERVICE_SETTINGS: dict[str, Setting] = {
+    "name": Setting(
+        Text(_NAME_RULE, bytes_max=NAME_LENGTH_MAX, pattern=_LABEL),
+        "",
+        f"The name of the service, which must be unique on this machine. It has at most {NAME_LENGTH_MAX} lowercase "
+        "letters, digits and inner dashes. This key is required.",
+    ),
+    "port": Setting(
+        Integer(1, PORT_MAX),
+        0,
+        "The port on which clients reach the service, at this node's advertised address. Without http and run, the "
+        "check is a TCP connection to it. This key is required.",
+    ),
+    "http": Setting(
+        Text(
+            'a path such as "/health", in which spaces and non-ASCII characters are percent-encoded',
+            bytes_max=HTTP_PATH_BYTES_MAX,
+            pattern=r"(/[!-~]*)?",
+        ),
+        "",
+        "Check the service with an HTTP GET request for this path. A status from 200 to 399 passes.",
+    ),
+    "run": Setting(
+        Text("a command for /bin/sh", pattern=r"(.*\S.*)?"),
+        "",
+        "Check the service with this command, which runs with /bin/sh -c like a handler. Exit status 0 passes. This "
+        "key cannot be combined with http.",
+    ),
+    "user": Setting(
+        HANDLER_SETTINGS["user"].value_type,
+        "",
+        "The user to run the command as. If empty, the command runs as the daemon's own user.",
+    ),
+    "unit": Setting(
+        Text(
+            'the name of a systemd service, such as "nginx"',
+            bytes_max=UNIT_BYTES_MAX,
+            pattern=rf"(?a)((?!.*(\.({_OTHER_UNIT_TYPES})|@(\.service)?)$)\w[\w@:.\\-]*)?",
+        ),
+        "",
+        "The systemd service that provides this service. The service is down while the unit is not active, and from "
+        "5 seconds before systemd stops it. This needs: systemctl enable --now gossipd-drain@UNIT",
+    ),
+    "interval": Setting(
+        Seconds(0.1),
+        CHECK_INTERVAL_S,
+        "The time between two checks. A check times out after this time or after 2 seconds, whichever is longer.",
+    ),
+}
+"""The keys of a [[service]] table."""

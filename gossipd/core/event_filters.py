@@ -22,6 +22,8 @@ from gossipd.errors import CommandError
 ANY = "*"
 USER = "user"
 QUERY = "query"
+CHECK = "check"
+"""The value of SERF_EVENT for the script of a service's check. It is not an event, so no filter can name it."""
 EXPLICIT_ONLY_KINDS = (ISOLATED, RECONNECTED, MEMBERS)
 """The kinds that `*` does not match. Serf lacks them, so its scripts and clients would not expect them."""
 KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *EXPLICIT_ONLY_KINDS)
@@ -71,6 +73,6 @@ def matches_event(filters: Container[EventFilter], event: Event) -> bool:
 
 def matches_kind_and_name(filters: Container[EventFilter], kind: str, name: str) -> bool:
     """Return True if any of the filters matches events of this kind and name."""
-    if _EVERYTHING in filters and kind not in EXPLICIT_ONLY_KINDS:
+    if _EVERYTHING in filters and kind not in EXPLICIT_ONLY_KINDS and kind != CHECK:
         return True
     return (kind, "") in filters or (kind, name) in filters

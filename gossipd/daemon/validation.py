@@ -6,7 +6,7 @@ import os
 
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import encode_tags
+from gossipd.core.serf.tags import check_room
 from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
 
@@ -15,11 +15,18 @@ def validate(config: Config) -> None:
     """Raise ConfigError if the tags are too large to send, or if the keyring file is unreadable or invalid."""
     serf = config.serf_config()
     try:
-        encode_tags(serf.tags, serf.protocol)
+        check_room(serf.tags, config.managed_tags(), serf.protocol)
     except CommandError as error:
-        raise ConfigError(f"{config.node.tags_file or config.where('node', 'tags')}: {error.full}") from None
+        raise ConfigError(f"{_tags_location(config)}: {error.full}") from None
     if config.encryption.keyring_file:
         read_keyring(config.encryption.keyring_file)
+
+
+def _tags_location(config: Config) -> str:
+    """Return the prefix for a message about the size of the tags."""
+    if config.services and not config.serf_config().tags:
+        return f"{len(config.services)} services do not fit into this node's tags"
+    return config.node.tags_file or config.where("node", "tags")
 
 
 def resolve_permissions(config: Config) -> Permissions:

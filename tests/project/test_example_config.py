@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 from gossipd.config.loader import load
-from gossipd.config.schema import HANDLER_SETTINGS, SECTIONS, SETTINGS, Config
+from gossipd.config.schema import HANDLER_SETTINGS, SECTIONS, SERVICE_SETTINGS, SETTINGS, Config
+from gossipd.config.services import Service
 from tests.support.example_toml import example
 from tests.support.paths import ROOT
 
@@ -31,10 +32,19 @@ def test_uncommenting_the_whole_example_gives_the_defaults(tmp_path):
 
 
 def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):
-    tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2]
+    tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2].partition("# [[service]]\n")[0]
     assert re.findall(r"^# (\w+) = ", tail, flags=re.MULTILINE) == list(HANDLER_SETTINGS)
     file = tmp_path / "handler.toml"
     lines = re.findall(r"^# ((?!interval)\w+ = .*)", tail, re.MULTILINE)  # `interval` is only valid for `members`.
     file.write_text("[[handler]]\n" + "".join(f"{line}\n" for line in lines))
     (handler,) = load([str(file)]).handlers
     assert handler.filters == (("member-join", ""), ("user", "deploy")) and handler.timeout_s == 60.0
+
+
+def test_the_example_of_a_service_works_and_has_every_key(tmp_path):
+    tail = EXAMPLE.read_text().partition("# [[service]]\n")[2]
+    lines = re.findall(r"^# ((\w+) = .*)", tail, re.MULTILINE)
+    assert [key for _, key in lines] == list(SERVICE_SETTINGS)
+    file = tmp_path / "service.toml"
+    file.write_text("[[service]]\n" + "".join(f"{line}\n" for line, _ in lines))
+    assert load([str(file)]).services == (Service("web", 8080),)

@@ -8,7 +8,16 @@ from __future__ import annotations
 import inspect
 import textwrap
 
-from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, NEEDS_RESTART, SECTIONS, SETTINGS, Setting
+from gossipd.config.schema import (
+    HANDLER,
+    HANDLER_SETTINGS,
+    NEEDS_RESTART,
+    SECTIONS,
+    SERVICE,
+    SERVICE_SETTINGS,
+    SETTINGS,
+    Setting,
+)
 
 HEADER = """\
 # The settings of gossipd, with their defaults. gossipd.toml(5) also describes the protocol settings in [swim] and
@@ -24,13 +33,20 @@ HEADER = """\
 
 ABOUT_HANDLERS = "A script to run on events. A file may have any number of these tables. See gossipd-handlers(7)."
 HANDLER_EXAMPLES = {"on": '["member-join", "user:deploy"]', "run": '"/usr/local/bin/on-event"'}
+ABOUT_SERVICES = (
+    "A service of this machine, which gossipd checks and announces to the cluster. A file may have any number of these "
+    "tables. See gossipctl services."
+)
+SERVICE_EXAMPLES = {"name": '"web"', "port": "8080"}
 
 
 def example() -> str:
     """Return the text of the example file."""
     # Python removes the indentation of docstrings by itself only from 3.13 on.
     sections = (_section(name, inspect.cleandoc(section.__doc__ or "")) for name, section in SECTIONS.items())
-    return HEADER + "".join(sections) + _handler_example()
+    handler = _table_example(HANDLER, ABOUT_HANDLERS, HANDLER_SETTINGS, HANDLER_EXAMPLES)
+    service = _table_example(SERVICE, ABOUT_SERVICES, SERVICE_SETTINGS, SERVICE_EXAMPLES)
+    return HEADER + "".join(sections) + handler + service
 
 
 def _section(name: str, description: str) -> str:
@@ -40,16 +56,16 @@ def _section(name: str, description: str) -> str:
     )
 
 
-def _handler_example() -> str:
-    """Return an example of a [[handler]] table.
+def _table_example(name: str, description: str, settings: dict[str, Setting], examples: dict[str, str]) -> str:
+    """Return an example of a [[name]] table.
 
-    By default there is no handler, so these lines start with "# " like comments, not with "#" like defaults.
+    By default there is no such table, so these lines start with "# " like comments, not with "#" like defaults.
     """
     keys = "".join(
-        f"\n{_comment(setting.help)}# {key} = {HANDLER_EXAMPLES.get(key) or setting.default_text()}\n"
-        for key, setting in HANDLER_SETTINGS.items()
+        f"\n{_comment(setting.help)}# {key} = {examples.get(key) or setting.default_text()}\n"
+        for key, setting in settings.items()
     )
-    return f"\n\n{_comment(ABOUT_HANDLERS)}# [[{HANDLER}]]\n{keys}"
+    return f"\n\n{_comment(description)}# [[{name}]]\n{keys}"
 
 
 def _setting(key: str, setting: Setting, needs_restart: bool) -> str:

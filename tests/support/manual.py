@@ -9,13 +9,22 @@ import textwrap
 from collections.abc import Iterable
 from pathlib import Path
 
-from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, NEEDS_RESTART, SECTIONS, SETTINGS, Setting
+from gossipd.config.schema import (
+    HANDLER,
+    HANDLER_SETTINGS,
+    NEEDS_RESTART,
+    SECTIONS,
+    SERVICE,
+    SERVICE_SETTINGS,
+    SETTINGS,
+    Setting,
+)
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.command_texts import TEXTS
 from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
 from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.spec_types import Command, Option
-from tests.support.example_toml import ABOUT_HANDLERS
+from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
 
 MAN = Path(__file__).resolve().parent.parent.parent / "man"
 
@@ -155,6 +164,7 @@ def settings_page() -> str:
             SETTINGS_HEAD,
             *(_section(name, kind.__doc__ or "", SETTINGS[name]) for name, kind in SECTIONS.items()),
             _section(f"[{HANDLER}]", ABOUT_HANDLERS, HANDLER_SETTINGS),
+            _section(f"[{SERVICE}]", ABOUT_SERVICES, SERVICE_SETTINGS),
             PROTOCOL_HEAD,
             *(_section(name, description, SETTINGS[name]) for name, description in ABOUT_PROTOCOL.items()),
             SETTINGS_TAIL,

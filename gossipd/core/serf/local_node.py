@@ -15,9 +15,10 @@ from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, Roster
-from gossipd.core.serf.tags import encode_tags
+from gossipd.core.serf.tags import check_room, encode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
+from gossipd.core.services.tags import published_tags, with_states_from
 from gossipd.core.swim.broadcasts import BroadcastDone
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
@@ -77,8 +78,11 @@ class LocalNode:
         self._leave_command_id = 0
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
-        self.tags: Mapping[str, str] = dict(config.tags)
-        self.meta = encode_tags(config.tags, config.protocol)
+        self.tags: Mapping[str, str] = dict(config.tags)  # The tags of the settings and of clients, which are saved.
+        self.managed_tags: Mapping[str, str] = dict(config.managed_tags)
+        check_room(self.tags, self.managed_tags, config.protocol)
+        self.published_tags = published_tags(self.tags, self.managed_tags)  # The tags that members see.
+        self.meta = encode_tags(self.published_tags, config.protocol)
 
     # Joining
 
@@ -232,20 +236,39 @@ class LocalNode:
 
         self._tag_changes.submit(lambda: self._tags_after(command), on_saved, now, out)
 
+    def set_service_states(self, states: Mapping[str, str], now: float, out: list[Effect]) -> None:
+        """Announce new values for the managed tags of services. Room for them is reserved, so this cannot fail."""
+        if not self._roster.leaving:
+            self.managed_tags = with_states_from(self.managed_tags, states)
+            if self._publish():
+                self._memberlist.update_meta(lambda now: None, now, out)
+
+    def _publish(self) -> bool:
+        """Recompute the published tags and the metadata. Return True if the metadata has changed."""
+        previous_meta = self.meta
+        self.published_tags = published_tags(self.tags, self.managed_tags)
+        self.meta = encode_tags(self.published_tags, self._config.protocol)
+        return self.meta != previous_meta
+
     def _tags_after(self, command: SetTags) -> Mapping[str, str]:
-        """Return the tags after `command`. Raise CommandError if they are too long or this node is leaving."""
+        """Return the tags after `command`. Raise CommandError if they are not allowed or this node is leaving."""
         if self._roster.leaving:
             raise CommandError(TAGS_NOT_SENT, "this node is leaving or has left")
         tags = {key: value for key, value in self.tags.items() if key not in command.deleted} | command.tags
-        encode_tags(tags, self._config.protocol)  # This checks their size.
+        managed = self.managed_tags if command.managed is None else command.managed
+        # A saved tag that a managed one hides may be deleted.
+        for key in (*command.tags, *(key for key in command.deleted if key not in self.tags)):
+            if key in managed:
+                raise CommandError(f"gossipd sets the tag {key} itself, from its settings")
+        check_room(tags, managed, self._config.protocol)
         return tags
 
     def _announce_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:
         """Apply a saved change of tags, broadcast it if the metadata has changed, and then reply."""
-        previous_meta = self.meta
         self.tags = self._tags_after(command)
-        self.meta = encode_tags(self.tags, self._config.protocol)
-        if self.meta == previous_meta:
+        if command.managed is not None:
+            self.managed_tags = with_states_from(command.managed, self.managed_tags)
+        if not self._publish():
             out.append(Reply(id))
             return
 

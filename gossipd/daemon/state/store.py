@@ -32,7 +32,7 @@ from gossipd.core.effects import Effect
 from gossipd.core.serf.change_queue import OnSaved, save_nothing
 from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
-from gossipd.core.serf.tags import encode_tags
+from gossipd.core.serf.tags import check_room
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.state.files import replace_file, state_file, try_replacing
 from gossipd.daemon.state.write_faults import VERIFY_S, removal_fault, write_fault, writing
@@ -317,7 +317,7 @@ class StateStore:
         changed, deleted = tag_changes(self._applied.tags, serf_config.tags)
         tags = {name: value for name, value in stored.items() if name not in deleted} | changed
         try:
-            encode_tags(tags, serf_config.protocol)
+            check_room(tags, self._config.managed_tags(), serf_config.protocol)
         except CommandError:
             log.warning("dropped the tags set by clients: together with the configured tags they exceed the size limit")
             tags = dict(serf_config.tags)

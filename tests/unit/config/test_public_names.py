@@ -6,7 +6,7 @@ from dataclasses import fields
 
 from gossipd.config.flags import FLAGS
 from gossipd.config.handlers import Handler
-from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, SETTINGS
+from gossipd.config.schema import HANDLER, HANDLER_SETTINGS, SERVICE, SERVICE_SETTINGS, SETTINGS
 
 SETTING_NAMES = """
     node.name node.on_name_conflict node.tags_file node.tags node.protocol
@@ -14,6 +14,7 @@ SETTING_NAMES = """
     network.cluster network.admit_unnamed
     join.seeds join.retry_interval join.retry_max join.replay
     discovery.cluster discovery.interfaces discovery.ipv4 discovery.ipv6
+    dns.bind dns.domain
     rpc.socket rpc.tcp rpc.auth_key rpc.read rpc.event rpc.admin
     encryption.key encryption.keyring_file encryption.label encryption.verify_incoming encryption.verify_outgoing
     snapshot.path snapshot.rejoin_after_leave snapshot.flush_interval snapshot.recovery_interval
@@ -30,17 +31,19 @@ SETTING_NAMES = """
     serf.queue_check_interval serf.queue_depth_warning serf.max_queue_depth serf.min_queue_depth serf.event_buffer
     serf.query_buffer serf.user_event_size_limit serf.query_size_limit serf.query_response_size_limit
     serf.query_timeout_mult serf.resolve_name_conflicts serf.coordinates serf.validate_node_names
-    handler.on handler.run handler.user handler.queue handler.timeout handler.interval handler.unsafe_names
+    handler.on handler.run handler.user handler.queue handler.timeout handler.interval handler.once
+    handler.unsafe_names
+    service.name service.port service.http service.run service.user service.unit service.interval
 """.split()
 
 
 def test_the_settings_have_their_published_names():
-    sections = {**SETTINGS, HANDLER: HANDLER_SETTINGS}
+    sections = {**SETTINGS, HANDLER: HANDLER_SETTINGS, SERVICE: SERVICE_SETTINGS}
     assert [f"{section}.{key}" for section, settings in sections.items() for key in settings] == SETTING_NAMES
 
 
 def test_the_fields_of_a_handler_have_the_names_under_which_the_handler_service_stores_them():
-    stored = ["filters", "script", "timeout_s", "unsafe_names", "user", "queue", "interval_s"]
+    stored = ["filters", "script", "timeout_s", "unsafe_names", "user", "queue", "interval_s", "once"]
     assert [field.name for field in fields(Handler)] == stored
 
 

@@ -179,7 +179,7 @@ class Responder:
         if filters.has_expressions and not self._filter_steps.take(now):
             out.append(Notice(DEBUG, f"query ignored: rate limit for tag filters reached name={query.name!r}"))
             return False
-        matches = filters.match(self._memberlist.config.name, self._local_node.tags)
+        matches = filters.match(self._memberlist.config.name, self._local_node.published_tags)
         self._filter_steps.spend(filters.work_done)
         return matches
 

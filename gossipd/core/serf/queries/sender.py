@@ -279,7 +279,8 @@ class Queries:
         for _ in range(min(SLICE_MEMBERS, len(running.unchecked))):
             member = running.unchecked.pop()
             is_local = member.name == self._memberlist.config.name
-            if not filters.match(member.name, self._local_node.tags if is_local else decode_tags(member.meta)):
+            tags = self._local_node.published_tags if is_local else decode_tags(member.meta)
+            if not filters.match(member.name, tags):
                 del running.recipients[member.name]
                 running.awaited.pop(member.name, None)
             if filters.work_done > work_limit:

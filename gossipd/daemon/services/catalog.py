@@ -1,0 +1,47 @@
+"""Keeps the catalog of the cluster's services current, at a bounded cost."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from time import thread_time
+
+from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
+from gossipd.core.services.catalog import Catalog
+from gossipd.core.services.tags import SERVICE_PREFIX, Announcement, announcements
+from gossipd.core.swim.table import Member
+from gossipd.daemon.engine import Engine
+
+REBUILD_SHARE = 0.1
+"""While the member list keeps changing, rebuilding the catalog takes at most this share of the time."""
+
+_PREFIX_BYTES = SERVICE_PREFIX.encode()
+
+
+class CurrentCatalog:
+    """Rebuilds the catalog when it is read after a change of the member list. It has no task and no timer."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._catalog: Catalog[Member] = Catalog((), services_of)
+        self._version = -1
+        self._rebuild_not_before = 0.0
+
+    def get(self) -> Catalog[Member]:
+        """Return the catalog. It remains the same object until the member list has changed."""
+        engine = self._engine
+        if engine.node.members_version != self._version and engine.clock() >= self._rebuild_not_before:
+            started_at = thread_time()
+            self._version = engine.node.members_version
+            self._catalog = Catalog(engine.node.members(), services_of)
+            self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
+        return self._catalog
+
+
+def services_of(member: Member) -> tuple[Announcement, ...]:
+    """Return the services that a member announces. A member without any costs only a search in its metadata."""
+    return _decode_services(member.meta) if _PREFIX_BYTES in member.meta else ()
+
+
+@lru_cache(maxsize=DECODED_CACHE_SIZE)
+def _decode_services(meta: bytes) -> tuple[Announcement, ...]:
+    return tuple(announcements(decode_tags(meta)))
