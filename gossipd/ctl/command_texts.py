@@ -55,18 +55,71 @@ TEXTS = {
             ("gossipctl members -o json | jq '.members[].address'", "extract values for a script"),
         ),
     ),
+    "services": CommandText(
+        description=(
+            "An instance is up, down, drained, or failed if its member has failed. DNS and `gossipctl render "
+            "--service` use the instances that are up. If none is, they use those that are down, because the check "
+            "or a shared dependency is then the likely cause. They keep failed members that failed together and "
+            "outnumber the live ones, and never use a drained instance. In the JSON output, `used` has the result. "
+            "Exit status 3: there is no such service. Exit status 4: only some of the NAMEs exist. If nothing is "
+            "found while this node is isolated or still searching for its cluster, the exit status is 1."
+        ),
+        examples=(
+            ("gossipctl services", "list all instances, sorted by service and member"),
+            ("gossipctl services web", "show where web runs, and why an instance is down"),
+            (
+                "gossipctl services web -o json | jq -r '.services[] | select(.used).address'",
+                "print the addresses to which clients are sent",
+            ),
+        ),
+    ),
+    "drain": CommandText(
+        description=(
+            "Without SERVICE, the whole machine is drained, including services that are added later. The services "
+            "keep running, and open connections are not closed. A drain is the tag drain=yes or drain:SERVICE=yes, "
+            "so it lasts until `gossipctl undrain`, also over a reboot. Drained instances are never used, and the "
+            "command warns if no other instance is up. After the wait, it verifies that this node announces the "
+            "drain and that another member responds; it cannot see whether a load balancer has followed. Exit status "
+            "3: this node has no such service, or none at all, and nothing was changed. Exit status 4: the drain is "
+            "in effect here, but other members may not know it."
+        ),
+        examples=(
+            ("gossipctl drain", "take this machine out before maintenance"),
+            ("gossipctl drain --wait 30s web", "take out one service, and allow time for long requests"),
+        ),
+    ),
+    "undrain": CommandText(
+        description=(
+            "Without SERVICE, all drains of this node end. A drain of the whole machine cannot be ended for a single "
+            "service. SERVICE may also be the name of a drained service that no longer exists. Exit status 3: this "
+            "node has no such service or drain, and nothing was changed. Exit status 4: the drain has ended, but a "
+            "service is not up in time, or other members may not know it."
+        ),
+        examples=(
+            ("gossipctl undrain", "put this machine back, and wait until all its services are up"),
+            ("gossipctl undrain --wait 5m db", "allow a service five minutes to start"),
+        ),
+    ),
     "render": CommandText(
         description=(
             "TEMPLATE is a Jinja2 template. Its variable `members` holds the members in the format of `gossipctl "
             "members -o json`, except those that have left or failed. Members that failed together and outnumber "
             "the live ones are kept, because the likely cause is then a network failure. Each {{ }} must print a "
             "single word; a member for which it does not is left out. Each COMMAND is run by /bin/sh. FILE is not "
-            "touched if its content would not change, or while this node is still searching for its cluster. See "
-            "docs/files.md for recipes."
+            "touched if its content would not change, or while this node is still searching for its cluster. "
+            "With --service, `members` holds those whose instance is used, by the rules of `gossipctl services` "
+            "applied to the members that match --tag, and the field `service` of each is its instance in the format "
+            "of `gossipctl services -o json`: write m.service.address for HOST:PORT. If no member has the service, "
+            "FILE is written without servers and with a warning, unless it would lose servers that did not come from "
+            "this service: that is an error, because NAME may be mistyped. See docs/files.md for recipes."
         ),
         examples=(
             ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
             ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
+            (
+                "gossipctl render --service web --reload 'systemctl reload nginx' web.j2 /etc/nginx/conf.d/web.conf",
+                "keep the working instances of a service in a load balancer",
+            ),
             (
                 "gossipctl render --check 'promtool check config {}' prometheus.j2 prometheus.yml",
                 "update the file only if the new content is valid",
@@ -300,7 +353,7 @@ TEXTS = {
         ),
     ),
     "completion": CommandText(
-        description="The script completes the command lines of gossipctl and gossipd, including member names.",
+        description="The script completes the command lines of gossipctl and gossipd, with member and service names.",
         examples=(
             ("source <(gossipctl completion bash)", "enable completion in the current shell"),
             ("gossipctl completion zsh > ~/.zfunc/_gossipctl", "install for zsh; ~/.zfunc must be in fpath"),

@@ -38,6 +38,19 @@ def is_invalid_event_filter(error: Exception) -> bool:
     return str(error) == "Invalid event filter"
 
 
+def is_broadcast_timeout(error: Exception) -> bool:
+    """Return True if the daemon has changed its tags, but could not broadcast them in time.
+
+    gossipd adds details to the same text if it has changed nothing.
+    """
+    return str(error) == "timeout waiting for update broadcast"
+
+
+def are_tags_full(error: Exception) -> bool:
+    """Return True if the daemon rejected a change of tags because they would be too long."""
+    return str(error).startswith("Encoded length of tags exceeds limit")
+
+
 def is_query_unknown_to_serf(error: Exception) -> bool:
     """Return True if a Serf agent rejected a response because this connection did not receive the query.
 

@@ -7,7 +7,22 @@ entry here, one in `command_texts.py`, and a module in `commands/`. After any ch
 
 from __future__ import annotations
 
-from gossipd.ctl.spec_types import FILES, FLAG, JSON, JSONL, LIST, MEMBERS, NAME, TABLE, TEXT, WIDE, Command, Option
+from gossipd.ctl.spec_types import (
+    FILES,
+    FLAG,
+    JSON,
+    JSONL,
+    LIST,
+    MEMBERS,
+    NAME,
+    OWN_SERVICES,
+    SERVICES,
+    TABLE,
+    TEXT,
+    WIDE,
+    Command,
+    Option,
+)
 
 ANY_NUMBER = 1 << 30  # the `max_arguments` of a command that has no limit
 
@@ -86,6 +101,39 @@ COMMANDS = {
             hint=MEMBERS,
         ),
         Command(
+            "services",
+            "list the services of the cluster, and the state of each instance",
+            module="services",
+            arguments="[NAME]...",
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TABLE, JSON),),
+            hint=SERVICES,
+        ),
+        Command(
+            "drain",
+            "take this node's services out of DNS and generated files",
+            module="drain",
+            arguments="[SERVICE]...",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--wait", "TIME", "how long to wait for clients to follow, such as 0, 30s or 2m; default 5s"),
+                _output_option(TEXT, JSON),
+            ),
+            hint=OWN_SERVICES,
+        ),
+        Command(
+            "undrain",
+            "put this node's drained services back into use",
+            module="drain",
+            arguments="[SERVICE]...",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--wait", "TIME", "wait up to TIME, such as 30s or 2m, until they are up; default 60s"),
+                _output_option(TEXT, JSON),
+            ),
+            hint=OWN_SERVICES,
+        ),
+        Command(
             "render",
             "write a file from a template and the member list",
             module="render.command",
@@ -93,8 +141,20 @@ COMMANDS = {
             min_arguments=2,
             max_arguments=2,
             options=(
+                Option(
+                    "--service",
+                    "NAME",
+                    "select only members whose instance of this service is used; each then has the field `service`",
+                    hint=SERVICES,
+                ),
                 Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
-                Option("--failed", "", "include failed members, for example in a monitoring configuration", FLAG),
+                Option(
+                    "--failed",
+                    "",
+                    "include failed members and, with --service, instances that are down or drained, for example in "
+                    "a monitoring configuration",
+                    FLAG,
+                ),
                 Option(
                     "--check",
                     "COMMAND",

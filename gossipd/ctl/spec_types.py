@@ -19,8 +19,10 @@ JSONL = "jsonl"
 TEXT = "text"
 JSON_FORMATS = (JSON, JSONL)
 
-# Completion hints: complete the word with member names, or with file names.
+# Completion hints: complete the word with names of members, of services, of this node's services, or of files.
 MEMBERS = "members"
+SERVICES = "services"
+OWN_SERVICES = "own services"
 FILES = "files"
 
 
@@ -28,8 +30,8 @@ class Option:
     """A command-line option.
 
     `names` holds its spellings, separated by spaces and with the long one last: "-o --output". `metavar` stands for
-    its value in the help. `choices`, if given, lists all valid values. `hint` is what shell completion offers: MEMBERS,
-    FILES or a tuple of words, by default the choices.
+    its value in the help. `choices`, if given, lists all valid values. `hint` is what shell completion offers: one of
+    the hints above or a tuple of words, by default the choices.
 
     With `may_be_empty`, an empty value selects the default. Options that limit the effect of a command must not allow
     this, because an empty value usually comes from an unset shell variable.
@@ -70,7 +72,7 @@ class Command:
     """A gossipctl command, such as `members`.
 
     `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command. `arguments` is
-    the synopsis of its positional arguments, and `hint` is what shell completion offers for them: MEMBERS or FILES.
+    the synopsis of its positional arguments, and `hint` is what shell completion offers for them, such as MEMBERS.
     A command that can write JSON automatically gets the option --json.
     """
 

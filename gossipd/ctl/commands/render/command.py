@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from time import sleep, time
+from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.ctl.arguments import Arguments, UsageError
@@ -28,8 +29,17 @@ from gossipd.ctl.commands.render.managed_file import (
     read_if_exists,
     replace_state_file,
 )
+from gossipd.ctl.commands.render.service import (
+    all_instances,
+    describe_unknown,
+    endangered_servers,
+    providers_of,
+    record_service,
+    used_instances,
+)
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, json_line, printable, warn, write_error
+from gossipd.ctl.services import instance_json
 from gossipd.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_left_or_displaced
 
 MERGE_POLL_S = 0.1
@@ -55,6 +65,14 @@ FAILURES_SUFFIX = "failed"
 Renderer = Callable[[list[Record]], str]
 
 
+class Selection(NamedTuple):
+    """The members for one version of the file."""
+
+    records: list[Record]  # what the template gets as `members`
+    failures: dict[str, Failure]  # to be recorded for the next run
+    everyone: list[Member]  # as from `_fetch_members`
+
+
 def run(arguments: Arguments) -> int:
     """Update FILE from TEMPLATE, or with --diff show the difference, and return the exit status."""
     source = arguments.words[0]
@@ -63,6 +81,7 @@ def run(arguments: Arguments) -> int:
         raise UsageError(f"{arguments.words[1]} is a template: name it first, then the file to write")
     if arguments.words[1] == "-":
         raise UsageError("render needs the name of a file; --diff shows the text without writing it")
+    arguments.service()  # an invalid name is reported before anything is locked
     if arguments.flag("diff"):
         _show_difference(arguments, Template(source), path)
         return Exit.OK
@@ -80,7 +99,12 @@ def _show_difference(arguments: Arguments, template: Template, path: str) -> Non
     from difflib import unified_diff
 
     before = (read_if_exists(path) or b"").decode(errors="backslashreplace")
-    after = _render_without_rejected(_select_members(arguments, path)[0], template.render)
+    selection = _select_members(arguments, path)
+    after = _render_without_rejected(selection.records, template.render)
+    try:
+        _check_service_exists(arguments.service(), selection, template, path)
+    except Rejected as error:
+        warn(f"without --diff, {path} would not be updated: {error}")
     sys.stdout.writelines(unified_diff(before.splitlines(True), after.splitlines(True), path, "new"))
 
 
@@ -93,18 +117,37 @@ def _update_file(arguments: Arguments, template: Template, path: str) -> None:
         return text
 
     with ManagedFile(path, arguments.text("check"), arguments.text("reload")) as file:
-        members, failures = _select_members(arguments, path)
+        selection = _select_members(arguments, path)
+        members, failures, _ = selection
+        _check_service_exists(arguments.service(), selection, template, path)
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
             text = _render_without_rejected(members, render_and_check)
         if file.update(text.encode()):
             sys.stdout.write(f"{path}: written\n")
-    kept = sum(failure.out_since is None for failure in failures.values())
+    # The threshold may keep a member whose instance is not used, for example because it was drained.
+    kept = sum(member["name"] in failures for member in members)
     if kept and os.environ.get("SERF_EVENT") == "members":  # the daemon that runs this handler reports it as a trouble
         write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")
     try:
         replace_state_file(hidden_sibling(path, FAILURES_SUFFIX), json.dumps(failures).encode() if failures else None)
     except (Rejected, OSError) as error:
         raise ClientError(f"cannot record which members have failed: {error}") from None
+    try:
+        record_service(path, arguments.service() if members else "")
+    except (Rejected, OSError) as error:
+        raise ClientError(f"cannot record which service the file lists: {error}") from None
+
+
+def _check_service_exists(service: str, selection: Selection, template: Template, path: str) -> None:
+    """If no member has `service`, warn, or raise Rejected if the file would lose other servers. "" is no service."""
+    if not service or providers_of(service, selection.everyone):
+        return
+    problem = describe_unknown(service, selection.everyone)
+    listed = _members_in_text(_read_text(path), selection.everyone)
+    disappearing = listed - _members_in_text(template.render([]), selection.everyone)
+    if servers := endangered_servers(service, path, disappearing):
+        raise Rejected(f"it would lose {servers}, and is kept until it is emptied or the service exists: {problem}")
+    warn(problem)
 
 
 @contextmanager
@@ -121,35 +164,46 @@ def _signals_as_interrupts() -> Iterator[None]:
 # Selecting the members
 
 
-def _select_members(arguments: Arguments, path: str) -> tuple[list[Record], dict[str, Failure]]:
-    """Return the member records for the template, and the failures to record for the next run.
-
-    Raises ClientError or UsageError.
-    """
+def _select_members(arguments: Arguments, path: str) -> Selection:
+    """Return the members for the file at `path`. Raises ClientError or UsageError."""
+    service = arguments.service()
     selected, everyone = _fetch_members(arguments)
+    if arguments.warnings and not selected:
+        raise UsageError("no member matches --tag, which looks like a list")
+    if service:
+        selected = providers_of(service, selected)
     if arguments.flag("failed"):
         chosen = without_left_or_displaced(selected, everyone)
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
         chosen, failures = serving_members(selected, everyone, before, time(), _failed_members_in_file(path, selected))
-    if arguments.warnings and not selected:
-        raise UsageError("no member matches --tag, which looks like a list")
-    if arguments.texts("tag") and not chosen:
+    instances = {}
+    if service:
+        is_all = arguments.flag("failed")
+        instances = all_instances(service, everyone) if is_all else used_instances(service, selected, chosen)
+        chosen = [member for member in chosen if member.name in instances]
+        if not chosen and providers_of(service, everyone):
+            among = " that matches --tag" if arguments.texts("tag") else ""
+            warn(f"no instance of {service}{among} is in use; see: gossipctl services {service}")
+    elif arguments.texts("tag") and not chosen:
         warn("no member matches --tag")
+    records = []
     for member in chosen:
-        if not HOST_NAME.fullmatch(member.name):
+        if HOST_NAME.fullmatch(member.name):
+            record = member_json(member) | ({"service": instance_json(instances[member.name])} if service else {})
+            # The round trip escapes the bytes in tags that are not UTF-8, which could not be written to the file.
+            records.append(json.loads(json_line(record)))
+        else:
             warn(f"{member.name} is left out: not a host name")
-    # The round trip through JSON escapes the bytes in tags that are not UTF-8, which could not be written to the file.
-    records = [json.loads(json_line(member_json(member))) for member in chosen if HOST_NAME.fullmatch(member.name)]
-    return records, failures
+    return Selection(records, failures, everyone)
 
 
 def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
     """Return the members that match --tag, and the list against which to check their addresses for reuse.
 
-    The second list is the whole cluster if a filter is given and a selected member has failed, and otherwise the first
-    list again. Raises ClientError if the daemon's member list is not ready.
+    The second list is the whole cluster with --service, or if a filter is given and a selected member has failed, and
+    otherwise the first list again. Raises ClientError if the daemon's member list is not ready.
     """
     tags = arguments.tag_filters()
     with connect(arguments) as client:
@@ -162,7 +216,10 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
                 check_expressions([*tags.values()])
                 raise
             has_failed_member = any(member.status == "failed" for member in selected)
-            everyone = client.members() if tags and has_failed_member else selected
+            if tags and arguments.service():
+                everyone = client.members(unlisted=True)
+            else:
+                everyone = client.members() if tags and has_failed_member else selected
             stats = _stats_between_merges(client)
             if stats.get("serf", {}).get("members") == count_before:
                 break
@@ -187,9 +244,17 @@ def _stats_between_merges(client: Client) -> dict[str, dict[str, str]]:
 def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:
     """Return the names of the failed `members` whose name or IP address appears as a word in the file at `path`."""
     failed = [member for member in members if member.status == "failed"]
-    text = (read_if_exists(path) or b"").decode(errors="replace") if failed else ""
+    return _members_in_text(_read_text(path), failed) if failed else set()
+
+
+def _members_in_text(text: str, members: list[Member]) -> set[str]:
+    """Return the names of the `members` whose name or IP address appears as a word in `text`."""
     words = {*HOST_NAME.findall(text), *re.findall(r"[0-9a-f:]+", text)}
-    return {member.name for member in failed if member.name in words or member.host in words}
+    return {member.name for member in members if member.name in words or member.host in words}
+
+
+def _read_text(path: str) -> str:
+    return (read_if_exists(path) or b"").decode(errors="replace")
 
 
 def _read_failures(path: str) -> dict[str, Failure]:

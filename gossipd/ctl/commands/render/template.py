@@ -30,6 +30,8 @@ UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
 # The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
 CASE_SENSITIVE_POSITION = 4
 
+NEEDS_SERVICE = "the field 'service' exists only with the option --service NAME of gossipctl render"
+
 # A member's JSON record, as docs/json.md describes it.
 Record = dict[str, Any]
 
@@ -48,6 +50,8 @@ class Fields(dict[str, Any]):
                 self[key] = Tags(value, member_name) if key == "tags" else Fields(value, member_name)
 
     def __missing__(self, key: str) -> NoReturn:
+        if key == "service" and "tags" in self:
+            raise TemplateBug(f"{NEEDS_SERVICE}; for a tag, write tags.service")
         raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if "tags" in self else ""))
 
     def get(self, key: str, default: Any = None) -> Any:

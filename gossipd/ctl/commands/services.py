@@ -1,0 +1,81 @@
+"""`gossipctl services`: lists the instances of the cluster's services."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import Member
+from gossipd.client.services import ServiceInstance, list_instances
+from gossipd.core.services.tags import ServiceState, describe_reason
+from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.connection import connect
+from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, table, warn
+from gossipd.ctl.progress import Progress
+from gossipd.ctl.services import instance_json, suggest_service
+from gossipd.ctl.troubles import list_names
+
+
+def run(arguments: Arguments) -> int:
+    """List the instances of the named services, or of all, and return the exit status."""
+    with connect(arguments) as client, Progress(lambda: "waiting for the member list"):
+        stats = client.stats()  # first, so that a list that it calls complete is not older than that verdict
+        members = client.members()
+    instances = list_instances(members, arguments.words)
+    unknown = sorted(set(arguments.words) - {instance.name for instance in instances})
+    arguments.check_names(unknown)
+    doubt = _doubt_about_list(stats, members)
+    quoted = ", ".join(map(repr, unknown))
+    if doubt and not instances:
+        subject = f"a service named {quoted}" if unknown else "any service"
+        advice = _hint(unknown, members) or "; for the reason, run: gossipctl status"
+        raise CommandFailed(Exit.ERROR, f"cannot tell whether there is {subject}: {doubt}{advice}")
+    show(arguments, {"services": [instance_json(instance) for instance in instances]}, _format_table(instances))
+    _explain_fallback(instances)
+    if doubt:
+        warn(f"{doubt}; the list may be incomplete or out of date")
+    scope = " on this node, which is the only member" if len(members) == 1 else ""
+    if unknown:
+        verdict = "this node knows no service named" if doubt else "no service is named"
+        warn(f"{verdict} {quoted}{scope}{_hint(unknown, members)}")
+        return Exit.PARTIAL if instances else Exit.NO_MATCH
+    if not instances:
+        warn(f"there are no services{scope}; to add one, see [[service]] in: man gossipd.toml")
+        return Exit.NO_MATCH
+    return Exit.OK
+
+
+def _doubt_about_list(stats: dict[str, dict[str, str]], members: list[Member]) -> str:
+    """Return why the daemon's member list may lack services or have outdated ones, or "" if there is no such reason."""
+    own = stats.get("gossipd")
+    if own is None:  # Serf's agent reports nothing about its list
+        statuses = [member.status for member in members if member.name != stats["agent"]["name"]]
+        return "this node reaches no other member" if "failed" in statuses and "alive" not in statuses else ""
+    if isolated_s := own.get("isolated_s"):
+        return f"this node is isolated, and no member has responded for {format_duration(int(isolated_s))}"
+    if "files_wait_until" in own or "adding_members" in own:
+        return "this node has not found all of its cluster yet"
+    return ""
+
+
+def _hint(unknown: list[str], members: list[Member]) -> str:
+    """Return advice on names that are not services, to be appended to a message, or ""."""
+    if any(member.name in unknown for member in members):
+        return "; the arguments are names of services, not of members"
+    return suggest_service(unknown, {instance.name for instance in list_instances(members)})
+
+
+def _format_table(instances: list[ServiceInstance]) -> str:
+    """Format the instances as a table, or return "" if there are none."""
+    rows = [
+        [one.name, printable(one.member), one.address, one.state, printable(describe_reason(one.reason or ""))]
+        for one in instances
+    ]
+    return table(["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"], rows, color_column=3) if rows else ""
+
+
+def _explain_fallback(instances: list[ServiceInstance]) -> None:
+    """Say which instances get traffic although they are not up, because the table does not show it."""
+    fallback: dict[str, list[str]] = {}
+    for instance in instances:
+        if instance.used and instance.state != ServiceState.UP:
+            fallback.setdefault(instance.name, []).append(instance.member)
+    for name, members in fallback.items():
+        warn(f"too few instances of {name} are up, so clients are still sent to: {list_names(members)}")
