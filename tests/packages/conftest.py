@@ -79,6 +79,11 @@ def follow_events(machine: Machine, options: str) -> subprocess.Popen[str]:
     return following
 
 
+def invocation(machine: Machine, unit: str) -> str:
+    """Return the ID of the unit's current run, which changes at each start. Raises `Failed` unless it is active."""
+    return machine.run(f"systemctl --quiet is-active '{unit}' && systemctl show -P InvocationID '{unit}'")
+
+
 def wait_until_whole(network: Booted, within_s: float = 20.0) -> None:
     """Wait until all machines list all machines as alive."""
     count = len(network.machines)

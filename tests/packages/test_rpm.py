@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import gossipd
-from tests.packages.conftest import wait_until_whole
+from tests.packages.conftest import invocation, wait_until_whole
 from tests.packages.test_service import MEMBER_EVENTS
 from tests.support.booted import BASE, Booted, Machine
 from tests.support.processes import Watch
@@ -125,6 +125,8 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     web1, web2 = cluster.machines.values()
     before = main_pid(web1)
     assert gossipd.__version__ in web1.run("gossipctl --version")
+    web1.run("systemctl enable --now nginx gossipd-drain@nginx")
+    nginx, drain = (invocation(web1, unit) for unit in ("nginx", "gossipd-drain@nginx"))
     watch = Watch(web2, MEMBER_EVENTS)
     rpm(web1, "--upgrade", f"*gossipd*-{NEWER}-*")
     assert main_pid(web1) != before
@@ -132,8 +134,10 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     assert watch.told() == []
     assert NEWER in web1.run("gossipctl --version") and NEWER in web1.run("gossipctl info")
     assert web1.run("systemctl is-enabled gossipd").strip() == "enabled"
+    assert invocation(web1, "gossipd-drain@nginx") == drain
 
     rpm(web1, "--erase", "gossipd gossipd-serf python3-gossipd")
+    assert invocation(web1, "nginx") == nginx
     web2.wait("gossipctl members --status left | grep web1", 5)
     assert web1.output("pgrep -f bin/gossipd") == ""
     left = web1.run("find /etc /usr /run /var -xdev -name '*gossip*' -not -path '/run/systemd/*'").split()

@@ -1,0 +1,181 @@
+"""gossipd-drain@.service follows its unit, and never disturbs it. These tests read its files, as the daemon does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.packages.conftest import INSTALL, invocation
+from tests.support.booted import Booted, Machine
+
+WITHIN_S = 15.0
+DRAIN_S = 1  # shorter than the default, to save time
+EXPOSURE_MAX = 3.0
+
+# The unit records the time of each stop that finds it running.
+APP = """[Service]
+ExecStart=/bin/sleep 1000
+ExecReload=/bin/true
+ExecStop=/bin/sh -c 'test -z "$MAINPID" || date +%%s.%%N >/root/stopped'
+{}
+[Install]
+WantedBy=multi-user.target
+"""
+UNITS = {
+    "app.service": APP.format(""),
+    "app@.service": APP.format(""),
+    "real.service": APP.format("") + "Alias=other-name.service\n",
+    r"a\x2db:c.d.service": APP.format(""),
+    "always.service": APP.format("Restart=always\nRestartSec=0"),
+    "broken.service": APP.format("ExecStartPre=/bin/test -e /run/repaired\nRestart=on-failure\nRestartSec=0.5"),
+    "gossipd-drain@.service.d/short.conf": f"[Service]\nEnvironment=DRAIN_SECONDS={DRAIN_S}\n",
+}
+# This loop records the time at which it first sees the file "planned" without the file "active".
+WATCH = """rm -f /root/planned /root/stopped; for try in $(seq 1500); do
+test "$(ls '/run/gossipd-units/{}' 2>&1)" = planned && exec date +%s.%N >/root/planned; sleep 0.01; done"""
+
+
+@pytest.fixture(scope="module")
+def machine(packages) -> Iterator[Machine]:
+    with Booted(["web1"], packages) as network:
+        machine = network.machines["web1"]
+        for name, text in UNITS.items():
+            machine.write(f"/etc/systemd/system/{name}", text)
+        machine.run(f"{INSTALL} && systemctl daemon-reload && systemctl enable --now gossipd app real")
+        machine.run("systemctl enable --now gossipd-drain@app")
+        yield machine
+
+
+def files(machine: Machine, unit: str) -> list[str]:
+    return machine.output(f"ls '/run/gossipd-units/{unit}' 2>/dev/null").split()
+
+
+def wait_until_active(machine: Machine, unit: str) -> None:
+    machine.wait(f"systemctl is-active 'gossipd-drain@{unit}'", WITHIN_S)
+    assert files(machine, unit) == ["active"]
+
+
+def assert_drains_first(machine: Machine, unit: str, command: str) -> None:
+    """Check that `command` announces a planned stop, and stops the unit only afterwards."""
+    machine.run("rm -f /root/planned /root/stopped; date +%s.%N >/root/begun")
+    with machine.start(WATCH.format(unit)):
+        machine.run(command)
+    begun, planned, stopped = map(float, machine.run("cd /root; cat begun planned stopped").split())
+    assert planned < stopped and stopped - begun >= DRAIN_S
+
+
+@pytest.mark.parametrize("unit", ["app", "app@1", "other-name", r"a\x2db:c.d"])
+def test_a_stop_or_restart_waits_for_the_drain_and_a_reload_changes_nothing(machine, unit):
+    machine.run(f"systemctl start '{unit}' && systemctl enable --now 'gossipd-drain@{unit}'")
+    assert files(machine, unit) == ["active"]
+    before = invocation(machine, f"gossipd-drain@{unit}")
+    machine.run(f"systemctl reload '{unit}' && systemctl daemon-reload")
+    assert invocation(machine, f"gossipd-drain@{unit}") == before
+
+    typed = "real" if unit == "other-name" else unit
+    assert_drains_first(machine, unit, f"systemctl restart '{typed}'")
+    wait_until_active(machine, unit)
+    assert_drains_first(machine, unit, f"systemctl stop '{typed}'")
+    assert files(machine, unit) == []
+    machine.run(f"systemctl start '{typed}'")
+    wait_until_active(machine, unit)
+
+
+def test_restarts_in_quick_succession_leave_no_failed_unit(machine):
+    machine.run("for try in 1 2 3; do systemctl restart app; done")
+    wait_until_active(machine, "app")
+    assert "Failed" not in machine.run("journalctl -u gossipd-drain@app")
+
+
+@pytest.mark.parametrize("unit", ["app", "always"])
+def test_a_crash_is_no_planned_stop_and_does_not_delay_the_restart(machine, unit):
+    machine.write(
+        f"/etc/systemd/system/gossipd-drain@{unit}.service.d/zz.conf", "[Service]\nEnvironment=DRAIN_SECONDS=1000\n"
+    )
+    machine.run(f"systemctl daemon-reload; systemctl reset-failed; systemctl enable --now {unit} gossipd-drain@{unit}")
+    before = invocation(machine, f"gossipd-drain@{unit}").strip()
+    machine.run(f"kill -9 $(systemctl show -P MainPID {unit})")
+    if unit == "app":
+        machine.wait("test $(systemctl is-active gossipd-drain@app) = inactive", WITHIN_S)
+        assert files(machine, unit) == []
+        machine.run("systemctl start app")
+    machine.wait(f"test $(systemctl show -P InvocationID gossipd-drain@{unit}) != {before}", WITHIN_S)
+    wait_until_active(machine, unit)
+    machine.run(f"rm -r /etc/systemd/system/gossipd-drain@{unit}.service.d; systemctl daemon-reload")
+
+
+def test_a_unit_that_fails_to_start_is_active_only_when_it_has_succeeded(machine):
+    machine.run("systemctl enable gossipd-drain@broken; ! systemctl start broken")
+    assert files(machine, "broken") == []
+    machine.run("touch /run/repaired")
+    wait_until_active(machine, "broken")
+
+
+def test_the_unit_is_not_affected_if_only_its_drain_or_gossipd_stops(machine):
+    app, drain = invocation(machine, "app"), invocation(machine, "gossipd-drain@app")
+    machine.run("systemctl restart gossipd; systemctl stop gossipd; systemctl start gossipd")
+    assert invocation(machine, "gossipd-drain@app") == drain
+    machine.run("systemctl restart gossipd-drain@app")
+    assert invocation(machine, "app") == app
+
+
+def test_a_stop_waits_without_dbus_too(machine):
+    machine.run("systemctl stop dbus.socket dbus.service")
+    assert_drains_first(machine, "app", "systemctl restart app")
+    machine.run("systemctl start dbus.socket dbus.service")
+    wait_until_active(machine, "app")
+
+
+def test_the_commands_have_no_capabilities_and_write_only_their_own_directory(machine):
+    probe = "grep ^CapEff /proc/self/status; for d in /etc /run /run/gossipd-units /var/lib; do touch $$d/x; done"
+    machine.write(
+        "/etc/systemd/system/gossipd-drain@probe.service.d/probe.conf",
+        f"[Service]\nExecStartPost=-/bin/sh -c '({probe}) >output 2>&1'\n",
+    )
+    machine.write("/etc/systemd/system/probe.service", UNITS["app.service"])
+    output = machine.run("systemctl start gossipd-drain@probe; cat /run/gossipd-units/probe/output")
+    assert "CapEff:\t0000000000000000" in output and output.count("Read-only file system") == 4
+    summary = machine.run("systemd-analyze security --no-pager gossipd-drain@probe | tail -n 1")
+    assert float(summary.split(":")[1].split()[0]) <= EXPOSURE_MAX
+    machine.run("systemctl stop probe; rm -r /etc/systemd/system/gossipd-drain@probe.service.d")
+
+
+def test_a_shutdown_waits_for_the_drain_while_gossipd_runs_and_the_next_boot_resumes(machine):
+    machine.power_off()
+    machine.boot()
+    wait_until_active(machine, "app")
+    log = machine.run("journalctl -o cat -b -1 _PID=1")
+    drained = log.rindex("Stopped gossipd-drain@app.service")
+    assert drained < log.rindex("Stopping app.service") and drained < log.rindex("Stopping gossipd.service")
+
+
+def test_an_upgrade_of_nginx_leaves_the_drain_active(machine):
+    machine.run("systemctl enable --now nginx gossipd-drain@nginx")
+    before = machine.run("cat /run/nginx.pid")
+    machine.run("dpkg -i /root/nginx_*.deb")
+    assert machine.run("cat /run/nginx.pid") != before
+    wait_until_active(machine, "nginx")
+
+
+def test_upgrading_removing_and_reinstalling_gossipd_do_not_disturb_the_unit(machine, newer):
+    machine.run("systemctl enable --now gossipd-drain@app gossipd-drain@app@2; systemctl stop app@2")
+    app, drain = invocation(machine, "app"), invocation(machine, "gossipd-drain@app")
+    for package in newer:
+        machine.copy(package, "/root")
+    machine.run("apt-get install -y /root/*+1_all.deb")
+    assert invocation(machine, "gossipd-drain@app") == drain
+
+    machine.run("apt-get remove -y gossipd")
+    assert invocation(machine, "app") == app and files(machine, "app") == []
+    machine.run("systemctl restart app && systemctl stop app && systemctl start app")
+    app = invocation(machine, "app")
+
+    machine.run("apt-get install -y /root/*+1_all.deb")
+    assert files(machine, "app") == ["active"]
+    assert machine.output("systemctl is-active app@2") == "inactive\n"
+
+    machine.run("apt-get purge -y gossipd")
+    assert invocation(machine, "app") == app
+    assert machine.run("find /etc/systemd -type l -name 'gossipd*'") == ""
+    machine.run("systemctl restart app && systemctl is-system-running")
