@@ -67,6 +67,11 @@ class Catalog(Generic[M]):
         """Return the catalog of members whose tags `tags_of` returns."""
         return cls(members, lambda member: announcements(tags_of(member)))
 
+    @property
+    def is_empty(self) -> bool:
+        """True if no member has the tag of a service, not even one that has left."""
+        return not self._providers
+
     def names(self) -> list[str]:
         """Return the names of the services that have instances, sorted."""
         return sorted(name for name in self._providers if self.instances(name))

@@ -50,7 +50,7 @@ FLAPPING = "flapping"
 
 _DESCRIPTIONS = {
     STARTING: "it has not been checked yet",
-    STOPPED: "its unit is stopped",
+    STOPPED: "its unit is not active",
     REFUSED: "connection refused",
     TIMEOUT: "the check timed out",
     NETWORK: "the connection failed",
