@@ -1,14 +1,15 @@
 """The daemon's health: the troubles that `gossipctl status` lists, and the line that `systemctl status` shows.
 
 core/diagnosis/ diagnoses the cluster. This module adds what only the daemon knows: the faults that its subsystems have
-recorded (faults.py), which the other members show too, and the reason why this node is still alone.
+recorded (faults.py), which the other members show too, the reason why this node is still alone, and the troubles of
+services.
 """
 
 from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from time import localtime, strftime
 
@@ -39,6 +40,9 @@ NOT_LOGGED = (
     TroubleCause.UNKNOWN,
     TroubleCause.SEEDS,
     TroubleCause.STARTING,
+    TroubleCause.SERVICE,
+    TroubleCause.OUTAGE,
+    TroubleCause.DRAINED,
 )
 # Each of these troubles explains why this node is alone, so the seeds are not reported as well.
 EXPLAIN_FAILING_SEEDS = (
@@ -63,7 +67,15 @@ _BROADCASTS_DROPPED = Fault(
 class Health:
     """Collects the troubles of the core and of the daemon's subsystems."""
 
-    def __init__(self, engine: Engine, settings: Settings, seeds: Seeds, address: AddressMonitor) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        settings: Settings,
+        seeds: Seeds,
+        address: AddressMonitor,
+        service_troubles: Callable[[], Sequence[Trouble]],
+    ) -> None:
+        self._service_troubles = service_troubles
         self._engine = engine
         self._settings = settings
         self._seeds = seeds
@@ -90,7 +102,10 @@ class Health:
         alone = self._alone_trouble(now)
         if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):
             troubles.append(alone)
-        return self._with_start_times(_without_symptoms_of_shortages(troubles), now)
+        troubles = self._with_start_times(_without_symptoms_of_shortages(troubles), now)
+        with engine.guard:
+            troubles += self._service_troubles()
+        return troubles
 
     def shared_troubles(self) -> list[Trouble]:
         """Return the troubles of this machine that other members should show, the most important ones first.

@@ -82,7 +82,7 @@ def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, c
         settings=settings,
         reloader=NoReloads(),
         discovery=DiscoverySupervisor(engine, settings),
-        health=Health(engine, settings, seeds, address),
+        health=Health(engine, settings, seeds, address, service_troubles=list),
         seeds=seeds,
         address=address,
         readiness=ViewReadiness(engine, invitations.may_have_cluster),

@@ -77,7 +77,7 @@ class Dispatcher:
         self._tasks = tasks
         self._executor = Executor(engine, launcher, save_snapshot)
         self._handlers: tuple[Handler, ...] = ()
-        self._confirmed: tuple[Handler, ...] = ()  # These were the handlers at the last successful `confirm_handlers`.
+        self._has_confirmed_scripts = False  # This is True if the last successful `confirm_handlers` found any.
         self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
         self._reconcilers: dict[Handler, Reconciler] = {}
         self._drop_warnings = Throttle()
@@ -102,14 +102,15 @@ class Dispatcher:
         self._executor.check(handlers)
         self._update_reconcilers()
 
-    async def confirm_handlers(self) -> None:
-        """Tell the launcher to keep the current handlers even if the settings files become invalid.
+    async def confirm_handlers(self, *, has_checks: bool = False) -> None:
+        """Tell the launcher to keep the current handlers and check commands even if the settings files become invalid.
 
         Raises HandlerError if the handler service cannot be reached.
         """
-        if self._handlers or self._confirmed:
+        has_scripts = bool(self._handlers) or has_checks
+        if has_scripts or self._has_confirmed_scripts:
             await self._launcher.accept_settings()
-            self._confirmed = self._handlers
+            self._has_confirmed_scripts = has_scripts
 
     def failure_counts(self) -> dict[str, str]:
         """Return the section `handler_failures` of the statistics. See `HandlerMonitor.failure_counts`."""

@@ -72,7 +72,7 @@ class Machine:
         self.rejoiner = self.serf = self
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
-        self.health = Health(self, self, self, self.address_monitor())
+        self.health = Health(self, self, self, self.address_monitor(), service_troubles=list)
 
     def address_monitor(self) -> AddressMonitor:
         monitor = AddressMonitor(self, self.config, lambda address: None)

@@ -30,6 +30,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.c
     backend = a_backend(engine)
     settings = Settings(Config(), tags)
     reloader = Reloader(
+        update_checks=lambda: None,
         settings=settings,
         read=read,
         restart_only=NEEDS_RESTART,
@@ -37,7 +38,9 @@ def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.c
         store=StateStore(Config(), False),
         seeds=backend.seeds,
         discovery=backend.discovery,
-        dispatcher=SimpleNamespace(run_members_handlers=list, confirm_handlers=confirm, replace=list),
+        dispatcher=SimpleNamespace(
+            run_members_handlers=list, confirm_handlers=lambda has_checks: confirm(), replace=list
+        ),
         set_permissions=lambda permissions: None,
         tasks=tasks,
     )

@@ -1,0 +1,243 @@
+"""Checks the services of this machine, and passes the results to the core's `Announcer`.
+
+Each service has a task that checks it at its interval. The task is suspended in two cases:
+
+* While the service is drained. It then needs a new pass to return, because a drain is usually followed by a restart.
+* While its unit is not active. The units are polled every UNIT_POLL_S.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from functools import partial
+from shlex import quote
+
+import trio
+
+from gossipd.config.services import Service
+from gossipd.core.addresses import is_loopback
+from gossipd.core.services.announcer import Announcer
+from gossipd.core.services.tags import (
+    FLAPPING,
+    NETWORK,
+    REFUSED,
+    SERVICE_PREFIX,
+    STARTING,
+    STOPPED,
+    TIMEOUT,
+    ServiceState,
+    announcements,
+    describe_reason,
+)
+from gossipd.core.services.troubles import Explanation
+from gossipd.core.troubles import TroubleCause
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.faults import Fault
+from gossipd.daemon.handlers.launcher import Launcher
+from gossipd.daemon.net.interfaces import own_hosts
+from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.services import units
+from gossipd.daemon.services.probes import CannotCheck, CheckResult, check_command, check_port
+from gossipd.daemon.tasks import Tasks
+
+UNIT_POLL_S = 0.1
+RETRY_S = 1.0  # A check that could not be performed is repeated after this time, or its interval if that is shorter.
+FAULT_AFTER_S = 2.0  # Checks may be impossible for this long, as during an upgrade, before that is a fault.
+
+log = logging.getLogger("gossipd.services")
+
+
+class Checker:
+    """Runs the checks in `tasks`. `replace` sets the services."""
+
+    def __init__(self, engine: Engine, connect: Connect, launcher: Launcher, tasks: Tasks) -> None:
+        self._engine = engine
+        self._connect = connect
+        self._launcher = launcher
+        self._tasks = tasks
+        self._local_node = engine.node.serf.local_node
+        self._announcer = Announcer(self._local_node.set_service_states, engine.node.member_count)
+        self._services: Sequence[Service] = ()
+        self._running: dict[Service, trio.CancelScope] = {}
+        self._results: dict[str, CheckResult] = {}  # The latest result of each service, by name.
+        self._drained: set[str] = set()
+        self._is_polling_units = False
+        tasks.start_loop(engine.run_timers, self._announcer)
+        tasks.start_loop(self._follow_drains)
+        engine.faults.add_check(self._report_missing_drain_units)
+
+    def replace(self, services: Sequence[Service]) -> None:
+        """Check these services from now on, except any that a reload in progress has removed from the node's tags."""
+        services = [service for service in services if SERVICE_PREFIX + service.name in self._local_node.managed_tags]
+        for service in self._services:
+            if service not in services:
+                self._suspend(service)
+                self._results.pop(service.name, None)
+                self._drained.discard(service.name)
+                self._engine.faults.clear((self, "unit", service.name))
+        self._services = services
+        self._announcer.replace(self._local_node.managed_tags)
+        self._apply_drains()
+        if any(service.unit for service in services) and not self._is_polling_units:
+            self._is_polling_units = True
+            self._tasks.start_loop(self._poll_units)
+
+    # Which services are checked
+
+    async def _follow_drains(self) -> None:
+        """Apply the drains after each change of this node's tags."""
+        while True:
+            await self._engine.wait_until(partial(self._have_tags_changed, self._local_node.meta))
+            self._apply_drains()
+
+    def _have_tags_changed(self, meta: bytes) -> bool:
+        return self._local_node.meta is not meta
+
+    def _apply_drains(self) -> None:
+        """Suspend the checks of the services that are drained, and resume the others."""
+        announced = announcements(self._local_node.published_tags)
+        names = {service.name for service in self._services}
+        drained = {name for name, _, state, _ in announced if state is ServiceState.DRAINED and name in names}
+        for service in self._services:
+            if service.name in drained - self._drained:
+                self._begin_drain(service)
+        self._drained = drained
+        self._apply_units()
+
+    def _begin_drain(self, service: Service) -> None:
+        log.info("service drained name=%s", service.name)
+        self._suspend(service)
+        self._results.pop(service.name, None)
+        self._engine.run_in_core(lambda now, out: self._announcer.reset(service.name, now))
+
+    async def _poll_units(self) -> None:
+        """Apply the states of the units every UNIT_POLL_S, while any service has one."""
+        while any(service.unit for service in self._services):
+            self._apply_units()
+            await trio.sleep(UNIT_POLL_S)
+        self._is_polling_units = False
+
+    def _apply_units(self) -> None:
+        """Among the services that are not drained, take those down whose unit is not active, and check the others."""
+        for service in self._services:
+            if service.name in self._drained:
+                continue
+            if service.unit and not units.is_active(service.unit):
+                self._suspend(service)
+                self._record(service, CheckResult(STOPPED, f"{service.unit}.service"))
+                if units.is_stopping_as_planned(service.unit):
+                    self._announcer.verdict(service.name).forget_failures()
+            elif service not in self._running:
+                self._running[service] = trio.CancelScope()
+                self._tasks.start(self._run_checks, service, self._running[service])
+
+    def _suspend(self, service: Service) -> None:
+        """Stop checking a service, and discard the check that is in progress."""
+        if scope := self._running.pop(service, None):
+            scope.cancel()
+            self._engine.faults.clear((self, "check", service.name))
+
+    # Checks
+
+    async def _run_checks(self, service: Service, scope: trio.CancelScope) -> None:
+        """Check a service until `scope` is cancelled. A bug ends only one check."""
+        with scope:
+            await self._engine.has_address.wait()
+            was_possible = True
+            while True:
+                next_at = trio.current_time() + service.interval_s
+                with self._engine.guard:
+                    try:
+                        result = await self._check(service)
+                    except CannotCheck as error:
+                        await trio.lowlevel.checkpoint_if_cancelled()
+                        self._report_impossible(service, str(error), is_new=was_possible)
+                        was_possible = False
+                        next_at = trio.current_time() + min(service.interval_s, RETRY_S)
+                    else:
+                        await trio.lowlevel.checkpoint_if_cancelled()  # The end of a command is shielded.
+                        was_possible = True
+                        self._engine.faults.clear((self, "check", service.name))
+                        self._record(service, result)
+                        next_at = min(next_at, self._announcer.verdict(service.name).recheck_at)
+                await trio.sleep_until(next_at)
+
+    async def _check(self, service: Service) -> CheckResult:
+        """Check a service once, at the address that its clients get. Raises CannotCheck."""
+        node = self._engine.node
+        if service.run:
+            return await check_command(service, node.address[0], node.name, self._launcher)
+        return await check_port(service, node.address[0], self._connect)
+
+    def _record(self, service: Service, result: CheckResult) -> None:
+        """Pass a result to the announcer, and log it if it changes the verdict."""
+        verdict = self._announcer.verdict(service.name)
+        previous_reason = verdict.reason
+        self._results[service.name] = result
+        self._engine.run_in_core(lambda now, out: self._announcer.record(service.name, result.reason, now))
+        if verdict.reason == previous_reason:
+            return
+        if verdict.reason:
+            log.warning("service down name=%s why=%s detail=%r", service.name, verdict.reason, result.detail)
+        else:
+            log.info("service up name=%s port=%d", service.name, service.port)
+
+    # Reports
+
+    def _report_impossible(self, service: Service, error: str, *, is_new: bool) -> None:
+        """Report that a service cannot be checked. Its state stays, because this may happen on all machines at once."""
+        if is_new:
+            log.warning("service not checked name=%s error=%r", service.name, error)
+        fault = Fault(TroubleCause.CHECK, f"the check of {service.name} cannot run, so its state may be wrong", error)
+        self._engine.faults.report((self, "check", service.name), fault, after_s=FAULT_AFTER_S)
+
+    def _report_missing_drain_units(self) -> None:
+        """Report a fault for each service that is down and whose gossipd-drain@ instance is not enabled."""
+        for service in self._services:
+            key = (self, "unit", service.name)
+            if service.unit and not units.is_active(service.unit) and not units.is_drain_enabled(service.unit):
+                command = units.enable_command(service.unit)
+                reason = f"{service.name} counts as down until this command is run: {command}"
+                self._engine.faults.report(key, Fault(TroubleCause.CHECK, reason, f"run: {command}"))
+            else:
+                self._engine.faults.clear(key)
+
+    def explanations(self) -> dict[str, Explanation]:
+        """Return the latest result and advice for each service that is down, by name. Its tag may lag behind."""
+        return {
+            service.name: self._explain(service, self._results.get(service.name, CheckResult(STARTING)))
+            for service in self._services
+            if self._announcer.verdict(service.name).reason
+        }
+
+    def _explain(self, service: Service, result: CheckResult) -> Explanation:
+        """Return the description of a service that is down although or because its last check had this result."""
+        if not result.reason:
+            return Explanation(describe_reason(FLAPPING), "wait until it has passed for a while; it returns by itself")
+        text = describe_reason(result.reason)
+        if result.detail:
+            text += f" ({result.detail})"
+        return Explanation(text, self._advice(service, result.reason))
+
+    def _advice(self, service: Service, reason: str) -> str:
+        """Return what the administrator should do about a service that is down for this reason."""
+        host = self._engine.node.address[0]
+        if reason == STOPPED:
+            unit = quote(service.unit)
+            return f"run: systemctl status {unit}; if it is active, run: {units.enable_command(service.unit)}"
+        if reason in (REFUSED, TIMEOUT, NETWORK) and not service.run and _is_foreign(host):
+            return f"behind NAT, this machine may not reach its own address {host}; if so, check the service with run"
+        if reason == REFUSED:
+            return f"start it, and make it listen on {host}; run: ss -ltnp sport = {service.port}"
+        if service.unit:
+            return f"run: journalctl -eu {quote(service.unit)}"
+        return "look at the service's own log; for the history of its checks, run: journalctl -eu gossipd"
+
+
+def _is_foreign(host: str) -> bool:
+    """Return True if this machine is known not to have the address `host`."""
+    try:
+        return not is_loopback(host) and host not in own_hosts()
+    except OSError:
+        return False

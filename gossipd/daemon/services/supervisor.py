@@ -1,0 +1,75 @@
+"""The subsystem that checks this machine's services. Its code is imported when the first service is configured."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from gossipd.config.schema import Config
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.tags import decode_tags
+from gossipd.core.services.tags import with_states_from
+from gossipd.core.services.troubles import Explanation
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.launcher import Launcher
+from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.settings import Settings
+from gossipd.daemon.system.threads import import_in_thread
+from gossipd.daemon.tasks import Tasks, open_tasks
+
+if TYPE_CHECKING:
+    from gossipd.daemon.services.checker import Checker
+
+
+class CheckSupervisor:
+    """Starts the checker if the settings have services, at the start or after a reload."""
+
+    def __init__(self, engine: Engine, settings: Settings, connect: Connect, launcher: Launcher, tasks: Tasks) -> None:
+        self._engine = engine
+        self._settings = settings
+        self._connect = connect
+        self._launcher = launcher
+        self._tasks = tasks
+        self._has_started = False
+        self._checker: Checker | None = None
+
+    def update(self) -> None:
+        """Check the services of the settings that are in effect."""
+        if self._checker:
+            self._checker.replace(self._settings.config.services)
+        elif self._settings.config.services and not self._has_started:
+            self._has_started = True
+            self._tasks.start_loop(self._run)
+
+    def explanations(self) -> Mapping[str, Explanation]:
+        """Return what the checks have found about each service that is down, by name."""
+        return self._checker.explanations() if self._checker else {}
+
+    async def _run(self) -> None:
+        """Run the checks in a nursery of their own, until the daemon begins to stop or leave."""
+        await import_in_thread("gossipd.daemon.services.checker")
+        from gossipd.daemon.services.checker import Checker
+
+        async with open_tasks(self._engine.guard) as tasks:
+            self._checker = Checker(self._engine, self._connect, self._launcher, tasks)
+            self.update()
+            await self._engine.life.end_requested.wait()
+            self._checker = None
+            tasks.cancel_scope.cancel()
+
+
+def initial_managed_tags(config: Config, name: str, restored: RestoredState | None, path: str) -> dict[str, str]:
+    """Return the tags for services and `once` handlers with which the node `name` starts.
+
+    After a restart, a service keeps the state that it has in the snapshot at `path`, so that it does not drop out until
+    its first check. That state means nothing if the machine has booted since.
+    """
+    managed = config.managed_tags()
+    if restored and config.services and not restored.is_from_other_node(name):
+        with suppress(OSError):
+            if 0 <= time.time() - os.stat(path).st_mtime < time.clock_gettime(time.CLOCK_BOOTTIME):
+                return with_states_from(managed, decode_tags(restored.tags.get(name, b"")))
+    return managed

@@ -1,0 +1,78 @@
+"""Supplies `Health` with the troubles of the services, and remembers since when each instance has its state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from gossipd.core.events import Event, MemberEvent
+from gossipd.core.services.catalog import Catalog, Instance
+from gossipd.core.services.tags import ServiceState
+from gossipd.core.services.troubles import Explanation, service_troubles
+from gossipd.core.swim.table import Member
+from gossipd.core.troubles import Trouble
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.services.catalog import CurrentCatalog, services_of
+
+_Key = tuple[str, str, ServiceState]  # A service, a member, and the state of that instance.
+
+
+class ServiceTroubles:
+    """Computes the troubles when they are read, and only if something has changed."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        catalog: CurrentCatalog,
+        readiness: ViewReadiness,
+        explanations: Callable[[], Mapping[str, Explanation]],
+    ) -> None:
+        """`explanations` returns what this machine knows about those of its own services that are down."""
+        self._engine = engine
+        self._catalog = catalog
+        self._readiness = readiness
+        self._explanations = explanations
+        self._inputs: tuple[Catalog[Member], Mapping[str, Explanation], bool] | None = None
+        self._troubles: list[Trouble] = []
+        self._since: dict[_Key, float] = {}
+        self._event_times: dict[str, float] = {}  # By member, for the events since the last computation.
+        engine.add_listener(self._note_event)
+
+    def troubles(self) -> list[Trouble]:
+        """Return the current troubles. The caller must not change the list."""
+        catalog = self._catalog.get()
+        if catalog.is_empty:
+            self._inputs = None
+            self._since = {}
+            self._event_times = {}
+            return []
+        explanations = self._explanations()
+        sees_cluster = not self._readiness.not_ready_reason()
+        if self._inputs != (catalog, explanations, sees_cluster):
+            self._inputs = catalog, explanations, sees_cluster
+            self._update_start_times(catalog)
+            name = self._engine.node.name
+            self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
+        return self._troubles
+
+    def _note_event(self, event: Event) -> None:
+        """Record when members with services change, since the troubles may not be read for several seconds."""
+        if isinstance(event, MemberEvent):
+            for member in event.members:
+                if services_of(member):
+                    self._event_times[member.name] = self._engine.clock()
+
+    def _update_start_times(self, catalog: Catalog[Member]) -> None:
+        """Keep the start of each instance that is not up, and add it for those whose state is new."""
+        now = self._engine.clock()
+        instances = (instance for name in catalog.names() for instance in catalog.instances(name))
+        keys = [_key(instance) for instance in instances if instance.state is not ServiceState.UP]
+        self._since = {key: self._since.get(key, self._event_times.get(key[1], now)) for key in keys}
+        self._event_times = {}
+
+    def _start_of(self, instance: Instance[Member]) -> float:
+        return self._since[_key(instance)]
+
+
+def _key(instance: Instance[Member]) -> _Key:
+    return instance.service, instance.member.name, instance.state
