@@ -8,7 +8,8 @@ from __future__ import annotations
 from gossipd.client.blocking import Trouble
 from gossipd.ctl.output import format_duration, printable, rfc3339
 
-HARMLESS_CAUSES = ("restart", "stranger")  # these troubles are shown, but the cluster still counts as healthy
+HARMLESS_CAUSES = ("restart", "stranger", "drained")  # these are shown, but the cluster still counts as healthy
+OUTAGE = "outage"  # the cause if no instance of a service is up
 NAMES_WIDTH_MAX = 400  # a list of names is cut after this many characters; the JSON output has all names
 SAME_CAUSE_MAX = 10  # further troubles with the same cause are summarized in one line
 
@@ -19,8 +20,8 @@ def real_troubles(troubles: list[Trouble]) -> list[Trouble]:
 
 
 def by_importance(troubles: list[Trouble]) -> list[Trouble]:
-    """Return the troubles with the harmless ones last, so that these never displace others from a shortened list."""
-    return sorted(troubles, key=lambda trouble: trouble.cause in HARMLESS_CAUSES)
+    """Return the troubles with outages first and the harmless ones last, as lists may be shortened at the end."""
+    return sorted(troubles, key=lambda trouble: (trouble.cause != OUTAGE, trouble.cause in HARMLESS_CAUSES))
 
 
 def trouble_json(trouble: Trouble) -> dict[str, object]:

@@ -27,7 +27,7 @@ LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_
 def plug_in():
     """Return a function that runs gossipctl command lines against a healthy daemon."""
     with Lab() as lab:
-        ana = lab.gossipd("ana")
+        ana = lab.gossipd("ana", tags={"service:web": "8080"})
         ana.start()
 
         def run(*argv):
@@ -42,6 +42,10 @@ def plug_in():
             )
 
         yield run
+
+
+def instances(state):
+    return f'gossipd_service_instances{{service="web",state="{state}"}}'
 
 
 def promtool(*argv, text=None):
@@ -63,9 +67,11 @@ def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
 
 
 def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
-    promtool("check", "metrics", text=plug_in("/usr/bin/gossipctl", "metrics").stdout)
+    metrics = plug_in("/usr/bin/gossipctl", "metrics").stdout
+    promtool("check", "metrics", text=metrics)
+    assert f"{instances('up')} 1\n" in metrics
     (tmp_path / "rules").write_text(FILES[RULES])
-    assert "SUCCESS: 7 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+    assert "SUCCESS: 9 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
 @pytest.mark.parametrize(
@@ -89,6 +95,16 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="handler"}': "1x20"}, ["GossipdHandler"]),
+        ({instances("up"): "1x20", instances("down"): "0x20", 'gossipd_troubles{cause="drained"}': "1x20"}, []),
+        (
+            {instances("up"): "1x20", instances("down"): "1x20", 'gossipd_troubles{cause="service"}': "1x20"},
+            ["GossipdServiceDown"],
+        ),
+        (
+            {instances("up"): "0x20", instances("down"): "2x20", 'gossipd_troubles{cause="outage"}': "1x20"},
+            ["GossipdServiceOutage"],
+        ),
+        ({'gossipd_troubles{cause="check"}': "1x20"}, ["GossipdTrouble"]),
         ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
         ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
         ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),

@@ -129,3 +129,19 @@ def test_a_trouble_from_a_peer_stays_text_and_short(tmp_path):
         browser.open(page.as_uri())
         assert f"web19 and 280 more: {HOSTILE}" in browser.run("return document.getElementById('wrong').textContent")
         assert browser.run("return document.querySelectorAll('#wrong img, #wrong code').length") == 0
+
+
+def test_a_drained_member_is_healthy_and_a_service_that_is_down_cuts_no_path(tmp_path):
+    page = tmp_path / "page.html"
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
+        daemon.backend.troubles = [
+            {"Cause": cause, "Members": [name], "Since": 1.7e9, "Reason": f"web is {HOSTILE}", "Advice": ""}
+            for cause, name in (("drained", "beta"), ("service", "gamma"))
+        ]
+        subprocess.run([*GOSSIPCTL, "web", "--rpc-socket", daemon.path, "--write", page], cwd=ROOT, check=True)
+    with Browser() as browser:
+        browser.open(page.as_uri())
+        labels = browser.run("return [...document.querySelectorAll('#map [data-name]')].map(one => one.ariaLabel)")
+        assert sorted(labels) == ["alpha, alive", "beta, alive", "gamma, trouble"]
+        assert browser.run("return document.querySelectorAll('.cut, img').length") == 0
+        assert "3 members, 1 trouble" in browser.text() and browser.complaints() == []
