@@ -25,9 +25,9 @@ TEXTS = {
             "--wait, it returns as soon as all is well, even if the daemon has yet to start or restarts in the "
             "meantime; when the time is up, it prints the last status and says what it was waiting for. A failed "
             "member is listed for four days by default, or until you run `gossipctl forget`. Exit status 0: the "
-            "cluster is healthy. Exit status 4: something is wrong, or too few members are alive. A pending restart, "
-            "a non-member with another key, and members that left within the last hour are listed, but do not change "
-            "the exit status."
+            "cluster is healthy. Exit status 4: something is wrong, such as a service that is down, or too few "
+            "members are alive. A pending restart, a drained service, a non-member with another key, and members that "
+            "left within the last hour are listed, but do not change the exit status."
         ),
         examples=(
             ("gossipctl status", "show what is wrong, why, and what to run"),
@@ -378,7 +378,8 @@ TEXTS = {
             "`tags list` also shows how many of the 512 bytes available for tags are in use. A change made with "
             "this command survives reloads and restarts, until the same tag is changed in the settings. To "
             "survive a restart, it needs node.tags_file or a state directory; the packaged service has a state "
-            "directory."
+            "directory. The tags service:NAME and once:NAME that the daemon derives from its settings are listed, but "
+            "cannot be set or unset, and the daemon reserves room for their longest values."
         ),
         examples=(
             ("gossipctl tags list", "show this node's tags"),

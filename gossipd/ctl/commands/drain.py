@@ -11,7 +11,7 @@ from random import sample
 from shlex import join
 from time import monotonic, sleep
 
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, TimedOut
 from gossipd.client.services import ServiceInstance, drains_in, list_instances, services_in
 from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
@@ -21,12 +21,16 @@ from gossipd.ctl.output import CommandFailed, Exit, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.ctl.services import instance_json, suggest_service
+from gossipd.ctl.troubles import list_names
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
 UNDRAIN_WAIT_S = 60.0
 POLL_INTERVAL_S = 0.2  # how often undrain asks whether the services are up
 RESTART_WAIT_S = 10.0  # how long to wait for a daemon that restarts during the command
+PROGRESS_NAMES_WIDTH = 32  # the progress message must fit on one line
 PINGED_MAX = 3  # so many members are pinged to show that this node's packets arrive; their names must fit into a query
+
+_INTERRUPTIONS = (KeyboardInterrupt, ConnectionLost, TimedOut)
 
 Stats = dict[str, dict[str, str]]
 
@@ -54,7 +58,7 @@ def _drain(arguments: Arguments, names: list[str], wait_s: float) -> int:
         with Progress(lambda: f"waiting {wait_s:g} s for clients to follow"):
             sleep(wait_s)
         outcome = _Outcome(arguments, names, is_sent)
-    except KeyboardInterrupt:
+    except _INTERRUPTIONS:
         if if_interrupted:
             warn(f"interrupted; {if_interrupted}. To end it, run: {undo}")
         raise
@@ -87,7 +91,7 @@ def _undrain(arguments: Arguments, names: list[str], wait_s: float) -> int:
             if_interrupted = "the drain has ended, and the services get traffic when they are up"
         _wait_until_up(arguments, names, wait_s)
         outcome = _Outcome(arguments, names, is_sent)
-    except KeyboardInterrupt:
+    except _INTERRUPTIONS:
         if if_interrupted:
             warn(f"interrupted; {if_interrupted}. To see their state, run: gossipctl services")
         raise
@@ -156,7 +160,7 @@ def _wait_until_up(arguments: Arguments, names: list[str], wait_s: float) -> Non
     """Return when none of the named services of this node, or else of all, is down, or after `wait_s` seconds."""
     deadline = monotonic() + wait_s
     down: list[str] = []
-    with Progress(lambda: f"waiting for {', '.join(down) or 'the services'} to be up"):
+    with Progress(lambda: f"waiting for {list_names(down, PROGRESS_NAMES_WIDTH) or 'the services'} to be up"):
         while (time_left_s := deadline - monotonic()) > 0:
             client, stats = _connect_again(arguments)
             client.close()

@@ -23,7 +23,7 @@ from gossipd.core.commands import (
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
 from tests.support.paths import ROOT
-from tests.unit.ctl.daemon import running_fake_daemon
+from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 DOCUMENT = ROOT / "docs" / "python-client.md"
@@ -111,8 +111,14 @@ def test_health_and_an_invitation(run, daemon):
     assert run(EXAMPLES[2]).splitlines() == ["['gamma'] it does not run start it", line]
 
 
+def test_services_and_a_drain(run, daemon):
+    keep_tags(daemon.backend, {"service:web": "8080"})
+    assert run(EXAMPLES[3]) == "alpha 192.0.2.11:8080 up True\n"
+    assert daemon.backend.commands == [SetTags({"drain:web": "yes"}, []), SetTags({}, ["drain:web"])]
+
+
 def test_a_response_and_the_log(run, daemon):
-    assert run(EXAMPLES[3]).splitlines() == ["a line of level 30", "another"]
+    assert run(EXAMPLES[4]).splitlines() == ["a line of level 30", "another"]
     assert [command for command in daemon.backend.commands if isinstance(command, Respond)] == [Respond(77, b"0.5")]
 
 
@@ -122,7 +128,7 @@ def test_the_same_with_trio(daemon, monkeypatch, capsys):
             super().__init__(daemon.path)
 
     monkeypatch.setattr(gossipd.client.trio, "Client", Client)
-    exec(EXAMPLES[4], {})
+    exec(EXAMPLES[5], {})
     lines = capsys.readouterr().out.splitlines()
     about_events = [line for line in lines if line.startswith(("member-failed", "user"))]
     assert [line for line in lines if line not in about_events] == [
@@ -138,4 +144,4 @@ def test_the_same_with_trio(daemon, monkeypatch, capsys):
 
 
 def test_there_are_no_other_examples():
-    assert len(EXAMPLES) == 5
+    assert len(EXAMPLES) == 6

@@ -9,10 +9,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from gossipd.core.commands import Command, SetTags
 from gossipd.core.events import Event
+from gossipd.core.serf.tags import check_room
+from gossipd.core.services.tags import published_tags
+from gossipd.daemon.engine import Done, OnPartialResult
 from gossipd.daemon.rpc.session import Session
 from tests.support.subsystems import a_session
-from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog
+from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 
 class FakeDaemon:
@@ -62,6 +66,32 @@ class FakeDaemon:
     def _write(self, connection: socket.socket, session: Session) -> None:
         while data := session.take_output():
             connection.sendall(data)
+
+
+def keep_tags(backend: FakeBackend, tags: dict[str, str]) -> dict[str, str]:
+    """Give the backend's first member these tags, and make it apply and announce changes as a node does.
+
+    Returns the tags as they are stored. A test may change them, and announce that by submitting an empty `SetTags`.
+    """
+    stored = dict(tags)
+    submit = backend.submit
+
+    def announce() -> None:
+        backend.tags = published_tags(stored, {})
+        backend.member_list[0] = a_member(backend.name, 11, tags=backend.tags)
+
+    def apply_and_submit(command: Command, done: Done, part: OnPartialResult | None = None) -> None:
+        if isinstance(command, SetTags) and not backend.refuse:
+            changed = {key: value for key, value in stored.items() if key not in command.deleted} | command.tags
+            check_room(changed, {}, protocol=5)
+            stored.clear()
+            stored.update(changed)
+            announce()
+        submit(command, done, part)
+
+    backend.submit = apply_and_submit  # type: ignore[method-assign]
+    announce()
+    return stored
 
 
 @contextmanager

@@ -30,7 +30,7 @@ SEEN = {
 @pytest.fixture
 def hostile(daemon):
     backend = daemon.backend
-    member = a_member(BYTES, 11, tags={BYTES: BYTES, "role": "\udcfe"}, reason=BYTES)
+    member = a_member(BYTES, 11, tags={BYTES: BYTES, "role": "\udcfe", "service:web": f"80:down:{BYTES}"}, reason=BYTES)
     backend.name, backend.member_list, backend.tags = BYTES, [member], {BYTES: BYTES}
     backend.parts = [QueryAnswer(BYTES, ack=True), QueryAnswer(BYTES, NOT_UTF8)]
     backend.results[StartQuery] = QueryOutcome([BYTES], [BYTES], [BYTES]), ""
@@ -46,6 +46,7 @@ def hostile(daemon):
 
 COMMANDS = [
     ("members",),
+    ("services",),
     ("info",),
     ("tags", "list"),
     ("discover",),

@@ -116,3 +116,23 @@ def test_the_template_of_each_recipe_is_found_and_compiles(recipe):
     script = tomllib.loads(recipe.read_text())["handler"][0]["run"].replace("/etc/gossipd", str(recipe.parent))
     findings = check_templates(script, "/")
     assert findings.compiled == [str(recipe.with_suffix(".j2"))] and findings.errors == findings.warnings == []
+
+
+@pytest.mark.parametrize(
+    ("options", "loop", "warning"),
+    [
+        ("--service web", "members", ""),
+        ('--service "$NAME"', "members", ""),
+        ("--service Web", "members", "gossipctl render: option --service: 'Web' is not the name of a service"),
+        ("--tag role=web", "members", "t.j2:2: the field 'service' exists only with the option --service"),
+        ("", "members | sort(attribute='name')", "t.j2:2: the field 'service' exists only with the option --service"),
+        ("", "members | map(attribute='tags')", ""),
+    ],
+)
+def test_the_option_for_a_service_must_be_valid_and_present_if_the_template_needs_it(tmp_path, options, loop, warning):
+    (tmp_path / "t.j2").write_text(
+        f"{{% for m in {loop} %}}{{{{ m.tags.service }}}}\n{{{{ m.service }}}}{{% endfor %}}"
+    )
+    findings = check_templates(f"gossipctl render {options} t.j2 out", str(tmp_path))
+    assert findings.compiled == [f"{tmp_path}/t.j2"] and findings.errors == findings.skipped == []
+    assert [warning in found for found in findings.warnings] == ([True] if warning else [])

@@ -10,7 +10,7 @@ import os
 import stat
 from dataclasses import dataclass, field
 
-from gossipd.ctl.arguments import UsageError, parse
+from gossipd.ctl.arguments import Arguments, UsageError, parse
 from gossipd.ctl.commands.render.jinja_install import jinja2_install_command
 from gossipd.ctl.commands.render.shell_script import RenderCommand, needs_expansion, render_commands
 
@@ -31,13 +31,14 @@ def check_templates(script: str, directory: str) -> TemplateFindings:
     """Compile the templates of the render commands in `script`, which runs in `directory`."""
     findings = TemplateFindings()
     for command in render_commands(script, directory):
-        if path := _template_path(command, findings):
-            _compile_with_includes(path, script, findings)
+        arguments = _parse_render(command, findings)
+        if arguments and (path := _template_path(command, arguments, findings)):
+            _compile_with_includes(path, script, findings, has_service=bool(arguments.text("service")))
     return findings
 
 
-def _template_path(command: RenderCommand, findings: TemplateFindings) -> str:
-    """Return the path of the command's template. If it is unknown, record why and return ""."""
+def _parse_render(command: RenderCommand, findings: TemplateFindings) -> Arguments | None:
+    """Return the command's arguments, or None if it renders nothing or cannot be parsed. Record what is wrong."""
     try:
         arguments = parse(command.argv)
     except UsageError as error:
@@ -45,9 +46,19 @@ def _template_path(command: RenderCommand, findings: TemplateFindings) -> str:
             findings.skipped.append("a template, because the shell computes the arguments of gossipctl render")
         else:
             findings.warnings.append(f"gossipctl render: {error}")
-        return ""
+        return None
     if arguments.name != "render" or not arguments.words:
-        return ""
+        return None
+    try:
+        if not needs_expansion(arguments.text("service")):
+            arguments.service()
+    except UsageError as error:
+        findings.warnings.append(f"gossipctl render: {error}")
+    return arguments
+
+
+def _template_path(command: RenderCommand, arguments: Arguments, findings: TemplateFindings) -> str:
+    """Return the path of the command's template. If it is unknown, record why and return ""."""
     path = os.path.join(command.directory, arguments.words[0])
     if needs_expansion(path):
         findings.skipped.append(f"template {arguments.words[0]}, because the shell computes its path")
@@ -55,10 +66,13 @@ def _template_path(command: RenderCommand, findings: TemplateFindings) -> str:
     return path
 
 
-def _compile_with_includes(path: str, script: str, findings: TemplateFindings) -> None:
-    """Compile the template at `path` and every file that it includes, imports or extends by a constant name."""
+def _compile_with_includes(path: str, script: str, findings: TemplateFindings, has_service: bool) -> None:
+    """Compile the template at `path` and every file that it includes, imports or extends by a constant name.
+
+    `has_service` is True if the command has the option --service.
+    """
     try:
-        from gossipd.ctl.commands.render.template import Template, TemplateBug
+        from gossipd.ctl.commands.render.template import NEEDS_SERVICE, Template, TemplateBug
     except ImportError:
         findings.warnings.append(f"template {path}: render needs Jinja2: {jinja2_install_command()}")
         return
@@ -82,6 +96,8 @@ def _compile_with_includes(path: str, script: str, findings: TemplateFindings) -
             findings.errors.append(str(error))
             continue
         findings.compiled.append(file)
+        if not has_service and (line := template.line_with_service(name)):
+            findings.warnings.append(f"{file}:{line}: {NEEDS_SERVICE}")
         for reference in references:
             if reference.name not in seen and len(seen) < FILES_MAX:
                 seen.add(reference.name)

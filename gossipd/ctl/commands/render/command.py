@@ -100,11 +100,11 @@ def _show_difference(arguments: Arguments, template: Template, path: str) -> Non
 
     before = (read_if_exists(path) or b"").decode(errors="backslashreplace")
     selection = _select_members(arguments, path)
-    after = _render_without_rejected(selection.records, template.render)
     try:
         _check_service_exists(arguments.service(), selection, template, path)
     except Rejected as error:
         warn(f"without --diff, {path} would not be updated: {error}")
+    after = _render_without_rejected(selection.records, template.render)
     sys.stdout.writelines(unified_diff(before.splitlines(True), after.splitlines(True), path, "new"))
 
 
@@ -143,10 +143,13 @@ def _check_service_exists(service: str, selection: Selection, template: Template
     if not service or providers_of(service, selection.everyone):
         return
     problem = describe_unknown(service, selection.everyone)
-    listed = _members_in_text(_read_text(path), selection.everyone)
-    disappearing = listed - _members_in_text(template.render([]), selection.everyone)
+    try:
+        staying = _members_in_text(template.render([]), selection.everyone)
+    except Rejected as error:  # the template needs at least one member
+        raise Rejected(f"{error}; {problem}") from None
+    disappearing = _members_in_text(_read_text(path), selection.everyone) - staying
     if servers := endangered_servers(service, path, disappearing):
-        raise Rejected(f"it would lose {servers}, and is kept until it is emptied or the service exists: {problem}")
+        raise Rejected(f"it would lose {servers}; if that is intended, empty it first. The cause is that {problem}")
     warn(problem)
 
 

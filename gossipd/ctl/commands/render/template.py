@@ -27,6 +27,9 @@ PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
 # The filters and tests whose purpose is to handle undefined values. All others reject unknown names.
 UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
 
+# The filters whose result consists of items of their input.
+ITEM_PRESERVING = ("sort", "reverse", "selectattr", "rejectattr", "unique", "list")
+
 # The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
 CASE_SENSITIVE_POSITION = 4
 
@@ -216,6 +219,13 @@ def _require_plain_word(value: object) -> object:
     return value
 
 
+def _yields_members(expression: nodes.Node | None) -> bool:
+    """Return True if `expression` is `members`, perhaps with filters that only select or order its items."""
+    while isinstance(expression, nodes.Filter) and expression.name in ITEM_PRESERVING:
+        expression = expression.node
+    return isinstance(expression, nodes.Name) and expression.name == "members"
+
+
 class Loader(jinja2.FileSystemLoader):
     """A template loader that reports the file and line of text that is not UTF-8, even in an included file."""
 
@@ -284,6 +294,19 @@ class Template:
                 if isinstance(choice, nodes.Const) and isinstance(choice.value, str)
             ]
         return references
+
+    def line_with_service(self, name: str) -> int:
+        """Return the first line of the compiled file `name` that reads `service` in a loop over `members`, or 0."""
+        environment = self._environment
+        assert environment.loader is not None
+        lines = [
+            field.lineno
+            for loop in environment.parse(environment.loader.get_source(environment, name)[0]).find_all(nodes.For)
+            if _yields_members(loop.iter) and isinstance(loop.target, nodes.Name)
+            for field in loop.find_all(nodes.Getattr)
+            if field.attr == "service" and isinstance(field.node, nodes.Name) and field.node.name == loop.target.name
+        ]
+        return min(lines, default=0)
 
     def _syntax_bug(self, error: jinja2.TemplateSyntaxError) -> TemplateBug:
         """Return the error to report for invalid syntax, which names the file and the line."""
