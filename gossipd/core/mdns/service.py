@@ -12,20 +12,8 @@ from dataclasses import replace
 from zlib import crc32
 
 from gossipd.core.addresses import Address
-from gossipd.core.mdns.messages import (
-    AAAA,
-    ANY,
-    LABEL_BYTES_MAX,
-    PTR,
-    SRV,
-    TXT,
-    A,
-    Name,
-    Packet,
-    Question,
-    Record,
-    encode,
-)
+from gossipd.core.dns.messages import LABEL_BYTES_MAX, Name, lowercase
+from gossipd.core.mdns.messages import AAAA, ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
 from gossipd.text import to_bytes, to_text
 
 HOST_ADDRESSES_MAX = 8
@@ -48,11 +36,7 @@ def fold_case(name: Name, service: Name) -> Name:
     """
     cluster_start = max(0, len(name) - len(service))
     cluster_end = max(cluster_start, len(name) - 2)  # the last two labels are _tcp and local
-    return (*_lowercase(name[:cluster_start]), *name[cluster_start:cluster_end], *_lowercase(name[cluster_end:]))
-
-
-def _lowercase(name: Name) -> Name:
-    return tuple(label.lower() for label in name)
+    return (*lowercase(name[:cluster_start]), *name[cluster_start:cluster_end], *lowercase(name[cluster_end:]))
 
 
 class ServiceRecords:
@@ -102,7 +86,7 @@ class ServiceRecords:
             return records_by_type.get(kind, [])
         if name == self.host:
             return [self.address_record] if kind in (self.address_record.type, ANY) else []
-        return [self._enumeration_record] if _lowercase(question.name) == SERVICES and kind in (PTR, ANY) else []
+        return [self._enumeration_record] if lowercase(question.name) == SERVICES and kind in (PTR, ANY) else []
 
     def announced(self, packet: Packet) -> Iterator[tuple[str, str, Record]]:
         """Yield the node name, IP address and SRV record for each member address that `packet` announces.
@@ -112,10 +96,10 @@ class ServiceRecords:
         hosts: dict[Name, list[str]] = {}
         for record in packet.records:
             if record.type in (A, AAAA) and record.ttl:
-                hosts.setdefault(_lowercase(record.name), []).append(record.host)
+                hosts.setdefault(lowercase(record.name), []).append(record.host)
         for record in packet.records:
             if record.type == SRV and (name := self._node_name(record.name)):
-                for host in hosts.get(_lowercase(record.target), [])[:HOST_ADDRESSES_MAX]:
+                for host in hosts.get(lowercase(record.target), [])[:HOST_ADDRESSES_MAX]:
                     yield name, host, record
 
     def withdrawn(self, packet: Packet) -> Iterator[str]:
