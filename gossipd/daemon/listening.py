@@ -2,33 +2,44 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 
 from gossipd.config.schema import Config
-from gossipd.core.addresses import Address
+from gossipd.config.sections import DNS_PORT
+from gossipd.core.addresses import WILDCARDS, Address
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.access import Permissions, read_permissions
 from gossipd.daemon.faults import Fault, Faults
-from gossipd.daemon.net.advertise import bind_address
-from gossipd.daemon.net.sockets import bind_gossip
+from gossipd.daemon.net.advertise import bind_address, resolve
+from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gossip
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
+
+_DNS_BIND_ADVICE: dict[int | None, str] = {
+    errno.EADDRINUSE: "Choose another port, or find the program that uses it with: ss -lntup",
+    errno.EADDRNOTAVAIL: "This machine does not have that address now. As a service, gossipd retries until it does",
+    errno.EACCES: "gossipd has no privilege for ports below 1024. Let a resolver such as dnsmasq forward to it",
+}
 
 log = logging.getLogger("gossipd.app")
 
 
 class ListeningSockets:
-    """The UDP and TCP sockets for gossip, and the RPC listeners."""
+    """The UDP and TCP sockets for gossip and for DNS, and the RPC listeners."""
 
     def __init__(self, config: Config, store: SocketStore, rpc_needs_key: bool) -> None:
         """Bind the sockets, or take them from `store`. On failure, close them all and raise GossipdError."""
         self._store = store
         self.rpc: list[RpcListener] = []
+        self.dns: tuple[UdpPort, TcpListener] | None = None
         try:
             self.udp, self.tcp = bind_gossip(bind_address(config), store)
             try:
+                if config.dns.bind:
+                    self.dns = _bind_dns(config.dns.bind, store)
                 self._bind_rpc(config, rpc_needs_key)
             except BaseException:
                 self.close()
@@ -87,5 +98,19 @@ class ListeningSockets:
         """
         self.udp.close()
         self.tcp.close()
+        for sock in self.dns or ():
+            sock.close()
         for listener in self.rpc:
             listener.close(keep_file=may_restart and self._store.is_persistent)
+
+
+def _bind_dns(text: str, store: SocketStore) -> tuple[UdpPort, TcpListener]:
+    """Bind the sockets of the name server to the address `text`, or take them from `store`. Raises GossipdError."""
+    try:
+        address = resolve(text, DNS_PORT)
+        if address[0] in WILDCARDS:  # The settings reject only the usual spellings.
+            raise GossipdError('needs one address such as "127.0.0.1", not all addresses')
+        return bind_gossip(address, store.with_prefix("dns-"))
+    except GossipdError as error:
+        advice = _DNS_BIND_ADVICE.get(error.number) if isinstance(error, BindError) else None
+        raise GossipdError(f"dns.bind: {error}. {advice}" if advice else f"dns.bind: {error}") from None

@@ -39,6 +39,7 @@ class MissedDepartures:
         self._roster = roster
         self._timers = timers
         self._started_at = 0.0
+        self._may_await = True  # This is False once all members have reappeared or have been reported.
 
     def start(self, now: float) -> None:
         """Start to wait for the first contact, if the snapshot has alive or failed members."""
@@ -62,6 +63,7 @@ class MissedDepartures:
         """
         restored = self._restored
         roster = self._roster
+        self._may_await = False
         if roster.leaving:
             return
         for name in self._missing_names():
@@ -81,6 +83,15 @@ class MissedDepartures:
         """
         names = [name for name in self._missing_names() if name in searched_names]
         return filter(None, map(self._unlisted_record, names))
+
+    def awaited(self) -> list[Member]:
+        """Return records for the members that were alive when this node stopped, and whose fate is not known yet."""
+        if not self._may_await:
+            return []
+        records = (self._unlisted_record(name) for name in self._missing_names() if name in self._restored.alive)
+        awaited = [record for record in records if record and not self._memberlist.members.is_up_at(record.address)]
+        self._may_await = bool(awaited)
+        return awaited
 
     def _missing_names(self) -> list[str]:
         """Return the names of the members of the snapshot that are neither in the roster nor pruned."""

@@ -72,6 +72,10 @@ class Catalog(Generic[M]):
         """True if no member has the tag of a service, not even one that has left."""
         return not self._providers
 
+    def __contains__(self, service: str) -> bool:
+        """Return True if any member announces this service, even one that has left. This computes no instances."""
+        return service in self._providers
+
     def names(self) -> list[str]:
         """Return the names of the services that have instances, sorted."""
         return sorted(name for name in self._providers if self.instances(name))

@@ -1,4 +1,4 @@
-"""The gossip sockets: a non-blocking UDP socket, a TCP listener on the same port, and outgoing TCP connections.
+"""Sockets for gossip and DNS: a non-blocking UDP socket, a TCP listener on the same port, and outgoing connections.
 
 Tests substitute in-memory versions of `UdpPort`, `TcpListener` and `Connect`.
 """
@@ -76,7 +76,7 @@ Connect = Callable[[Address], Awaitable[trio.abc.Stream]]
 
 
 class UdpPort:
-    """The bound UDP socket for gossip. It also reports the ICMP errors that its datagrams cause.
+    """A bound UDP socket. It also reports the ICMP errors that its datagrams cause.
 
     Only `wait` is asynchronous. Plain non-blocking calls after one wait cost 10 µs per datagram, whereas awaiting each
     datagram costs 35 µs.
@@ -113,8 +113,11 @@ class UdpPort:
         with suppress(trio.ClosedResourceError):
             await trio.lowlevel.wait_readable(self._sock)
 
-    def drain(self, receive: Callable[[bytes, Address], None]) -> int:
-        """Call `receive(data, source)` for each waiting datagram, up to BATCH_MAX. Return the number of reads made."""
+    def drain(self, receive: Callable[[bytes, Address], None], should_pause: Callable[[], bool] | None = None) -> int:
+        """Call `receive(data, source)` for each waiting datagram, up to BATCH_MAX. Return the number of reads made.
+
+        The batch also ends if `should_pause` returns True after a datagram.
+        """
         recvfrom = self._recvfrom
         v6 = self._v6
         for count in range(BATCH_MAX):
@@ -128,6 +131,8 @@ class UdpPort:
                 self._note_error(error)
                 continue
             receive(data, from_sockaddr(source) if v6 else source)
+            if should_pause and should_pause():
+                return count + 1
         return BATCH_MAX
 
     def send(self, data: bytes, to: Address) -> str:
@@ -297,13 +302,21 @@ def connector(bound: Address) -> Connect:
     return connect_on_own_link if scope else connect_tcp
 
 
+class BindError(GossipdError):
+    """A socket could not be bound. `number` is the errno, if there is one."""
+
+    def __init__(self, message: str, number: int | None) -> None:
+        super().__init__(message)
+        self.number = number
+
+
 def bind_tcp(address: Address, store: SocketStore | None = None) -> TcpListener:
     """Return a TCP listener on `address`, reusing a matching socket from `store`. Raises GossipdError."""
     return TcpListener(_get_bound_socket(socket.SOCK_STREAM, address, store))
 
 
 def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[UdpPort, TcpListener]:
-    """Bind the UDP and TCP gossip sockets to the same port, reusing matching sockets from `store`.
+    """Bind a UDP socket and a TCP listener to the same port, reusing matching sockets from `store`.
 
     Port 0 selects any port that is free for both. Raises GossipdError.
     """
@@ -319,6 +332,15 @@ def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[Udp
             continue
         return UdpPort(udp), listener
     raise GossipdError(f"cannot bind {format_address(address)}: no port is free for both UDP and TCP")
+
+
+def is_address_missing(host: str) -> bool:
+    """Return True if the kernel refuses to bind a socket to `host` because the machine does not have that address."""
+    try:
+        _create_and_bind(socket.SOCK_DGRAM, (host, 0)).close()
+    except OSError as error:
+        return error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV)
+    return False
 
 
 def is_bound(sock: socket.socket, address: Address) -> bool:
@@ -341,7 +363,7 @@ def _get_bound_socket(kind: int, address: Address, store: SocketStore | None) ->
         reason = error.strerror or str(error)
         if error.errno == errno.EINVAL and address[0].startswith("fe80:") and "%" not in address[0]:
             reason = f"a link-local address needs its interface, as in {address[0]}%eth0"
-        raise GossipdError(f"cannot bind {format_address(address)} ({transport}): {reason}") from None
+        raise BindError(f"cannot bind {format_address(address)} ({transport}): {reason}", error.errno) from None
 
 
 def _create_and_bind(kind: int, address: Address) -> socket.socket:

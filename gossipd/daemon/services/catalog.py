@@ -23,15 +23,15 @@ class CurrentCatalog:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._catalog: Catalog[Member] = Catalog((), services_of)
-        self._version = -1
+        self.version = -1  # The version of the member list that the catalog was built from.
         self._rebuild_not_before = 0.0
 
     def get(self) -> Catalog[Member]:
         """Return the catalog. It remains the same object until the member list has changed."""
         engine = self._engine
-        if engine.node.members_version != self._version and engine.clock() >= self._rebuild_not_before:
+        if engine.node.members_version != self.version and engine.clock() >= self._rebuild_not_before:
             started_at = thread_time()
-            self._version = engine.node.members_version
+            self.version = engine.node.members_version
             self._catalog = Catalog(engine.node.members(), services_of)
             self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
         return self._catalog

@@ -14,6 +14,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 
 import trio
 
@@ -135,6 +136,13 @@ class SocketStore:
         """Take over the sockets that systemd passed to this process. Without `notifier`, none are taken or stored."""
         self._notifier = notifier
         self._inherited = _take_inherited_sockets() if notifier else {}
+        self._prefix = ""
+
+    def with_prefix(self, prefix: str) -> SocketStore:
+        """Return a view of this store in which `get` puts `prefix` before each name."""
+        view = copy(self)
+        view._prefix = prefix
+        return view
 
     @property
     def is_persistent(self) -> bool:
@@ -148,6 +156,7 @@ class SocketStore:
 
         A new socket replaces the old one in systemd's store. Exceptions from `bind` propagate.
         """
+        name = self._prefix + name
         inherited = self._inherited.pop(name, None)
         if inherited is not None and is_suitable(inherited):
             return inherited

@@ -1,0 +1,93 @@
+"""Keeps the DNS zones current at a bounded cost, and holds queries back while the member list is being filled."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import inf
+from time import thread_time
+
+import trio
+
+from gossipd.core.dns.zones import Zones
+from gossipd.core.services.catalog import Catalog
+from gossipd.core.swim.table import Member
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.services.catalog import REBUILD_SHARE, CurrentCatalog, services_of
+
+HOLD_S = 2.0  # Queries wait at most this long for the rejoin after a start, or for the end of a merge.
+HOLD_POLL_S = 0.01
+
+
+class CurrentZones:
+    """Rebuilds the zones when they are read after a change of the member list. It has no task and no timer."""
+
+    def __init__(self, engine: Engine, catalog: CurrentCatalog, readiness: ViewReadiness, domain: str) -> None:
+        self._engine = engine
+        self._catalog = catalog
+        self._readiness = readiness
+        self._domain = domain
+        self._rejoin_deadline = engine.clock() + HOLD_S
+        self._merge_deadline = inf
+        self._rebuild_not_before = -inf
+        self._version = -1  # The version of the member list in the zones.
+        self._zones = self._build(was_uncertain=True)
+
+    def get(self) -> Zones:
+        """Return the zones. Uncertain ones are always due for a rebuild, because doubts can end without any change."""
+        is_outdated = self._engine.node.members_version != self._version
+        is_due = is_outdated or self._zones.is_uncertain or self._is_list_incomplete()
+        if is_due and self._engine.clock() >= self._rebuild_not_before:
+            with self._indexing():
+                self._zones = self._build(self._zones.is_uncertain)
+        return self._zones
+
+    async def wait_until_settled(self) -> None:
+        """Wait for the rejoin until HOLD_S after the start, and for a merge until HOLD_S after a query first met it.
+
+        This returns without a checkpoint if there is nothing to wait for.
+        """
+        clock = self._engine.clock
+        node = self._engine.node
+        while clock() < self._rejoin_deadline and self.get().is_uncertain:
+            await trio.sleep(HOLD_POLL_S)
+        if not node.is_adding_members:
+            self._merge_deadline = inf
+            return
+        deadline = self._merge_deadline = min(self._merge_deadline, clock() + HOLD_S)
+        while clock() < deadline and node.is_adding_members:
+            await trio.sleep(HOLD_POLL_S)
+        if not node.is_adding_members:
+            self._merge_deadline = inf
+
+    def _is_list_incomplete(self) -> bool:
+        return self._engine.node.is_adding_members or bool(self._readiness.not_ready_reason())
+
+    def _build(self, was_uncertain: bool) -> Zones:
+        """Build the zones from the member list. They are empty while this node only has a placeholder as address."""
+        node = self._engine.node
+        has_address = self._engine.has_address.is_set()
+        catalog: Catalog[Member] = self._catalog.get() if has_address else Catalog((), services_of)
+        awaited = node.serf.missed_departures.awaited()
+        # Another reader may have built the catalog from a list that was still incomplete.
+        has_stale_doubt = was_uncertain and self._catalog.version != node.members_version
+        self._version = self._catalog.version
+        return Zones(
+            self._domain,
+            node.members() if has_address else [],
+            catalog,
+            is_uncertain=not has_address or bool(awaited) or has_stale_doubt or self._is_list_incomplete(),
+            awaited_services=(announcement.service for member in awaited for announcement in services_of(member)),
+            indexing=self._indexing,
+        )
+
+    @contextmanager
+    def _indexing(self) -> Iterator[None]:
+        """Postpone the next rebuild, so that blocks like this one take at most REBUILD_SHARE of the time."""
+        started_at = thread_time()
+        now = self._engine.clock()
+        try:
+            yield
+        finally:
+            self._rebuild_not_before = max(self._rebuild_not_before, now) + (thread_time() - started_at) / REBUILD_SHARE
