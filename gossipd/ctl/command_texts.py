@@ -111,7 +111,9 @@ TEXTS = {
             "applied to the members that match --tag, and the field `service` of each is its instance in the format "
             "of `gossipctl services -o json`: write m.service.address for HOST:PORT. If no member has the service, "
             "FILE is written without servers and with a warning, unless it would lose servers that did not come from "
-            "this service: that is an error, because NAME may be mistyped. See docs/files.md for recipes."
+            "this service: that is an error, because NAME may be mistyped. To tell, render looks for members "
+            "in the text of FILE, and keeps the hidden file .FILE.service-name while FILE lists instances. See "
+            "docs/files.md for recipes."
         ),
         examples=(
             ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),

@@ -49,6 +49,14 @@ def test_a_drain_on_one_takes_the_instance_out_of_the_file_on_the_other(pair, tm
     wait_until(lambda: used(balancer) == ["g", "s"], "the end of the drain has arrived")
 
 
+def test_full_tags_of_a_serf_agent_are_explained(pair):
+    pair.s.set_tags({"note": "x" * 465})
+    code, output, errors = pair.s.ctl("drain", "web")
+    pair.s.set_tags({}, ["note"])
+    assert (code, output) == (1, "") and "tags have no room for it" in errors
+    assert used(pair.s) == ["g", "s"]
+
+
 def test_the_trio_client_drains_a_serf_agent(pair):
     async def main() -> None:
         async with Client(pair.s.client_address) as client:

@@ -66,7 +66,8 @@ def _drain(arguments: Arguments, names: list[str], wait_s: float) -> int:
     expected = names or [instance.name for instance in outcome.instances]
     if not drained or drained != expected:
         lost = ", ".join(name for name in expected if name not in drained) or "any service"
-        raise CommandFailed(Exit.ERROR, f"this node no longer announces {lost} as drained: its tags have changed again")
+        cause = "its tags were changed, or were lost in a restart"
+        raise CommandFailed(Exit.ERROR, f"this node no longer announces {lost} as drained: {cause}")
     waited = f"; clients have had {wait_s:g} s to follow" if wait_s and not outcome.doubt else ""
     outcome.show(f"drained on {printable(outcome.node)}: {', '.join(drained)}{waited}\n")
     if outcome.doubt:

@@ -149,7 +149,7 @@ def _check_service_exists(service: str, selection: Selection, template: Template
         raise Rejected(f"{error}; {problem}") from None
     disappearing = _members_in_text(_read_text(path), selection.everyone) - staying
     if servers := endangered_servers(service, path, disappearing):
-        raise Rejected(f"it would lose {servers}; if that is intended, empty it first. The cause is that {problem}")
+        raise Rejected(f"it would lose {servers} (to allow that, empty it first), because {problem}")
     warn(problem)
 
 
