@@ -1,31 +1,35 @@
-"""Announces the verdicts about this machine's services in its tags, at a pace that suits the size of the cluster.
+"""Announces the verdicts about this machine's services in its tags, without flooding a large cluster.
 
 Theory of operation
 -------------------
 
-If a dependency of all services fails, every member has news at the same moment, and every member has to receive all
-of it. An update carries all of a member's tags, so the announcer puts as many changes into one as it can. Both of its
-delays grow with the number of members, and are negligible in a small cluster:
+If a dependency of all services fails, every member has news at the same moment, and every member has to receive and
+forward all of it. The members therefore share a budget of updates (`UpdateRate`), much as RTCP shares its bandwidth:
 
-* Every change waits for the *gathering time*, so that services that fail or return together share one update. A stopped
-  unit and a drain do not wait, because they are this machine's own affair.
-* A service returns no sooner than the *spacing* after the previous return, and a mere change of reason waits for the
-  spacing after any update. A failure never waits for the spacing. It can only follow a return, which limits it too.
+1. A change waits for a random time of up to JITTER_PER_MEMBER_S for each member. The first updates of a wave thus reach
+   the other members before those send theirs. In a small cluster, this takes a few milliseconds.
+2. If the cluster is not busy then, the update is sent. That is the case for any failure of only a few machines.
+3. Otherwise the node draws its turn, within the time that an update from every member would take at the budget's rate.
+   It sends the update at its turn, or earlier if it finds that the cluster is no longer busy.
+
+An update has the verdicts of the moment at which it is sent. It thus combines the changes of all services, and is not
+sent at all if they have been undone. A planned stop and a drain never wait, as clients have only seconds to follow.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
+from random import Random
 
 from gossipd.core.effects import Effect
-from gossipd.core.services.tags import SERVICE_PREFIX, STARTING, STOPPED, announcements, service_value
+from gossipd.core.serf.update_rate import UPDATES_PER_S
+from gossipd.core.services.tags import SERVICE_PREFIX, STARTING, announcements, service_value
 from gossipd.core.services.verdict import Verdict
 
-GATHER_PER_MEMBER_S = 0.001
-GATHER_MAX_S = 1.0  # This is the default interval of checks, within which all services notice a shared failure.
-SPACING_PER_MEMBER_S = 0.03
-SPACING_MAX_S = 30.0
+JITTER_PER_MEMBER_S = 0.001
+JITTER_MAX_S = 1.0
+RETRY_MAX_S = 4.0  # While a node waits for its turn, it tests at random intervals up to this if the cluster is busy.
 
 Publish = Callable[[Mapping[str, str], float, list[Effect]], None]
 """Called with (tags, now, out) to announce the tags of the services, as `LocalNode.set_service_states` does."""
@@ -34,15 +38,19 @@ Publish = Callable[[Mapping[str, str], float, list[Effect]], None]
 class Announcer:
     """Holds the verdict about each service of this machine, and publishes their changes. It is a state machine."""
 
-    def __init__(self, publish: Publish, member_count: Callable[[], int]) -> None:
+    def __init__(
+        self, publish: Publish, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
+    ) -> None:
+        """`is_busy(now)` returns True if the cluster has used up its budget of updates."""
         self._publish = publish
         self._member_count = member_count
+        self._is_busy = is_busy
+        self._rng = rng
         self._ports: dict[str, int] = {}
         self._verdicts: dict[str, Verdict] = {}
         self._announced: dict[str, str] = {}  # The reason that was last published for each service, or "" for up.
         self._due_at = inf
-        self._updated_at = -inf
-        self._returned_at = -inf
+        self._turn_at: float | None = None  # The pending update is sent at this time even if the cluster is busy.
 
     def replace(self, managed_tags: Mapping[str, str]) -> None:
         """Adopt the services in the tags that the node announces now. Known ones keep their verdicts."""
@@ -60,39 +68,41 @@ class Announcer:
         """Take the result of a check into account. `reason` is "" for a pass."""
         verdict = self._verdicts[service]
         verdict.record(reason, now)
-        if verdict.reason != self._announced[service]:
-            self._due_at = min(self._due_at, self._time_to_announce(self._announced[service], verdict.reason, now))
+        if verdict.reason != self._announced[service] and self._due_at == inf:
+            self._due_at = now + self._rng.uniform(0.0, min(self._member_count() * JITTER_PER_MEMBER_S, JITTER_MAX_S))
+
+    def record_planned_stop(self, service: str, now: float) -> None:
+        """Note that the failure that was just recorded is intended. It neither waits nor counts as flapping."""
+        self._verdicts[service].forget_failures()
+        self._take_out_now(service, now)
 
     def reset(self, service: str, now: float) -> None:
         """Discard all results for a service that is drained, so that only a new check can bring it back."""
         self._verdicts[service] = Verdict(STARTING)
-        if self._announced[service] != STARTING:
-            self._due_at = now
+        self._take_out_now(service, now)
+
+    def _take_out_now(self, service: str, now: float) -> None:
+        if not self._announced[service]:
+            self._due_at = self._turn_at = now
 
     def next_deadline(self) -> float:
-        """Return the time of the next update, or infinity."""
+        """Return the time of the next attempt to send an update, or infinity."""
         return self._due_at
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Publish all verdicts if an update is due."""
+        """Publish all verdicts if an update is due and need not wait any longer."""
         if now < self._due_at:
             return
         self._due_at = inf
         reasons = {name: verdict.reason for name, verdict in self._verdicts.items()}
-        if reasons == self._announced:
-            return
-        self._updated_at = now
-        if any(self._announced[name] and not reason for name, reason in reasons.items()):
-            self._returned_at = now
-        self._announced = reasons
-        tags = {SERVICE_PREFIX + name: service_value(self._ports[name], reason) for name, reason in reasons.items()}
-        self._publish(tags, now, out)
-
-    def _time_to_announce(self, old_reason: str, new_reason: str, now: float) -> float:
-        """Return the time at which a change that is noticed `now` is announced, unless another takes it along."""
-        members = self._member_count()
-        gathered_at = now + min(members * GATHER_PER_MEMBER_S, GATHER_MAX_S)
-        if not old_reason:
-            return now if new_reason == STOPPED else gathered_at
-        previous_at = self._updated_at if new_reason else self._returned_at
-        return max(gathered_at, previous_at + min(members * SPACING_PER_MEMBER_S, SPACING_MAX_S))
+        if reasons != self._announced and self._is_busy(now):
+            if self._turn_at is None:
+                self._turn_at = now + self._rng.uniform(0.0, self._member_count() / UPDATES_PER_S)
+            if now < self._turn_at:
+                self._due_at = min(self._turn_at, now + self._rng.uniform(0.0, RETRY_MAX_S))
+                return
+        self._turn_at = None
+        if reasons != self._announced:
+            self._announced = reasons
+            tags = {SERVICE_PREFIX + name: service_value(self._ports[name], why) for name, why in reasons.items()}
+            self._publish(tags, now, out)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from functools import partial
+from random import Random
 from shlex import quote
 
 import trio
@@ -42,6 +43,7 @@ from gossipd.daemon.services.probes import CannotCheck, CheckResult, check_comma
 from gossipd.daemon.tasks import Tasks
 
 UNIT_POLL_S = 0.1
+ROUNDING_S = 1e-6  # A time that is this close to the end of an interval belongs to the next one.
 RETRY_S = 1.0  # A check that could not be performed is repeated after this time, or its interval if that is shorter.
 FAULT_AFTER_S = 2.0  # Checks may be impossible for this long, as during an upgrade, before that is a fault.
 
@@ -57,7 +59,9 @@ class Checker:
         self._launcher = launcher
         self._tasks = tasks
         self._local_node = engine.node.serf.local_node
-        self._announcer = Announcer(self._local_node.set_service_states, engine.node.member_count)
+        is_busy = engine.node.serf.update_rate.is_busy
+        self._announcer = Announcer(self._local_node.set_service_states, engine.node.member_count, is_busy, Random())
+        self._started_at = trio.current_time()
         self._services: Sequence[Service] = ()
         self._running: dict[Service, trio.CancelScope] = {}
         self._results: dict[str, CheckResult] = {}  # The latest result of each service, by name.
@@ -124,13 +128,16 @@ class Checker:
             if service.name in self._drained:
                 continue
             if service.unit and not units.is_active(service.unit):
-                self._suspend(service)
-                self._record(service, CheckResult(STOPPED, f"{service.unit}.service"))
-                if units.is_stopping_as_planned(service.unit):
-                    self._announcer.verdict(service.name).forget_failures()
+                self._record_stop(service)
             elif service not in self._running:
                 self._running[service] = trio.CancelScope()
                 self._tasks.start(self._run_checks, service, self._running[service])
+
+    def _record_stop(self, service: Service) -> None:
+        self._suspend(service)
+        self._record(service, CheckResult(STOPPED, f"{service.unit}.service"))
+        if units.is_stopping_as_planned(service.unit):
+            self._engine.run_in_core(lambda now, out: self._announcer.record_planned_stop(service.name, now))
 
     def _suspend(self, service: Service) -> None:
         """Stop checking a service, and discard the check that is in progress."""
@@ -146,7 +153,7 @@ class Checker:
             await self._engine.has_address.wait()
             was_possible = True
             while True:
-                next_at = trio.current_time() + service.interval_s
+                next_at = self._next_multiple(service.interval_s)
                 with self._engine.guard:
                     try:
                         result = await self._check(service)
@@ -162,6 +169,11 @@ class Checker:
                         self._record(service, result)
                         next_at = min(next_at, self._announcer.verdict(service.name).recheck_at)
                 await trio.sleep_until(next_at)
+
+    def _next_multiple(self, interval_s: float) -> float:
+        """Return when the next interval begins. Services are checked together, so that changes share an update."""
+        intervals = (trio.current_time() - self._started_at + ROUNDING_S) // interval_s
+        return self._started_at + (intervals + 1) * interval_s
 
     async def _check(self, service: Service) -> CheckResult:
         """Check a service once, at the address that its clients get. Raises CannotCheck."""

@@ -29,6 +29,7 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.daemon.gossip.seed_sources", "dns.exception"),
     ("gossipd.daemon.gossip.seed_sources", "dns.resolver"),
     ("gossipd.daemon.discovery.supervisor", "gossipd.daemon.discovery.mdns"),
+    ("gossipd.daemon.services.supervisor", "gossipd.daemon.services.checker"),
 }
 
 
