@@ -54,6 +54,9 @@ class RecordingDelegate:
     def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
         self.events.append(f"conflict {existing.name}")
 
+    def on_restart(self, member: Member, now: float) -> None:
+        pass
+
     def on_isolation(self, isolated: bool, silent_s: float, now: float, out: list[Effect]) -> None:
         self.events.append(f"{'isolated' if isolated else 'reconnected'} {silent_s:.1f}")
 

@@ -78,17 +78,18 @@ class StateSync:
             )
         )
 
-    def merge(self, raw: bytes, join: bool, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
+    def merge(self, raw: bytes, join: bool, dialled_by: Address | None, now: float, out: list[Effect]) -> PushPullState:
         """Merge a peer's encoded state, ignoring implausible times. Raise WireError before any change if it is invalid.
 
         `join` is True if the push/pull is part of a join. `dialled_by` is the peer's address if the peer opened the
-        connection, and None if this node did.
+        connection, and None if this node did. Returns the decoded state.
         """
         state = decode_push_pull(raw)
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_intents(state, now, out)
         ignore_old = join and self._local_node.joins_without_replay > 0
         self._events.replay(state, ignore_old, now, out)
+        return state
 
     def _merge_clocks(self, state: PushPullState, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
         """Advance the three clocks to the peer's. If a peer that dialled this node is far ahead, dial it back."""

@@ -38,6 +38,9 @@ class Delegate(Protocol):
     def on_update(self, member: Member, now: float, out: list[Effect]) -> None:
         """Handle a change of a live member's metadata or address."""
 
+    def on_restart(self, member: Member, now: float) -> None:
+        """Handle a member's announcement of a stop or, if `member.announced_stop` is False, its return."""
+
     def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
         """Handle the alive message `other`, which claims the name of the member `existing` for a different address."""
 

@@ -259,6 +259,7 @@ class MemberStates:
         member.meta = alive.meta
         member.vsn = alive.vsn
         member.incarnation = alive.incarnation
+        restarts = alive.stopping or member.announced_stop
         member.back_by = now + RESTART_S if alive.stopping else -math.inf
         if member.state == SUSPECT or (member.state == DEAD and member.cause is not None):
             self.probe_history.note_refutation(member.name, now)
@@ -275,6 +276,8 @@ class MemberStates:
             self.delegate.on_join(member, now, out)
         elif changed:
             self.delegate.on_update(member, now, out)
+        if restarts:
+            self.delegate.on_restart(member, now)
 
     # Suspect messages (memberlist state.go suspectNode)
 
