@@ -26,7 +26,7 @@ class ViewReadiness:
     def __init__(self, engine: Engine, may_have_cluster: Callable[[], bool]) -> None:
         """`may_have_cluster` returns False for a node that is meant to be alone, whose list is always complete."""
         self._engine = engine
-        self._may_have_cluster = may_have_cluster
+        self.may_have_cluster = may_have_cluster
         self._first_member_at = inf  # This is the monotonic time at which another member was first alive.
         self._was_complete = False
         engine.add_listener(self._note_first_member)
@@ -40,7 +40,7 @@ class ViewReadiness:
         """Return what must happen before the list is ready, as a clause that follows "until", or "" if it is ready."""
         node = self._engine.node
         if not self._was_complete:
-            if self._first_member_at == inf and self._may_have_cluster():
+            if self._first_member_at == inf and self.may_have_cluster():
                 return "another member is found"
             half_are_up = len(node.live_addresses()) >= node.missing() + len(node.failed())
             if not half_are_up and self._engine.clock() < self._first_member_at + RETURN_TIMEOUT_S:

@@ -44,6 +44,9 @@ class NoReloads:
 class AlwaysReady:
     """Replaces `ViewReadiness` for a node whose member list is always complete."""
 
+    def may_have_cluster(self) -> bool:
+        return False
+
     def not_ready_reason(self) -> str:
         return ""
 

@@ -3,7 +3,7 @@
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
 The settings of a handler, including its default timeout, are in config/handlers.py. monitor.py decides when a handler
-is a fault.
+is a fault. Events for handlers with `once` pass through standby.py first.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
 
 import trio
 
@@ -30,6 +31,7 @@ from gossipd.daemon.handlers.ordering import Ticket
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.handlers.reconciler import Reconciler
 from gossipd.daemon.handlers.results import candidate_responses, decisive_result
+from gossipd.daemon.handlers.standby import Standby
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
@@ -80,6 +82,7 @@ class Dispatcher:
         self._has_confirmed_scripts = False  # This is True if the last successful `confirm_handlers` found any.
         self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
         self._reconcilers: dict[Handler, Reconciler] = {}
+        self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
         self._drop_warnings = Throttle()
         self._unsafe_name_warnings = Throttle()
         self._closing = trio.Event()
@@ -100,6 +103,7 @@ class Dispatcher:
         """Use these handlers from the next event on. Queued events still run the previous ones."""
         self._handlers = tuple(handlers)
         self._executor.check(handlers)
+        self._standby.set_names([handler.once for handler in handlers if handler.once])
         self._update_reconcilers()
 
     async def confirm_handlers(self, *, has_checks: bool = False) -> None:
@@ -126,8 +130,9 @@ class Dispatcher:
                 self._reconcilers.pop(handler).stop()
         for handler in wanted:
             if handler not in self._reconcilers:
-                self._reconcilers[handler] = Reconciler(self._engine, handler, self._executor, self._readiness)
-                self._tasks.start(self._reconcilers[handler].run)
+                reconciler = Reconciler(self._engine, handler, self._executor, self._readiness, self._standby)
+                self._reconcilers[handler] = reconciler
+                self._tasks.start(reconciler.run)
 
     def run_members_handlers(self) -> None:
         """Request a run of every `members` handler, because the members or a template may have changed."""
@@ -145,10 +150,24 @@ class Dispatcher:
         matching = [handler for handler in self._handlers if handler.matches(event)]
         if isinstance(event, QueryEvent):
             self._on_query(event, matching)
-        elif matching and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
-            self._enqueue_with_unsafe_names(event, matching)
+            return
+        # The runs are queued together, because handlers that share a queue run in the order of the settings.
+        chosen = {once: self._standby.select(once, event) for once in dict.fromkeys(h.once for h in matching if h.once)}
+        for part, handlers in groupby(matching, key=lambda handler: chosen.get(handler.once, event)):
+            if part is not None:
+                self._enqueue_all([*handlers], part)
+
+    def _run_once_handlers(self, once: str, event: Event) -> None:
+        """Queue the runs for an event that was held. A reload may have replaced the handlers since it arrived."""
+        handlers = [handler for handler in self._handlers if handler.once == once and handler.matches(event)]
+        self._enqueue_all(handlers, event)
+
+    def _enqueue_all(self, handlers: list[Handler], event: Event) -> None:
+        """Queue a run of each of these handlers for an event other than a query."""
+        if handlers and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
+            self._enqueue_with_unsafe_names(event, handlers)
         else:
-            for handler in matching:
+            for handler in handlers:
                 self._enqueue(handler, event)
 
     def _enqueue(self, handler: Handler, event: Event) -> None:
@@ -338,6 +357,7 @@ class Dispatcher:
         After STOP_GRACE_S, queued runs are dropped and child processes receive SIGTERM, then SIGKILL. Scripts in the
         handler service are neither awaited nor killed.
         """
+        self._standby.stop()
         self._closing.set()
         self._update_reconcilers()
         self._executor.stop()

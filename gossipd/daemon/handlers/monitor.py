@@ -147,6 +147,11 @@ class HandlerMonitor:
         if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
             self._note_failure(handler, event, "could not be carried out", str(error))
 
+    def note_standby(self, handler: Handler) -> None:
+        """Record that another member runs this `members` handler now, so that a failed run here no longer matters."""
+        if record := self._records.get(handler):
+            self._faults.clear((record, "stale"))
+
     def note_dropped_event(self, handler: Handler) -> None:
         """Record that an event was dropped because too many wait for the handler's script."""
         fault = self.fault(handler, "does not keep up, so events are dropped", "make it faster, or send fewer events")

@@ -14,6 +14,10 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 4. Run the script, after any earlier runs of the same script or queue.
 5. Wait until `interval` has passed since step 3. A burst of changes thus causes one run at once and one afterwards.
 
+With `once`, only the first candidate (core/once.py) goes on after step 2; the others return to step 1, and the member
+event that makes one of them the first sets its flag. Such a script usually sends an alert, which a node that is alone
+must do too. So step 2 is no fault for it, does not wait while the node is isolated, and ends after ONCE_WAIT_MAX_S.
+
 No further run is queued once the daemon has begun to leave or stop. It accepts no RPC clients by then, so a script
 that runs `gossipctl render` could only fail. The first run after the next start catches up.
 
@@ -40,6 +44,7 @@ from gossipd.daemon.handlers.executor import Executor
 from gossipd.daemon.handlers.log_text import abbreviate
 from gossipd.daemon.handlers.monitor import WAIT_MAX_S
 from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.handlers.standby import Standby
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
@@ -52,6 +57,7 @@ MERGE_POLL_S = 0.05  # A run checks this often whether a merge has ended.
 MERGE_WAIT_MAX_S = 30.0
 RETRY_MAX_S = 600.0  # The pause before a failed script is retried doubles up to this limit.
 DEFERRED_MAX_S = 10.0  # A run that is deferred for longer than this is a fault.
+ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the interval, for the previous run to end.
 
 _DEFERRED_ADVICE = "it waits because the member list may be incomplete; run: gossipctl members"
@@ -63,11 +69,16 @@ log = logging.getLogger("gossipd.handlers")
 class Reconciler:
     """Runs the script of one `members` handler at the start and after changes, one run at a time."""
 
-    def __init__(self, engine: Engine, handler: Handler, executor: Executor, readiness: ViewReadiness) -> None:
+    def __init__(
+        self, engine: Engine, handler: Handler, executor: Executor, readiness: ViewReadiness, standby: Standby
+    ) -> None:
         self._engine = engine
         self._handler = handler
         self._executor = executor
         self._readiness = readiness
+        self._standby = standby
+        self._first = ""  # With `once`, this is the member that was last found to run the script.
+        self._wait_ends_at = engine.clock() + ONCE_WAIT_MAX_S
         self._monitor = executor.monitor
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
@@ -102,10 +113,15 @@ class Reconciler:
         while True:
             with trio.move_on_after(retry_s or inf):
                 await self._changed.wait()
-            await self._wait_until_ready()
-            if self._engine.life.end_requested.is_set():
+            await (self._wait_for_cluster() if self._handler.once else self._wait_until_ready())
+            if self._stopped or self._engine.life.end_requested.is_set():
                 return
             self._changed = trio.Event()
+            if self._handler.once and not self._is_first():
+                self._clear_faults("panic")
+                self._monitor.note_standby(self._handler)
+                retry_s = 0.0
+                continue
             started_at = trio.current_time()
             event = await self._members_event()
             result = await self._run_script(event)
@@ -115,6 +131,21 @@ class Reconciler:
             else:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
             await trio.sleep_until(started_at + self._handler.interval_s)
+
+    def _is_first(self) -> bool:
+        """Return True if this member runs the script of a handler with `once`, and log whenever another one does."""
+        first = self._standby.first(self._handler.once)
+        is_first = first == self._engine.node.name
+        if first != self._first and (self._first or not is_first):
+            log.info(
+                "members handler runs on %s once=%s member=%r script=%r",
+                "this member" if is_first else "another member",
+                self._handler.once,
+                first,
+                abbreviate(self._handler.script),
+            )
+        self._first = first
+        return is_first
 
     async def _members_event(self) -> MemberEvent:
         """Return an event with copies of the members that the script should see now."""
@@ -157,6 +188,21 @@ class Reconciler:
             await trio.sleep(SETTLE_S)
             await self._wait_for_merges()
 
+    async def _wait_for_cluster(self) -> None:
+        """Do for a handler with `once` what `_wait_until_ready` does for others, but only for a limited time."""
+
+        def must_wait() -> bool:
+            may_wait = self._engine.clock() < self._wait_ends_at and self._engine.node.isolated_since is None
+            return may_wait and bool(self._readiness.not_ready_reason())
+
+        if must_wait():
+            reason = self._readiness.not_ready_reason()
+            log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
+            while must_wait():
+                await trio.sleep(POLL_INTERVAL_S)
+            await trio.sleep(SETTLE_S)
+        await self._wait_for_merges()
+
     async def _wait_for_merges(self) -> None:
         """Wait until no peer's list is half merged, or for MERGE_WAIT_MAX_S."""
         with trio.move_on_after(MERGE_WAIT_MAX_S):
@@ -168,9 +214,10 @@ class Reconciler:
     def _check_panic_threshold(self, event: MemberEvent, result: ProcessResult) -> None:
         """Report a fault if the successful run has kept failed members in its file, and otherwise end that fault.
 
-        `gossipctl render` ignores the script's input, and applies the threshold to the members that it selects.
+        `gossipctl render` ignores the script's input, and applies the threshold to the members that it selects. A
+        script with `once` is not assumed to make a file from its input either.
         """
-        in_input = any(member.status == "failed" for member in event.members)
+        in_input = not self._handler.once and any(member.status == "failed" for member in event.members)
         if KEEPS_FAILED_MEMBERS.encode() in result.output or (in_input and not _RENDERS.search(self._handler.script)):
             problem = "keeps failed members in its file, because they outnumber the live ones"
             self._report("panic", problem, "bring them back, or remove them with: gossipctl forget NAME")
