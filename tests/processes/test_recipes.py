@@ -26,15 +26,17 @@ from tests.support.processes import ROOT, Lab, wait_until
 from tests.support.require import need, need_netns, need_program
 
 RECIPES = ROOT / "packaging/render"
+ROLE_RECIPES = ROOT / "tests/vectors/earlier/recipes"
+"""The recipes for HAProxy and nginx that select role=web. Users have copies of them, which must keep working."""
 NO_PROBES = {"swim": {"probe_interval": "1h"}}  # keeps members from failing when the test machine is busy
 MEMBERS = {
     "bare": {},
-    "web_1": {"role": "web", "port": "8080", "munin_group": "shop"},
-    "six": {"role": "web", "munin_group": "shop"},
-    "localhost": {"role": "web", "port": "http", "munin_group": "shop"},
-    "beyond": {"role": "web", "port": "65536", "munin_group": "a]"},
-    "below": {"role": "web", "port": "-1", "munin_group": "dbdir"},
-    "upper": {"role": "Web"},
+    "web_1": {"role": "web", "port": "8080", "munin_group": "shop", "service:web": "8080"},
+    "six": {"role": "web", "munin_group": "shop", "service:web": "80"},
+    "localhost": {"role": "web", "port": "http", "munin_group": "shop", "service:web": "80:drained"},
+    "beyond": {"role": "web", "port": "65536", "munin_group": "a]", "service:web": "65536"},
+    "below": {"role": "web", "port": "-1", "munin_group": "dbdir", "service:web": "80:down:refused"},
+    "upper": {"role": "Web", "service:web": "8080"},
     "lines": {"role": "db\n  evil: {}", "munin_group": "shop\n[evil;evil]"},
     "every": {"role": "all"},
     "all": {},
@@ -45,8 +47,12 @@ MEMBERS = {
     "nas.example.org": {"role": "é" * 200},
 }
 HOSTS = {name: f"fd47::{number}" if name == "six" else f"10.47.0.{number}" for number, name in enumerate(MEMBERS, 100)}
-WEB = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['localhost']} 80"}
+WEB = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['upper']} 8080"}
+"""Where the service web is up."""
+ROLE_WEB = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['localhost']} 80"}
 """Where the members with role=web and a possible port are reached."""
+WEB_WITH_PORT_TAGS = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['upper']} 80"}
+"""The members of WEB, each with the port from its tag `port`."""
 OWN = {"both": ("10.47.0.2", "fd47::2"), "ipv4": ("10.47.0.3",), "ipv6": ("fd47::4",)}
 """The addresses of the machines that use the recipes."""
 
@@ -183,7 +189,7 @@ def handler_of(machine, recipe):
     for source in RECIPES.glob(f"{recipe}.*"):
         if not machine.file(f"/etc/gossipd/{source.name}").exists():
             shutil.copy(source, machine.file("/etc/gossipd"))
-    (handler,) = tomllib.loads((RECIPES / f"{recipe}.toml").read_text())["handler"]
+    (handler,) = tomllib.loads(machine.file(f"/etc/gossipd/{recipe}.toml").read_text())["handler"]
     assert (handler["on"], handler["user"]) == (["members"], "root")
     return handler["run"]
 
@@ -272,8 +278,7 @@ def test_haproxy_proxies_over_each_kind_of_address_that_the_machine_has(cluster,
     machine = boot(kind)
     machine.run("systemctl start haproxy")
     done = machine.attempt(handler_of(machine, "haproxy"))
-    assert done.returncode == 0, done.stderr
-    assert re.findall(r"(\S+) is left out", done.stderr) == ["below", "beyond"]
+    assert done.returncode == 0 and "left out" not in done.stderr, done.stderr
     assert f"\n    server web_1 {HOSTS['web_1']}:8080 check\n" in machine.file(HAPROXY_CFG).read_text()
     wait_until_balanced(cluster, machine, OWN[kind], reachable(WEB, kind))
 
@@ -364,6 +369,40 @@ def test_a_file_that_nginx_refuses_is_rolled_back_although_the_reload_succeeds(m
     edit(machine, "/etc/gossipd/nginx.j2", "upstream web {", "upstream web { nonsense;")
     assert machine.attempt(handler_of(machine, "nginx")).returncode != 0
     assert machine.file(MEMBERS_CONF).read_text() == good
+
+
+# Copies of the recipes that select role=web
+
+
+@pytest.mark.parametrize("program", ["haproxy", "nginx"])
+@pytest.mark.parametrize(
+    ("copied", "servers"),
+    [(["toml", "j2"], ROLE_WEB), (["toml"], ROLE_WEB), (["j2"], WEB_WITH_PORT_TAGS)],
+    ids=["both", "handler", "template"],
+)
+def test_earlier_copies_work_alone_and_with_the_other_file_of_today(cluster, machine, program, copied, servers):
+    for suffix in copied:
+        shutil.copy(ROLE_RECIPES / f"{program}.{suffix}", machine.file("/etc/gossipd"))
+    done = machine.attempt(handler_of(machine, program))
+    assert done.returncode == 0, done.stderr
+    is_checked = program == "haproxy" and "toml" in copied
+    assert re.findall(r"(\S+) is left out", done.stderr) == (["below", "beyond"] if is_checked else [])
+    if program == "nginx":
+        use_upstream(machine)
+    machine.run(f"systemctl start {program}")
+    wait_until_balanced(cluster, machine, OWN["both"][:1], servers)
+
+
+@pytest.mark.parametrize(("program", "path"), [("haproxy", HAPROXY_CFG), ("nginx", MEMBERS_CONF)])
+def test_todays_handler_keeps_the_servers_with_role_web_until_the_service_exists(machine, program, path):
+    for source in ROLE_RECIPES.glob(f"{program}.*"):
+        shutil.copy(source, machine.file("/etc/gossipd"))
+    follow(machine, program)
+    before = machine.file(path).read_text()
+    machine.file(f"/etc/gossipd/{program}.toml").unlink()
+    done = machine.attempt(handler_of(machine, program).replace("--service web", "--service shop"))
+    assert done.returncode != 0 and "shop" in done.stderr
+    assert machine.file(path).read_text() == before
 
 
 # dnsmasq

@@ -2,8 +2,8 @@
 
 HAProxy and nginx each run on their own host in one cluster, and balance the same HTTP servers. Servers die, leave,
 return and are replaced. The balancers' own agents restart, and finally a firewall blocks their gossip port. With
-gossipd, the recipes in packaging/render write the configuration. With Serf, a join script and a leave script edit it.
-The test needs root.
+gossipd, the servers are a checked service, and the recipes in packaging/render write the configuration. With Serf, a
+join script and a leave script edit it. The test needs root.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import signal
 import sys
 import threading
 import time
+import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -26,7 +27,6 @@ from statistics import median
 import pytest
 
 from gossipd import __version__
-from gossipd.config.handlers import INTERVAL_S
 from gossipd.ctl.commands.render.template import Template
 from tests.bench.page import machine
 from tests.support.netns import Namespace, Network
@@ -45,6 +45,11 @@ STOP_S = 4.0  # The time from a server's leave until its HTTP server is stopped.
 LATE_S = 1.0  # How long after the daemon began a run its script may record the time, unless the machine is busy.
 BUSY_S = LATE_S / 10  # The machine counts as busy if a client thread ever wakes up this much too late.
 RECIPES = ROOT / "packaging/render"
+INTERVAL_S = min(  # The least time between two runs of a recipe's handler.
+    float(tomllib.loads((RECIPES / f"{program}.toml").read_text())["handler"][0]["interval"].removesuffix("s"))
+    for program in PROGRAMS
+)
+SERVICE = '[[service]]\nname = "web"\nport = 80\nhttp = "/"\n'
 FILES = {"haproxy": "haproxy.cfg", "nginx": "members.conf"}  # The files that are generated from the member list.
 CHECKS = {"haproxy": "-c -q -f {0}/haproxy.cfg", "nginx": "-t -q -c {0}/nginx.conf"}
 # The lines of the template that depend on HAProxy's package, or that would put HAProxy into the background.
@@ -303,6 +308,9 @@ class Server:
         self._lab = lab
         self._host = host
         self.agent = lab.agent(kind, name, host.host, host.inside, tags={"role": "web"})
+        if kind == "gossipd":
+            with self.agent.config.open("a") as config:
+                config.write(SERVICE)
 
     def serve(self) -> None:
         """Start the HTTP server."""

@@ -111,11 +111,12 @@ def test_without_jinja2_the_warning_says_how_to_install_it(tmp_path, monkeypatch
     assert "render needs Jinja2: " in warning
 
 
-@pytest.mark.parametrize("recipe", sorted((ROOT / "packaging/render").glob("*.toml")), ids=lambda path: path.stem)
-def test_the_template_of_each_recipe_is_found_and_compiles(recipe):
+@pytest.mark.parametrize("template", sorted((ROOT / "packaging/render").glob("*.j2")), ids=lambda path: path.stem)
+def test_the_template_of_each_recipe_is_found_and_compiles(template):
+    recipe = template.with_suffix(".toml")
     script = tomllib.loads(recipe.read_text())["handler"][0]["run"].replace("/etc/gossipd", str(recipe.parent))
     findings = check_templates(script, "/")
-    assert findings.compiled == [str(recipe.with_suffix(".j2"))] and findings.errors == findings.warnings == []
+    assert findings.compiled == [str(template)] and findings.errors == findings.warnings == []
 
 
 @pytest.mark.parametrize(
