@@ -17,8 +17,7 @@ WHAT = "packages and service on machines that boot"
 INSTALL = "apt-get install -y /root/gossipd_*.deb /root/python3-gossipd_*.deb"
 
 
-@pytest.fixture(scope="session")
-def packages() -> list[Path]:
+def built_packages() -> list[Path]:
     """Return the package files of gossipd and python3-gossipd."""
     need_netns(WHAT)
     need_program("systemd-nspawn", WHAT)
@@ -28,20 +27,27 @@ def packages() -> list[Path]:
     return found
 
 
-@pytest.fixture(scope="session")
-def newer(packages: list[Path], tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
-    """Return copies of the packages with a higher version."""
-    made = []
+def newer_packages(packages: list[Path], directory: Path) -> list[Path]:
+    """Write copies of the packages with a higher version into the empty `directory`, and return them."""
+    tree = directory / "tree"
     for package in packages:
-        tree, target = tmp_path_factory.mktemp("package") / "tree", tmp_path_factory.mktemp("newer")
         subprocess.run(["dpkg-deb", "-R", package, tree], check=True)
         control = tree / "DEBIAN/control"
         version = package.name.split("_")[1]
         control.write_text(control.read_text().replace(version, version + "+1"))
-        subprocess.run(["dpkg-deb", "-b", tree, target], check=True, capture_output=True)
+        subprocess.run(["dpkg-deb", "-b", tree, directory], check=True, capture_output=True)
         shutil.rmtree(tree)
-        made += target.glob("*.deb")
-    return made
+    return sorted(directory.glob("*.deb"))
+
+
+@pytest.fixture(scope="session")
+def packages() -> list[Path]:
+    return built_packages()
+
+
+@pytest.fixture(scope="session")
+def newer(packages: list[Path], tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
+    return newer_packages(packages, tmp_path_factory.mktemp("newer"))
 
 
 Boot = Callable[..., list[Machine]]

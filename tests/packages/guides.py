@@ -1,0 +1,89 @@
+"""Types the commands of a user guide on booted machines, and compares their output with the page."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+
+from tests.support.booted import RUN_S, Machine
+from tests.support.pages import BLOCK, COMMAND, text_of
+from tests.support.processes import wait_until
+
+SHARED = {"/handlers.toml": ("web1", "web2", "web3"), "/web.toml": ("web1", "web2")}
+"""The block with one of these files is for each of these machines."""
+SECRET = re.compile(r"/\w{26}\b")  # of an invitation
+READS = ("cat /", "grep ", "gossipctl members", "gossipctl query", "gossipctl services", "gossipctl status", "dig ")
+"""Read-only commands, which may be repeated until they print the expected output."""
+REQUESTS = "for i in "  # a loop of requests, which runs during the commands that follow it
+OMITTED = "[...]"
+VARIES = {
+    r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
+    r"\bfor (\d+[dhms])+": "for a while",
+    r"\[\d+\]": "[PID]",
+    r"\d\d:\d\d:\d\d": "TIME",
+    r"up .*load average.*": "LOAD",
+    "declared dead by .*": "WHY",
+    "gossipctl: run this on .*": "",
+}
+WITHIN_S = 15.0
+TYPING_S = 1.5  # events that follow each other more closely may be reported together
+
+
+def commands(page: str, ipv6: bool) -> Iterator[tuple[str, str, str]]:
+    """Yield (machine name, command, expected output) for each command on the page."""
+    text = text_of(page)
+    if ipv6:
+        text = re.sub(r"10\.47\.0\.(\d)(/\w+)", r"fd47::\1\2", text)
+        text = re.sub(r"10\.47\.0\.(\d)", r"[fd47::\1]", text)
+    for block in BLOCK.findall(text):
+        names = next((names for file, names in SHARED.items() if file in block), None)
+        for name, command, output in COMMAND.findall(block):
+            for each in names or (name,):
+                yield each, command, output
+
+
+def lines(output: str) -> list[str]:
+    """Return the normalized lines of `output`. They are sorted, because members respond in any order."""
+    for pattern, word in VARIES.items():
+        output = re.sub(pattern, word, output)
+    return sorted(" ".join(line.split()) for line in output.splitlines() if line.strip())
+
+
+def show(machine: Machine, command: str, output: str) -> None:
+    """Repeat a read-only command until it prints `output`."""
+    found = [""]
+
+    def attempt() -> bool:
+        found[0] = machine.output(command)
+        return lines(found[0]) == lines(output)
+
+    wait_until(attempt, lambda: f"{machine.name}# {command}\n{found[0]}", WITHIN_S)
+
+
+def follow(page: str, machines: dict[str, Machine], ipv6: bool) -> None:
+    """Run the commands of the page, and compare their output with the page."""
+    secrets: dict[str, str] = {}  # maps each secret on the page to the real one
+    following = []
+    for name, command, output in commands(page, ipv6):
+        machine = machines[name]
+        for shown, made in secrets.items():
+            command = command.replace(shown, made)
+        if command.startswith(READS):
+            show(machine, command, output)
+        else:
+            time.sleep(TYPING_S)
+            if command == "gossipctl events":
+                following.append((machine.start(f"{command} --count {len(lines(output))}"), output))
+                continue
+            if command.startswith(REQUESTS):
+                following.append((machine.start(command), output))
+                continue
+            actual = machine.run(f"cd /root; {command}")
+            secrets |= dict(zip(SECRET.findall(output), SECRET.findall(actual), strict=True))
+            for shown, made in secrets.items():
+                output = output.replace(shown, made)
+            assert output.strip() == OMITTED or lines(actual) == lines(output), f"{name}# {command}\n{actual}"
+    for process, output in following:
+        actual = process.communicate(timeout=RUN_S)[0]
+        assert lines(actual) == lines(output), actual

@@ -1,0 +1,126 @@
+"""The web site of docs/services.md on booted machines, and the maintenance that must not cost it a request."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPException
+from pathlib import Path
+
+import dns.message
+import dns.query
+
+from gossipd.config.sections import DNS_PORT
+from tests.packages.conftest import INSTALL
+from tests.packages.guides import follow
+from tests.soak.balancing import REQUEST_TIMEOUT_S, Load, request
+from tests.support.booted import Booted, Machine
+from tests.support.processes import wait_until
+
+BY_DNS, BY_RENDER = "lb", "lb2"  # the names of the balancers
+WITHIN_S = 90.0
+STOPPED_S = 2.0  # how long a server stays stopped, so that a balancer that still uses it fails some requests
+# Without retries and checks of its own, HAProxy depends on gossipd alone, and each mistake fails a request.
+UNFORGIVING = r"sed -i -E 's/retries 20/retries 0/; /option redispatch|retry-on/d; /^ *server/s/ check$//'"
+
+
+class Site:
+    """web1 and web2 with nginx, which responds with the name of its machine, behind one or two balancers."""
+
+    def __init__(self, network: Booted) -> None:
+        """Install the packages and form a cluster. The machines are BY_DNS, web1, web2 and optionally BY_RENDER."""
+        self.machines = network.machines
+        self.lb, self.web1, self.web2, *others = self.machines.values()
+        self.balancers = [self.lb, *others]
+        for machine in self.machines.values():
+            machine.run(INSTALL)
+        accept = self.lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]
+        for machine in (self.web1, self.web2, *others):
+            machine.run(accept)
+        for web in (self.web1, self.web2):
+            web.write("/var/www/html/index.html", web.name)
+            web.run("systemctl enable --now nginx")
+
+    def set_up(self) -> None:
+        """Type the page, set up the second balancer with the recipe `haproxy`, and make both unforgiving."""
+        follow("services.md", self.machines, ipv6=False)
+        self.lb.run(f"{UNFORGIVING} /etc/haproxy/haproxy.cfg && systemctl restart haproxy")
+        for balancer in self.balancers[1:]:
+            balancer.run(
+                "cp /usr/share/doc/gossipd/examples/render/haproxy.* /etc/gossipd/ && "
+                f"{UNFORGIVING} /etc/gossipd/haproxy.j2 && systemctl enable --now haproxy && systemctl reload gossipd"
+            )
+        self.wait_until_balanced()
+        for balancer in self.balancers:
+            balancer.run("grep 'retries 0' /etc/haproxy/haproxy.cfg && ! grep ' check$' /etc/haproxy/haproxy.cfg")
+
+    def wait_until_balanced(self) -> None:
+        """Wait until each balancer sends requests to both servers."""
+        missing = {(balancer, web.name) for balancer in self.balancers for web in (self.web1, self.web2)}
+
+        def found_all() -> bool:
+            for balancer in self.balancers:
+                with self.lb.host.inside(), suppress(OSError, HTTPException):
+                    missing.discard((balancer, request(balancer.host.host, REQUEST_TIMEOUT_S)))
+            return not missing
+
+        wait_until(found_all, lambda: f"requests go to {[(one.name, web) for one, web in missing]}", WITHIN_S)
+
+    @contextmanager
+    def under_load(self) -> Iterator[dict[str, Load]]:
+        """Send requests during the block, and until both servers are in use again. Yield the loads by balancer."""
+        with ExitStack() as stack:
+            yield {one.name: stack.enter_context(Load(self.lb.host, one.host.host)) for one in self.balancers}
+            self.wait_until_balanced()
+
+    def addresses(self, service: str) -> set[str]:
+        """Return the addresses of a service, as the balancer's DNS gives them."""
+        query = dns.message.make_query(f"{service}.service.internal", "A")
+        with self.lb.host.inside():
+            response = dns.query.udp(query, "127.0.0.1", REQUEST_TIMEOUT_S, DNS_PORT)
+        return {record.to_text() for records in response.answer for record in records}
+
+    # Maintenance
+
+    def stop(self) -> None:
+        self.web1.run("systemctl stop nginx")
+        time.sleep(STOPPED_S)
+        self.web1.run("systemctl start nginx")
+
+    def restart(self, servers: Iterable[Machine]) -> None:
+        """Restart nginx on one server after another, without a pause."""
+        for server in servers:
+            server.run("systemctl restart nginx")
+
+    def reboot(self) -> None:
+        self.web1.power_off()
+        time.sleep(STOPPED_S)
+        self.web1.boot()
+
+    def drain(self) -> None:
+        """Drain a server, and then kill its nginx, which gossipd-drain@ cannot announce."""
+        self.web1.run("gossipctl drain && kill -9 $(cat /run/nginx.pid)")
+        time.sleep(STOPPED_S)
+        self.web1.run("systemctl start nginx && gossipctl undrain")
+
+    def upgrade(self, packages: list[Path]) -> None:
+        """Upgrade gossipd on all machines at once."""
+        for machine in self.machines.values():
+            for package in packages:
+                machine.copy(package, "/root")
+        script = "pid() { systemctl show -P MainPID gossipd; }; before=$(pid); "
+        script += "apt-get install -y /root/*+1_all.deb && test $(pid) != $before && systemctl is-active gossipd"
+        for process in [machine.start(script) for machine in self.machines.values()]:
+            output, _ = process.communicate(timeout=WITHIN_S)
+            assert process.returncode == 0, output
+
+    def interrupt_balancers(self, stopped_s: float) -> None:
+        """Restart gossipd on the balancers, and then stop it for a while."""
+        for command in ("restart", "stop"):
+            for balancer in self.balancers:
+                balancer.run(f"systemctl {command} gossipd")
+        time.sleep(stopped_s)
+        for balancer in self.balancers:
+            balancer.run("systemctl start gossipd")
+        time.sleep(STOPPED_S)
