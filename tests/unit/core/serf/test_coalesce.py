@@ -9,6 +9,7 @@ from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
 from gossipd.core.serf.coalesce import PRESENT, MemberCoalescer
 from gossipd.core.serf.roster import ALIVE, Change
+from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member
@@ -20,7 +21,7 @@ RUN = load("queues.json")["member_coalescer_one_instance"]
 class Bench:
     def __init__(self, period_s: float = 3.0, quiescent_s: float = 1.0) -> None:
         self.timers = Timers()
-        self.coalescer = MemberCoalescer(period_s, quiescent_s, "me", self.timers)
+        self.coalescer = MemberCoalescer(period_s, quiescent_s, "me", self.timers, Snapshot(RestoredState()))
         self.members: dict[str, Member] = {}
         self.out: list[Effect] = []
 

@@ -80,6 +80,24 @@ def test_alone_it_waits_longer_and_the_next_start_does_not_repeat_the_event():
     ]
 
 
+@pytest.mark.parametrize("leaves", [False, True])
+@pytest.mark.parametrize("killed_after_s", [0.5, 1.5])
+def test_a_departure_is_reported_once_whether_the_process_is_killed_while_it_is_held_or_later(leaves, killed_after_s):
+    bench = SerfBench(member_period_s=3.0, member_quiescent_s=1.0)
+    bench.member_joins("a")
+    bench.run_until(bench.now + 5.0)
+    bench.member_updates("a", {"starts": "a burst"})
+    bench.take_summaries()
+    if leaves:
+        bench.receive_message(encode_leave(LeaveIntent(7, "a")))
+    bench.member_goes_down("a")
+    bench.run_until(bench.now + killed_after_s)
+    before = bench.take_summaries()
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
+    again.run_until(again.now + 100.0)
+    assert (len(before), len(again.take_summaries())) == ((0, 1) if killed_after_s < 1.0 else (1, 0))
+
+
 def test_a_reaped_member_does_not_come_back_as_failed():
     bench = make_bench(reconnect_timeout_s=100.0, reap_interval_s=5.0)
     bench.member_joins("a")
