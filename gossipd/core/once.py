@@ -139,6 +139,7 @@ class Once:
         self._joining_until = now + JOINING_MAX_S
         self._joined_at: dict[str, float] = {}  # Events are coalesced, so they may come seconds after these times.
         self._updated_at: dict[str, float] = {}
+        self._suspected_at: dict[str, float] = {}  # This has only members that have departed.
         self._events = 0
         self._deadline = inf
 
@@ -164,6 +165,7 @@ class Once:
         name = member.name
         if kind == MEMBER_JOIN:
             self._joined_at[name] = now
+            self._suspected_at.pop(name, None)
             if not self._has_met and len(self._roster.table) == 2:
                 self._joining_until = now + JOINING_MAX_S  # This is the first peer, and its list is about to follow.
         is_live = kind in (MEMBER_JOIN, MEMBER_UPDATE) and self._roster.is_active(name)
@@ -176,8 +178,8 @@ class Once:
             if kind == MEMBER_REAP:
                 group.records.pop(name, None)
         if kind == MEMBER_REAP:
-            self._joined_at.pop(name, None)
-            self._updated_at.pop(name, None)
+            for times in (self._joined_at, self._updated_at, self._suspected_at):
+                times.pop(name, None)
 
     def on_restart(self, member: Member, now: float) -> None:
         """Note that a live member has announced a stop, or has returned from one. It has lost the events before."""
@@ -185,6 +187,10 @@ class Once:
             if _position(group, member.name) is not None:
                 group.records[member.name].since = inf if member.announced_stop else now
                 self._review_soon(group, now)
+
+    def on_unrefuted(self, member: Member, suspected_at: float) -> None:
+        """Note since when a member that is about to depart has been suspect."""
+        self._suspected_at[member.name] = suspected_at
 
     def on_peer_list(self, names: Collection[str], now: float) -> None:
         """Note that a push/pull with the members in `names` has been merged. The first one ends the joining."""
@@ -275,7 +281,8 @@ class Once:
             return self._joined_at.get(member.name, now) - JOIN_LEAD_S
         if kind == MEMBER_UPDATE:
             return self._updated_at.get(member.name, now) - LEAD_S
-        return member.alive_until - LEAD_S  # A node that joins does not learn of suspect and dead members.
+        # A node that joins does not learn of the members that are suspect or dead.
+        return self._suspected_at.get(member.name, member.changed) - LEAD_S
 
     def _decide(self, group: _Group, item: _Item, now: float) -> Verdict:
         """Pick the runner of an item. If that is another member, or if it is too early, set the item's expiry."""

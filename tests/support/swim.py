@@ -54,6 +54,9 @@ class RecordingDelegate:
     def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
         self.events.append(f"conflict {existing.name}")
 
+    def on_unrefuted(self, member: Member, suspected_at: float) -> None:
+        pass
+
     def on_restart(self, member: Member, now: float) -> None:
         pass
 

@@ -32,6 +32,9 @@ class Delegate(Protocol):
     def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
         """Handle a member that is new, or that is alive again after it was dead or had left."""
 
+    def on_unrefuted(self, member: Member, suspected_at: float) -> None:
+        """Handle a suspect member that is about to be passed to `on_leave`."""
+
     def on_leave(self, member: Member, now: float, out: list[Effect]) -> None:
         """Handle a member that was declared dead or has left. `member.state` says which."""
 

@@ -478,6 +478,8 @@ class MemberStates:
     ) -> None:
         """Mark `member` as dead or left, broadcast the accepted message unchanged, and tell the delegate."""
         cause, why = self._explain_death(member, dead, now)
+        if member.state == SUSPECT:
+            self.delegate.on_unrefuted(member, member.changed)
         self.probe_history.forget(member.name)
         self._end_suspicion(member)
         self._broadcast(member, encode(dead), now, source, done=done)

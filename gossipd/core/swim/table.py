@@ -77,7 +77,6 @@ class Member:
         "incarnation",
         "state",
         "changed",
-        "alive_until",
         "reason",
         "cause",
         "back_by",
@@ -103,7 +102,6 @@ class Member:
         self.incarnation = 0
         self.state = DEAD  # A record counts as dead until its first alive message is applied.
         self.changed = now  # The time of the last change of `state`.
-        self.alive_until = now  # If `state` is not ALIVE, the time at which it ceased to be.
         self.reason = ""  # The reason for the current state, as text for display.
         self.cause: Cause | None = None  # The cause of the failure, if the member was declared dead.
         self.back_by = -math.inf  # If the member announced a stop, the time by which it should have restarted.
@@ -142,8 +140,6 @@ class Member:
     def set_state(self, state: MemberState, now: float, reason: str, cause: Cause | None = None) -> None:
         """Change the member's SWIM state, and update the table's list of members that are up."""
         was_up = self.is_up
-        if self.state == ALIVE:
-            self.alive_until = now
         self.state = state
         self.changed = now
         self.reason = reason
