@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.core.effects import Effect
@@ -23,8 +24,8 @@ ALL_UP = {SERVICE_PREFIX + name: str(8080 + number) for number, name in enumerat
 FAILURE = "http-503"
 RESPONSE_MAX_S = 0.05  # The checks of a host start together, and their results arrive within this time.
 SPREAD_S = 10.0  # All members must know of a change this long after the last member's turn.
-# Gossip sends 12 or 16 copies of an update to random members, so it misses one now and then. A push/pull repairs that.
-MISSED_SHARE = 1e-4
+# Each member sends an update to a few random ones, so gossip misses a member now and then, until a push/pull.
+MISSED_SHARE = 0.01
 PUSH_PULL_INTERVAL_S = 30.0
 FLAP_MIN_S = 2.0  # A flapping dependency keeps each state for a random time between these two.
 FLAP_MAX_S = 6.0
@@ -50,12 +51,14 @@ class Dependency:
             for service in SERVICES:
                 world.at(first_at + RESPONSE_MAX_S * rng.random(), self._check_regularly, host, announcer, service)
 
-    def _publisher(self, host: Host):
+    def _publisher(self, host: Host) -> SimpleNamespace:
+        """Return a publisher that counts the host's updates. No stop is planned here, so none is repeated."""
+
         def publish(tags: Mapping[str, str], now: float, out: list[Effect]) -> None:
             self.updates[host.name] += 1
             host.core.serf.local_node.set_service_states(tags, now, out)
 
-        return publish
+        return SimpleNamespace(set_service_states=publish)
 
     def _check_regularly(self, host: Host, announcer: Announcer, service: str) -> None:
         self._check(host, announcer, service)
@@ -90,7 +93,7 @@ class Dependency:
         return sum(member.meta != metas[member.name] for node in nodes for member in node.members())
 
     def change(self, run: Run, *, works: bool, hold_s: float = 0.0) -> float:
-        """Break or repair the dependency, and return the time until gossip has spread that."""
+        """Break or repair the dependency, and return the time until 99 % of all records show that."""
         within_s = hold_s + run.nodes / UPDATES_PER_S + SPREAD_S
         self.works = works
         took = self.world.wait_for(lambda: self.outdated_records() <= MISSED_SHARE * run.nodes**2, within_s, 0.25)

@@ -243,6 +243,11 @@ class LocalNode:
             if self._publish():
                 self._memberlist.update_meta(lambda now: None, now, out)
 
+    def repeat_tags(self, now: float, out: list[Effect]) -> None:
+        """Broadcast the tags again, for members that have missed them. The others see no event."""
+        if not self._roster.leaving:
+            self._memberlist.update_meta(lambda now: None, now, out)
+
     def _publish(self) -> bool:
         """Recompute the published tags and the metadata. Return True if the metadata has changed."""
         previous_meta = self.meta

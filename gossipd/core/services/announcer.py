@@ -13,7 +13,10 @@ forward all of it. The members therefore share a budget of updates (`UpdateRate`
    It sends the update at its turn, or earlier if it finds that the cluster is no longer busy.
 
 An update has the verdicts of the moment at which it is sent. It thus combines the changes of all services, and is not
-sent at all if they have been undone. A planned stop and a drain never wait, as clients have only seconds to follow.
+sent at all if they have been undone.
+
+A planned stop and a drain never wait, because clients have only seconds to follow. They are also broadcast a second
+time: gossip misses about one member in 3,000, which would keep sending requests until its next push/pull.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from math import inf
 from random import Random
+from typing import Protocol
 
 from gossipd.core.effects import Effect
 from gossipd.core.serf.update_rate import UPDATES_PER_S
@@ -30,19 +34,24 @@ from gossipd.core.services.verdict import Verdict
 JITTER_PER_MEMBER_S = 0.001
 JITTER_MAX_S = 1.0
 RETRY_MAX_S = 4.0  # While a node waits for its turn, it tests at random intervals up to this if the cluster is busy.
+REPEAT_AFTER_S = 1.0
 
-Publish = Callable[[Mapping[str, str], float, list[Effect]], None]
-"""Called with (tags, now, out) to announce the tags of the services, as `LocalNode.set_service_states` does."""
+
+class Publisher(Protocol):
+    """The part of `LocalNode` that broadcasts the tags."""
+
+    def set_service_states(self, states: Mapping[str, str], now: float, out: list[Effect]) -> None: ...
+    def repeat_tags(self, now: float, out: list[Effect]) -> None: ...
 
 
 class Announcer:
     """Holds the verdict about each service of this machine, and publishes their changes. It is a state machine."""
 
     def __init__(
-        self, publish: Publish, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
+        self, publisher: Publisher, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
     ) -> None:
         """`is_busy(now)` returns True if the cluster has used up its budget of updates."""
-        self._publish = publish
+        self._publisher = publisher
         self._member_count = member_count
         self._is_busy = is_busy
         self._rng = rng
@@ -50,6 +59,7 @@ class Announcer:
         self._verdicts: dict[str, Verdict] = {}
         self._announced: dict[str, str] = {}  # The reason that was last published for each service, or "" for up.
         self._due_at = inf
+        self._repeat_at = inf
         self._turn_at: float | None = None  # The pending update is sent at this time even if the cluster is busy.
 
     def replace(self, managed_tags: Mapping[str, str]) -> None:
@@ -74,25 +84,32 @@ class Announcer:
     def record_planned_stop(self, service: str, now: float) -> None:
         """Note that the failure that was just recorded is intended. It neither waits nor counts as flapping."""
         self._verdicts[service].forget_failures()
-        self._take_out_now(service, now)
+        self._announce_now(now)
 
     def reset(self, service: str, now: float) -> None:
         """Discard all results for a service that is drained, so that only a new check can bring it back."""
         self._verdicts[service] = Verdict(STARTING)
-        self._take_out_now(service, now)
+        self._announce_now(now)
 
-    def _take_out_now(self, service: str, now: float) -> None:
-        if not self._announced[service]:
-            self._due_at = self._turn_at = now
+    def _announce_now(self, now: float) -> None:
+        self._due_at = self._turn_at = now
+        self._repeat_at = now + REPEAT_AFTER_S
 
     def next_deadline(self) -> float:
         """Return the time of the next attempt to send an update, or infinity."""
-        return self._due_at
+        return min(self._due_at, self._repeat_at)
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Publish all verdicts if an update is due and need not wait any longer."""
-        if now < self._due_at:
-            return
+        """Send or repeat an update if that is due."""
+        if now >= self._repeat_at:
+            self._repeat_at = inf
+            if not self._is_busy(now):
+                self._publisher.repeat_tags(now, out)
+        if now >= self._due_at:
+            self._attempt_update(now, out)
+
+    def _attempt_update(self, now: float, out: list[Effect]) -> None:
+        """Publish all verdicts if they have changed, unless this node has to wait for its turn."""
         self._due_at = inf
         reasons = {name: verdict.reason for name, verdict in self._verdicts.items()}
         if reasons != self._announced and self._is_busy(now):
@@ -105,4 +122,4 @@ class Announcer:
         if reasons != self._announced:
             self._announced = reasons
             tags = {SERVICE_PREFIX + name: service_value(self._ports[name], why) for name, why in reasons.items()}
-            self._publish(tags, now, out)
+            self._publisher.set_service_states(tags, now, out)

@@ -60,12 +60,13 @@ class Checker:
         self._tasks = tasks
         self._local_node = engine.node.serf.local_node
         is_busy = engine.node.serf.update_rate.is_busy
-        self._announcer = Announcer(self._local_node.set_service_states, engine.node.member_count, is_busy, Random())
+        self._announcer = Announcer(self._local_node, engine.node.member_count, is_busy, Random())
         self._started_at = trio.current_time()
         self._services: Sequence[Service] = ()
         self._running: dict[Service, trio.CancelScope] = {}
         self._results: dict[str, CheckResult] = {}  # The latest result of each service, by name.
         self._drained: set[str] = set()
+        self._stopped_as_planned: set[Service] = set()
         self._is_polling_units = False
         tasks.start_loop(engine.run_timers, self._announcer)
         tasks.start_loop(self._follow_drains)
@@ -79,6 +80,7 @@ class Checker:
                 self._suspend(service)
                 self._results.pop(service.name, None)
                 self._drained.discard(service.name)
+                self._stopped_as_planned.discard(service)
                 self._engine.faults.clear((self, "unit", service.name))
         self._services = services
         self._announcer.replace(self._local_node.managed_tags)
@@ -130,13 +132,15 @@ class Checker:
             if service.unit and not units.is_active(service.unit):
                 self._record_stop(service)
             elif service not in self._running:
+                self._stopped_as_planned.discard(service)
                 self._running[service] = trio.CancelScope()
                 self._tasks.start(self._run_checks, service, self._running[service])
 
     def _record_stop(self, service: Service) -> None:
         self._suspend(service)
         self._record(service, CheckResult(STOPPED, f"{service.unit}.service"))
-        if units.is_stopping_as_planned(service.unit):
+        if service not in self._stopped_as_planned and units.is_stopping_as_planned(service.unit):
+            self._stopped_as_planned.add(service)
             self._engine.run_in_core(lambda now, out: self._announcer.record_planned_stop(service.name, now))
 
     def _suspend(self, service: Service) -> None:
