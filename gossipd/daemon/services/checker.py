@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from functools import partial
+from math import inf
 from random import Random
 from shlex import quote
 
@@ -45,6 +46,7 @@ from gossipd.daemon.tasks import Tasks
 UNIT_POLL_S = 0.1
 ROUNDING_S = 1e-6  # A time that is this close to the end of an interval belongs to the next one.
 RETRY_S = 1.0  # A check that could not be performed is repeated after this time, or its interval if that is shorter.
+START_S = 60.0  # So is a check that fails before the first pass, for this long, because the service may be starting.
 FAULT_AFTER_S = 2.0  # Checks may be impossible for this long, as during an upgrade, before that is a fault.
 
 log = logging.getLogger("gossipd.services")
@@ -156,6 +158,7 @@ class Checker:
         with scope:
             await self._engine.has_address.wait()
             was_possible = True
+            starting_until = trio.current_time() + START_S
             while True:
                 next_at = self._next_multiple(service.interval_s)
                 with self._engine.guard:
@@ -171,6 +174,10 @@ class Checker:
                         was_possible = True
                         self._engine.faults.clear((self, "check", service.name))
                         self._record(service, result)
+                        if not result.reason:
+                            starting_until = -inf
+                        elif trio.current_time() < starting_until:
+                            next_at = min(next_at, trio.current_time() + RETRY_S)
                         next_at = min(next_at, self._announcer.verdict(service.name).recheck_at)
                 await trio.sleep_until(next_at)
 
