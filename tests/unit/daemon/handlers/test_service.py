@@ -738,3 +738,38 @@ def test_requests_and_replies_keep_the_bytes_that_other_versions_expect():
         "0000004186a653746174757300a65369676e616c09a64f7574707574a36f7574a84475726174696f6ecb3ff8000000000000"
         "a854696d65644f7574c3a74c6566744f757407"
     )
+
+
+# --- checks of services
+
+
+@in_real_time
+async def test_a_check_waits_for_no_handler_is_not_logged_and_is_allowed_only_by_a_service(
+    tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(service, "RUNS_MAX", 0)
+    caplog.set_level(logging.INFO)
+    check = {b"SERF_EVENT": b"check"}
+    async with serving(tmp_path, table("exit 1"), "[[service]]\nname = 'db'\nport = 1\nrun = 'exit 2'\n") as path:
+        assert (await run_in_service(path, "exit 2", variables=check)).status == 2
+        with pytest.raises(HandlerError, match=r"no \[\[service\]\] .* systemctl reload gossipd"):
+            await run_in_service(path, "exit 1", variables=check)
+        assert caplog.messages == []
+        with pytest.raises(HandlerError, match=r"no \[\[handler\]\]"):
+            await run_in_service(path, "exit 2", variables={b"SERF_EVENT": b"user"})
+
+
+@in_real_time
+async def test_only_a_limited_number_of_checks_run_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "CHECKS_MAX", 1)
+    script = f"mkdir {tmp_path}/lock && rmdir {tmp_path}/lock"
+    statuses = []
+
+    async def check(path):
+        statuses.append((await run_in_service(path, script, variables={b"SERF_EVENT": b"check"})).status)
+
+    async with serving(tmp_path, f"[[service]]\nname = 'db'\nport = 1\nrun = '{script}'\n") as path:
+        async with trio.open_nursery() as nursery:
+            for _ in range(20):
+                nursery.start_soon(check, path)
+    assert statuses == [0] * 20

@@ -1,0 +1,87 @@
+"""The settings of services, of `once` and of the name server."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.config.loader import handlers_in, load
+from gossipd.config.sections import HTTP_PATH_BYTES_MAX, UNIT_BYTES_MAX
+from gossipd.config.services import Service
+from gossipd.daemon.validation import validate
+from gossipd.errors import ConfigError
+
+WEB = '[[service]]\nname = "web"\nport = 80\n'
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(*texts):
+        for number, text in enumerate(texts):
+            (tmp_path / f"{number}.toml").write_text(text)
+        config = load([str(tmp_path)])
+        validate(config)
+        return config
+
+    return read
+
+
+def test_services_accumulate_over_files_and_announce_themselves_as_starting(read, tmp_path):
+    database = '[[service]]\nname = "db"\nport = 5432\nrun = "pg_isready"\nuser = "postgres"\ninterval = "5s"\n'
+    alert = '[[handler]]\non = ["member-failed"]\nrun = "x"\nonce = "alert"\n'
+    config = read(WEB + 'http = "/health?a=b"\nunit = "app@1.service"\n', database + alert)
+    assert config.services == (
+        Service("web", 80, http="/health?a=b", unit="app@1"),
+        Service("db", 5432, run="pg_isready", user="postgres", interval_s=5.0),
+    )
+    assert [service.timeout_s for service in config.services] == [2.0, 5.0]
+    assert config.managed_tags() == {
+        "service:web": "80:down:starting",
+        "service:db": "5432:down:starting",
+        "once:alert": "yes",
+    }
+    assert handlers_in(str(tmp_path / "1.toml")) == [*config.handlers, config.services[1].script]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('[[service]]\nname = "web"\n', r'0.toml:1: service: missing key "port"'),
+        ("[[service]]\nport = 80\n", 'missing key "name"'),
+        (WEB.replace("[[service]]", "[service]"), r"expected tables, each written as \[\[service\]\]"),
+        (WEB.replace("[[service]]", "[[services]]"), r"did you mean service\?"),
+        (WEB + WEB, r"0.toml:5: service.name: the name web is already used by .*0.toml:2"),
+        (WEB.replace("web", "Web"), "lowercase letters"),
+        (WEB.replace("web", "my_web"), "lowercase letters"),
+        (WEB.replace("web", "w" * 33), "at most 32"),
+        (WEB.replace("80", '"80"'), "an integer from 1 to 65535"),
+        (WEB.replace("80", "65536"), "an integer from 1 to 65535"),
+        (WEB + 'http = "health"', 'a path such as "/health"'),
+        (WEB + 'http = "http://localhost/health"', 'a path such as "/health"'),
+        (WEB + 'http = "/a\\r\\nHost: x"', "percent-encoded"),
+        (WEB + f'http = "/{"a" * HTTP_PATH_BYTES_MAX}"', "a path"),
+        (WEB + 'http = "/"\nrun = "true"', "run: cannot be combined with http"),
+        (WEB + 'user = "nobody"', "user: is only for services with run"),
+        (WEB + 'interval = "10ms"', "at least 100ms"),
+        (WEB + 'unit = "../x"', "systemd service"),
+        (WEB + 'unit = "a b"', "systemd service"),
+        (WEB + 'unit = "docker.socket"', "systemd service"),
+        (WEB + 'unit = "app@.service"', "systemd service"),
+        (WEB + f'unit = "{"a" * (UNIT_BYTES_MAX + 1)}"', "systemd service"),
+        ("[node]\nprotocol = 2\n" + WEB, "node.protocol: services and handlers with once need 3"),
+        ('[node]\ntags = {"service:web" = "80"}\n' + WEB, "gossipd sets the tag service:web itself"),
+        (f'[node]\ntags = {{x = "{"x" * 480}"}}\n' + WEB, "node.tags: .* room for services"),
+        ("".join(WEB.replace("web", f"web{number:02}") for number in range(17)), "17 services do not fit"),
+        ('[[handler]]\nrun = "x"\nonce = "alert"', 'once: needs the key "on"'),
+        ('[[handler]]\nrun = "x"\non = ["user", "query:x"]\nonce = "alert"', "only member events, user or members"),
+        ('[[handler]]\nrun = "x"\non = ["isolated"]\nonce = "alert"', "only member events"),
+        ('[[handler]]\nrun = "x"\non = ["user"]\nonce = true', 'such as "alert"'),
+        ('[[handler]]\nrun = "x"\non = ["check"]', "handler.on: expected"),
+        ('[dns]\nbind = "0.0.0.0"', "dns.bind: needs one address"),
+        ('[dns]\nbind = "[::]:8600"', "dns.bind: needs one address"),
+        ('[dns]\nbind = ":8600"', "dns.bind: needs one address"),
+        ('[dns]\ndomain = "a..b"', "dns.domain: expected a domain"),
+    ],
+)
+def test_a_mistake_is_named(read, text, message):
+    with pytest.raises(ConfigError, match=message):
+        read(text)

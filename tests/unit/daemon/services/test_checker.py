@@ -1,0 +1,237 @@
+"""The checker with a real node in virtual time: schedules, units, drains, and what `status` says."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from contextlib import asynccontextmanager
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config
+from gossipd.config.services import Service
+from gossipd.core.commands import SetTags
+from gossipd.core.node import Node, NodeConfig
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.tags import encode_tags
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.services import catalog, units
+from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNIT_POLL_S, Checker
+from gossipd.daemon.services.supervisor import initial_managed_tags
+from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.daemon.tasks import open_tasks
+from tests.support.fakenode import a_swim_config
+from tests.support.memory import MemoryNetwork
+from tests.support.subsystems import AlwaysReady
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.services.test_probes import Server
+
+ADDRESS = ("127.0.0.1", 7946)
+WEB = Service("web", 80, http="/")
+NGINX = Service("web", 80, http="/", unit="nginx", interval_s=60.0)
+MOMENT_S = 0.01
+
+
+class Machine:
+    """A node whose services respond with `status`, raise `error`, or hang if the status is None."""
+
+    def __init__(self, services):
+        serf = SerfConfig(managed_tags=Config(services=services).managed_tags())
+        node = Node(NodeConfig(a_swim_config("me", ADDRESS), serf), rng=Random(1), entropy=bytes)
+        self.engine = Engine(node, MemoryNetwork().port(ADDRESS), Lifecycle(), trio.current_time, time.time)
+        self.status = 200
+        self.error = 0
+        self.checks = []
+
+    async def connect(self, to):
+        self.checks.append(trio.current_time())
+        if self.error:
+            raise OSError(self.error, "")
+        return Server(b"HTTP/1.1 %d \r\n" % self.status) if self.status else Server(then="hang")
+
+    async def tag_after(self, seconds):
+        await trio.sleep(seconds)
+        return self.engine.tags["service:web"]
+
+    def troubles(self):
+        return [*self.engine.faults.troubles(), *self.service_troubles.troubles()]
+
+
+@asynccontextmanager
+async def a_machine(*services, status=200):
+    machine = Machine(services)
+    machine.status = status
+    engine = machine.engine
+    async with open_tasks(engine.guard) as tasks:
+        machine.checker = checker = Checker(engine, machine.connect, None, tasks)
+        current = catalog.CurrentCatalog(engine)
+        machine.service_troubles = ServiceTroubles(engine, current, AlwaysReady(), checker.explanations)
+        engine.start()
+        tasks.start_loop(engine.run_timers, engine.node.serf)
+        checker.replace(services)
+        await trio.sleep(MOMENT_S)
+        yield machine
+        tasks.cancel_scope.cancel()
+    assert "internal error" not in engine.counters
+
+
+@pytest.fixture
+def markers(tmp_path, monkeypatch):
+    """Return the directory of the unit nginx, which is enabled and active."""
+    monkeypatch.setattr(units, "MARKERS", str(tmp_path / "units"))
+    monkeypatch.setattr(units, "INVOCATIONS", str(tmp_path))
+    monkeypatch.setattr(units, "UNIT_DIRECTORIES", (str(tmp_path),))
+    (tmp_path / "nginx.service.wants").mkdir()
+    (tmp_path / "nginx.service.wants/gossipd-drain@nginx.service").symlink_to("template")
+    (tmp_path / "units/nginx").mkdir(parents=True)
+    (tmp_path / "units/nginx/active").touch()
+    return tmp_path / "units/nginx"
+
+
+@in_virtual_time
+async def test_checks_keep_their_interval_and_a_failure_is_confirmed_early():
+    async with a_machine(WEB) as machine:
+        assert await machine.tag_after(1.5) == "80"
+        machine.status = 503
+        assert await machine.tag_after(2.0) == "80:down:http-503"
+        assert [round(at - machine.checks[0], 3) for at in machine.checks] == [0, 1, 2, 2.1, 3]
+        [trouble] = machine.troubles()
+        assert trouble.since == pytest.approx(machine.checks[3], abs=MOMENT_S)
+
+
+@in_virtual_time
+async def test_planned_stops_take_the_service_out_at_once_and_are_not_held_against_it(markers):
+    async with a_machine(NGINX) as machine:
+        for _ in range(10):
+            (markers / "active").unlink()
+            assert await machine.tag_after(UNIT_POLL_S) == "80:down:stopped"
+            (markers / "planned").touch()
+            await trio.sleep(5.0)
+            (markers / "planned").rename(markers / "active")
+            assert await machine.tag_after(UNIT_POLL_S) == "80"
+
+
+@in_virtual_time
+async def test_a_unit_that_keeps_crashing_is_held_down(markers):
+    async with a_machine(NGINX) as machine:
+        for expected in ("80", "80:down:stopped"):
+            (markers / "active").unlink()
+            await trio.sleep(1.0)
+            (markers / "active").touch()
+            assert await machine.tag_after(1.0) == expected
+        assert "failed too often" in machine.troubles()[0].reason
+        assert await machine.tag_after(1.2) == "80"
+
+
+@in_virtual_time
+async def test_a_service_that_listens_only_after_its_unit_has_started_does_not_wait_for_a_long_interval(markers):
+    async with a_machine(NGINX) as machine:
+        (markers / "active").unlink()
+        await trio.sleep(1.0)
+        machine.error = errno.ECONNREFUSED
+        (markers / "active").touch()
+        await trio.sleep(1.0)
+        machine.error = 0
+        assert await machine.tag_after(RETRY_S + UNIT_POLL_S) == "80"
+
+
+@in_virtual_time
+async def test_a_service_that_never_starts_is_soon_checked_only_at_its_interval():
+    async with a_machine(Service("web", 80, http="/", interval_s=3600.0), status=503) as machine:
+        await trio.sleep(3000.0)
+        assert len(machine.checks) == pytest.approx(START_S / RETRY_S, abs=2)
+
+
+@in_virtual_time
+async def test_a_check_that_hangs_does_not_delay_the_stop_of_its_unit(markers):
+    async with a_machine(NGINX) as machine:
+        machine.status = None
+        await trio.sleep(61.0)
+        (markers / "active").unlink()
+        assert await machine.tag_after(UNIT_POLL_S) == "80:down:stopped"
+
+
+@in_virtual_time
+async def test_a_drained_service_is_not_checked_and_needs_a_new_pass_to_return():
+    async with a_machine(Service("web", 80, interval_s=3600.0)) as machine:
+        seen = []
+        machine.engine.add_listener(lambda event: seen.append(machine.engine.tags["service:web"]))
+        await machine.engine.run_command(SetTags({"drain": "yes"}))
+        machine.error = errno.ECONNREFUSED
+        await trio.sleep(7200.0)
+        assert len(machine.checks) == 1
+        await machine.engine.run_command(SetTags({}, ["drain"]))
+        await trio.sleep(MOMENT_S)
+        assert seen == ["80:drained", "80:down:starting", "80:down:refused"]
+        machine.error = 0
+        assert await machine.tag_after(RETRY_S) == "80"
+
+
+@in_virtual_time
+async def test_a_check_that_cannot_run_keeps_the_state_and_is_a_trouble_of_its_own():
+    async with a_machine(WEB) as machine:
+        machine.error = errno.EMFILE
+        assert await machine.tag_after(1.0) == "80" and machine.troubles() == []
+        assert await machine.tag_after(FAULT_AFTER_S) == "80"
+        assert [trouble.cause for trouble in machine.troubles()] == ["check"]
+        machine.error = 0
+        await trio.sleep(RETRY_S)
+        assert machine.troubles() == []
+
+
+@in_virtual_time
+async def test_a_removed_service_is_no_longer_checked_and_leaves_no_trouble(markers):
+    async with a_machine(Service("web", 80, unit="other")) as machine:
+        assert [trouble.cause for trouble in machine.troubles()] == ["check", "outage"]
+        await machine.engine.run_command(SetTags({}, managed={}))
+        machine.checker.replace(())
+        await trio.sleep(10.0)
+        assert machine.troubles() == [] and machine.checks == [] and machine.engine.tags == {}
+
+
+def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_with_it(markers, tmp_path):
+    def warnings(unit):
+        return list(units.unit_warnings([Service("web", 80, unit=unit), Service("db", 1)]))
+
+    (tmp_path / "invocation:nginx.service").symlink_to("id")
+    assert warnings("nginx") == []
+    (markers / "active").unlink()
+    markers.rmdir()
+    assert warnings("nginx")[0].endswith("run: systemctl enable --now gossipd-drain@nginx")
+    (tmp_path / "invocation:nginx.service").unlink()
+    assert warnings("nginx") == []
+    assert warnings(r"a\x2db")[0].endswith(r"--now 'gossipd-drain@a\x2db'")
+
+
+def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_booted_or_is_a_clone(tmp_path):
+    path = tmp_path / "snapshot"
+    path.touch()
+    restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
+
+    def initial(name="me"):
+        return initial_managed_tags(Config(services=(WEB,)), name, restored, str(path))["service:web"]
+
+    assert initial() == "80" and initial("clone") == "80:down:starting"
+    for mtime in (time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) - 60, time.time() + 3600):
+        os.utime(path, (mtime, mtime))
+        assert initial() == "80:down:starting"
+
+
+def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
+    cpu_times = iter([0.0, 0.1, 0.1, 0.1])
+    monkeypatch.setattr(catalog, "thread_time", lambda: next(cpu_times))
+    engine = SimpleNamespace(node=SimpleNamespace(members=list, members_version=1), now=0.0)
+    engine.clock = lambda: engine.now
+    current = catalog.CurrentCatalog(engine)
+    first = current.get()
+    engine.node.members_version = 2
+    engine.now = 0.1 / catalog.REBUILD_SHARE - 0.01
+    assert current.get() is first
+    engine.now += 0.02
+    assert current.get() is not first and current.get() is current.get()
