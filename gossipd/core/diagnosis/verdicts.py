@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
-from statistics import median
 from typing import NamedTuple
 
 from gossipd.core.addresses import Address, format_address
@@ -226,7 +225,7 @@ class Judge:
         late: list[Trial] = []
         while trips and trips[-1].rtt_s > timeout_s:
             late.insert(0, trips.pop())
-        observed = f"round trip {_milliseconds(median(trial.rtt_s for trial in late or trips))}"
+        observed = f"round trip {_milliseconds(_median([trial.rtt_s for trial in late or trips]))}"
         if not late:
             return Verdict(Test.DELAY, Outcome.PASSED, observed)
         if len(late) < LATE_ACKS or _may_be_one_stall(late, timeout_s):
@@ -374,6 +373,12 @@ def describe(failure: ExchangeFailure | None) -> str:
     if failure.kind is FailureKind.READ_TIMEOUT:
         return "connected, but no reply"
     return failure.detail if failure.kind is FailureKind.CONNECT_ERROR else str(failure)
+
+
+def _median(values: list[float]) -> float:
+    """Return the median. The module `statistics` would add half a megabyte to every daemon."""
+    ordered = sorted(values)
+    return (ordered[(len(ordered) - 1) // 2] + ordered[len(ordered) // 2]) / 2
 
 
 def _milliseconds(duration_s: float) -> str:
