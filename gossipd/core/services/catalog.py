@@ -14,6 +14,7 @@ The functions accept the daemon's member records as well as those of the clients
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Generic
 
 from gossipd.core.services.tags import Announcement, ServiceState, announcements
@@ -53,13 +54,16 @@ class Catalog(Generic[M]):
 
     def __init__(self, members: Collection[M], services_of: Callable[[M], Iterable[Announcement]]) -> None:
         """`members` is the whole cluster, and `services_of` returns what a member announces."""
-        self._providers: dict[str, list[tuple[M, Announcement]]] = {}
+        # Each service has two parallel lists, because a tuple for each instance would take five times as long.
+        self._providers: dict[str, tuple[list[M], list[Announcement]]] = {}
         for member in members:
             for announcement in services_of(member):
-                self._providers.setdefault(announcement.service, []).append((member, announcement))
-        self._live_by_address: dict[Hashable, M] = {}
-        if self._providers:
-            self._live_by_address = {member.address: member for member in members if member.status not in GONE}
+                lists = self._providers.get(announcement.service)
+                if lists is None:
+                    lists = self._providers[announcement.service] = [], []
+                lists[0].append(member)
+                lists[1].append(announcement)
+        self._members = members if self._providers else ()
         self._instances: dict[str, list[Instance[M]]] = {}
 
     @classmethod
@@ -78,7 +82,17 @@ class Catalog(Generic[M]):
 
     def names(self) -> list[str]:
         """Return the names of the services that have instances, sorted."""
-        return sorted(name for name in self._providers if self.instances(name))
+        providers = self._providers.items()
+        return sorted(name for name, (members, _) in providers if any(one.status in _LISTED for one in members))
+
+    def names_not_all_up(self) -> list[str]:
+        """Return those of the `names` for which some instance may not be up, without computing any instances."""
+        return [
+            name
+            for name in self.names()
+            if any(member.status == "failed" for member in self._providers[name][0])
+            or any(said.state is not ServiceState.UP for said in self._providers[name][1])
+        ]
 
     def instances(self, service: str) -> list[Instance[M]]:
         """Return the instances of a service, sorted by member, or [] if there is no such service.
@@ -88,9 +102,13 @@ class Catalog(Generic[M]):
         if service not in self._providers:
             return []
         if service not in self._instances:
-            providers = self._providers[service]
-            self._instances[service] = instances_of(providers, self._serving([member for member, _ in providers]))
+            members, said = self._providers[service]
+            self._instances[service] = instances_of(list(zip(members, said, strict=True)), self._serving(members))
         return self._instances[service]
+
+    @cached_property
+    def _live_by_address(self) -> dict[Hashable, M]:
+        return {member.address: member for member in self._members if member.status not in GONE}
 
     def _serving(self, members: list[M]) -> list[M]:
         """Apply the panic threshold as for a new file, so that the result depends on the member list alone.

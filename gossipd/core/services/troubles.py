@@ -46,7 +46,7 @@ def service_troubles(
     """
     groups = [
         group
-        for name in catalog.names()
+        for name in catalog.names_not_all_up()
         for group in _groups(catalog.instances(name), own_name if name in explanations else None, sees_cluster)
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))

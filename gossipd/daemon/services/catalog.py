@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from time import thread_time
 
+from gossipd.core.events import Event, MemberEvent
 from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
 from gossipd.core.services.catalog import Catalog
 from gossipd.core.services.tags import SERVICE_PREFIX, Announcement, announcements
@@ -25,6 +26,9 @@ class CurrentCatalog:
         self._catalog: Catalog[Member] = Catalog((), services_of)
         self.version = -1  # The version of the member list that the catalog was built from.
         self._rebuild_not_before = 0.0
+        # The metadata and the services of each member that has any. A large cluster would overrun the shared cache.
+        self._decoded: dict[str, tuple[bytes, tuple[Announcement, ...]]] = {}
+        engine.add_listener(self._decode_ahead)
 
     def get(self) -> Catalog[Member]:
         """Return the catalog. It remains the same object until the member list has changed."""
@@ -32,9 +36,24 @@ class CurrentCatalog:
         if engine.node.members_version != self.version and engine.clock() >= self._rebuild_not_before:
             started_at = thread_time()
             self.version = engine.node.members_version
-            self._catalog = Catalog(engine.node.members(), services_of)
+            self._catalog = Catalog(engine.node.members(), self._services_of)
+            self._decoded = {name: entry for name, entry in self._decoded.items() if engine.node.member(name)}
             self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
         return self._catalog
+
+    def _decode_ahead(self, event: Event) -> None:
+        """Decode the services of the members in an event, so that no rebuild has to decode many at once."""
+        if isinstance(event, MemberEvent):
+            for member in event.members:
+                self._services_of(member)
+
+    def _services_of(self, member: Member) -> tuple[Announcement, ...]:
+        if _PREFIX_BYTES not in member.meta:
+            return ()
+        entry = self._decoded.get(member.name)
+        if entry is None or entry[0] != member.meta:
+            entry = self._decoded[member.name] = member.meta, services_of(member)
+        return entry[1]
 
 
 def services_of(member: Member) -> tuple[Announcement, ...]:

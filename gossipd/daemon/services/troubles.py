@@ -65,7 +65,7 @@ class ServiceTroubles:
     def _update_start_times(self, catalog: Catalog[Member]) -> None:
         """Keep the start of each instance that is not up, and add it for those whose state is new."""
         now = self._engine.clock()
-        instances = (instance for name in catalog.names() for instance in catalog.instances(name))
+        instances = (instance for name in catalog.names_not_all_up() for instance in catalog.instances(name))
         keys = [_key(instance) for instance in instances if instance.state is not ServiceState.UP]
         self._since = {key: self._since.get(key, self._event_times.get(key[1], now)) for key in keys}
         self._event_times = {}

@@ -228,6 +228,7 @@ def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
     monkeypatch.setattr(catalog, "thread_time", lambda: next(cpu_times))
     engine = SimpleNamespace(node=SimpleNamespace(members=list, members_version=1), now=0.0)
     engine.clock = lambda: engine.now
+    engine.add_listener = lambda listener: None
     current = catalog.CurrentCatalog(engine)
     first = current.get()
     engine.node.members_version = 2
