@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import shlex
 import subprocess
@@ -16,6 +17,7 @@ from gossipd.ctl.arguments import parse as parse_gossipctl
 from gossipd.ctl.output import Exit
 from gossipd.ctl.spec import COMMANDS
 from gossipd.daemon.handlers.environment import event_variables
+from gossipd.daemon.services.probes import check_command
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
 from gossipd.serfcli.spec import COMMAND_HELP, CONNECTION_FLAGS
@@ -119,6 +121,7 @@ def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
     for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
         found |= {name.decode() for name in event_variables(event, "a", {})}
+    found |= set(re.findall(r'"(SERF_\w+)":', inspect.getsource(check_command)))
     listed = re.findall(r"^\.It Ev (.*)$", (MAN / "gossipd-handlers.7").read_text(), re.M)
     assert set(" , ".join(listed).split(" , ")) == found | {"SERF_TAG_ Ns Ar NAME"}
 
