@@ -83,12 +83,14 @@ class MemoryPort:
             await self.packet_bell.wait()
         await trio.lowlevel.checkpoint()
 
-    def drain(self, receive: Callable[[bytes, Address], None]) -> int:
+    def drain(self, receive: Callable[[bytes, Address], None], should_pause: Callable[[], bool] | None = None) -> int:
         """Pass up to BATCH_MAX pending packets to `receive`, and return their number."""
         for count in range(BATCH_MAX):
             if not self.waiting:
                 return count
             receive(*self.waiting.popleft())
+            if should_pause and should_pause():
+                return count + 1
         return BATCH_MAX
 
     def refusals(self) -> list[Address]:

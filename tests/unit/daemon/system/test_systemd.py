@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import trio
 
-from gossipd.config.schema import Config, NetworkSection, RpcSection
+from gossipd.config.schema import Config, DnsSection, NetworkSection, RpcSection
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system import systemd
 from gossipd.daemon.system.systemd import KEEPALIVES_PER_TIMEOUT, STOP_EXTRA_S, TIMER_LATE_MAX_S, Notifier, SocketStore
@@ -324,6 +324,38 @@ async def test_a_port_is_given_up_when_the_settings_change(fake_systemd, config,
     with socket.socket() as free:
         free.bind(("127.0.0.1", int(config.rpc.tcp.rpartition(":")[2])))
     sockets.close()
+
+
+@in_real_time
+async def test_dns_queries_that_arrive_during_a_restart_reach_the_new_process(fake_systemd, config):
+    address = ("127.0.0.1", free_port())
+    config = replace(config, dns=DnsSection(bind=f"127.0.0.1:{address[1]}"))
+    ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client, socket.create_connection(address) as stream:
+        client.sendto(b"query", address)
+        sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
+        udp, tcp = sockets.dns
+        queries = []
+        udp.drain(lambda data, source: queries.append(data))
+        assert queries == [b"query"]
+        accepted, source = await tcp.accept()
+        assert source == stream.getsockname()
+        await accepted.aclose()
+    sockets.close()
+
+
+@pytest.mark.parametrize("new_bind", ["", "127.0.0.2:{port}"])
+@in_real_time
+async def test_the_dns_port_is_given_up_when_its_setting_changes_or_is_removed(fake_systemd, config, new_bind):
+    port = free_port()
+    for bind in (f"127.0.0.1:{port}", new_bind.format(port=port)):
+        changed = replace(config, dns=DnsSection(bind=bind))
+        ListeningSockets(changed, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
+    fake_systemd.listen()
+    assert [name for name in fake_systemd.kept if "dns" in name] == (["dns-udp", "dns-tcp"] if new_bind else [])
+    for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
+        with socket.socket(socket.AF_INET, kind) as free:
+            free.bind(("127.0.0.1", port))
 
 
 @in_real_time

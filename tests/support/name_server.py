@@ -1,0 +1,70 @@
+"""Builds DNS zones for tests, and reads responses with dnspython, which is independent of gossipd's codec."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import nullcontext
+from random import Random
+from typing import Any
+
+import dns.message
+import dns.query
+import dns.rcode
+
+from gossipd.config.sections import DNS_PORT
+from gossipd.core.addresses import pack_ip
+from gossipd.core.dns.responder import respond
+from gossipd.core.dns.zones import Zones
+from gossipd.core.services.catalog import Catalog
+from gossipd.core.swim.table import Member
+from gossipd.daemon.services.catalog import services_of
+from tests.support.members import build_member
+from tests.support.processes import WAIT_S
+
+WEB = "web.service.internal"
+
+
+def provider(name: str, host: str, web: str = "80", status: str = "alive") -> Member:
+    """Return a member whose tag for the service web has the value `web`, or that lacks the tag if it is ""."""
+    return build_member(name, pack_ip(host), {"service:web": web} if web else {}, status, incarnation=1)
+
+
+def providers(count: int) -> list[Member]:
+    """Return this many members on which web is up."""
+    return [provider(f"web{number}", f"10.0.{number // 250}.{number % 250 + 1}") for number in range(count)]
+
+
+def zones_of(*members: Member, domain: str = "internal", uncertain: bool = False, awaited: Iterable[str] = ()) -> Zones:
+    catalog = Catalog(members, services_of)
+    return Zones(domain, members, catalog, is_uncertain=uncertain, awaited_services=awaited, indexing=nullcontext)
+
+
+def query(name: str = WEB, kind: str = "A", **options: Any) -> bytes:
+    """Return an encoded query. `options` go to dnspython's `make_query`."""
+    return dns.message.make_query(name, kind, **options).to_wire()
+
+
+def parse(response: bytes) -> dns.message.Message:
+    """Parse a response strictly, and keep each record separately, so that order and duplicates are visible."""
+    return dns.message.from_wire(response, one_rr_per_rrset=True)
+
+
+def look_up(zones: Zones, name: str = WEB, kind: str = "A", **options: Any) -> dns.message.Message:
+    """Return the response that a TCP client would get."""
+    return parse(respond(query(name, kind, **options), zones, Random(1), None))
+
+
+def ask(host: str, name: str = WEB, kind: str = "A", *, tcp: bool = False) -> dns.message.Message:
+    """Send a query to the daemon at `host`, and return its response."""
+    send = dns.query.tcp if tcp else dns.query.udp
+    return send(dns.message.make_query(name, kind), host, timeout=WAIT_S, port=DNS_PORT, one_rr_per_rrset=True)
+
+
+def summary(response: dns.message.Message) -> tuple[str, ...]:
+    """Return the response code, followed by the data of the answers in sorted order."""
+    return dns.rcode.to_text(response.rcode()), *sorted(str(rrset[0]) for rrset in response.answer)
+
+
+def framed(message: bytes) -> bytes:
+    """Return a message as it is sent over TCP."""
+    return len(message).to_bytes(2, "big") + message

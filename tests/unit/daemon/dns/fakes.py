@@ -1,0 +1,47 @@
+"""A member list that tests change by hand, in place of the engine."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import trio
+
+from gossipd.core.guard import Guard
+from gossipd.core.swim.table import Member
+from gossipd.daemon.faults import Faults
+from gossipd.daemon.services.catalog import CurrentCatalog
+
+
+class Cluster:
+    """Replaces the engine, its node and `ViewReadiness`."""
+
+    def __init__(self, *members: Member, not_ready: str = "") -> None:
+        self.node = self.serf = self.missed_departures = self
+        self.clock = trio.current_time
+        self.guard = Guard()
+        self.faults = Faults(self.clock, self.guard)
+        self.counters: Counter[str] = Counter()
+        self.has_address = trio.Event()
+        self.has_address.set()
+        self.members_version = 0
+        self.is_adding_members = False
+        self.not_ready = not_ready
+        self.missing: list[Member] = []
+        self.catalog = CurrentCatalog(self)
+        self._members = list(members)
+
+    def add(self, *members: Member) -> None:
+        self._members += members
+        self.members_version += 1
+
+    def members(self) -> list[Member]:
+        return list(self._members)
+
+    def awaited(self) -> list[Member]:
+        return self.missing
+
+    def not_ready_reason(self) -> str:
+        return self.not_ready
+
+    def count(self, counter: str) -> None:
+        self.counters[counter] += 1
