@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from random import Random
@@ -20,12 +21,13 @@ from gossipd.daemon.dns.view import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.faults import Fault
 from gossipd.daemon.gossip.transport import accept_stream
-from gossipd.daemon.net.sockets import TcpListener, UdpPort, is_address_missing
+from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_address_missing
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.tasks import Tasks, open_tasks
 
 TURN_S = 0.005  # After answering datagrams for this long, the server lets other tasks run.
+BACKLOG_S = 2.0  # An overloaded server drops older queries, so that it recovers this soon after a flood.
 CONNECTIONS_MAX = 64  # A further connection replaces the one that has gone longest without a response.
 IDLE_S = 5.0  # A connection has this long to send a whole query and to take the response.
 CLOSE_GRACE_S = 0.1  # When the daemon stops, open connections have this long for a query that is on its way.
@@ -84,19 +86,34 @@ class NameServer:
     # UDP
 
     async def serve_datagrams(self) -> None:
-        """Answer datagrams until cancelled."""
+        """Answer datagrams until cancelled.
+
+        Old queries are dropped only after BACKLOG_S of uninterrupted work, because those that have waited for a restart
+        or for the member list deserve an answer.
+        """
+        clock = self._engine.clock
+        self._udp.last_age_s()  # This makes the kernel record the arrival times.
         while True:
             await self._udp.wait()
             await self._zones.wait_until_settled()
-            self._take_turn()
+            overloaded_at = clock() + BACKLOG_S
+            while not self._take_turn(self._answer_datagram if clock() < overloaded_at else self._answer_if_recent):
+                await trio.lowlevel.checkpoint()
 
-    def _take_turn(self) -> None:
-        """Answer the waiting datagrams, for at most TURN_S."""
+    def _take_turn(self, receive: Callable[[bytes, Address], None]) -> bool:
+        """Pass datagrams to `receive` for at most TURN_S. Return True if none remains."""
         clock = self._engine.clock
         ends_at = clock() + TURN_S
-        self._udp.drain(self._answer_datagram, should_pause=lambda: clock() >= ends_at)
+        count = self._udp.drain(receive, should_pause=lambda: clock() >= ends_at)
         if self._udp.has_errors:
             self._udp.refusals()  # These come from clients that did not wait. Unread, they keep the socket readable.
+        return count < BATCH_MAX and clock() < ends_at
+
+    def _answer_if_recent(self, query: bytes, source: Address) -> None:
+        if self._udp.last_age_s() < BACKLOG_S:
+            self._answer_datagram(query, source)
+        else:
+            self._engine.count("dns query dropped")
 
     def _answer_datagram(self, query: bytes, source: Address) -> None:
         with self._engine.guard:

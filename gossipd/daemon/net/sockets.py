@@ -6,9 +6,11 @@ Tests substitute in-memory versions of `UdpPort`, `TcpListener` and `Connect`.
 from __future__ import annotations
 
 import errno
+import fcntl
 import socket
 import struct
 import sys
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
@@ -32,9 +34,11 @@ SEGMENT_BYTES = 1220
 bytes that every IPv6 link carries. Larger segments would stall a stream on a path that silently drops them."""
 PORT_TRIES_MAX = 20  # For port 0, this limits the attempts to find a port that is free for both UDP and TCP.
 
-# These values come from linux/in.h, linux/in6.h and linux/errqueue.h. Python has no names for them.
+# These values come from linux/in.h, linux/in6.h, linux/errqueue.h and linux/sockios.h. Python has no names for them.
 _IP_RECVERR = 11
 _IPV6_RECVERR = 25
+_SIOCGSTAMP = 0x8906
+_TIMEVAL = struct.Struct("ll")  # The fields are seconds and microseconds.
 _ORIGIN_ICMP = 2
 _ORIGIN_ICMP6 = 3
 _SOCK_EXTENDED_ERR = struct.Struct("=IBBBBII")  # The fields are errno, origin, type, code, pad, info and data.
@@ -134,6 +138,17 @@ class UdpPort:
             if should_pause and should_pause():
                 return count + 1
         return BATCH_MAX
+
+    def last_age_s(self) -> float:
+        """Return how long ago the datagram that was read last arrived, or 0 if that is unknown.
+
+        The kernel records arrival times only after the first call.
+        """
+        try:
+            seconds, microseconds = _TIMEVAL.unpack(fcntl.ioctl(self._sock, _SIOCGSTAMP, bytes(_TIMEVAL.size)))
+        except OSError:
+            return 0.0
+        return time.time() - float(seconds + microseconds / 1e6)
 
     def send(self, data: bytes, to: Address) -> str:
         """Send a datagram without blocking. Return "" on success. Otherwise count the failure and return its name.

@@ -11,7 +11,15 @@ import trio.testing
 from gossipd.core.dns.responder import NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.dns import server
-from gossipd.daemon.dns.server import ADDRESS_GRACE_S, CLOSE_GRACE_S, CONNECTIONS_MAX, IDLE_S, TURN_S, run_dns
+from gossipd.daemon.dns.server import (
+    ADDRESS_GRACE_S,
+    BACKLOG_S,
+    CLOSE_GRACE_S,
+    CONNECTIONS_MAX,
+    IDLE_S,
+    TURN_S,
+    run_dns,
+)
 from gossipd.daemon.dns.view import HOLD_S
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import framed, parse, providers, query, summary
@@ -19,6 +27,7 @@ from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.dns.fakes import Cluster
 
 ANSWER = ("NOERROR", "10.0.0.1")
+COST_S = 0.002
 
 
 class Bench:
@@ -28,6 +37,7 @@ class Bench:
         self.cluster = cluster
         self.network = MemoryNetwork()
         self.port = self.network.port((host, 8600))
+        self.port.last_age_s = lambda: 60.0
         self.client = self.network.port(("192.0.2.9", 40000))
 
     async def ask(self, data):
@@ -95,17 +105,44 @@ async def test_a_client_that_has_gone_and_a_failed_send_do_no_harm():
         assert bench.cluster.counters == {"dns response not sent": 1}
 
 
-@in_virtual_time
-async def test_other_tasks_run_between_short_turns_of_a_flood_on_both_transports(monkeypatch):
-    cost_s = 0.002
-    answered = []
+@pytest.fixture
+def answered(monkeypatch):
+    """Make each response take COST_S of virtual time, and return the list of the queries that got one."""
+    queries = []
 
-    def respond_slowly(*arguments):
-        trio.lowlevel.current_clock().jump(cost_s)
-        answered.append(1)
-        return respond(*arguments)
+    def respond_slowly(data, *arguments):
+        trio.lowlevel.current_clock().jump(COST_S)
+        queries.append(data)
+        return respond(data, *arguments)
 
     monkeypatch.setattr(server, "respond", respond_slowly)
+    return queries
+
+
+@in_virtual_time
+async def test_the_backlog_of_a_flood_is_dropped_and_the_next_query_is_answered(answered):
+    async with running() as bench:
+        bench.port.waiting.extend([(query(), bench.client.address)] * 5000)
+        bench.port.packet_bell.set()
+        await trio.testing.wait_all_tasks_blocked()
+        assert trio.current_time() == pytest.approx(BACKLOG_S, abs=2 * TURN_S)
+        assert bench.cluster.counters == {"dns query dropped": 5000 - len(answered)}
+        bench.client.waiting.clear()
+        assert summary(parse(await bench.ask(query()))) == ANSWER
+
+
+@in_virtual_time
+async def test_a_server_that_is_always_busy_but_keeps_up_drops_nothing(answered):
+    async with running() as bench:
+        bench.port.last_age_s = lambda: BACKLOG_S / 2
+        bench.port.waiting.extend([(query(), bench.client.address)] * 1500)
+        bench.port.packet_bell.set()
+        await trio.testing.wait_all_tasks_blocked()
+        assert trio.current_time() > BACKLOG_S and len(answered) == 1500
+
+
+@in_virtual_time
+async def test_other_tasks_run_between_short_turns_of_a_flood_on_both_transports(answered):
     async with running() as bench:
         for _ in range(20):
             _, theirs = trio.testing.memory_stream_pair()
@@ -120,7 +157,7 @@ async def test_other_tasks_run_between_short_turns_of_a_flood_on_both_transports
             await trio.lowlevel.checkpoint()
             longest = max(longest, len(answered) - before)
         # The order of tasks is random, so two rounds may pass between two steps of this task.
-        assert longest * cost_s <= 2 * (TURN_S + 2 * cost_s)
+        assert longest * COST_S <= 2 * (TURN_S + 2 * COST_S)
 
 
 @in_virtual_time

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 import struct
+import time
 from typing import Any
 
 import pytest
@@ -27,7 +28,7 @@ from gossipd.daemon.net.sockets import (
 )
 from gossipd.errors import GossipdError
 from tests.support.require import need
-from tests.support.virtual import in_real_time, in_virtual_time
+from tests.support.virtual import in_real_time, in_virtual_time, until
 
 LOOPBACK = ("127.0.0.1", 0)
 
@@ -333,3 +334,21 @@ async def test_tasks_that_wait_on_the_sockets_continue_after_a_move():
         stream = await connect_tcp(listener.address)
     assert port.address[0] == listener.address[0] == "127.0.0.2"
     await stream.aclose()
+
+
+@in_real_time
+async def test_the_age_of_a_datagram_counts_from_its_arrival():
+    udp, tcp = bind_gossip(LOOPBACK)
+    assert udp.last_age_s() == 0.0
+
+    def counts_from_arrival() -> bool:
+        """The kernel begins to record the times a moment after the first call."""
+        before = time.time()
+        udp.send(b"x", udp.address)
+        sent_at = time.time()
+        assert udp.drain(lambda data, source: None, should_pause=lambda: True) == 1
+        return time.time() - sent_at <= udp.last_age_s() <= time.time() - before
+
+    await until(counts_from_arrival)
+    udp.close()
+    tcp.close()
