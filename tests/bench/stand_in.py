@@ -32,9 +32,9 @@ BATCH_PAUSE_S = 0.002  # The acks of a query are spread as those of gossipd's me
 class StandIn:
     """A cluster of `members` nodes, which all use one port and the encryption key `key`."""
 
-    def __init__(self, members: int, key: bytes) -> None:
+    def __init__(self, members: int, key: bytes, shared_tags: dict[str, str] | None = None) -> None:
         self._port = reserve_port()
-        entries = crowd(members, port=self._port)
+        entries = crowd(members, port=self._port, shared_tags=shared_tags)
         self.seed = format_address(address(entries[0]))
         self._names = {address(entry)[0]: entry.name for entry in entries}
         self._envelope = Envelope(Keyring([key]), b"", False, os.urandom)

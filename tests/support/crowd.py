@@ -25,13 +25,16 @@ CROWD_MAX = 62_500  # The number of addresses that `crowd` has for one network.
 STEPS_MAX = 1_000_000
 
 
-def crowd(count: int, network: int = 1, port: int = 7946) -> list[PushPullEntry]:
+def crowd(
+    count: int, network: int = 1, port: int = 7946, shared_tags: dict[str, str] | None = None
+) -> list[PushPullEntry]:
     """Return the entries of `count` live members in 127.NETWORK.0.0/16, with long names and different tags."""
     entries = []
     for number in range(count):
         role = ROLES[number % len(ROLES)]
         name = f"{role}-{number:05}.rack-{number // 40:03}.dc{network}.prod.example.com"
         tags = {"role": role, "rack": f"{number // 40:03}", "version": "2.14.1", "id": f"i-{number * 2654435761:016x}"}
+        tags |= shared_tags or {}
         addr = bytes([127, network, number // 250, 1 + number % 250])
         entries.append(PushPullEntry(name, addr, port, encode_tags(tags, 4), 1, ALIVE, VERSIONS))
     return entries

@@ -37,8 +37,8 @@ def header(*counts, flags=0):
     return struct.pack(">6H", 7, flags, *counts)
 
 
-def opt(options=b"", name=b"\0"):
-    return name + struct.pack(">2HIH", 41, 1232, 0, len(options)) + options
+def opt(options=b"", name=b"\0", version=0):
+    return name + struct.pack(">2HIH", 41, 1232, version << 16, len(options)) + options
 
 
 def test_the_response_echoes_the_id_the_flags_and_the_case_of_the_question():
@@ -68,7 +68,7 @@ def test_edns_options_are_ignored_and_the_do_bit_is_echoed(want_dnssec):
 
 
 def test_a_later_version_of_edns_gets_badvers():
-    response = look_up(THREE, use_edns=1)
+    response = parse(over_udp(header(1, 0, 0, 1) + QUESTION + opt(version=1)))
     assert (summary(response), response.edns) == (("BADVERS",), 0)
 
 

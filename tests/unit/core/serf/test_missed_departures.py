@@ -127,3 +127,13 @@ def test_after_a_restart_those_that_are_not_alive_are_known_at_once_with_their_t
     assert unlisted() == {"stops": ("left", "stops")} and again.status("crashes") == "failed"
     again.member_joins("stops")
     assert unlisted() == {}
+
+
+def test_members_that_were_alive_are_awaited_until_they_are_back_or_reported():
+    bench = make_bench()
+    awaited = bench.serf.missed_departures.awaited
+    assert [(member.name, member.meta) for member in awaited()] == [("a", WEB), ("b", WEB)]
+    bench.member_joins("a")
+    assert [member.name for member in awaited()] == ["b"]
+    bench.run_until(bench.now + SETTLE_S + 5.0)
+    assert awaited() == []

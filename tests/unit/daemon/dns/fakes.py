@@ -34,8 +34,14 @@ class Cluster:
         self._members += members
         self.members_version += 1
 
+    def add_listener(self, listener: object) -> None:
+        """Accept a listener. This cluster has no events."""
+
     def members(self) -> list[Member]:
         return list(self._members)
+
+    def member(self, name: str) -> Member | None:
+        return next((member for member in self._members if member.name == name), None)
 
     def awaited(self) -> list[Member]:
         return self.missing
