@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from pathlib import Path
 
 from tests.support.processes import Agent, Gossipd, Lab, wait_until
@@ -40,3 +41,15 @@ def test_the_next_member_runs_the_handler_if_the_first_is_killed_just_before_an_
     send(third, "marker")
     wait_until(lambda: all(name in alerts.read_text() for name in ("during", "marker")), "both events are handled")
     assert sorted(alerts.read_text().splitlines()) == ["cid member-failed bea", "cid user during", "cid user marker"]
+
+
+def test_an_event_is_not_lost_if_the_first_member_restarts_without_a_snapshot(lab: Lab) -> None:
+    alerts = lab.directory / "alerts"
+    alerts.touch()
+    first, second = (with_handler(lab, name, alerts) for name in ("bea", "cid"))
+    lab.start_cluster(first, second)
+    with first.quick_restart([second.gossip]):
+        first.signal(signal.SIGTERM)
+        assert first.wait_for_exit() == 0
+        send(second, "during")
+    wait_until(lambda: "cid user during" in alerts.read_text(), "the standby handles the event")
