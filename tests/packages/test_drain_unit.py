@@ -127,7 +127,7 @@ def test_a_stop_waits_without_dbus_too(machine):
     wait_until_active(machine, "app")
 
 
-def test_the_commands_have_no_capabilities_and_write_only_their_own_directory(machine):
+def test_the_sandbox_has_no_capabilities_and_one_writable_directory(machine):
     probe = "grep ^CapEff /proc/self/status; for d in /etc /run /run/gossipd-units /var/lib; do touch $$d/x; done"
     machine.write(
         "/etc/systemd/system/gossipd-drain@probe.service.d/probe.conf",
