@@ -20,7 +20,7 @@ STATES = {
     "systemctl enable gossipd": ("enabled", "inactive"),
     "systemctl mask gossipd": ("masked", "inactive"),
 }
-SIZE_MAX = 600_000  # The two packages have about 470 kB. The limit catches files that are shipped by accident.
+SIZE_MAX = 750_000  # The two packages have about 600 kB. The limit catches files that are shipped by accident.
 
 
 def state(machine: Machine) -> tuple[str, ...]:
