@@ -125,7 +125,7 @@ class Load:
 
 def request(host: str, timeout_s: float) -> str:
     """Send one HTTP request, and return the name of the server that responds. Raises OSError or HTTPException."""
-    connection = HTTPConnection(host, timeout=timeout_s)
+    connection = HTTPConnection(host, 80, timeout=timeout_s)
     try:
         connection.request("GET", "/", headers={"Connection": "close"})
         response = connection.getresponse()
