@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests.packages.conftest import wait_until_whole
-from tests.packages.test_pages import show
+from tests.packages.guides import show
 from tests.support.pages import commands_in, files_of, text_of
 
 SENDMAIL = '#!/bin/sh\n{ echo "to $*"; cat; } >>/tmp/mail\n'
