@@ -4,7 +4,7 @@ The instances that are *used* go into DNS answers and generated files. The rules
 
 * A drained instance is never used, and neither is one whose member leaves.
 * The instance of a failed member is dropped, unless the panic threshold keeps that member (`serving_members`). The
-  threshold counts the members that have the service.
+  threshold counts the members that have the service and have not drained it.
 * Of the rest, those that announced themselves as up are used. If no live member does, all are used: a wrong check or a
   dependency that all instances share is then more likely than their failure, and must not empty the list.
 
@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import Generic
 
 from gossipd.core.services.tags import Announcement, ServiceState, announcements
-from gossipd.panic_threshold import GONE, M, serving_members
+from gossipd.panic_threshold import GONE, Failure, M, serving_members
 
 _LISTED = ("alive", "failed")  # Only members with these statuses have instances.
 
@@ -37,6 +37,15 @@ class Instance(Generic[M]):
             self.reason = ""
 
 
+History = dict[str, dict[str, Failure]]
+"""The state of the panic threshold for each service that has failed members, as a generated file keeps it."""
+
+
+def undrained(providers: Iterable[tuple[M, Announcement]]) -> list[M]:
+    """Return the members that count for the panic threshold. A drained one cannot stand in for those that failed."""
+    return [member for member, said in providers if said.state is not ServiceState.DRAINED]
+
+
 def instances_of(providers: Sequence[tuple[M, Announcement]], serving: Iterable[M]) -> list[Instance[M]]:
     """Return the instances of one service, sorted by member.
 
@@ -52,8 +61,18 @@ def instances_of(providers: Sequence[tuple[M, Announcement]], serving: Iterable[
 class Catalog(Generic[M]):
     """The services in one version of the member list. The instances of a service are computed on first use."""
 
-    def __init__(self, members: Collection[M], services_of: Callable[[M], Iterable[Announcement]]) -> None:
-        """`members` is the whole cluster, and `services_of` returns what a member announces."""
+    def __init__(
+        self,
+        members: Collection[M],
+        services_of: Callable[[M], Iterable[Announcement]],
+        history: History | None = None,
+        now: float = 0.0,
+    ) -> None:
+        """`members` is the whole cluster, and `services_of` returns what a member announces.
+
+        The catalog updates `history`, which successive catalogs share, and which needs `now` on the clock of the
+        members' `since`. Without it, failed members are treated as for a new file.
+        """
         # Each service has two parallel lists, because a tuple for each instance would take five times as long.
         self._providers: dict[str, tuple[list[M], list[Announcement]]] = {}
         for member in members:
@@ -65,6 +84,10 @@ class Catalog(Generic[M]):
                 lists[1].append(announcement)
         self._members = members if self._providers else ()
         self._instances: dict[str, list[Instance[M]]] = {}
+        self._now = now
+        self._history = {} if history is None else history
+        for service in [service for service in self._history if service not in self._providers]:
+            del self._history[service]
 
     @classmethod
     def from_tags(cls, members: Collection[M], tags_of: Callable[[M], Mapping[str, str]]) -> Catalog[M]:
@@ -102,22 +125,24 @@ class Catalog(Generic[M]):
         if service not in self._providers:
             return []
         if service not in self._instances:
-            members, said = self._providers[service]
-            self._instances[service] = instances_of(list(zip(members, said, strict=True)), self._serving(members))
+            providers = list(zip(*self._providers[service], strict=True))
+            self._instances[service] = instances_of(providers, self._serving(service, undrained(providers)))
         return self._instances[service]
 
     @cached_property
     def _live_by_address(self) -> dict[Hashable, M]:
         return {member.address: member for member in self._members if member.status not in GONE}
 
-    def _serving(self, members: list[M]) -> list[M]:
-        """Apply the panic threshold as for a new file, so that the result depends on the member list alone.
+    def _serving(self, service: str, members: list[M]) -> list[M]:
+        """Return those of a service's `members` that the panic threshold keeps.
 
         Members that failed before the daemon started count as listed, which keeps them while no other one is alive.
         """
         failed = [member for member in members if member.status == "failed"]
+        before = self._history.pop(service, {})
         if not failed:
             return members
         successors = [self._live_by_address[one.address] for one in failed if one.address in self._live_by_address]
         from_snapshot = {member.name for member in failed if member.incarnation == 0}
-        return serving_members(members, successors, {}, 0.0, from_snapshot)[0]
+        serving, self._history[service] = serving_members(members, successors, before, self._now, from_snapshot)
+        return serving

@@ -78,4 +78,4 @@ def _explain_fallback(instances: list[ServiceInstance]) -> None:
         if instance.used and instance.state != ServiceState.UP:
             fallback.setdefault(instance.name, []).append(instance.member)
     for name, members in fallback.items():
-        warn(f"too few instances of {name} are up, so clients are still sent to: {list_names(members)}")
+        warn(f"too few instances of {name} are up, so clients may still be sent to: {list_names(members)}")

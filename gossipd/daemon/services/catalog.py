@@ -7,7 +7,7 @@ from time import thread_time
 
 from gossipd.core.events import Event, MemberEvent
 from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
-from gossipd.core.services.catalog import Catalog
+from gossipd.core.services.catalog import Catalog, History
 from gossipd.core.services.tags import SERVICE_PREFIX, Announcement, announcements
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
@@ -26,6 +26,7 @@ class CurrentCatalog:
         self._catalog: Catalog[Member] = Catalog((), services_of)
         self.version = -1  # The version of the member list that the catalog was built from.
         self._rebuild_not_before = 0.0
+        self._history: History = {}
         # The metadata and the services of each member that has any. A large cluster would overrun the shared cache.
         self._decoded: dict[str, tuple[bytes, tuple[Announcement, ...]]] = {}
         engine.add_listener(self._decode_ahead)
@@ -36,7 +37,7 @@ class CurrentCatalog:
         if engine.node.members_version != self.version and engine.clock() >= self._rebuild_not_before:
             started_at = thread_time()
             self.version = engine.node.members_version
-            self._catalog = Catalog(engine.node.members(), self._services_of)
+            self._catalog = Catalog(engine.node.members(), self._services_of, self._history, engine.clock())
             self._decoded = {name: entry for name, entry in self._decoded.items() if engine.node.member(name)}
             self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
         return self._catalog

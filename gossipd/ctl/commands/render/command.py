@@ -35,6 +35,7 @@ from gossipd.ctl.commands.render.service import (
     endangered_servers,
     providers_of,
     record_service,
+    undrained_providers,
     used_instances,
 )
 from gossipd.ctl.connection import connect
@@ -180,7 +181,8 @@ def _select_members(arguments: Arguments, path: str) -> Selection:
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
-        chosen, failures = serving_members(selected, everyone, before, time(), _failed_members_in_file(path, selected))
+        counted = undrained_providers(service, selected) if service else selected
+        chosen, failures = serving_members(counted, everyone, before, time(), _failed_members_in_file(path, counted))
     instances = {}
     if service:
         is_all = arguments.flag("failed")

@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
-from gossipd.core.services.catalog import instances_of
+from gossipd.core.services.catalog import instances_of, undrained
 from gossipd.ctl.commands.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
 from gossipd.ctl.services import suggest_service
 from gossipd.ctl.troubles import list_names
@@ -23,6 +23,11 @@ SERVICE_SUFFIX = "service-name"
 def providers_of(service: str, members: list[Member]) -> list[Member]:
     """Return the members that announce `service`, whatever their status."""
     return [member for member in members if service in services_in(member.tags)]
+
+
+def undrained_providers(service: str, providers: list[Member]) -> list[Member]:
+    """Return those of the `providers` that count for the panic threshold."""
+    return undrained((member, services_in(member.tags)[service]) for member in providers)
 
 
 def used_instances(service: str, providers: list[Member], serving: list[Member]) -> dict[str, ServiceInstance]:

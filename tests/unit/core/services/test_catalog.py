@@ -6,6 +6,8 @@ import pytest
 
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.services.catalog import Catalog
+from gossipd.core.services.tags import announcements
+from gossipd.panic_threshold import TOGETHER_S
 from tests.support.members import build_member
 
 UP, DOWN, DRAINED = "80", "80:down:refused", "80:drained"
@@ -34,7 +36,7 @@ def used(*members):
         ([(UP, "leaving"), (UP, "left"), (DOWN,)], [3]),
         ([(UP, "failed"), (UP,)], [2]),
         ([(UP, "failed"), (DOWN,)], [2]),
-        ([(UP, "failed"), (DRAINED,)], []),
+        ([(UP, "failed"), (DRAINED,)], [1]),
         ([(UP, "failed")], [1]),
         ([(DOWN, "failed"), (DRAINED, "failed")], [1]),
         # The panic threshold keeps members that failed together and outnumber the live ones.
@@ -47,6 +49,20 @@ def used(*members):
 )
 def test_the_used_instances_follow_the_states_and_the_panic_threshold(instances, expected):
     assert used(*(member(number, *instance) for number, instance in enumerate(instances, 1))) == expected
+
+
+@pytest.mark.parametrize("later", ["", DRAINED])
+def test_members_that_were_dropped_long_ago_do_not_return_when_the_live_instances_become_fewer(later):
+    history = {}
+
+    def used_at(now, *members):
+        catalog = Catalog(members, lambda one: announcements(decode_tags(one.meta)), history, now)
+        return [one.member.name for one in catalog.instances("web") if one.used]
+
+    dead = member(1, UP, "failed"), member(2, UP, "failed")
+    assert used_at(100.0, *dead, member(3, UP), member(4, UP)) == ["m3", "m4"]
+    assert used_at(101.0 + TOGETHER_S, *dead, member(3, later), member(4, UP)) == ["m4"]
+    assert used_at(200.0, member(3, "")) == [] and history == {}
 
 
 def test_members_without_the_service_do_not_count_for_the_threshold():
