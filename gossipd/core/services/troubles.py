@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from gossipd.core.diagnosis.advice import ASK_MEMBER, shell_word
+from gossipd.core.serf.tags import decode_tags
 from gossipd.core.services.catalog import Catalog, Instance
-from gossipd.core.services.tags import ServiceState, describe_reason
+from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.core.swim.table import Member
 from gossipd.core.troubles import Trouble, TroubleCause, first_few
 
@@ -90,7 +91,9 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
     there = shell_word(first.member.name)
     if first.state is ServiceState.DRAINED:
         place = "" if members == (own_name,) else f"on {there}, "
-        return Trouble(group.cause, members, since, f"{service} is drained", f"{place}run: gossipctl undrain")
+        which = "" if decode_tags(first.member.meta).get(DRAIN_ALL) == YES else f" {service}"
+        advice = f"{place}run: gossipctl undrain{which}"
+        return Trouble(group.cause, members, since, f"{service} is drained", advice)
     if first.state is ServiceState.FAILED:
         text, advice = "its member has failed", f"run: gossipctl services {service}"
     elif members == (own_name,) and service in explanations:

@@ -57,7 +57,7 @@ def test_instances_that_get_traffic_although_they_are_down_are_pointed_out(ctl, 
     shop.member_list[0] = a_member("alpha", 11)
     assert ctl("services", "web")[::2] == (
         0,
-        "gossipctl: too few instances of web are up, so clients are still sent to: beta\n",
+        "gossipctl: too few instances of web are up, so clients may still be sent to: beta\n",
     )
 
 
@@ -182,6 +182,11 @@ def test_metrics_have_a_bounded_number_of_valid_names_and_prefer_large_services(
 def test_a_tag_that_only_looks_like_a_service_gets_a_warning(ctl, tag, warns):
     code, _, err = ctl("tags", "set", tag)
     assert code == 0 and ("announces no service" in err) == warns
+
+
+def test_a_state_that_counts_as_down_by_mistake_gets_a_warning(ctl):
+    assert "counts as down; for a service that is up, write service:x=80" in ctl("tags", "set", "service:x=80:up")[2]
+    assert ctl("tags", "set", "service:x=80:down:why")[2] == ""
 
 
 @pytest.mark.parametrize(

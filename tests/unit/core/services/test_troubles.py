@@ -18,7 +18,7 @@ def test_instances_with_the_same_reason_share_a_trouble_and_this_machine_explain
         ("service", ("m1",), "web is down: no socket", "start it"),
         ("service", ("m2", "m3"), "web is down: connection refused", "on m2, run: gossipctl status"),
         ("service", ("m4",), "web is down", "on m4, run: gossipctl status"),
-        ("drained", ("m5",), "web is drained", "on m5, run: gossipctl undrain"),
+        ("drained", ("m5",), "web is drained", "on m5, run: gossipctl undrain web"),
     ]
 
 
