@@ -139,6 +139,51 @@ def test_a_reload_that_leaves_no_room_for_a_service_changes_nothing(lab):
     assert list(web1.members()["web1"].tags) == ["notes"]
 
 
+def test_a_reload_that_fails_announces_neither_new_services_nor_new_once_handlers(lab):
+    web1 = lab.gossipd("web1")
+    state = lab.directory / "state"
+    state.mkdir()
+    web1.config.write_text(WEB)
+    web1.argv = lambda join, argv=web1.argv: ["env", f"STATE_DIRECTORY={state}", *argv(join)]
+    with web_server(web1.host):
+        web1.start()
+        wait_for_tag(web1, "web1", str(PORT))
+        (state / "keyring").mkdir()
+        alert = '[[handler]]\non = ["user"]\nonce = "alert"\nrun = "true"\n'
+        web1.config.write_text(f'[encryption]\nkey = "{"A" * 22}=="\n' + WEB.replace("web", "www") + alert)
+        code, _, error = web1.ctl("reload")
+        assert code != 0 and "encryption.key" in error
+        assert web1.members()["web1"].tags == {"service:web": str(PORT)}
+
+
+@pytest.mark.parametrize("by_restart", [False, True])
+def test_a_tag_that_was_set_by_hand_does_not_return_when_its_service_is_removed(lab, by_restart):
+    web1 = a_backend(lab, "web1", text="")
+    web1.start()
+    web1.set_tags({"service:web": str(PORT)})
+    for text in (WEB, ""):
+        web1.config.write_text(web1.base + text)
+        if by_restart:
+            web1.kill()
+            web1.start()
+        else:
+            assert web1.ctl("reload")[0] == 0
+        wait_for_tag(web1, "web1", f"{PORT}:down:refused" if text else None)
+
+
+def test_a_start_is_refused_rather_than_drop_a_drain_to_make_room_for_services(lab):
+    web1 = lab.gossipd("web1")
+    state = lab.directory / "state"
+    state.mkdir()
+    saved = json.dumps({"drain": "yes", "notes": "x" * 470})
+    (state / "tags").write_text(saved)
+    web1.config.write_text(WEB)
+    command = ["env", f"STATE_DIRECTORY={state}", *web1.argv([])]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert result.returncode == 78 and f"{state}/tags: " in result.stderr and "room for services" in result.stderr
+    assert (state / "tags").read_text() == saved
+
+
 def test_a_unit_without_its_drain_instance_is_down_and_everything_prints_the_command(lab):
     command = "systemctl enable --now gossipd-drain@no-such-unit"
     web1 = a_backend(lab, "web1", text=WEB + 'unit = "no-such-unit.service"\n')

@@ -75,7 +75,7 @@ class Dependency:
             world.at(recheck_at, self._check, host, announcer, service)
 
     def _advance(self, host: Host, announcer: Announcer) -> None:
-        self.world.advance(host, announcer)
+        self.world.run_in_core(host, announcer.advance)
         if announcer.next_deadline() < inf:
             self.world.at(announcer.next_deadline(), self._advance, host, announcer)
 

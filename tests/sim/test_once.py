@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -99,7 +100,8 @@ class Cluster:
             self.world.restart(name, snapshot=write_snapshot(host))
 
     def remove_handler(self, name: str) -> None:
-        self.world.command(name, SetTags({}, managed={}))
+        host = self.world.hosts[name]
+        self.world.run_in_core(host, partial(host.core.serf.local_node.replace_managed_tags, {}))
         self._machines.pop(name).set_names([])
 
     def send(self, sender: str, name: str = "deploy") -> None:

@@ -238,8 +238,19 @@ class LocalNode:
 
     def set_service_states(self, states: Mapping[str, str], now: float, out: list[Effect]) -> None:
         """Announce new values for the managed tags of services. Room for them is reserved, so this cannot fail."""
+        self._announce_managed_tags(with_states_from(self.managed_tags, states), now, out)
+
+    def replace_managed_tags(self, managed: Mapping[str, str], now: float, out: list[Effect]) -> None:
+        """Announce these tags for services and `once` handlers. Raise CommandError if there is no room for them.
+
+        A service that this node already announces on the same port keeps its state.
+        """
+        check_room(self.tags, managed, self._config.protocol)
+        self._announce_managed_tags(with_states_from(managed, {**self.tags, **self.managed_tags}), now, out)
+
+    def _announce_managed_tags(self, managed: Mapping[str, str], now: float, out: list[Effect]) -> None:
         if not self._roster.leaving:
-            self.managed_tags = with_states_from(self.managed_tags, states)
+            self.managed_tags = managed
             if self._publish():
                 self._memberlist.update_meta(lambda now: None, now, out)
 
@@ -260,19 +271,20 @@ class LocalNode:
         if self._roster.leaving:
             raise CommandError(TAGS_NOT_SENT, "this node is leaving or has left")
         tags = {key: value for key, value in self.tags.items() if key not in command.deleted} | command.tags
-        managed = self.managed_tags if command.managed is None else command.managed
         # A saved tag that a managed one hides may be deleted.
         for key in (*command.tags, *(key for key in command.deleted if key not in self.tags)):
-            if key in managed:
+            if key in self.managed_tags:
                 raise CommandError(f"gossipd sets the tag {key} itself, from its settings")
-        check_room(tags, managed, self._config.protocol)
+        check_room(tags, self.managed_tags, self._config.protocol)
         return tags
 
     def _announce_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:
         """Apply a saved change of tags, broadcast it if the metadata has changed, and then reply."""
-        self.tags = self._tags_after(command)
-        if command.managed is not None:
-            self.managed_tags = with_states_from(command.managed, self.managed_tags)
+        try:
+            self.tags = self._tags_after(command)
+        except CommandError as error:  # The managed tags have changed while these were being saved.
+            out.append(Reply(id, error=str(error)))
+            return
         if not self._publish():
             out.append(Reply(id))
             return

@@ -75,7 +75,7 @@ class Checker:
         engine.faults.add_check(self._report_missing_drain_units)
 
     def replace(self, services: Sequence[Service]) -> None:
-        """Check these services from now on, except any that a reload in progress has removed from the node's tags."""
+        """Check these services from now on. The node's tags must have them, unless it has begun to leave."""
         services = [service for service in services if SERVICE_PREFIX + service.name in self._local_node.managed_tags]
         for service in self._services:
             if service not in services:

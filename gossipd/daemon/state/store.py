@@ -259,7 +259,8 @@ class StateStore:
     def restore(self) -> tuple[tuple[bytes, ...], Mapping[str, str]]:
         """Return the keys (primary first) and the tags to start with, and record the settings as applied.
 
-        Raises ConfigError if the keyring cannot be read, because this node would be cut off without its key.
+        Raises ConfigError if the keyring cannot be read, because this node would be cut off without its key, or if the
+        stored tags leave no room for the services.
         """
         keys = self._restore_keys()
         tags = self._restore_tags()
@@ -308,17 +309,27 @@ class StateStore:
     def _restore_tags(self) -> Mapping[str, str]:
         """Return the stored tags, updated with the changes to the settings since they were last applied.
 
-        If no tags are stored, or the result exceeds the size limit, return the configured tags instead.
+        If no tags are stored, or the result exceeds the size limit, return the configured tags instead. A node with
+        services raises ConfigError rather than drop tags, which may include a drain. Tags that the daemon now manages
+        itself are deleted, or they would return unchecked when their service is removed.
         """
         serf_config = self._config.serf_config()
-        stored = self._read_tags() if self._tags_path and not self._config.node.tags_file else None
-        if stored is None:
+        managed = self._config.managed_tags()
+        if self._config.node.tags_file:
+            stored, applied = dict(serf_config.tags), serf_config.tags
+        elif self._tags_path and (saved := self._read_tags()) is not None:
+            stored, applied = saved, self._applied.tags
+        else:
             return serf_config.tags
-        changed, deleted = tag_changes(self._applied.tags, serf_config.tags)
-        tags = {name: value for name, value in stored.items() if name not in deleted} | changed
+        changed, deleted = tag_changes(applied, serf_config.tags)
+        tags = {name: value for name, value in stored.items() if name not in deleted and name not in managed} | changed
         try:
-            check_room(tags, self._config.managed_tags(), serf_config.protocol)
-        except CommandError:
+            check_room(tags, managed, serf_config.protocol)
+        except CommandError as error:
+            if managed:
+                raise ConfigError(
+                    f"{self._tags_path}: {error.full}; remove a tag from this file, or a service from the settings"
+                ) from None
             log.warning("dropped the tags set by clients: together with the configured tags they exceed the size limit")
             tags = dict(serf_config.tags)
         if tags != stored:

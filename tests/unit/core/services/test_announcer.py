@@ -135,10 +135,14 @@ def test_the_longest_state_fits_beside_the_largest_tags_that_a_client_can_set():
     assert len(bench.member("me").meta) == 512
 
 
-def test_room_moves_between_tags_and_services_in_one_step():
-    bench = SerfBench(managed_tags=UP)
-    bench.run_command(SetTags({"x": "x" * 476}, managed={"service:web": "80:down:starting"}))
-    assert bench.tags("me") == {"x": "x" * 476, "service:web": "80"}
+def test_new_managed_tags_keep_known_states_and_win_over_a_change_that_is_being_saved():
+    disk = SlowDisk()
+    bench = SerfBench(tags={"service:db": "5432"}, managed_tags={"service:web": "80"}, save_tags=disk.save)
+    bench.run_command(SetTags({"x": "x" * 450}))
+    starting = {key: f"{port}:down:starting" for key, port in UP.items()}
+    bench.serf.local_node.replace_managed_tags(starting | {"once:alert": "yes"}, bench.now, bench.out)
+    disk.writes[0][1]("", bench.now, bench.out)
+    assert bench.tags("me") == UP | {"once:alert": "yes"} and "exceeds limit" in bench.replies()[0].error
 
 
 def test_a_node_that_leaves_announces_no_further_state():

@@ -6,12 +6,13 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.core.commands import SendEvent, SetTags
+from gossipd.core.commands import SendEvent
 from gossipd.core.events import MEMBER_FAILED, MEMBERS, MemberEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.handlers.dispatcher import Dispatcher, run_handlers
@@ -116,11 +117,12 @@ async def test_a_members_handler_that_failed_is_no_fault_once_another_member_run
     caplog.set_level(logging.INFO, "gossipd.handlers")
     async with machines(2, STATUS) as (first, second):
         second.launcher.scripts["status"] = Script(status=1)
-        await first.engine.run_command(SetTags({}, managed={}))
+        replace_tags = first.engine.node.serf.local_node.replace_managed_tags
+        first.engine.run_in_core(partial(replace_tags, {}))
         first.dispatcher.replace([])
         await trio.sleep(10)
         assert len(second.engine.faults.troubles()) == 1
-        await first.engine.run_command(SetTags({}, managed={"once:alert": "yes"}))
+        first.engine.run_in_core(partial(replace_tags, {"once:alert": "yes"}))
         first.dispatcher.replace([STATUS])
         await trio.sleep(10)
         runs = len(second.scripts())

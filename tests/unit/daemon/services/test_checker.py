@@ -6,6 +6,7 @@ import errno
 import os
 import time
 from contextlib import asynccontextmanager
+from functools import partial
 from random import Random
 from types import SimpleNamespace
 
@@ -21,7 +22,7 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
-from gossipd.daemon.services import catalog, units
+from gossipd.daemon.services import catalog, supervisor, units
 from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNIT_POLL_S, Checker
 from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.services.troubles import ServiceTroubles
@@ -189,7 +190,7 @@ async def test_a_check_that_cannot_run_keeps_the_state_and_is_a_trouble_of_its_o
 async def test_a_removed_service_is_no_longer_checked_and_leaves_no_trouble(markers):
     async with a_machine(Service("web", 80, unit="other")) as machine:
         assert [trouble.cause for trouble in machine.troubles()] == ["check", "outage"]
-        await machine.engine.run_command(SetTags({}, managed={}))
+        machine.engine.run_in_core(partial(machine.engine.node.serf.local_node.replace_managed_tags, {}))
         machine.checker.replace(())
         await trio.sleep(10.0)
         assert machine.troubles() == [] and machine.checks == [] and machine.engine.tags == {}
@@ -209,7 +210,8 @@ def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_wit
     assert warnings(r"a\x2db")[0].endswith(r"--now 'gossipd-drain@a\x2db'")
 
 
-def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_booted_or_is_a_clone(tmp_path):
+def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_booted_or_is_a_clone(tmp_path, monkeypatch):
+    monkeypatch.setattr(supervisor, "CREATED_AT_BOOT", str(tmp_path / "container"))
     path = tmp_path / "snapshot"
     path.touch()
     restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
@@ -221,6 +223,10 @@ def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_boot
     for mtime in (time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) - 60, time.time() + 3600):
         os.utime(path, (mtime, mtime))
         assert initial() == "80:down:starting"
+    os.utime(path, (time.time() - 1, time.time() - 1))
+    assert initial() == "80"
+    (tmp_path / "container").mkdir()
+    assert initial() == "80:down:starting"
 
 
 def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
