@@ -176,7 +176,7 @@ def merge(sources: Iterable[ConfigSource], earlier_errors: Iterable[str] = (), r
     for source in sources:
         notices += source.notices
         handlers += _read_handlers(source, errors)
-        services += _read_services(source, service_places, errors)
+        services += _read_services(source, service_places, errors, notices)
         for section in source.values:
             if section in (HANDLER, SERVICE):
                 continue
@@ -253,7 +253,7 @@ def handlers_in(path: str) -> list[Handler]:
     errors: list[str] = []
     source = read_source(path)
     handlers = list(_read_handlers(source, errors))
-    handlers += [service.script for service in _read_services(source, {}, errors) if service.run]
+    handlers += [service.script for service in _read_services(source, {}, errors, []) if service.run]
     if errors:
         raise ConfigError("\n".join(errors))
     return handlers
@@ -291,10 +291,12 @@ def _read_handlers(source: ConfigSource, errors: list[str]) -> Iterator[Handler]
             errors.append(f"{source.handler_specs_location}: {error}")
 
 
-def _read_services(source: ConfigSource, places: dict[str, Callable[[], str]], errors: list[str]) -> Iterator[Service]:
+def _read_services(
+    source: ConfigSource, places: dict[str, Callable[[], str]], errors: list[str], notices: list[str]
+) -> Iterator[Service]:
     """Yield the services of `source`. `places` has, by name, a function that locates each service so far.
 
-    Errors are appended to `errors`. The services must not be used if there are any.
+    Errors are appended to `errors`, and warnings to `notices`. The services must not be used if there are any.
     """
     defaults = {key: setting.default for key, setting in SERVICE_SETTINGS.items()}
     for number, table in _repeated_tables(source, SERVICE, errors):
@@ -308,6 +310,9 @@ def _read_services(source: ConfigSource, places: dict[str, Callable[[], str]], e
             places[name] = partial(where, "name")
         if values["run"] and values["http"]:
             errors.append(f"{where('run')}: cannot be combined with http")
+        if not (values["run"] or values["http"]):
+            empty = [key for key in ("http", "run") if key in table]
+            notices += [f"{where(key)}: is empty, so the check is only a TCP connection" for key in empty]
         if values["user"] and not table.get("run"):
             errors.append(f"{where('user')}: is only for services with run")
         yield Service(

@@ -76,7 +76,8 @@ def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_c
         causes[ServiceState.FAILED] = TroubleCause.OUTAGE
     groups: dict[tuple[ServiceState, str, bool], _Group] = {}
     for instance in instances:
-        if instance.state in causes:
+        is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
+        if instance.state in causes and not is_drained_and_gone:
             is_separate = instance.state is ServiceState.DOWN and instance.member.name == separate_name
             key = instance.state, instance.reason, is_separate
             groups.setdefault(key, _Group(causes[instance.state], [])).instances.append(instance)

@@ -148,9 +148,9 @@ def _warn_about_consequences(names: list[str], stats: Stats, members: list[Membe
     for name in drained:
         instances = [instance for instance in others if instance.name == name]
         if not any(instance.state == ServiceState.UP for instance in instances):
-            is_any_used = any(instance.used for instance in instances)
-            result = "are sent to instances that do not work" if is_any_used else "get no address for it"
-            warn(f"warning: no other instance of {name} is up. Drained instances are never used, so clients {result}")
+            fallback = list_names([instance.member for instance in instances if instance.used])
+            result = f"fall back to instances that do not work, on {fallback}" if fallback else "get no address for it"
+            warn(f"warning: no other instance of {name} is up, so clients {result}")
     if "gossipd" not in stats:
         warn("warning: the drain ends when Serf's agent restarts, unless it has a tags_file")
     elif "keeps_tags" not in stats["gossipd"]:

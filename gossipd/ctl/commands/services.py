@@ -77,5 +77,7 @@ def _explain_fallback(instances: list[ServiceInstance]) -> None:
     for instance in instances:
         if instance.used and instance.state != ServiceState.UP:
             fallback.setdefault(instance.name, []).append(instance.member)
+    up = {instance.name for instance in instances if instance.state == ServiceState.UP}
     for name, members in fallback.items():
-        warn(f"too few instances of {name} are up, so clients may still be sent to: {list_names(members)}")
+        cause = f"most members with {name} have failed together" if name in up else f"no instance of {name} is up"
+        warn(f"{cause}, so clients may still be sent to: {list_names(members)}")

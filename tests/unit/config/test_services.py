@@ -42,6 +42,12 @@ def test_services_accumulate_over_files_and_announce_themselves_as_starting(read
     assert handlers_in(str(tmp_path / "1.toml")) == [*config.handlers, config.services[1].script]
 
 
+def test_an_empty_check_as_from_an_unset_template_variable_gets_a_warning(read):
+    [notice] = read(WEB + 'run = ""').notices
+    assert notice.endswith("0.toml:4: service.run: is empty, so the check is only a TCP connection")
+    assert read(WEB + 'run = ""\nhttp = "/"').notices == read(WEB).notices == ()
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -92,13 +92,13 @@ def test_a_machine_without_services_has_nothing_to_drain(ctl, backend, command):
 
 
 @pytest.mark.parametrize(
-    ("value", "result"), [("80:drained", "get no address"), ("80:down:refused", "are sent to instances that do not")]
+    ("value", "result"), [("80:drained", "get no address"), ("80:down:refused", "fall back to instances that do not")]
 )
 def test_draining_the_last_working_instance_gets_a_warning(ctl, backend, tags, value, result):
     backend.member_list[1] = a_member("beta", 12, tags=SERVICES | {"service:web": value})
     code, _, err = ctl("drain")
     assert code == 0 and err.count("\n") == 1
-    assert f"no other instance of web is up. Drained instances are never used, so clients {result}" in err
+    assert f"no other instance of web is up, so clients {result}" in err
 
 
 @pytest.mark.parametrize("command", ["drain", "undrain"])

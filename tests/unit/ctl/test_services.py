@@ -57,7 +57,7 @@ def test_instances_that_get_traffic_although_they_are_down_are_pointed_out(ctl, 
     shop.member_list[0] = a_member("alpha", 11)
     assert ctl("services", "web")[::2] == (
         0,
-        "gossipctl: too few instances of web are up, so clients may still be sent to: beta\n",
+        "gossipctl: no instance of web is up, so clients may still be sent to: beta\n",
     )
 
 
@@ -182,6 +182,12 @@ def test_metrics_have_a_bounded_number_of_valid_names_and_prefer_large_services(
 def test_a_tag_that_only_looks_like_a_service_gets_a_warning(ctl, tag, warns):
     code, _, err = ctl("tags", "set", tag)
     assert code == 0 and ("announces no service" in err) == warns
+
+
+def test_a_drain_tag_that_drains_nothing_gets_a_warning(ctl):
+    assert "only the value yes does" in ctl("tags", "set", "drain=true")[2]
+    assert "no service named 'wbe'" in ctl("tags", "set", "drain:wbe=yes")[2]
+    assert ctl("tags", "set", "drain=yes")[2] == ""
 
 
 def test_a_state_that_counts_as_down_by_mistake_gets_a_warning(ctl):

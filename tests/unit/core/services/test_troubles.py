@@ -29,6 +29,7 @@ def test_no_instance_that_is_up_is_an_outage_unless_all_are_drained_or_the_clust
     assert causes(member(2, DOWN), member(3, DRAINED), member(4, UP, "failed")) == ["outage", "drained"]
     assert causes(member(2, UP, "failed")) == ["outage"]
     assert causes(member(2, DRAINED)) == ["drained"]
+    assert causes(member(2, DRAINED, "failed"), member(3, UP)) == []
     assert causes(member(2, UP, "failed"), member(3, UP)) == []
     assert causes(member(1, DOWN), member(2, UP, "failed"), sees_cluster=False) == ["service"]
 
