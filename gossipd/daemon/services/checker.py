@@ -96,8 +96,8 @@ class Checker:
     async def _follow_drains(self) -> None:
         """Apply the drains after each change of this node's tags."""
         while True:
-            await self._engine.wait_until(partial(self._have_tags_changed, self._local_node.meta))
             self._apply_drains()
+            await self._engine.wait_until(partial(self._have_tags_changed, self._local_node.meta))
 
     def _have_tags_changed(self, meta: bytes) -> bool:
         return self._local_node.meta is not meta
