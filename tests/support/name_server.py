@@ -40,8 +40,8 @@ def zones_of(*members: Member, domain: str = "internal", uncertain: bool = False
 
 
 def query(name: str = WEB, kind: str = "A", **options: Any) -> bytes:
-    """Return an encoded query. `options` go to dnspython's `make_query`."""
-    return dns.message.make_query(name, kind, **options).to_wire()
+    """Return an encoded query with a fixed ID. `options` go to dnspython's `make_query`."""
+    return dns.message.make_query(name, kind, **{"id": 7, **options}).to_wire()
 
 
 def parse(response: bytes) -> dns.message.Message:
