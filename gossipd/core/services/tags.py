@@ -91,13 +91,18 @@ def announcements(tags: Mapping[str, str]) -> Iterator[Announcement]:
         port, state, reason, *_ = (*value.split(":"), "", "")
         if not (port.isascii() and port.isdecimal() and 0 < int(port) <= PORT_MAX):
             continue
-        if state == ServiceState.DRAINED or YES in (tags.get(DRAIN_ALL), tags.get(DRAIN_PREFIX + name)):
+        if state == ServiceState.DRAINED or _has_drain(tags, name):
             yield Announcement(name, int(port), ServiceState.DRAINED, "")
         elif state:
             printable = "".join(char if char.isprintable() else "?" for char in reason[:REASON_LENGTH_MAX])
             yield Announcement(name, int(port), ServiceState.DOWN, printable)
         else:
             yield Announcement(name, int(port), ServiceState.UP, "")
+
+
+def _has_drain(tags: Mapping[str, str], service: str) -> bool:
+    """Return True if the tags drain this service, or all of the member's services."""
+    return YES in (tags.get(DRAIN_ALL), tags.get(DRAIN_PREFIX + service))
 
 
 def describe_reason(reason: str) -> str:
@@ -113,9 +118,9 @@ def describe_reason(reason: str) -> str:
 def published_tags(tags: Mapping[str, str], managed: Mapping[str, str]) -> dict[str, str]:
     """Return the tags that members see: those of the user, then the daemon's `managed` ones, with drains applied."""
     published = {**tags, **managed}
-    for service, port, state, _ in list(announcements(published)):
-        if state is ServiceState.DRAINED and YES in (tags.get(DRAIN_ALL), tags.get(DRAIN_PREFIX + service)):
-            published[SERVICE_PREFIX + service] = f"{port}:{state}"
+    for service, port, _, _ in list(announcements(published)):
+        if _has_drain(tags, service):
+            published[SERVICE_PREFIX + service] = f"{port}:{ServiceState.DRAINED}"
     return published
 
 

@@ -20,7 +20,7 @@ from gossipd.core.event_filters import CHECK
 from gossipd.core.services.tags import NETWORK, NOT_HTTP, REFUSED, TIMEOUT
 from gossipd.daemon.faults import shortage_fault
 from gossipd.daemon.handlers.launcher import Launcher
-from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.handlers.process import SHELL_SIGNAL_BASE, ProcessResult
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.net.sockets import Connect
 from gossipd.errors import GossipdError
@@ -35,7 +35,6 @@ _HTTP = b"HTTP/"
 _STATUS_LINE = re.compile(rb"HTTP/\d\.\d +([1-9]\d\d)[ \r\n]")
 _END_OF_HEADER = re.compile(rb"\r?\n\r?\n")
 _SWITCHING_PROTOCOLS = 101
-_SHELL_SIGNAL_BASE = 128
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,5 +156,5 @@ def _command_result(result: ProcessResult, service: Service) -> CheckResult:
     detail = "".join(char if char.isprintable() else " " for char in last_line)
     if result.timed_out:
         return CheckResult(TIMEOUT, detail or f"the command was killed after {service.timeout_s:g} s")
-    status = result.status if result.status > 0 else _SHELL_SIGNAL_BASE - result.status
+    status = result.status if result.status > 0 else SHELL_SIGNAL_BASE - result.status
     return CheckResult(f"exit-{status}", detail)

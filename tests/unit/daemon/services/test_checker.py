@@ -20,6 +20,7 @@ from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import encode_tags
+from gossipd.daemon.check import check_warnings
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.services import catalog, supervisor, units
@@ -208,6 +209,13 @@ def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_wit
     (tmp_path / "invocation:nginx.service").unlink()
     assert warnings("nginx") == []
     assert warnings(r"a\x2db")[0].endswith(r"--now 'gossipd-drain@a\x2db'")
+
+
+def test_a_check_command_with_an_unknown_user_or_a_missing_program_gets_warnings():
+    services = [WEB, Service("db", 1, run="/no/such/program", user="no-such-user")]
+    user, program = check_warnings(services)
+    assert user.startswith("service db: ") and "no-such-user" in user
+    assert program == "service db: /no/such/program: No such file or directory"
 
 
 def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_booted_or_is_a_clone(tmp_path, monkeypatch):
