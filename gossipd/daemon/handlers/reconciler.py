@@ -57,8 +57,8 @@ MERGE_POLL_S = 0.05  # A run checks this often whether a merge has ended.
 MERGE_WAIT_MAX_S = 30.0
 RETRY_MAX_S = 600.0  # The pause before a failed script is retried doubles up to this limit.
 DEFERRED_MAX_S = 10.0  # A run that is deferred for longer than this is a fault.
-ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the interval, for the previous run to end.
+ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 
 _DEFERRED_ADVICE = "it waits because the member list may be incomplete; run: gossipctl members"
 _RENDERS = re.compile(r"gossipctl\b.*\brender\b")
