@@ -79,7 +79,7 @@ class QueryRunner:
             text += f" and {len(query.running) - RUNNING_NAMES_MAX} more"
         return text
 
-    def run(self, nodes: list[str], tags: dict[str, str], batch_label: str = "") -> QueryResult:
+    def run(self, nodes: list[str], tags: dict[str, str], batch_label: str = "", signature: bytes = b"") -> QueryResult:
         """Send the query to the members that `nodes` and `tags` select, and print the responses as they arrive.
 
         The query is resumed if the daemon restarts. `batch_label`, such as "batch 2 of 4", appears in the daemon's log.
@@ -95,6 +95,7 @@ class QueryRunner:
             timeout_s=self._timeout_s,
             results=True,
             label=f"{_invoking_user()}, {batch_label}" if batch_label else _invoking_user(),
+            signature=signature,
         )
         self._current = query
         deadline = monotonic() + (self._timeout_s or inf)
