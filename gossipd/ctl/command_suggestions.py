@@ -27,6 +27,7 @@ SUGGESTIONS = {
     **dict.fromkeys(["send", "emit", "trigger"], "gossipctl event {}"),
     **dict.fromkeys(["config", "settings", "configuration"], "gossipctl info --settings"),
     **dict.fromkeys(["stats", "agent"], "gossipctl info"),
+    **dict.fromkeys(["run", "ssh", "shell", "sh", "cmd", "execute"], "gossipctl exec --help"),
     "version": "gossipctl --version",
     "tag": "gossipctl tags set {}",
     **dict.fromkeys(["key", "encryption"], "gossipctl keys {}"),
@@ -35,18 +36,10 @@ SUGGESTIONS = {
     "stop": "systemctl stop gossipd",
 }
 
-# Names of commands that would run arbitrary programs on members, which gossipctl deliberately lacks.
-REMOTE_EXECUTION = ("exec", "run", "ssh", "shell")
-
 
 def suggest_command(words: list[str]) -> str:
     """Return an error message that suggests a replacement for the unknown command in `words`, or "" if none fits."""
     word, *arguments = words
-    if word in REMOTE_EXECUTION:
-        return (
-            f"gossipctl {word} does not exist: members run only the handlers that they have configured. "
-            "Add a handler for query:NAME (see: man gossipd-handlers), then run: gossipctl query NAME"
-        )
     command = SUGGESTIONS.get(word)
     if command is None:
         return ""

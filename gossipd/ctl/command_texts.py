@@ -276,6 +276,10 @@ TEXTS = {
             ("gossipctl query -o json uptime | jq '.answers[] | {node, payload}'", "extract values for a script"),
         ),
     ),
+    "exec": CommandText(
+        description="Sends the words as the signed query exec. Only members with a handler for query:exec run them.",
+        examples=(("gossipctl exec --tag role=web -- systemctl is-active nginx", "ask all web servers"),),
+    ),
     "respond": CommandText(
         description=(
             'QUERY is a number: the value of "query" in the output of `gossipctl events --type query -o jsonl`. '

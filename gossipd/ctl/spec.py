@@ -10,6 +10,7 @@ from __future__ import annotations
 from gossipd.ctl.spec_types import (
     FILES,
     FLAG,
+    FOLD,
     JSON,
     JSONL,
     LIST,
@@ -45,6 +46,33 @@ GLOBAL_OPTIONS = (
     ),
     Option("-h --help", "", "show help and exit", FLAG),
     Option("--version", "", "show the version and exit", FLAG),
+)
+
+# The options that `query` and `exec` have in common.
+_QUERY_OPTIONS = (
+    Option(
+        "--node", "NAME", "select only this member, or a range such as 'web[1-3],db1'; repeatable", LIST, hint=MEMBERS
+    ),
+    Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+    Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as handlers run"),
+    Option(
+        "--batch", "N", "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed"
+    ),
+    Option("--pause", "DURATION", "with --batch: do nothing for this long after a batch, such as 30s or 2m"),
+    Option(
+        "--wait",
+        "DURATION",
+        "with --batch: after each batch and its pause, wait up to this long until its members are alive, with "
+        "every service up that was up before; stop if they are not",
+    ),
+    Option(
+        "--key",
+        "FILE",
+        "sign with this SSH key; a public key selects one in the agent. The default is GOSSIPCTL_KEY, the agent's "
+        "first key, or ~/.ssh/id_*",
+        hint=FILES,
+    ),
+    Option("--output-dir", "DIR", "write each member's output to DIR/NAME.out, and print only the summary", hint=FILES),
 )
 
 COMMANDS = {
@@ -312,19 +340,22 @@ COMMANDS = {
             min_arguments=1,
             max_arguments=2,
             options=(
-                Option("--node", "NAME", "query only this member; repeatable", LIST, hint=MEMBERS),
-                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
-                Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as handlers run"),
-                Option(
-                    "--batch",
-                    "N",
-                    "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed",
-                ),
+                *_QUERY_OPTIONS,
+                Option("--sign", "", "sign the query with your SSH key, for handlers that have signers", FLAG),
                 Option("--require-handler", "", "count a member without a handler for the query as a failure", FLAG),
                 Option("--no-ack", "", "do not request acknowledgements", FLAG),
                 Option("--relay-factor", "N", "also relay each response through N other members", may_be_empty=True),
-                _output_option(TEXT, JSON, JSONL),
+                _output_option(TEXT, FOLD, JSON, JSONL),
             ),
+        ),
+        Command(
+            "exec",
+            "run a shell command on members, signed with your SSH key",
+            module="query.exec",
+            arguments="-- WORD...|-",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(*_QUERY_OPTIONS, _output_option(FOLD, TEXT, JSON, JSONL)),
         ),
         Command(
             "respond",

@@ -17,6 +17,7 @@ NAME = "name"
 JSON = "json"
 JSONL = "jsonl"
 TEXT = "text"
+FOLD = "fold"
 JSON_FORMATS = (JSON, JSONL)
 
 # Completion hints: complete the word with names of members, of services, of this node's services, or of files.

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from collections.abc import Iterable
 from pathlib import Path
@@ -273,6 +274,7 @@ def _text(words: str) -> str:
 def _escaped(text: str) -> str:
     """Escape backslashes, quotes and a leading period, which roff would interpret."""
     safe = text.replace("\\", "\\e").replace('"', "\\(dq").replace("'", "\\(aq")
+    safe = re.sub(r"(?<!\S)--(?= \w)", r"\\-\\-", safe)  # mandoc would take it for a dash between words
     return "\\&" + safe if safe.startswith(".") else safe
 
 

@@ -20,6 +20,8 @@ def run(arguments: Arguments) -> int:
     require_handler = arguments.flag("require_handler")
     if (batch or require_handler) and arguments.flag("no_ack"):
         raise UsageError(f"{'--batch' if batch else '--require-handler'} and --no-ack cannot be combined")
+    if arguments.text("output_dir") and arguments.text("output"):
+        raise UsageError("--output-dir and --output cannot be combined")
     summary = QuerySummary()
     with QueryRunner(arguments) as runner:
         targets = Targets(runner.client, nodes, tags)
