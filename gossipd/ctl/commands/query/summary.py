@@ -25,6 +25,7 @@ class QuerySummary:
         self.failed: list[str] = []
         self.no_result: list[str] = []  # its handlers were still running at the end, or its machine went down
         self.no_handler: list[str] = []
+        self.unsupported: list[str] = []  # ran nothing, because its version cannot receive large or signed queries
         self.unknown: list[str] = []  # acknowledged and reported nothing else, as members that run Serf do
         self.no_ack: list[str] | None = []  # None if it is unknown which members should have acknowledged
         self.not_alive: list[str] = []
@@ -45,6 +46,7 @@ class QuerySummary:
             (self.answered, query.answered),
             (self.done, query.done),
             (self.no_handler, query.declined),
+            (self.unsupported, query.unsupported),
             (self.unknown, query.acked),
         ):
             group += [name for name in names if name not in assigned]
@@ -69,12 +71,14 @@ class QuerySummary:
         A member without a handler is included only if `require_handler` is set.
         """
         without_handler = self.no_handler if require_handler else []
-        return sorted([*self.failed, *self.no_result, *self.unknown, *(self.no_ack or ()), *without_handler])
+        return sorted(
+            [*self.failed, *self.no_result, *self.unsupported, *self.unknown, *(self.no_ack or ()), *without_handler]
+        )
 
     def has_live_members(self) -> bool:
         """Return True if any list other than `not_alive` has a member."""
         groups = (self.acked, self.answered, self.done, self.failed, self.no_result, self.no_handler, self.unknown)
-        return any(groups) or bool(self.no_ack or self.not_asked)
+        return any(groups) or bool(self.unsupported or self.no_ack or self.not_asked)
 
     def to_text(self, acks_requested: bool) -> str:
         """Format the summary with one row per result. Empty rows are omitted, except for the basic ones."""
@@ -86,6 +90,7 @@ class QuerySummary:
             ("failed", self.failed, False),
             ("no result", self.no_result, False),
             ("no handler", self.no_handler, False),
+            ("unsupported", self.unsupported, False),
             ("unknown", self.unknown, False),
             ("no ack" if acks_requested else "no reply", self.no_ack, True),
             ("not alive", self.not_alive, False),
@@ -108,6 +113,7 @@ class QuerySummary:
             "failed": self.failed,
             "no_result": self.no_result,
             "no_handler": self.no_handler,
+            "unsupported": self.unsupported,
             "unknown": self.unknown,
             "not_alive": self.not_alive,
             "not_asked": self.not_asked,
