@@ -24,10 +24,12 @@ CLEAR_LINE = "\r\x1b[K"
 class Progress:
     """A context manager that keeps showing the result of `describe()` and the elapsed time on standard error.
 
-    It does nothing unless standard error is a terminal that can erase a line.
+    It does nothing unless standard error is a terminal that can erase a line. If one is entered inside another, it
+    takes the other's place until it ends. One whose `describe` is None keeps the line free, for a prompt or a warning.
     """
 
-    def __init__(self, describe: Callable[[], str]) -> None:
+    def __init__(self, describe: Callable[[], str] | None) -> None:
+        self._outer: Progress | None = None
         self._describe = describe
         self._shown = False
         self._enabled = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
@@ -35,14 +37,18 @@ class Progress:
 
     def __enter__(self) -> Progress:
         if self._enabled:
-            signal.signal(signal.SIGALRM, self._show)
+            owner = getattr(signal.signal(signal.SIGALRM, self._show), "__self__", None)
+            if isinstance(owner, Progress):
+                self._outer = owner
+                owner.hide()
             signal.setitimer(signal.ITIMER_REAL, FIRST_UPDATE_S, UPDATE_INTERVAL_S)
         return self
 
     def __exit__(self, *exception: object) -> None:
         if self._enabled:
-            signal.setitimer(signal.ITIMER_REAL, 0.0)
-            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            if self._outer is None:
+                signal.setitimer(signal.ITIMER_REAL, 0.0)
+            signal.signal(signal.SIGALRM, self._outer._show if self._outer else signal.SIG_DFL)
             self.hide()
 
     def hide(self) -> None:
@@ -53,6 +59,8 @@ class Progress:
 
     def _show(self, signal_number: int, frame: object) -> None:
         """Redraw the progress message. This is the SIGALRM handler."""
+        if self._describe is None:
+            return
         self._shown = True
         _write_unbuffered(f"{CLEAR_LINE}{self._describe()}, {monotonic() - self._started:.0f} s ")
 

@@ -206,6 +206,8 @@ def test_a_query_as_json(ctl, daemon):
         "no_handler": [],
         "unknown": [],
         "not_asked": [],
+        "not_back": [],
+        "unsupported": [],
         "not_alive": [],
     }
     found = json.loads(ctl("query", "load", "-o", "json")[1])

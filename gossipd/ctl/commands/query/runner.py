@@ -16,6 +16,10 @@ from gossipd.ctl.output import elapsed_ms, json_line, json_text, printable, warn
 from gossipd.ctl.payload import payload_json, payload_lines, read_payload
 from gossipd.ctl.progress import Progress
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
 RUNNING_NAMES_MAX = 5  # how many members the progress message names
 RESTART_TIMEOUT_S = 30.0  # how long to wait for the daemon if it restarts during a query
@@ -55,6 +59,7 @@ class QueryRunner:
         self._progress = Progress(self._describe_progress)
         self._current: Query | None = None  # the query that the progress message describes
         self.client = connect(arguments)
+        self.on_reconnect: Callable[[Client], None] | None = None  # is called before a query is resumed on a new client
 
     def __enter__(self) -> QueryRunner:
         # Treat these signals like Ctrl-C, so that the summary still says which members are done.
@@ -94,7 +99,7 @@ class QueryRunner:
             relay_factor=self._relay_factor,
             timeout_s=self._timeout_s,
             results=True,
-            label=f"{_invoking_user()}, {batch_label}" if batch_label else _invoking_user(),
+            label=f"{invoking_user()}, {batch_label}" if batch_label else invoking_user(),
             signature=signature,
         )
         self._current = query
@@ -129,6 +134,8 @@ class QueryRunner:
         """
 
         def request_resumption(client: Client) -> Query:
+            if self.on_reconnect is not None:
+                self.on_reconnect(client)
             timeout_s = max(0.001, deadline - monotonic()) if self._timeout_s else 0.0
             return client.resume_query(query, timeout_s)
 
@@ -174,7 +181,7 @@ class QueryRunner:
                 )
 
 
-def _invoking_user() -> str:
+def invoking_user() -> str:
     """Return the name of the user who runs this command, as in "alice as root" if it runs through sudo."""
     from pwd import getpwuid
 

@@ -30,6 +30,8 @@ class QuerySummary:
         self.no_ack: list[str] | None = []  # None if it is unknown which members should have acknowledged
         self.not_alive: list[str] = []
         self.not_asked: list[str] = []  # belongs to a batch that was not sent
+        # With --wait, what kept the run from going on. These members are in one of the lists above as well.
+        self.not_back: list[dict[str, object]] = []
 
     def add(self, query: Query, expected: list[str] | None) -> None:
         """Record the results of one finished query or batch.
@@ -117,6 +119,7 @@ class QuerySummary:
             "unknown": self.unknown,
             "not_alive": self.not_alive,
             "not_asked": self.not_asked,
+            "not_back": self.not_back,
             "silent": self.no_ack,
         }
 
@@ -137,7 +140,9 @@ class Targets:
     """
 
     def __init__(self, client: Client, nodes: list[str], tags: dict[str, str]) -> None:
-        members = [member for member in client.members(unlisted=True) if not nodes or member.name in nodes]
+        members = client.members(unlisted=True)
+        if named := set(nodes):
+            members = [member for member in members if member.name in named]
         self.unknown_names = sorted(set(nodes) - {member.name for member in members})
         self.filter_error = ""
         if tags:
