@@ -7,17 +7,19 @@ import select
 import sys
 from time import monotonic
 
-from gossipd.cpython import signal
-from gossipd.ctl.output import Exit
+from gossipd.cpython import allocate_lock, signal
+from gossipd.ctl.output import Exit, display_width
 from gossipd.ctl.stdout import raise_on_lost_output
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
 FIRST_UPDATE_S = 0.4  # commands that finish sooner show no progress message
 UPDATE_INTERVAL_S = 0.25
 READER_POLL_INTERVAL_S = 0.5  # how often to check whether the reader of standard output is still there
+COLUMNS_DEFAULT = 80  # for terminals that do not report their width
+ELLIPSIS = "..."
 CLEAR_LINE = "\r\x1b[K"
 
 
@@ -32,6 +34,7 @@ class Progress:
         self._outer: Progress | None = None
         self._describe = describe
         self._shown = False
+        self._printing = allocate_lock()  # held by whatever writes to the terminal
         self._enabled = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
         self._started = monotonic()
 
@@ -57,12 +60,39 @@ class Progress:
             self._shown = False
             _write_unbuffered(CLEAR_LINE)
 
+    def print(self, pieces: Iterable[str]) -> None:
+        """Write whole lines to standard output, and keep the progress message out of them. Any thread may call this."""
+        with self._printing:
+            self.hide()
+            for piece in pieces:
+                sys.stdout.write(piece)
+            sys.stdout.flush()
+
     def _show(self, signal_number: int, frame: object) -> None:
         """Redraw the progress message. This is the SIGALRM handler."""
-        if self._describe is None:
+        if self._describe is None or not self._printing.acquire(blocking=False):
             return
-        self._shown = True
-        _write_unbuffered(f"{CLEAR_LINE}{self._describe()}, {monotonic() - self._started:.0f} s ")
+        try:
+            self._shown = True
+            elapsed = f", {monotonic() - self._started:.0f} s "
+            _write_unbuffered(CLEAR_LINE + _fit_line(self._describe(), len(elapsed)) + elapsed)
+        finally:
+            self._printing.release()
+
+
+def _fit_line(text: str, reserved: int) -> str:
+    """Shorten `text` so that `reserved` more columns fit on the terminal's line. A wrapped line cannot be erased."""
+    try:
+        columns = os.get_terminal_size(2).columns
+    except OSError:
+        columns = 0
+    room = (columns or COLUMNS_DEFAULT) - reserved - 1
+    if display_width(text) <= room:
+        return text
+    text = text[: max(room, 0)]
+    while text and display_width(text + ELLIPSIS) > room:
+        text = text[:-1]
+    return text + ELLIPSIS
 
 
 def _write_unbuffered(text: str) -> None:

@@ -62,3 +62,8 @@ def raise_on_lost_output() -> None:
     """Make a failed write to standard output raise OutputLost, for read-only commands that run until interrupted."""
     if isinstance(sys.stdout, TolerantStdout):
         sys.stdout.raises_output_lost = True
+
+
+def is_output_lost() -> bool:
+    """Return True if a write to standard output has failed, so that all further output is discarded."""
+    return isinstance(sys.stdout, TolerantStdout) and sys.stdout.error is not None

@@ -71,9 +71,9 @@ def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, 
     assert last.startswith("gossipctl: no reply from ") and last.count("\n") == 1
 
 
-def test_a_query_shows_the_acks_and_answers_so_far(slow_daemon):
-    slow_daemon.backend.parts = [QueryAnswer("beta", None, True)]
-    assert f"{CLEAR}1 acked, 0 answered, 0 s " in on_a_terminal(slow_daemon, "--timeout", "0.9", "query", "load")[1]
+def test_a_query_shows_how_many_members_have_ended(slow_daemon):
+    slow_daemon.backend.parts = [QueryAnswer("beta", b"0.5")]
+    assert f"{CLEAR}1 of 3 ended, 0 s " in on_a_terminal(slow_daemon, "--timeout", "0.9", "query", "load")[1]
 
 
 def test_a_query_that_never_starts_shows_progress_too(tmp_path):

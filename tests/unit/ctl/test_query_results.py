@@ -29,7 +29,8 @@ from tests.unit.daemon.rpc.fakes import a_member
 def test_the_result_of_a_handler_says_how_it_ended(ctl, daemon, output, result, code, text):
     daemon.backend.parts = [QueryAnswer("alpha", running=True), QueryAnswer("alpha", output, result=result)]
     found, out, err = ctl("query", "deploy")
-    assert (found, out.partition("\n\n")[0], err) == (code, text, "")
+    warning = f"gossipctl: output of alpha is incomplete: {runner.CUT_BY_EARLIER_VERSION}\n" if result.left_out else ""
+    assert (found, out.partition("\n\n")[0], err) == (code, text, warning)
 
 
 @pytest.fixture
@@ -77,7 +78,7 @@ def test_each_kind_of_result_has_its_own_json_key(ctl, every_result):
 def test_a_batch_is_resumed_for_every_member_that_is_not_known_to_have_succeeded(ctl, every_result):
     code, _, err = ctl("query", "--batch=100%", "--relay-factor=2", "deploy")
     assert code == 4
-    assert err == (
+    assert err.endswith(
         "gossipctl: stopped: failed failed; no_result sent no result; unknown did not report a result; silent did not "
         "acknowledge; not_alive is not alive. To resume: gossipctl query --batch 100% --relay-factor 2 --node=failed "
         "--node=no_result --node=silent --node=unknown --node=not_alive -- deploy\n"
@@ -111,14 +112,18 @@ def test_a_signal_ends_a_query_with_the_summary_so_far(ctl, daemon, monkeypatch,
     assert code == 130 and "answered    1  alpha\nno ack      2  beta, gamma\n" in out
 
 
-@pytest.mark.parametrize(("busy", "more"), [("abcde", ""), ("abcdefg", " and 2 more")])
-def test_the_progress_message_names_at_most_five_busy_members(ctl, daemon, monkeypatch, busy, more):
+@pytest.mark.parametrize(("names_max", "busy"), [(38, "web[13-50]"), (37, "38 members")])
+def test_the_progress_message_counts_the_results_and_names_the_busy_members(ctl, daemon, monkeypatch, names_max, busy):
     messages = []
     monkeypatch.setattr(runner.Progress, "hide", lambda self: messages.append(self._describe()))
-    daemon.backend.parts = [QueryAnswer(name, running=True) for name in busy]
-    daemon.backend.parts += [QueryAnswer("x", b"yes"), QueryAnswer("y", result=ScriptResult(0, 0.1))]
+    monkeypatch.setattr(runner, "RUNNING_NAMES_MAX", names_max)
+    names = [f"web{number}" for number in range(1, 51)]
+    daemon.backend.member_list[:] = [a_member(name, 1) for name in names]
+    daemon.backend.parts = [QueryAnswer(name, running=True) for name in names[1:]]
+    daemon.backend.parts += [QueryAnswer("web1", ack=True, declined=True)]
+    daemon.backend.parts += [QueryAnswer(name, result=ScriptResult(int(name == "web7"), 0.1)) for name in names[1:12]]
     ctl("query", "deploy")
-    assert messages[-1] == f"0 acked, 2 answered, still running: a, b, c, d, e{more}"
+    assert messages[-1] == f"12 of 50 ended, 1 failed, at work: {busy}"
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,8 @@
-"""Sends queries to the daemon, and prints the acknowledgements and responses as they arrive."""
+"""Sends queries to the daemon, and passes what arrives to the view that the options select."""
 
 from __future__ import annotations
 
 import os
-import sys
 from math import inf
 from time import monotonic
 
@@ -11,18 +10,26 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.cpython import signal
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, TextView, View
 from gossipd.ctl.connection import connect, reconnect
-from gossipd.ctl.output import elapsed_ms, json_line, json_text, printable, warn
-from gossipd.ctl.payload import payload_json, payload_lines, read_payload
+from gossipd.ctl.output import elapsed_ms, pluralize, printable, warn_verbatim
+from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
+from gossipd.ctl.ranges import fold
+from gossipd.ctl.spec_types import FOLD, JSON, JSONL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from gossipd.ctl.commands.query.fetcher import Fetcher
+
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
-RUNNING_NAMES_MAX = 5  # how many members the progress message names
+RUNNING_NAMES_MAX = 1000  # beyond this, the progress message only counts the busy members, as folding takes time
 RESTART_TIMEOUT_S = 30.0  # how long to wait for the daemon if it restarts during a query
+
+# The `left_out_why` of an output that was cut, but has no reference.
+CUT_BY_EARLIER_VERSION = "an earlier version of gossipd, on the member or on this machine, passes on only the end"
 
 # The exceptions that can end a query early without discarding the results so far.
 Interruption = KeyboardInterrupt | ClientError
@@ -44,20 +51,31 @@ class QueryResult:
 class QueryRunner:
     """Sends the query of a command line, once or once per batch, and prints what arrives.
 
-    As a context manager, it shows a progress message and closes the connection at the end.
+    As a context manager, it shows a progress message and closes the connection at the end. Set `member_count` to the
+    number of members in all batches, for that message.
     """
 
     def __init__(self, arguments: Arguments) -> None:
-        """Read the payload and the options, and connect to the daemon. Raises UsageError or ClientError."""
+        """Read the payload and the options, and connect to the daemon.
+
+        Raises UsageError or ClientError, or CommandFailed if the directory of --output-dir cannot be used.
+        """
         self._arguments = arguments
         self.payload = read_payload(arguments)
         self._relay_factor = arguments.integer("relay_factor", default=0, minimum=0, maximum=RELAY_FACTOR_MAX)
         self._timeout_s = arguments.seconds("timeout", default=0.0)  # 0 leaves the time limit to the daemon
-        self._format = arguments.text("output")
         self._started = monotonic()
-        self._records: list[dict[str, object]] = []  # with -o json, the responses and results to print at the end
         self._progress = Progress(self._describe_progress)
         self._current: Query | None = None  # the query that the progress message describes
+        self._view = _choose_view(arguments, self._progress)
+        self._fetcher: Fetcher | None = None  # created when the first long output is announced
+        self._restarted_at = -inf  # when a query was last resumed
+        self._ended: set[str] = set()
+        self._failed: set[str] = set()
+        self._fetching: set[str] = set()
+        self._answered_after_ms: dict[str, float] = {}  # for each member whose response is complete, when it arrived
+        self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
+        self.member_count: int | None = None
         self.client = connect(arguments)
         self.on_reconnect: Callable[[Client], None] | None = None  # is called before a query is resumed on a new client
 
@@ -72,22 +90,34 @@ class QueryRunner:
         self._progress.__exit__(*exception)
         self.client.close()
 
+    @property
+    def lost_output(self) -> bool:
+        """True if an output could not be written to its file."""
+        return self._view.failed
+
     def _describe_progress(self) -> str:
-        """Return the progress message: how many members have acknowledged and answered, and which are still busy."""
+        """Return the progress message, such as "12 of 50 ended, 1 failed, at work: web[13-50]"."""
         query = self._current
         if query is None:
             return "sending query"
-        text = f"{len(query.acked)} acked, {len(query.answered) + len(query.done)} answered"
-        if query.running:
-            text += f", still running: {printable(', '.join(query.running[:RUNNING_NAMES_MAX]))}"
+        ended = len(self._ended)
+        # More members than expected may respond, if some have joined in the meantime.
+        parts = [f"{ended} of {max(self.member_count, ended)} ended" if self.member_count else f"{ended} ended"]
+        if self._failed:
+            parts.append(f"{len(self._failed)} failed")
+        if self._fetching:
+            parts.append(f"fetching {pluralize(len(self._fetching), 'output')}")
         if len(query.running) > RUNNING_NAMES_MAX:
-            text += f" and {len(query.running) - RUNNING_NAMES_MAX} more"
-        return text
+            parts.append(f"at work: {len(query.running)} members")
+        elif query.running:
+            parts.append(f"at work: {printable(fold(query.running))}")
+        return ", ".join(parts)
 
     def run(self, nodes: list[str], tags: dict[str, str], batch_label: str = "", signature: bytes = b"") -> QueryResult:
         """Send the query to the members that `nodes` and `tags` select, and print the responses as they arrive.
 
         The query is resumed if the daemon restarts. `batch_label`, such as "batch 2 of 4", appears in the daemon's log.
+        All long outputs have been fetched, or given up, when this returns.
         Raises ClientError if the query cannot be sent, or if the connection fails before it can be resumed.
         """
         query = self.client.query(
@@ -110,7 +140,7 @@ class QueryRunner:
             while True:
                 try:
                     for answer in query:
-                        self._show_answer(answer)
+                        self._receive(answer)
                     break
                 except ClientError as error:
                     if query.sent is None:
@@ -123,6 +153,9 @@ class QueryRunner:
                     was_resumed = True
         except KeyboardInterrupt as interrupt:
             interruption = interrupt
+        if self._fetcher is not None:
+            interruption = self._fetcher.finish(isinstance(interruption, KeyboardInterrupt)) or interruption
+            self._count_fetched_as_answered(query)
         # A restarted daemon does not know which members the query was sent to.
         return QueryResult(query, None if was_resumed else query.silent, interruption)
 
@@ -145,40 +178,80 @@ class QueryRunner:
             return None
         self.client, resumed = reconnected
         resumed.go_on_from(query)
+        self._restarted_at = monotonic()
         return resumed
 
-    def _show_answer(self, answer: Answer) -> None:
-        """Print an acknowledgement, response or result immediately. With -o json, save all but acks for the end."""
+    def _receive(self, answer: Answer) -> None:
+        """Count an acknowledgement, response or result, and have it shown as soon as its output is there."""
         if answer.running:
             return
-        if self._format == "json":
-            if not answer.ack:
-                self._records.append(_answer_json(answer, self._started))
-            return
-        self._progress.hide()
-        sys.stdout.write(
-            json_line(_answer_json(answer, self._started)) if self._format == "jsonl" else _answer_text(answer)
-        )
-        sys.stdout.flush()
+        if not answer.ack or answer.declined or answer.unsupported:
+            self._ended.add(answer.node)
+        if answer.failed:
+            self._failed.add(answer.node)
+        arrival = Arrival(answer, elapsed_ms(self._started))
+        if answer.reference:
+            self._fetching.add(answer.node)
+            try:
+                self._fetcher = self._fetcher or self._create_fetcher()
+            except KeyboardInterrupt:  # it arrived during the imports, and the summary will list this member
+                arrival.left_out_why = INTERRUPTED
+                self._show(arrival)
+                raise
+        elif answer.left_out:
+            arrival.left_out_why = CUT_BY_EARLIER_VERSION
+        if self._fetcher is None:
+            self._show(arrival)
+        else:
+            self._fetcher.add(arrival)
+
+    def _create_fetcher(self) -> Fetcher:
+        from gossipd.ctl.commands.query.fetcher import Fetcher
+
+        return Fetcher(lambda: connect(self._arguments), lambda: self._restarted_at, self._view, self._show)
+
+    def _show(self, arrival: Arrival) -> None:
+        """Pass an arrival to the view. Once there is a fetcher, its thread calls this."""
+        answer = arrival.answer
+        if not answer.ack:
+            self._fetching.discard(answer.node)
+        if answer.whole:
+            self._answered_after_ms.setdefault(answer.node, arrival.after_ms)
+        if arrival.left_out_why:
+            self._incomplete.setdefault(arrival.left_out_why, []).append(answer.node)
+        self._view.add(arrival)
+
+    def _count_fetched_as_answered(self, query: Query) -> None:
+        """Move the members whose long output has arrived whole from `done` to `answered`, in order of arrival."""
+        after_ms = self._answered_after_ms
+        answered = dict.fromkeys([*query.answered, *(name for name in query.done if name in after_ms)])
+        query.answered = sorted(answered, key=lambda name: after_ms.get(name, inf))
+        query.done = [name for name in query.done if name not in answered]
 
     def show_summary(self, summary: QuerySummary) -> None:
-        """Print the final summary in the requested format. With -o json, this prints the whole document."""
-        outcome = {**summary.to_json(), "duration_ms": elapsed_ms(self._started)}
-        if self._format == "json":
-            answers = [record for record in self._records if record["type"] == "answer"]
-            results = [record for record in self._records if record["type"] == "result"]
-            sys.stdout.write(
-                json_text({"name": self._arguments.words[0], "answers": answers, "results": results, **outcome})
-            )
-        elif self._format == "jsonl":
-            sys.stdout.write(json_line({"type": "done", **outcome}))
-        else:
-            sys.stdout.write(summary.to_text(acks_requested=not self._arguments.flag("no_ack")))
-            if summary.unknown and not (summary.answered or summary.done):
-                warn(
-                    "no answer: the members listed as unknown have no handler for this query, or it failed "
-                    "(see their logs)"
-                )
+        """Print what the format has left for the end, the summary, and which outputs are incomplete."""
+        self._view.finish(summary, elapsed_ms(self._started))
+        for reason, names in self._incomplete.items():
+            warn_verbatim(printable(f"output of {fold(names)} is incomplete: {reason}"))
+
+
+def _choose_view(arguments: Arguments, progress: Progress) -> View:
+    """Return the view that the options select. Only its own module is imported, which keeps the start fast."""
+    acks_requested = not arguments.flag("no_ack")
+    output_format = arguments.text("output")
+    if directory := arguments.text("output_dir"):
+        from gossipd.ctl.commands.query.directory_view import DirectoryView
+
+        return DirectoryView(directory, acks_requested)
+    if output_format == FOLD:
+        from gossipd.ctl.commands.query.fold_view import FoldView
+
+        return FoldView(acks_requested)
+    if output_format in (JSON, JSONL):
+        from gossipd.ctl.commands.query.json_views import JsonLinesView, JsonView
+
+        return JsonView(arguments.words[0]) if output_format == JSON else JsonLinesView(progress)
+    return TextView(progress, acks_requested)
 
 
 def invoking_user() -> str:
@@ -191,63 +264,3 @@ def invoking_user() -> str:
         name = f"uid {os.getuid()}"
     caller = os.environ.get("SUDO_USER", name)
     return name if caller == name else f"{caller} as {name}"
-
-
-def _answer_json(answer: Answer, started: float) -> dict[str, object]:
-    """Return the JSON record of an acknowledgement, response or result, as docs/json.md describes it.
-
-    `started` is the start of the command in monotonic seconds. Keys may be added, but never removed.
-    """
-    if answer.ack:
-        kind = "ack"
-    elif answer.whole:
-        kind = "answer"
-    else:
-        kind = "result"
-    record: dict[str, object] = {
-        "type": kind,
-        "node": answer.node,
-        **payload_json(answer.payload),
-        "after_ms": elapsed_ms(started),
-    }
-    if not answer.ack:
-        record |= {
-            "status": answer.status,
-            "timed_out": answer.timed_out,
-            "left_out": answer.left_out,
-            "script_ms": None if answer.duration_s is None else round(answer.duration_s * 1000, 3),
-        }
-    return record
-
-
-def _answer_text(answer: Answer) -> str:
-    """Format an acknowledgement, response or result, with further payload lines indented under the first."""
-    name = printable(answer.node)
-    if answer.ack:
-        return f"ack     {name}\n"
-    if answer.whole:
-        label = "answer"
-    elif answer.failed:
-        label = "failed"
-    else:
-        label = "done"
-    lines = payload_lines(answer.payload)
-    if answer.left_out:
-        lines.insert(0, f"[{answer.left_out} bytes left out]")
-    if answer.failed:
-        lines[0] = f"{_describe_failure(answer)}: {lines[0]}".removesuffix(": ")
-    first, *others = lines
-    margin = " " * (len(name) + 10)
-    return f"{label:6}  {name}  {first}".rstrip() + "\n" + "".join(f"{margin}{line}\n" for line in others)
-
-
-def _describe_failure(answer: Answer) -> str:
-    """Describe how a member's handler failed and when, such as "status 1 after 0.3 s"."""
-    status = answer.status or 0
-    if answer.timed_out:
-        cause = "timed out"
-    elif status < 0:
-        cause = f"signal {-status}"
-    else:
-        cause = f"status {status}"
-    return f"{cause} after {answer.duration_s or 0.0:.1f} s"

@@ -7,9 +7,11 @@ from time import time
 from gossipd.client.blocking import Client, Member, Query
 from gossipd.client.filters import anchored
 from gossipd.ctl.output import printable
+from gossipd.ctl.ranges import fold
 
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
 LABEL_WIDTH_MIN = 8  # the minimum width of the first column of the summary
+RANGES_LABEL_WIDTH = len("unsupported")  # the width of that column if the names are folded
 
 
 class QuerySummary:
@@ -89,14 +91,7 @@ class QuerySummary:
             ("acked", self.acked, acks_requested),
             ("answered", self.answered, True),
             ("done", self.done, False),
-            ("failed", self.failed, False),
-            ("no result", self.no_result, False),
-            ("no handler", self.no_handler, False),
-            ("unsupported", self.unsupported, False),
-            ("unknown", self.unknown, False),
-            ("no ack" if acks_requested else "no reply", self.no_ack, True),
-            ("not alive", self.not_alive, False),
-            ("not asked", self.not_asked, False),
+            *((label, names, names is self.no_ack) for label, names in self._other_rows(acks_requested)),
         )
         rows = {label: names for label, names, always in all_rows if names or always}
         width = max(LABEL_WIDTH_MIN, *map(len, rows))
@@ -105,6 +100,29 @@ class QuerySummary:
             count = "  ?" if names is None else f"{len(names):3}"
             lines.append(f"{label:{width}}  {count}  {printable(', '.join(sorted(names or ())))}".rstrip() + "\n")
         return "\n" + "".join(lines)
+
+    def to_ranges(self, acks_requested: bool) -> str:
+        """Format the rows that have names, with the names folded into ranges. "ok" stands for answered and done."""
+        all_rows = (("ok", self.answered + self.done), *self._other_rows(acks_requested))
+        rows = {label: names for label, names in all_rows if names}
+        width = max([3, *(len(str(len(names))) for names in rows.values())])
+        return "".join(
+            f"{label:{RANGES_LABEL_WIDTH}}  {len(names):{width}}  {printable(fold(names))}\n"
+            for label, names in rows.items()
+        )
+
+    def _other_rows(self, acks_requested: bool) -> tuple[tuple[str, list[str] | None], ...]:
+        """Return the label and the names of each row whose members are not known to have succeeded."""
+        return (
+            ("failed", self.failed),
+            ("no result", self.no_result),
+            ("no handler", self.no_handler),
+            ("unsupported", self.unsupported),
+            ("unknown", self.unknown),
+            ("no ack" if acks_requested else "no reply", self.no_ack),
+            ("not alive", self.not_alive),
+            ("not asked", self.not_asked),
+        )
 
     def to_json(self) -> dict[str, object]:
         """Return the lists under the JSON keys that docs/json.md describes. Keys may be added, but never removed."""

@@ -1,0 +1,126 @@
+"""Shows a query's answers as JSON, as docs/json.md describes it. Keys may be added, but never removed.
+
+As JSON text, an output can take 24 times its size in memory: six characters for a control character, and four bytes for
+each character if there is one emoji among them. Outputs are therefore kept as bytes, and encoded piece by piece.
+"""
+
+from __future__ import annotations
+
+import json
+from binascii import b2a_base64
+from codecs import iterdecode
+from collections.abc import Iterator
+
+from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.commands.query.views import Arrival, View, write_pieces
+from gossipd.ctl.output import encode_json, is_safe_for_stdout, json_line, json_text
+from gossipd.ctl.progress import Progress
+
+PIECE_BYTES = 3 << 13  # a multiple of 3, so that only the last piece of base64 is padded
+INDENT = "  "
+
+
+class JsonLinesView(View):
+    """Prints a line for each acknowledgement, response and result as it arrives, and one for the summary."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._progress = progress
+
+    def add(self, arrival: Arrival) -> None:
+        self._progress.print(_insert_payload(json_line(_record(arrival)), arrival.answer.payload))
+
+    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
+        write_pieces([json_line({"type": "done", **summary.to_json(), "duration_ms": duration_ms})])
+
+
+class JsonView(View):
+    """Prints one document at the end."""
+
+    holds_outputs = True
+
+    def __init__(self, query_name: str) -> None:
+        self._query_name = query_name
+        self._arrivals: list[Arrival] = []
+
+    def add(self, arrival: Arrival) -> None:
+        if not arrival.answer.ack:
+            self._arrivals.append(arrival)
+
+    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
+        write_pieces(self._document({**summary.to_json(), "duration_ms": duration_ms}))
+
+    def _document(self, outcome: dict[str, object]) -> Iterator[str]:
+        """Yield the text that `json_text` would return for the whole document."""
+        arrivals = sorted(self._arrivals, key=lambda arrival: arrival.after_ms)
+        yield f'{{\n{INDENT}"name": {encode_json(self._query_name)},\n{INDENT}"answers": '
+        yield from _array([arrival for arrival in arrivals if arrival.answer.whole])
+        yield f',\n{INDENT}"results": '
+        yield from _array([arrival for arrival in arrivals if not arrival.answer.whole])
+        yield "," + json_text(outcome).removeprefix("{")
+
+
+def _array(arrivals: list[Arrival]) -> Iterator[str]:
+    """Yield an array of records, indented as the value of one of the document's keys."""
+    new_line = "\n" + 2 * INDENT
+    yield "["
+    for number, arrival in enumerate(arrivals):
+        yield "," + new_line if number else new_line
+        text = encode_json(_record(arrival), indent=len(INDENT)).replace("\n", new_line)
+        yield from _insert_payload(text, arrival.answer.payload)
+    yield f"\n{INDENT}]" if arrivals else "]"
+
+
+def _record(arrival: Arrival) -> dict[str, object]:
+    """Return the record of an acknowledgement, response or result, with null in the place of its payload."""
+    answer = arrival.answer
+    if answer.ack:
+        kind = "ack"
+    elif answer.whole:
+        kind = "answer"
+    else:
+        kind = "result"
+    record: dict[str, object] = {
+        "type": kind,
+        "node": answer.node,
+        "payload": None,
+        "payload_base64": None,
+        "after_ms": arrival.after_ms,
+    }
+    if not answer.ack:
+        record |= {
+            "status": answer.status,
+            "timed_out": answer.timed_out,
+            "left_out": answer.left_out,
+            "left_out_why": arrival.left_out_why or None,
+            "script_ms": None if answer.duration_s is None else round(answer.duration_s * 1000, 3),
+        }
+    return record
+
+
+def _insert_payload(record_text: str, payload: bytes | None) -> Iterator[str]:
+    """Yield the JSON text of a `_record`, with `payload` under the key that `payload_json` would choose."""
+    if payload is None:
+        yield record_text
+        return
+    try:
+        unsafe_pieces = sum(not is_safe_for_stdout(json.dumps(text, ensure_ascii=False)) for text in _decode(payload))
+    except UnicodeDecodeError:
+        key = "payload_base64"
+        pieces = (b2a_base64(piece, newline=False).decode() for piece in _split(payload))
+    else:
+        key = "payload"
+        pieces = (json.dumps(text, ensure_ascii=unsafe_pieces > 0)[1:-1] for text in _decode(payload))
+    # This cannot match inside a string, where every quotation mark is escaped.
+    before, _, after = record_text.partition(f'"{key}": null')
+    yield f'{before}"{key}": "'
+    yield from pieces
+    yield f'"{after}'
+
+
+def _split(payload: bytes) -> Iterator[bytes]:
+    return (payload[start : start + PIECE_BYTES] for start in range(0, len(payload), PIECE_BYTES))
+
+
+def _decode(payload: bytes) -> Iterator[str]:
+    """Yield `payload` as pieces of text. The iteration raises UnicodeDecodeError if it is not UTF-8."""
+    return iterdecode(_split(payload), "utf-8")

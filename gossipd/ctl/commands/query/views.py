@@ -1,0 +1,130 @@
+"""What all ways of showing a query's answers have in common, and the default one: lines of text."""
+
+from __future__ import annotations
+
+import sys
+
+from gossipd.client.blocking import Answer
+from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.output import printable, warn
+from gossipd.ctl.progress import Progress
+from gossipd.ctl.stdout import is_output_lost
+from gossipd.text import to_text
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+PIECE_CHARACTERS = 1 << 13  # how much of an output is escaped and indented at a time
+INTERRUPTED = "the command was interrupted before it was fetched"  # a value of `left_out_why`
+
+
+class Arrival:
+    """An acknowledgement, response or result on its way to a view.
+
+    `after_ms` is the time of its arrival, which does not include the fetch of a long output. `left_out_why` is the
+    reason for `answer.left_out`, or "" if nothing is left out.
+    """
+
+    __slots__ = ("answer", "after_ms", "left_out_why")
+
+    def __init__(self, answer: Answer, after_ms: float) -> None:
+        self.answer = answer
+        self.after_ms = after_ms
+        self.left_out_why = ""
+
+
+class View:
+    """Shows the answers of one command, over all its batches. Its methods are called by one thread at a time."""
+
+    holds_outputs = False  # whether it keeps the outputs in memory until the end
+    folds_outputs = False  # whether equal outputs count once towards the limit on those
+    failed = False  # whether it could not store an output
+
+    def wants_outputs(self) -> bool:
+        """Return False if long outputs need not be fetched any more, because they cannot be shown."""
+        return not is_output_lost()
+
+    def add(self, arrival: Arrival) -> None:
+        """Show or keep an answer whose output has been fetched, as far as that is possible."""
+        raise NotImplementedError
+
+    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
+        """Print what has been kept, and the summary."""
+        raise NotImplementedError
+
+
+class TextView(View):
+    """Prints each acknowledgement, response and result as it arrives."""
+
+    def __init__(self, progress: Progress, acks_requested: bool) -> None:
+        self._progress = progress
+        self._acks_requested = acks_requested
+
+    def add(self, arrival: Arrival) -> None:
+        self._progress.print(_answer_text(arrival.answer))
+
+    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
+        write_pieces([summary.to_text(self._acks_requested)])
+        explain_unknown(summary)
+
+
+def write_pieces(pieces: Iterable[str]) -> None:
+    """Write text to standard output without joining it, and flush it so that it precedes any warning."""
+    for piece in pieces:
+        sys.stdout.write(piece)
+    sys.stdout.flush()
+
+
+def printable_pieces(text: str, margin: str) -> Iterator[str]:
+    """Yield `text` in printable pieces, with its tabs and newlines, and with `margin` after each newline.
+
+    Escapes and margins can make a long output a hundred times as large, so the result is never built as a whole.
+    """
+    for start in range(0, len(text), PIECE_CHARACTERS):
+        piece = text[start : start + PIECE_CHARACTERS]
+        if not piece.replace("\n", "").replace("\t", "").isprintable():
+            piece = piece.translate({ord(character): printable(character) for character in set(piece) - {"\n", "\t"}})
+        yield piece.replace("\n", "\n" + margin)
+
+
+def explain_unknown(summary: QuerySummary) -> None:
+    """Warn if no member is known to have succeeded, and some do not report their results."""
+    if summary.unknown and not (summary.answered or summary.done):
+        warn("no answer: the members listed as unknown have no handler for this query, or it failed (see their logs)")
+
+
+def describe_failure(answer: Answer) -> str:
+    """Describe how a member's handler failed, such as "status 1"."""
+    status = answer.status or 0
+    if answer.timed_out:
+        return "timed out"
+    return f"signal {-status}" if status < 0 else f"status {status}"
+
+
+def describe_left_out(answer: Answer) -> str:
+    return f"[{answer.left_out} bytes left out]"
+
+
+def _answer_text(answer: Answer) -> Iterator[str]:
+    """Format an acknowledgement, response or result, with further payload lines indented under the first."""
+    name = printable(answer.node)
+    if answer.ack:
+        yield f"ack     {name}\n"
+        return
+    if answer.whole:
+        label = "answer"
+    elif answer.failed:
+        label = "failed"
+    else:
+        label = "done"
+    text = to_text(answer.payload or b"").removesuffix("\n")
+    if answer.left_out:
+        text = f"{describe_left_out(answer)}\n{text}"
+    first_line = text.partition("\n")[0]
+    first = "".join(printable_pieces(first_line, margin=""))
+    if answer.failed:
+        first = f"{describe_failure(answer)} after {answer.duration_s or 0.0:.1f} s: {first}".removesuffix(": ")
+    yield f"{label:6}  {name}  {first}".rstrip()
+    yield from printable_pieces(text[len(first_line) :], margin=" " * (len(name) + 10))
+    yield "\n"
