@@ -25,6 +25,7 @@ def run(arguments: Arguments) -> int:
     summary = QuerySummary()
     with QueryRunner(arguments) as runner:
         targets = Targets(runner.client, nodes, tags)
+        runner.member_count = len(targets.alive)
         arguments.check_names(targets.unknown_names, "--node")
         if targets.filtered_out and not targets.filter_error:
             arguments.warn(f"not queried, because --tag does not match: {', '.join(targets.filtered_out)}")
@@ -56,6 +57,8 @@ def run(arguments: Arguments) -> int:
         warn_verbatim(f"stopped: {reason}. To resume: {_resume_command(arguments, runner.payload, remaining)}")
     if isinstance(interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
+    if runner.lost_output:
+        return Exit.ERROR
     incomplete = bool(interruption or missed or ((batch or require_handler) and remaining))
     return _exit_status(summary, incomplete, targets.filter_error)
 
