@@ -23,14 +23,15 @@ from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.event_filters import ANY, QUERY
 from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.claim import signed_counterparts
 from gossipd.daemon.handlers.environment import has_safe_name
 from gossipd.daemon.handlers.executor import Executor, SaveSnapshot
 from gossipd.daemon.handlers.launcher import Launcher
 from gossipd.daemon.handlers.log_text import abbreviate, describe_run
 from gossipd.daemon.handlers.ordering import Ticket
-from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.reconciler import Reconciler
-from gossipd.daemon.handlers.results import candidate_responses, decisive_result
+from gossipd.daemon.handlers.results import HELD_OUTPUT_BYTES_MAX, candidate_responses, decisive_result
 from gossipd.daemon.handlers.standby import Standby
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
@@ -39,6 +40,8 @@ from gossipd.errors import CommandError
 
 # At most this many events wait for one script. Further events are dropped, counted and logged.
 EVENTS_MAX = 2048
+# The large or signed queries whose scripts have not finished may have this many bytes. Further ones fail.
+BODIES_BYTES_MAX = 32 << 20
 # When the daemon stops, running and queued scripts have this long to finish.
 STOP_GRACE_S = 2.0
 # After this fraction of a query's time limit, a running script no longer holds back the response of a later handler.
@@ -81,6 +84,8 @@ class Dispatcher:
         self._handlers: tuple[Handler, ...] = ()
         self._has_confirmed_scripts = False  # This is True if the last successful `confirm_handlers` found any.
         self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
+        self._bodies_bytes = 0  # This is what counts towards BODIES_BYTES_MAX.
+        self._held_output_bytes = 0  # The long outputs that wait for other scripts of their queries have this size.
         self._reconcilers: dict[Handler, Reconciler] = {}
         self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
         self._drop_warnings = Throttle()
@@ -115,6 +120,7 @@ class Dispatcher:
         if has_scripts or self._has_confirmed_scripts:
             await self._launcher.accept_settings()
             self._has_confirmed_scripts = has_scripts
+            self._executor.check_signed()
 
     def failure_counts(self) -> dict[str, str]:
         """Return the section `handler_failures` of the statistics. See `HandlerMonitor.failure_counts`."""
@@ -243,14 +249,22 @@ class Dispatcher:
 
     def _on_query(self, query: QueryEvent, matching: list[Handler]) -> None:
         """Queue a run of each matching handler, or decline the query if all of their backlogs are full."""
+        if matching and self._bodies_bytes + _body_bytes(query) > BODIES_BYTES_MAX:
+            self._engine.count("handler events dropped")
+            reason = f"not run: more than {BODIES_BYTES_MAX >> 20} MiB of payloads would be waiting for scripts"
+            self._report(query.token, not_run(reason))
+            return
         runs = [
             _QueryRun(handler, self._executor.enqueue(handler, members=None))
             for handler in matching
-            if self._admit(handler)
+            if (handler.signers or not signed_counterparts(matching, handler, query.name)) and self._admit(handler)
         ]
         if runs:
+            self._bodies_bytes += _body_bytes(query)
             # A query has a token if its sender wants the scripts' results rather than Serf's plain response.
             self._tasks.start(self._run_and_report if query.token else self._run_and_respond, query, runs)
+        elif matching and query.has_body:
+            self._report(query.token, not_run(f"not run: {EVENTS_MAX} queries are waiting for the script already"))
         elif matching:
             self._engine.decline(query, self.may_respond)
 
@@ -292,7 +306,7 @@ class Dispatcher:
         cut_short = self._closing.is_set() and any(result.timed_out for result in results)
         if len(results) < len(runs) or cut_short:
             return  # This daemon is stopping, and does not know how the scripts end or would have ended.
-        decisive = decisive_result(results)
+        decisive = decisive_result(_without_needless_refusals(runs))
         other_outputs = []
         if decisive.succeeded:
             other_outputs = [
@@ -300,21 +314,36 @@ class Dispatcher:
             ]
         is_last = self._engine.is_only_responder(query, self.may_respond)
         self._report(query.token, decisive, is_last, other_outputs)
-        await self._launcher.discard_result(query.token)
+        if query.signature or not all(run.handler.signers for run in runs):  # Otherwise no launcher has seen it.
+            await self._launcher.discard_result(query.token)
 
     async def _run_concurrently(
         self, query: QueryEvent, runs: list[_QueryRun], on_result: Callable[[], None] | None = None
     ) -> None:
         """Execute all runs and store each result in its run. `on_result` is called whenever one has finished."""
 
+        held_bytes = 0
+
         async def execute(run: _QueryRun) -> None:
+            nonlocal held_bytes
             run.result = await self._run(run.handler, query, run.ticket)
+            size = len(run.result.output) if run.result else 0
+            if run.result and size > OUTPUT_BYTES_MAX and any(other.result is None for other in runs):
+                if self._held_output_bytes + size > HELD_OUTPUT_BYTES_MAX:
+                    run.result = run.result.cut_to(OUTPUT_BYTES_MAX)
+                else:
+                    held_bytes += size
+                    self._held_output_bytes += size
             if on_result:
                 on_result()
 
-        async with open_tasks(self._engine.guard) as tasks:
-            for run in runs:
-                tasks.start(execute, run)
+        try:
+            async with open_tasks(self._engine.guard) as tasks:
+                for run in runs:
+                    tasks.start(execute, run)
+        finally:
+            self._held_output_bytes -= held_bytes
+            self._bodies_bytes -= _body_bytes(query)
 
     def _report(
         self,
@@ -372,6 +401,21 @@ class Dispatcher:
         """Log what the stop did to the unfinished runs, and let `close` return. All tasks must have ended."""
         self._executor.log_stop_summary()
         self._closed.set()
+
+
+def _body_bytes(query: QueryEvent) -> int:
+    """Return the size of what was fetched for a large or signed query, and 0 for any other query."""
+    return len(query.payload or b"") + len(query.signature) if query.has_body else 0
+
+
+def _without_needless_refusals(runs: list[_QueryRun]) -> list[ProcessResult]:
+    """Return the results of the finished runs, except refusals of a script that another handler has run.
+
+    Two handlers may differ only in their signers. A signature starts their script once, and one of them refuses it.
+    """
+    finished = [((run.handler.script, run.handler.user), run.result) for run in runs if run.result]
+    accepted = {script for script, result in finished if not result.refused}
+    return [result for script, result in finished if not (result.refused and script in accepted)]
 
 
 async def run_handlers(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -17,12 +18,20 @@ from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.claim import (
+    REFUSAL_LOG_INTERVAL_S,
+    CannotVerify,
+    Claim,
+    Refused,
+    missing_signature,
+    signed_counterparts,
+)
 from gossipd.daemon.handlers.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launcher import Finish, Launcher
 from gossipd.daemon.handlers.log_text import abbreviate, describe_run, output_tail
 from gossipd.daemon.handlers.monitor import HandlerMonitor
 from gossipd.daemon.handlers.ordering import LONG_WAIT_S, RunOrder, Ticket
-from gossipd.daemon.handlers.process import STOP_SIGNAL_SKEW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
 from gossipd.daemon.handlers.protocol import ServiceStopped
 from gossipd.daemon.handlers.user import HandlerError
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
@@ -51,6 +60,8 @@ class Executor:
         self.monitor = HandlerMonitor(engine, launcher, self._order.backlogs)
         self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
+        self._refusal_warnings = Throttle(REFUSAL_LOG_INTERVAL_S)
+        self._signed_handlers: list[Handler] = []  # These are the configured handlers that have `signers`.
         self._result_scopes: set[trio.CancelScope] = set()  # Each started script is awaited in one of these.
         self._stopping = False
         # These two count the runs that the stop affects, for `log_stop_summary`.
@@ -60,9 +71,21 @@ class Executor:
     def check(self, handlers: Sequence[Handler]) -> None:
         """Monitor these handlers from now on, and log an error for each that the launcher cannot run."""
         self.monitor.replace(handlers)
+        self._signed_handlers = [handler for handler in handlers if handler.signers]
         for handler in handlers:
-            if error := self.monitor.check_can_run(handler):
-                log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
+            if handler.signers:
+                self.monitor.check_can_run(handler)  # What the launcher knows may be outdated until `check_signed`.
+            else:
+                self._log_if_cannot_run(handler)
+
+    def check_signed(self) -> None:
+        """Log an error for each handler with `signers` that cannot run. The launcher has accepted the settings."""
+        for handler in self._signed_handlers:
+            self._log_if_cannot_run(handler)
+
+    def _log_if_cannot_run(self, handler: Handler) -> None:
+        if error := self.monitor.check_can_run(handler):
+            log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
         """Reserve a place for a run, as `RunOrder.enqueue` does. The ticket must be passed to `run`."""
@@ -92,14 +115,18 @@ class Executor:
 
     async def _run_now(self, handler: Handler, event: Event) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
+        if isinstance(event, QueryEvent) and handler.signers and not event.signature:
+            return self._report_refusal(handler, event, missing_signature())
         self._engine.count("handler runs")
         environment = event_variables(event, self._engine.node.name, self._engine.tags)
-        token = event.token if isinstance(event, QueryEvent) else b""
         try:
             stdin = await _standard_input_in_slices(event)
             # Without this, a script that reboots the machine would run again for the same event after every boot.
             await self._save_snapshot()
-            finish = await self._launcher.start(handler, environment, stdin, token)
+            handler = self._with_current_signers(handler, event)
+            finish = await self._start(handler, event, environment, stdin)
+        except Refused as refusal:
+            return self._report_refusal(handler, event, refusal)
         except HandlerError as error:
             return self._report_error("not started", handler, event, error)
         except trio.Cancelled:
@@ -113,17 +140,35 @@ class Executor:
             elif await self._was_killed_by_stop(result):
                 _log_stopped(handler, event, "gossipd")
             else:
-                self._log_result(handler, event, result)
+                self._log_result(handler, event, result.cut_to(OUTPUT_BYTES_MAX))
                 self.monitor.note_result(handler, event, result)
         except ServiceStopped as error:
             _log_stopped(handler, event, "gossipd-handlers.service")
             return not_run(str(error))
+        except Refused as refusal:
+            return self._report_refusal(handler, event, refusal)
         except HandlerError as error:
             return self._report_error("failed", handler, event, error)
         except trio.Cancelled:
             _log_stopped(handler, event, "gossipd")
             raise
         return result
+
+    def _with_current_signers(self, handler: Handler, event: Event) -> Handler:
+        """Return `handler`, or its successor if a reload has added or changed `signers` while its query was queued."""
+        if not isinstance(event, QueryEvent) or handler in self._signed_handlers:
+            return handler
+        return next(iter(signed_counterparts(self._signed_handlers, handler, event.name)), handler)
+
+    async def _start(self, handler: Handler, event: Event, environment: dict[bytes, bytes], stdin: bytes) -> Finish:
+        """Pass a run to the launcher, with the query's signature if the handler needs one. Raises HandlerError."""
+        if not isinstance(event, QueryEvent):
+            return await self._launcher.start(handler, environment, stdin, b"")
+        if not handler.signers:
+            return await self._launcher.start(handler, environment, stdin, event.token)
+        node = self._engine.node
+        claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags)
+        return await self._launcher.start_signed(handler, environment, stdin, event.token, claim)
 
     async def _wait_for_result(self, finish: Finish, handler: Handler, event: Event) -> ProcessResult | None:
         """Return the result of a started script, or None if the daemon is stopping and the script outlives it."""
@@ -194,6 +239,17 @@ class Executor:
         self.monitor.note_error(handler, event, error)
         log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
         return not_run(str(error))
+
+    def _report_refusal(self, handler: Handler, event: Event, refusal: Refused) -> ProcessResult:
+        """Count a query that was refused, log it unless one was logged recently, and return the result for it."""
+        self._engine.count("handler refusals")
+        if isinstance(refusal, CannotVerify):
+            self.monitor.note_cannot_verify(handler, event, refusal)
+        suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
+        if suppressed is not None:
+            suffix = suppressed_suffix(suppressed)
+            log.warning("signature refused %s reason=%r%s", describe_run(handler, event), refusal.reason, suffix)
+        return replace(not_run(str(refusal)), refused=True)
 
     def _warn_of_near_timeout(self, handler: Handler, event: Event) -> None:
         """Warn that a running script has used most of its timeout, unless that was logged for it recently."""

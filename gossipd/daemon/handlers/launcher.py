@@ -7,6 +7,7 @@ from typing import Protocol
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
+from gossipd.daemon.handlers.claim import Claim
 from gossipd.daemon.handlers.process import ProcessResult
 from gossipd.daemon.handlers.user import HandlerError
 
@@ -31,7 +32,10 @@ class Launcher(Protocol):
     """This is True if started scripts keep running after the daemon has exited."""
 
     def check(self, handler: Handler) -> None:
-        """Raise HandlerError if this launcher can never run the handler, for example because its user is unknown."""
+        """Raise HandlerError if this launcher cannot run the handler, for example because its user is unknown.
+
+        A problem with `signers` may be known only after `accept_settings`.
+        """
 
     def unavailable_reason(self) -> str:
         """Return why this launcher cannot start any script at present, with advice, or "" if nothing indicates that."""
@@ -47,8 +51,16 @@ class Launcher(Protocol):
     ) -> Finish:
         """Start the handler's script with the event's `variables`, and return a function that waits for its result.
 
-        `token` identifies a query whose sender wants the result, and is empty otherwise. Raises HandlerError if the
-        script cannot be started.
+        `token` identifies a query whose sender wants the result, and is empty otherwise. With a token, much more of the
+        output is kept. Raises HandlerError if the script cannot be started, or if the handler has `signers`.
+        """
+
+    async def start_signed(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
+    ) -> Finish:
+        """Do what `start` does for a handler with `signers`, if the signature in `claim` allows it.
+
+        Otherwise, this method or the returned function raises Refused.
         """
 
     async def discard_result(self, token: bytes) -> None:

@@ -4,6 +4,8 @@ These are normal, and are not faults:
 
 * One failure of a handler for events, and failures after which it has not run for FAILURE_KEPT_S.
 * An exit status of a handler for queries, which is the answer to the query.
+* A query that is refused for its signature, which any member can cause.
+* Any outcome of a command that was sent with `gossipctl exec`.
 * A script that takes long, unless work piles up behind it. A script that has succeeded may take twice as long again.
 
 A single failure of a `members` handler is a fault, because its file no longer matches the members. reconciler.py knows
@@ -22,6 +24,7 @@ from gossipd.core.events import MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.faults import Fault
+from gossipd.daemon.handlers.claim import CannotVerify
 from gossipd.daemon.handlers.launcher import Launcher, ServiceUnreachable
 from gossipd.daemon.handlers.log_text import abbreviate
 from gossipd.daemon.handlers.ordering import LONG_WAIT_S, Backlog
@@ -122,12 +125,16 @@ class HandlerMonitor:
         record = self._records.get(handler)
         if record is None:
             return
+        if handler.signers and record.cannot_run:
+            self.check_can_run(handler)
         if result.succeeded:
             record.longest_success_s = max(record.longest_success_s, result.duration_s)
             self._end_failures(record, event)
             return
         record.failures += 1
-        if result.timed_out:
+        if handler.is_signed_exec:
+            self._end_failures(record, event)
+        elif result.timed_out:
             advice = f"if it needs more time, raise its timeout; {_LOG_ADVICE}"
             self._note_failure(handler, event, f"timed out after {handler.timeout_s:g} s", advice)
         elif result.status < 0:
@@ -146,6 +153,12 @@ class HandlerMonitor:
         # The other two cases are faults already, and those end as soon as their cause does.
         if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
             self._note_failure(handler, event, "could not be carried out", str(error))
+
+    def note_cannot_verify(self, handler: Handler, event: Event, refusal: CannotVerify) -> None:
+        """Record that a query was refused because of a problem on this machine."""
+        if handler in self._records:
+            self.check_can_run(handler)
+            self.note_error(handler, event, refusal)
 
     def note_standby(self, handler: Handler) -> None:
         """Record that another member runs this `members` handler now, so that a failed run here no longer matters."""

@@ -11,7 +11,8 @@ concurrently, so that one slow script does not hold up the rest. Two runs can in
 * Otherwise, a run for a member event has a key for each member. The script for a member's departure therefore cannot
   overtake the script for its join.
 
-A run for a query has only the first key, because its sender is waiting for the response.
+A run for a query has only the first key, because its sender is waiting for the response. The runs of a
+signed handler for `gossipctl exec` have no key at all, or a command that hangs would keep out the one that kills it.
 
 Each key has a first-in, first-out queue. `enqueue` appends a run to the queues of all of its keys in one step, and the
 run starts when it is at the head of all of them. Any two runs have the same order in every queue that they share, so
@@ -86,6 +87,10 @@ class RunOrder:
             queue.append(run)
         return self._ticket(run)
 
+    def would_wait(self, handler: Handler, members: Iterable[str] | None) -> bool:
+        """Return True if a run that is enqueued now with these arguments has another run ahead of it."""
+        return any(key in self._queues for key in _keys(handler, members))
+
     def backlogs(self) -> list[Backlog]:
         """Return a backlog for each executing run that holds up others."""
         backlogs: dict[_Run, Backlog] = {}
@@ -139,6 +144,8 @@ class RunOrder:
 
 def _keys(handler: Handler, members: Iterable[str] | None) -> list[Hashable]:
     """Return the keys of a run, without duplicates. The arguments are those of `RunOrder.enqueue`."""
+    if handler.is_signed_exec:
+        return []
     script_key = ("script", handler.script)
     if members is None:
         return [script_key]

@@ -7,9 +7,11 @@ from functools import partial
 
 import trio
 
-from gossipd.daemon.handlers.process import ProcessResult
+from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult
 
 KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
+# Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
+HELD_OUTPUT_BYTES_MAX = 32 << 20
 POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
 
 
@@ -54,7 +56,20 @@ class KeptResults:
             del self._queries[next(iter(self._queries))]
         results = self._queries.setdefault(token, [])
         results.append(None)
-        return partial(results.__setitem__, len(results) - 1)
+        return partial(self._store, results, len(results) - 1)
+
+    def _store(self, results: list[ProcessResult | None], index: int, result: ProcessResult) -> None:
+        """Store a script's result, and cut the oldest long outputs if there is too much output."""
+        results[index] = result
+        if len(result.output) <= OUTPUT_BYTES_MAX:
+            return
+        room = HELD_OUTPUT_BYTES_MAX
+        for kept_results in reversed(self._queries.values()):
+            for position, kept in enumerate(kept_results):
+                if kept and len(kept.output) > room:
+                    kept_results[position] = kept.cut_to(OUTPUT_BYTES_MAX)
+                elif kept:
+                    room -= len(kept.output)
 
     async def wait(self, token: bytes) -> ProcessResult | None:
         """Wait for all scripts of the query `token` and return the decisive result, or None if the query is unknown."""

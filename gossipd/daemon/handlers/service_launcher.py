@@ -5,23 +5,36 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
+from math import inf
 
 import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
 from gossipd.daemon.faults import shortage_fault
+from gossipd.daemon.handlers.claim import CannotVerify, Claim, missing_signature
 from gossipd.daemon.handlers.environment import RPC_VARIABLE
 from gossipd.daemon.handlers.launcher import Finish, Launcher, ReportResult, ServiceUnreachable
-from gossipd.daemon.handlers.process import NEAR_TIMEOUT_FRACTION, ProcessResult, not_run
+from gossipd.daemon.handlers.process import (
+    NEAR_TIMEOUT_FRACTION,
+    OUTPUT_BYTES_MAX,
+    RESULT_BYTES_MAX,
+    ProcessResult,
+    not_run,
+)
 from gossipd.daemon.handlers.protocol import (
     ACCEPT,
+    LONG_REPLY_BYTES_MAX,
+    NO_SCRIPT,
+    PROBLEMS,
     REPLY_BYTES_MAX,
     REPORTED,
     RESULT,
     TOKENS,
     Request,
+    decode_problems,
     decode_reply,
     decode_tokens,
     receive_message,
@@ -39,6 +52,8 @@ BACKLOG_ALLOWANCE_S = 3600.0
 OVERDUE_S = 5.0
 # A service that was unreachable is tried again at this interval.
 RETRY_S = 2.0
+# While the service cannot verify signatures, it is asked at this interval whether that has been fixed.
+PROBLEMS_RETRY_S = 60.0
 
 _START_ADVICE = "run: systemctl start gossipd-handlers.socket"
 _LOG_ADVICE = "For its log, run: journalctl -u gossipd-handlers"
@@ -57,11 +72,14 @@ class ServiceLauncher(Launcher):
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
         self._last_failure = ""  # This is why the service was unreachable, until it has replied again.
         self._failed = trio.Event()
+        self._problems: dict[str, str] = {}  # This is why the service cannot verify signatures, by file of signers.
 
     def check(self, handler: Handler) -> None:
-        """Raise HandlerError if the handler's user does not exist. The service can switch to any user."""
+        """Raise HandlerError if the handler's user does not exist, or the service cannot verify its signatures."""
         if handler.user:
             User(handler.user)
+        if problem := self._problems.get(handler.signers):
+            raise HandlerError(problem)
 
     def unavailable_reason(self) -> str:
         """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
@@ -70,9 +88,13 @@ class ServiceLauncher(Launcher):
         return self._last_failure
 
     async def watch_availability(self) -> None:
-        """Whenever the service has been unreachable, send it a harmless request every RETRY_S until it replies."""
+        """Whenever the service has been unreachable or unable to verify, send it harmless requests until that ends."""
         while True:
-            await self._failed.wait()
+            with trio.move_on_after(PROBLEMS_RETRY_S if self._problems else inf) as pause:
+                await self._failed.wait()
+            if pause.cancelled_caught and self._problems:
+                with suppress(HandlerError):
+                    self._problems = decode_problems(await self._ask(Request(NO_SCRIPT, kind=PROBLEMS)))
             while self._last_failure:
                 await trio.sleep(RETRY_S)
                 with suppress(HandlerError):
@@ -81,18 +103,21 @@ class ServiceLauncher(Launcher):
 
     async def accept_settings(self) -> None:
         """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
-        await self._ask(Request(kind=ACCEPT))
+        self._problems = decode_problems(await self._ask(Request(kind=ACCEPT)))
+        if self._problems:
+            self._failed.set()
 
-    async def _ask(self, request: Request) -> None:
-        """Send a request that runs no script, and wait for the reply. Raises HandlerError."""
+    async def _ask(self, request: Request) -> bytes:
+        """Send a request that runs no script, and return the reply. Raises HandlerError."""
         with self._noting_failure():
             with trio.move_on_after(ACCEPT_TIMEOUT_S):
                 stream = await self._send(request)
                 with stream.socket:
-                    if not await receive_message(stream, REPLY_BYTES_MAX):
-                        raise ServiceUnreachable(CONNECTION_LOST)
+                    reply = await receive_message(stream, REPLY_BYTES_MAX)
+                if not reply:
+                    raise ServiceUnreachable(CONNECTION_LOST)
                 self._last_failure = ""
-                return
+                return reply
             raise ServiceUnreachable(NO_REPLY)
 
     @contextmanager
@@ -112,12 +137,40 @@ class ServiceLauncher(Launcher):
 
         The script runs to completion even if the daemon stops waiting.
         """
-        request = Request(handler.script, handler.user, {**self._environment, **variables}, stdin, token)
+        if handler.signers:
+            raise missing_signature()
         with self._noting_failure():
-            return partial(self._finish, await self._send(request))
+            return partial(self._finish, await self._send(self._run_request(handler, variables, stdin, token)))
+
+    async def start_signed(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
+    ) -> Finish:
+        """Send a request that the service verifies. The returned function raises Refused if it is not accepted."""
+        request = replace(self._run_request(handler, variables, stdin, token), signers=handler.signers, claim=claim)
+        with self._noting_failure():
+            return partial(self._finish_signed, handler.signers, await self._send(request))
+
+    def _run_request(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> Request:
+        environment = {**self._environment, **variables}
+        output_max = RESULT_BYTES_MAX if token else OUTPUT_BYTES_MAX
+        return Request(handler.script, handler.user, environment, stdin, token, output_max=output_max)
+
+    async def _finish_signed(
+        self, signers: str, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
+    ) -> ProcessResult:
+        """Do what `_finish` does, and remember whether the service can verify signatures with the file `signers`."""
+        try:
+            result = await self._finish(stream, timeout_s, on_near_timeout, is_signed=True)
+        except CannotVerify as refusal:
+            if signers not in self._problems:
+                self._failed.set()
+            self._problems[signers] = refusal.reason
+            raise
+        self._problems.pop(signers, None)
+        return result
 
     async def _finish(
-        self, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
+        self, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None], is_signed: bool = False
     ) -> ProcessResult:
         """Wait for the reply to a run and close the connection, as `Finish` describes.
 
@@ -131,7 +184,7 @@ class ServiceLauncher(Launcher):
                     if not await _is_readable_within(stream, (1 - NEAR_TIMEOUT_FRACTION) * timeout_s + OVERDUE_S):
                         with suppress(HandlerError):  # A service that hangs would go unnoticed for an hour.
                             await self._ask(Request(kind=TOKENS))
-                return await _receive_result(stream)
+                return await _receive_result(stream, is_signed)
             raise ServiceUnreachable(NO_REPLY)
 
     async def discard_result(self, token: bytes) -> None:
@@ -154,7 +207,7 @@ class ServiceLauncher(Launcher):
         """Report that the query's scripts are running, wait for their result, and report that too."""
         report(token, None)
         try:
-            stream = await self._send(Request(token=token, kind=RESULT))
+            stream = await self._send(Request(token=token, kind=RESULT, output_max=RESULT_BYTES_MAX))
             with stream.socket:
                 report(token, await _receive_result(stream))
         except HandlerError as error:
@@ -190,9 +243,9 @@ async def _is_readable_within(stream: trio.SocketStream, timeout_s: float) -> bo
     return not scope.cancelled_caught
 
 
-async def _receive_result(stream: trio.SocketStream) -> ProcessResult:
+async def _receive_result(stream: trio.SocketStream, is_signed: bool = False) -> ProcessResult:
     """Read a script's result from the service. Raises HandlerError if it replies with an error, or not at all."""
-    reply = await receive_message(stream, REPLY_BYTES_MAX)
+    reply = await receive_message(stream, LONG_REPLY_BYTES_MAX)
     if not reply:
         raise ServiceUnreachable(CONNECTION_LOST)
-    return decode_reply(reply)
+    return decode_reply(reply, is_signed=is_signed)
