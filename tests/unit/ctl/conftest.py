@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from gossipd.ctl.main import main
+from tests.unit.ctl.cluster import FakeCluster
 from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
 from tests.unit.ctl.machine import FakeMachine
 
@@ -36,6 +37,15 @@ def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
         return code, out, err
 
     return run
+
+
+@pytest.fixture
+def cluster(ctl: Ctl, tmp_path: Path, monkeypatch: Any) -> Iterator[FakeCluster]:
+    """Make the fixture `ctl` connect to a FakeCluster."""
+    fake = FakeCluster(tmp_path / "cluster.sock")
+    monkeypatch.setenv("GOSSIPCTL_RPC", fake.path)
+    yield fake
+    fake.stop()
 
 
 @pytest.fixture
