@@ -27,7 +27,8 @@ SUGGESTIONS = {
     **dict.fromkeys(["send", "emit", "trigger"], "gossipctl event {}"),
     **dict.fromkeys(["config", "settings", "configuration"], "gossipctl info --settings"),
     **dict.fromkeys(["stats", "agent"], "gossipctl info"),
-    **dict.fromkeys(["run", "ssh", "shell", "sh", "cmd", "execute"], "gossipctl exec --help"),
+    # The arguments are not repeated: they may begin with a host, and a suggestion must not run on all members.
+    **dict.fromkeys(["run", "ssh", "shell", "sh", "cmd", "execute"], "gossipctl exec --node NAME -- COMMAND"),
     "version": "gossipctl --version",
     "tag": "gossipctl tags set {}",
     **dict.fromkeys(["key", "encryption"], "gossipctl keys {}"),

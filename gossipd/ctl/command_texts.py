@@ -16,6 +16,18 @@ class CommandText(NamedTuple):
     description: str = ""
 
 
+# What the descriptions of `query` and `exec` have in common.
+_ROLLING_RUNS = (
+    "With --wait, the next batch starts only when the members of the last one have been alive for 6 seconds without "
+    "a break, with every service up that was up before, and when the other selected members are still in that state. "
+    "Otherwise the run stops, and names the member and the service. The last batch is verified too. --wait cannot "
+    "see what begins after those 6 seconds, or a program that is not a service of gossipd. A machine that is about "
+    "to reboot still looks well, so a reboot also needs a --pause that is longer than the machine takes to start "
+    "shutting down; so does a service whose check has a long interval. With either option, the node that gossipctl "
+    "is connected to comes last, and nothing verifies its own reboot. A run with --batch warns if another such run "
+    "of the same query is under way."
+)
+
 TEXTS = {
     "status": CommandText(
         description=(
@@ -259,11 +271,15 @@ TEXTS = {
             "member whose acknowledgement or result is missing is asked again, without running its handlers twice. "
             "The summary then lists each member in one of these rows: answered; done (succeeded without a "
             "response); failed; no result (its handlers were still running, or its machine went down); no handler; "
+            "unsupported (the query is signed or large, and it runs Serf or an earlier gossipd); "
             "unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write KEY=^$ to "
-            "match an empty tag. If PAYLOAD is -, it is read from standard input. A PAYLOAD that looks like a "
-            "mangled option is rejected unless it follows --. Exit status 3: no live member matches, or none has a "
-            "handler. Exit status 4: a member is in the row failed, no result or no ack; or gossipctl cannot tell "
-            "which members should have responded; or, with --node or --batch, a member is not alive. See "
+            "match an empty tag. If PAYLOAD is -, it is read from standard input. It may have up to 1000000 bytes. "
+            "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign. "
+            f"{_ROLLING_RUNS} Exit status 1: the query could not be signed. "
+            "Exit status 3: no live member matches, or none has a handler. "
+            "Exit status 4: a member is in the row failed, no result, unsupported or no ack; or gossipctl cannot "
+            "tell which members should have responded; or, with --node or --batch, a member is not alive; or --wait "
+            "has stopped the run. See "
             "gossipd-handlers(7) for details and an example of a deployment."
         ),
         examples=(
@@ -273,12 +289,43 @@ TEXTS = {
                 "gossipctl query --batch 25% deploy v2",
                 "deploy to a quarter of the members at a time, until one fails",
             ),
+            (
+                "gossipctl query --sign --tag role=web --batch 1 --wait 2m deploy v2",
+                "sign the deploy, and go on only when each member's services are up again",
+            ),
             ("gossipctl query -o json uptime | jq '.answers[] | {node, payload}'", "extract values for a script"),
         ),
     ),
     "exec": CommandText(
-        description="Sends the words as the signed query exec. Only members with a handler for query:exec run them.",
-        examples=(("gossipctl exec --tag role=web -- systemctl is-active nginx", "ask all web servers"),),
+        description=(
+            "The words after -- are joined with spaces, as ssh joins them, and a shell on each member runs the "
+            "result, so quote pipes and variables that are meant for that shell. With -, the script is read from "
+            "standard input; it may have up to 1000000 bytes, including the signature. The command is sent as the "
+            "query exec, signed by ssh-keygen. It runs only on members that have a handler for query:exec whose "
+            "signers file lists your key: copy /usr/share/gossipd/examples/exec.toml to /etc/gossipd there, and "
+            "reload. Under sudo, keep your agent with `sudo --preserve-env=SSH_AUTH_SOCK`. Members with the same "
+            "output and result are shown together at the end. Ctrl-C stops only gossipctl, not the commands that "
+            f"have started. {_ROLLING_RUNS} Exit status 0: the command has run and succeeded on every selected live "
+            "member. Exit status 1: it could not be signed, or a file could not be written. "
+            "Exit status 3: no live member matches, or none has the handler. "
+            "Exit status 4: a member has failed or refused the command, lacks the handler, runs Serf or an "
+            "earlier gossipd, or has not reported a result; or, with --node or --batch, a member is not alive; or "
+            "--wait has stopped the run."
+        ),
+        examples=(
+            ("gossipctl exec --tag role=web -- systemctl is-active nginx", "run a command on all web servers"),
+            ("gossipctl exec --node 'web[1-3],db1' -- 'dpkg -l | wc -l'", "run a pipeline on four members"),
+            ("gossipctl exec --output-dir reports - <report.sh", "run a script, and save each member's output"),
+            (
+                "gossipctl exec --tag role=web --batch 1 --wait 2m -- systemctl restart nginx",
+                "restart one server at a time, each when the previous one is back",
+            ),
+            (
+                "gossipctl exec --tag role=web --batch 1 --pause 2m --wait 10m "
+                "-- \"systemd-run sh -c 'sleep 3; reboot'\"",
+                "reboot one server at a time; the sleep lets each report its result first",
+            ),
+        ),
     ),
     "respond": CommandText(
         description=(

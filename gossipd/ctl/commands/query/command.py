@@ -2,161 +2,147 @@
 
 from __future__ import annotations
 
-from gossipd.client.blocking import ClientError
 from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.commands.query.names import clause, expand_nodes, list_names
+from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.runner import Interruption, QueryRunner
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.output import Exit, pluralize, printable, warn, warn_verbatim
-from gossipd.text import to_bytes, to_text
+from gossipd.ctl.output import CommandFailed, Exit, warn
 
-BATCH_MAX = 65536  # the upper limit of --batch N
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # it is slow to import, and most queries are not signed
+    from gossipd.ctl.commands.query.signer import Signer
+
+EXEC_HANDLER_ADVICE = "no handler for query:exec; to add one, see: gossipctl exec --help"
 
 
 def run(arguments: Arguments) -> int:
     """Send the query, print the responses and a summary, and return the exit status."""
-    nodes = arguments.texts("node")
-    tags = arguments.tag_filters()
-    batch = arguments.text("batch")
-    require_handler = arguments.flag("require_handler")
-    if (batch or require_handler) and arguments.flag("no_ack"):
-        raise UsageError(f"{'--batch' if batch else '--require-handler'} and --no-ack cannot be combined")
-    if arguments.text("output_dir") and arguments.text("output"):
-        raise UsageError("--output-dir and --output cannot be combined")
+    return run_query(arguments, QueryOptions(arguments))
+
+
+def run_query(arguments: Arguments, options: QueryOptions) -> int:
+    """Do the work of `run`, for `exec` as well. `arguments.words` holds the query's name and its payload."""
     summary = QuerySummary()
+    wait_clauses: list[str] = []
+    interruption: Interruption | CommandFailed | None
     with QueryRunner(arguments) as runner:
-        targets = Targets(runner.client, nodes, tags)
+        nodes = expand_nodes(arguments.texts("node"), runner.client)
+        targets = Targets(runner.client, nodes, options.tags)
         runner.member_count = len(targets.alive)
-        arguments.check_names(targets.unknown_names, "--node")
-        if targets.filtered_out and not targets.filter_error:
-            arguments.warn(f"not queried, because --tag does not match: {', '.join(targets.filtered_out)}")
-        if batch and targets.filter_error:
-            raise UsageError(f"option --batch: cannot determine which members match: {targets.filter_error}")
-        if batch:
-            interruption = _run_batches(runner, batch, targets.alive, summary, require_handler)
+        _check_targets(arguments, options, targets)
+        signer = _make_signer(arguments, options, runner) if options.is_signed and targets.alive else None
+        if options.batch:
+            from gossipd.ctl.commands.query.batches import BatchedRun
+
+            batched = BatchedRun(arguments, options, runner, signer, summary)
+            batched.run(targets)
+            interruption = batched.interruption
+            wait_clauses = batched.wait_clauses
+        elif options.is_signed:
+            interruption = _run_signed(runner, signer, bool(nodes), options, targets, summary)
         else:
-            result = runner.run(nodes, tags)
-            interruption = result.interruption
-            expected = result.silent
-            if expected is None and not targets.filter_error:
-                expected = targets.alive
-            summary.add(result.query, expected)
+            interruption = _run_unsigned(runner, nodes, arguments, options, targets, summary)
     summary.add_not_alive(targets.not_alive)
     # A member that is not alive counts as a failure only if it was named, or if a batched run should include it.
     if nodes:
         missed = summary.not_alive
-    elif batch:
+    elif options.batch:
         missed = targets.expected_back
     else:
         missed = []
     runner.show_summary(summary)
-    if isinstance(interruption, ClientError):
+    _explain_members_that_ran_nothing(options, summary)
+    if isinstance(interruption, Exception):
         warn(str(interruption))
-    remaining = summary.unsuccessful(require_handler) + missed + summary.not_asked
-    if batch and remaining:
-        reason = _stop_reason(summary, missed, require_handler)
-        warn_verbatim(f"stopped: {reason}. To resume: {_resume_command(arguments, runner.payload, remaining)}")
+    if options.batch:
+        from gossipd.ctl.commands.query.resume import StoppedRun
+
+        StoppedRun(arguments, options, summary, missed, wait_clauses).report(runner.payload, targets.member_names)
     if isinstance(interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
     if runner.lost_output:
         return Exit.ERROR
-    incomplete = bool(interruption or missed or ((batch or require_handler) and remaining))
-    return _exit_status(summary, incomplete, targets.filter_error)
+    return _exit_status(options, summary, bool(interruption or missed), targets.filter_error)
 
 
-def _run_batches(
-    runner: QueryRunner, batch: str, members: list[str], summary: QuerySummary, require_handler: bool
+def _check_targets(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
+    """Warn of probable errors in the selection. Raises UsageError if the query needs a list that gossipctl lacks."""
+    arguments.check_names(targets.unknown_names, "--node")
+    if not targets.filter_error:
+        if targets.filtered_out:
+            arguments.warn(f"not queried, because --tag does not match: {list_names(targets.filtered_out)}")
+    elif options.batch:
+        raise UsageError(f"option --batch: cannot determine which members match: {targets.filter_error}")
+    elif options.is_signed:
+        raise UsageError(
+            f"option --tag: cannot determine which members match, and a signature names them: {targets.filter_error}"
+        )
+
+
+def _make_signer(arguments: Arguments, options: QueryOptions, runner: QueryRunner) -> Signer:
+    from gossipd.ctl.commands.query.signer import Signer
+
+    return Signer(runner.client, arguments, options, runner.payload or b"")
+
+
+def _run_signed(
+    runner: QueryRunner,
+    signer: Signer | None,
+    has_names: bool,
+    options: QueryOptions,
+    targets: Targets,
+    summary: QuerySummary,
 ) -> Interruption | None:
-    """Query the `members` one batch at a time, and stop after a batch in which a member does not succeed.
-
-    `batch` is the value of --batch. The results go into `summary`. Returns the exception that ended the run early, if
-    any. Raises ClientError if a query cannot be sent before any member has acknowledged one.
-    """
-    size = _batch_size(batch, len(members))
-    waiting = members
-    number = 0
-    interruption: Interruption | None = None
-    while waiting and interruption is None and not summary.unsuccessful(require_handler):
-        names = waiting[:size]
-        number += 1
-        try:
-            result = runner.run(names, {}, f"batch {number} of {_divide_rounding_up(len(members), size)}")
-            interruption = result.interruption
-            summary.add(result.query, names)
-            waiting = waiting[size:]
-        except KeyboardInterrupt as interrupt:  # it arrived between two queries
-            interruption = interrupt
-        except ClientError as error:  # for example, the names are too long for one query
-            if not summary.acked:
-                raise
-            interruption = error
-    summary.add_not_asked(waiting)
-    return interruption
+    """Send a signed query to all live targets at once. `signer` is None if there are none."""
+    if signer is None:
+        return None
+    signer.sign(targets.alive)
+    result = runner.run(targets.alive if has_names else [], options.tags, signature=signer.signature)
+    # The daemon does not expect an answer from a member that has failed while the user was at a prompt.
+    summary.add(result.query, list(dict.fromkeys([*targets.alive, *(result.silent or ())])))
+    return result.interruption
 
 
-def _batch_size(text: str, member_count: int) -> int:
-    """Return the members per batch for a --batch value: a number, or a percentage rounded up. Raises UsageError."""
-    is_percentage = text.endswith("%")
-    number = text.removesuffix("%")
-    maximum = 100 if is_percentage else BATCH_MAX
-    if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
-        raise UsageError(f"option --batch: {text!r} is not a number of members like 2, or a percentage like 25%")
-    return _divide_rounding_up(member_count * int(number), 100) if is_percentage else int(number)
+def _run_unsigned(
+    runner: QueryRunner,
+    nodes: list[str],
+    arguments: Arguments,
+    options: QueryOptions,
+    targets: Targets,
+    summary: QuerySummary,
+) -> Interruption | None:
+    """Send a query to all selected members at once."""
+    # A name that was typed may belong to a member that the daemon has not learned of. The gaps of a range are not sent.
+    gaps = set(targets.unknown_names) - set(arguments.texts("node"))
+    recipients = [name for name in nodes if name not in gaps]
+    if nodes and not recipients:  # a query without names would go to all members
+        return None
+    result = runner.run(recipients, options.tags)
+    expected = result.silent
+    if expected is None and not targets.filter_error:
+        expected = targets.alive
+    summary.add(result.query, expected)
+    return result.interruption
 
 
-def _divide_rounding_up(dividend: int, divisor: int) -> int:
-    return (dividend + divisor - 1) // divisor
+def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySummary) -> None:
+    """Warn of the rows of the summary that look harmless, but mean that the command has not done its job."""
+    if summary.unsupported:
+        warn(
+            f"{clause(summary.unsupported, 'runs', 'run')} Serf or an earlier gossipd, and ran nothing: "
+            "those cannot receive a signed or large query"
+        )
+    if options.is_exec and summary.no_handler:
+        warn(f"not run: {clause(summary.no_handler, 'has', 'have')} {EXEC_HANDLER_ADVICE}")
+    if options.is_signed and summary.unknown:
+        warn(f"{list_names(summary.unknown)} reported no result, so the script may or may not have run there")
 
 
-def _stop_reason(summary: QuerySummary, missed: list[str], require_handler: bool) -> str:
-    """Return why a batched run is incomplete, such as "web3 failed", as printable text.
-
-    `missed` names the members that should have been queried but are not alive.
-    """
-    # Each group is a list of names, and what to say about one member and about several.
-    groups = (
-        (summary.failed, "failed", "failed"),
-        (summary.no_result, "sent no result", "sent no result"),
-        (summary.unknown, "did not report a result", "did not report a result"),
-        (summary.no_ack, "did not acknowledge", "did not acknowledge"),
-        (summary.no_handler if require_handler else [], "has no handler", "have no handler"),
-        (missed, "is not alive", "are not alive"),
-    )
-    clauses = [
-        f"{', '.join(sorted(names))} {singular if len(names) == 1 else plural}"
-        for names, singular, plural in groups
-        if names
-    ]
-    return printable("; ".join(clauses)) or f"{pluralize(len(summary.not_asked), 'member')} not queried"
-
-
-def _resume_command(arguments: Arguments, payload: bytes | None, nodes: list[str]) -> str:
-    """Return a shell command line that repeats this query for the members in `nodes` only."""
-    words = ["gossipctl", "query"]
-    for key in ("rpc_socket", "rpc_addr", "batch", "timeout", "relay_factor", "output"):
-        if arguments.text(key):
-            words += ["--" + key.replace("_", "-"), arguments.text(key)]
-    if arguments.flag("require_handler"):
-        words.append("--require-handler")
-    words += [*(f"--node={node}" for node in nodes), "--", arguments.words[0]]
-    if payload:
-        words.append(to_text(payload))
-    return " ".join(map(_shell_quote, words))
-
-
-def _shell_quote(word: str) -> str:
-    """Quote `word` for a shell, using the $'...' form if it contains characters that are not printable."""
-    from shlex import quote
-
-    if word.isprintable():
-        return quote(word)
-    raw = to_bytes(word).replace(b"\\", rb"\\").replace(b"'", rb"\'")
-    return "$'" + "".join(chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}" for byte in raw) + "'"
-
-
-def _exit_status(summary: QuerySummary, incomplete: bool, filter_error: str) -> int:
+def _exit_status(options: QueryOptions, summary: QuerySummary, is_incomplete: bool, filter_error: str) -> int:
     """Return the exit status for a finished query, with a warning if the summary alone does not explain it.
 
-    `incomplete` means that the command did not do all that its options demand, even if no handler failed.
+    `is_incomplete` means that the query was interrupted, or that a member which counts is not alive.
     """
     if summary.no_ack is None:
         warn(f"cannot determine which members match: {filter_error}")
@@ -164,9 +150,17 @@ def _exit_status(summary: QuerySummary, incomplete: bool, filter_error: str) -> 
     if not summary.has_live_members():
         warn("no live member matches")
         return Exit.NO_MATCH
-    if summary.failed or summary.no_result or summary.no_ack or incomplete:
+    failures = (summary.failed, summary.no_result, summary.no_ack, summary.unsupported)
+    if is_incomplete or any(failures) or summary.not_asked or summary.not_back:
         return Exit.PARTIAL
-    if summary.answered or summary.done or summary.unknown:
+    if summary.unknown and (options.batch or options.requires_handler or options.is_signed):
+        return Exit.PARTIAL
+    has_run = summary.answered or summary.done or summary.unknown
+    if options.is_exec and not has_run:
+        return Exit.NO_MATCH
+    if summary.no_handler and options.requires_handler:
+        return Exit.PARTIAL
+    if has_run:
         return Exit.OK
     warn("no member has a handler for this query")
     return Exit.NO_MATCH

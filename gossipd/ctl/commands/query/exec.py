@@ -2,15 +2,59 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.arguments import Arguments
+import sys
+
+from gossipd.config.signatures import EXEC_QUERY
+from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query import command
+from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.output import warn
+from gossipd.ctl.payload import read_payload
 from gossipd.ctl.spec_types import FOLD
+from gossipd.text import to_bytes, to_text
+
+BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 
 
 def run(arguments: Arguments) -> int:
     """Turn the command line into that of the equivalent `gossipctl query`, run that, and return the exit status."""
-    arguments.words = ["exec", " ".join(arguments.words)]
-    arguments.values["sign"] = True
+    options = QueryOptions(arguments)  # an invalid option is reported before the script is read
+    script = _read_script(arguments)
+    _check_script(script)
+    arguments.words = [EXEC_QUERY, to_text(script)]
     if not arguments.text("output_dir"):
         arguments.values.setdefault("output", FOLD)
-    return command.run(arguments)
+    return command.run_query(arguments, options)
+
+
+def _read_script(arguments: Arguments) -> bytes:
+    """Return the words, joined by spaces as ssh joins them, or standard input for "-". Raises UsageError."""
+    words = arguments.words
+    if words[0] != "-":
+        return to_bytes(" ".join(words))
+    if len(words) > 1:
+        raise UsageError("exec: give either - for a script on standard input, or -- and a command, but not both")
+    if sys.stdin is not None and sys.stdin.isatty():
+        warn("reading the script from the terminal; end it with Ctrl-D")
+    return read_payload(arguments, 0) or b""
+
+
+def _check_script(script: bytes) -> None:
+    """Raise UsageError if the script is empty, or if a shell would run something other than what its author sees."""
+    for mark, encoding in BYTE_ORDER_MARKS.items():
+        if script.startswith(mark):
+            raise UsageError(
+                f"exec: the script begins with a {encoding} byte order mark (BOM), which a shell takes for part of "
+                "the first command; save it as UTF-8 without a BOM"
+            )
+    if script.strip() in (b"", b"-"):
+        raise UsageError("exec: the command is empty")
+    if b"\0" in script:
+        raise UsageError("exec: the script contains a NUL byte, which a shell would drop; send binary data in base64")
+    before, line_ending, _ = (script + b"\n").partition(b"\r\n")
+    if line_ending:
+        line = before.count(b"\n") + 1
+        raise UsageError(
+            f"exec: line {line} of the script has a Windows line ending (CRLF), whose carriage return a shell takes "
+            "for part of the last word; remove these with: tr -d '\\r'"
+        )

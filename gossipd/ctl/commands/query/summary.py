@@ -154,11 +154,13 @@ class Targets:
     * `unknown_names`: the values of --node that name no member.
     * `filtered_out`: the values of --node that --tag excludes.
 
+    `member_names` is the set of all members, selected or not.
     `filter_error` is "" unless gossipctl cannot evaluate a --tag expression, in which case no member is selected.
     """
 
     def __init__(self, client: Client, nodes: list[str], tags: dict[str, str]) -> None:
         members = client.members(unlisted=True)
+        self.member_names = {member.name for member in members}
         if named := set(nodes):
             members = [member for member in members if member.name in named]
         self.unknown_names = sorted(set(nodes) - {member.name for member in members})

@@ -1,0 +1,54 @@
+"""Reads the values of --node, and writes lists of member names for messages and for command lines."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import Client
+from gossipd.ctl.arguments import UsageError
+from gossipd.ctl.ranges import RangeError, expand, fold
+
+PLAIN_NAMES_MAX = 10  # a longer list of names is always written as ranges
+WORD_LENGTH_MAX = 30_000  # Linux limits one argument to 128 KiB, and a character may have four bytes
+
+
+def expand_nodes(texts: list[str], client: Client) -> list[str]:
+    """Return the names that the values of --node stand for, each once. Raises UsageError or ClientError.
+
+    A value that is the name of a member stands for that member, even if it looks like a range.
+    """
+    known = _member_names(client) if any(map(_is_range, texts)) else set()
+    names: list[str] = []
+    for text in texts:
+        try:
+            names += expand(text) if _is_range(text) and text not in known else [text]
+        except RangeError as error:
+            raise UsageError(
+                f"option --node: {text!r} is neither a member nor a range like 'web[1-3],db1': {error}"
+            ) from None
+    return list(dict.fromkeys(names))
+
+
+def node_values(names: list[str], known: set[str], prefer_ranges: bool) -> list[str]:
+    """Return values of --node from which `expand_nodes` gets exactly `names`, if the members are those in `known`."""
+    if prefer_ranges or len(names) > PLAIN_NAMES_MAX:
+        ranges = fold(names)
+        if ranges not in known and len(ranges) <= WORD_LENGTH_MAX:
+            return [ranges]
+    return [name if name in known else fold([name]) for name in names]
+
+
+def list_names(names: list[str]) -> str:
+    """Return the names for a message: "web1, web2", or ranges if there are many. The text is not yet `printable`."""
+    return fold(names) if len(names) > PLAIN_NAMES_MAX else ", ".join(sorted(names))
+
+
+def clause(names: list[str], singular: str, plural: str) -> str:
+    """Return the names, followed by what is said about one member or about several: "web1, web2 have no handler"."""
+    return f"{list_names(names)} {singular if len(names) == 1 else plural}"
+
+
+def _member_names(client: Client) -> set[str]:
+    return {member.name for member in client.members(unlisted=True)}
+
+
+def _is_range(text: str) -> bool:
+    return any(character in text for character in "[],\\")

@@ -1,0 +1,121 @@
+"""Tells the user why a batched run has stopped, and how to resume it."""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.commands.query.names import clause, list_names, node_values
+from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.output import pluralize, printable, warn, warn_verbatim
+from gossipd.ctl.spec_types import FOLD
+from gossipd.text import to_bytes, to_text
+
+PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standard input
+# The options that the command repeats with their values. --rpc-auth is a secret.
+REPEATED_OPTIONS = ("rpc_socket", "rpc_addr", "batch", "pause", "wait", "timeout", "relay_factor", "key", "output_dir")
+
+
+class StoppedRun:
+    """The state of a batched run at its end.
+
+    `missed` names the members that should have been queried but are not alive, and `wait_clauses` describes the
+    problems that --wait has found.
+    """
+
+    def __init__(
+        self,
+        arguments: Arguments,
+        options: QueryOptions,
+        summary: QuerySummary,
+        missed: list[str],
+        wait_clauses: list[str],
+    ) -> None:
+        self._arguments = arguments
+        self._options = options
+        self._summary = summary
+        self._missed = missed
+        self._wait_clauses = wait_clauses
+
+    def report(self, payload: bytes | None, member_names: set[str]) -> None:
+        """Print the reason and the command that resumes the run, unless the run is complete.
+
+        The command selects only members that are not known to have succeeded. It is the end of the last line, so that
+        it can be copied.
+        """
+        summary = self._summary
+        remaining = summary.unsuccessful(self._options.requires_handler) + self._missed + summary.not_asked
+        if remaining:
+            self._warn_before_resuming(set(remaining), payload)
+            warn_verbatim(f"stopped: {self._reason()}. To resume: {self._command(remaining, payload, member_names)}")
+        elif self._wait_clauses:
+            warn_verbatim(f"stopped: {self._reason()}. No member is left to run the script, so do not repeat it")
+
+    def _reason(self) -> str:
+        """Return why the run is incomplete, such as "web3 failed", as printable text."""
+        summary = self._summary
+        # Each group is a list of names, and what to say about one member and about several.
+        groups = (
+            (summary.failed, "failed", "failed"),
+            (summary.no_result, "sent no result", "sent no result"),
+            (summary.unsupported, "does not support this query", "do not support this query"),
+            (summary.unknown, "did not report a result", "did not report a result"),
+            (summary.no_ack, "did not acknowledge", "did not acknowledge"),
+            (summary.no_handler if self._options.requires_handler else [], "has no handler", "have no handler"),
+            (self._missed, "is not alive", "are not alive"),
+        )
+        clauses = [clause(names, singular, plural) for names, singular, plural in groups if names]
+        reason = "; ".join(clauses + self._wait_clauses)
+        return printable(reason) or f"{pluralize(len(summary.not_asked), 'member')} not queried"
+
+    def _warn_before_resuming(self, remaining: set[str], payload: bytes | None) -> None:
+        """Say what the user must know or do before running the command."""
+        summary = self._summary
+        doubtful = [*summary.failed, *summary.no_result, *summary.unknown, *(summary.no_ack or ())]
+        if doubtful and (self._options.is_signed or self._options.is_paced):
+            warn(
+                f"note: {list_names(doubtful)} may already have run the script, or a part of it; "
+                "the command below runs it there again"
+            )
+        if left_out := [str(entry["node"]) for entry in summary.not_back if entry["node"] not in remaining]:
+            warn(
+                f"note: {clause(left_out, 'has', 'have')} run the script, so the command below neither repeats it "
+                f"there nor waits; resume only when {'it is' if len(left_out) == 1 else 'they are'} back"
+            )
+        if payload and not _fits_command_line(payload):
+            what = "script" if self._options.is_exec else "payload"
+            warn(f"note: give the command below the same {what} on its standard input")
+
+    def _command(self, nodes: list[str], payload: bytes | None, member_names: set[str]) -> str:
+        """Return a shell command line that repeats this query for the members in `nodes` only."""
+        arguments = self._arguments
+        options = self._options
+        words = ["gossipctl", arguments.name]
+        for key in REPEATED_OPTIONS:
+            if arguments.text(key):
+                words += ["--" + key.replace("_", "-"), arguments.text(key)]
+        if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
+            words += ["--output", arguments.text("output")]
+        words += [f"--{key.replace('_', '-')}" for key in ("sign", "require_handler") if arguments.flag(key)]
+        if options.is_signed:  # the signature holds each member to these tags
+            words += [f"--tag={text}" for text in arguments.texts("tag")]
+        prefer_ranges = options.is_signed or options.is_paced
+        words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
+        words += ["--"] if options.is_exec else ["--", arguments.words[0]]
+        if payload:
+            words.append(to_text(payload) if _fits_command_line(payload) else "-")
+        return " ".join(map(_shell_quote, words))
+
+
+def _fits_command_line(payload: bytes) -> bool:
+    """Return True if the payload is short, and an argument can stand for it."""
+    return len(payload) <= PAYLOAD_SHOWN_BYTES_MAX and b"\0" not in payload and payload != b"-"
+
+
+def _shell_quote(word: str) -> str:
+    """Quote `word` for a shell, using the $'...' form if it contains characters that are not printable."""
+    if word.isprintable():
+        return quote(word)
+    raw = to_bytes(word).replace(b"\\", rb"\\").replace(b"'", rb"\'")
+    return "$'" + "".join(chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}" for byte in raw) + "'"
