@@ -152,7 +152,9 @@ class Readiness:
             problems = [problem for problem in map(self._listed_problem, names) if problem]
             if problems or not pings:
                 return problems
-            return self._ping_problems(client, names, pings_services)
+            if problems := self._ping_problems(client, names, pings_services):
+                self._read_members(client)  # a ping that fails takes seconds, after which the list may say why
+            return [self._listed_problem(problem.node) or problem for problem in problems]
         except ClientError as error:
             return [Problem(name, f"its state is unknown ({error})") for name in names]
 
