@@ -69,10 +69,10 @@ class Unpacker:
 
     def __init__(self, text: Callable[[bytes], object], elements_max: int = ELEMENTS_MAX) -> None:
         self._convert_string = text
-        self._elements_max = elements_max
+        self.elements_max = elements_max
         self.waiting = bytearray()  # the received bytes, from the start of the next object
         self._position = 0  # how many of those bytes have been decoded
-        self._elements = 0  # how many elements the containers of that object have announced
+        self.elements = 0  # how many elements the containers of that object have announced
         self._open_containers: list[_Container] = []  # innermost last
 
     def feed(self, data: bytes) -> None:
@@ -104,7 +104,7 @@ class Unpacker:
     def _finish_object(self, value: object) -> object:
         """Discard the input of the completed top-level object `value`, and return that object."""
         del self.waiting[: self._position]
-        self._position = self._elements = 0
+        self._position = self.elements = 0
         return value
 
     def _read_token(self) -> object:
@@ -149,8 +149,8 @@ class Unpacker:
 
     def _new_container(self, count: int, is_map: bool) -> _Container:
         """Return an empty container for `count` items or entries. Raises Malformed if it would exceed a limit."""
-        self._elements += count
-        if self._elements > self._elements_max:
+        self.elements += count
+        if self.elements > self.elements_max:
             raise Malformed("too many elements")
         if len(self._open_containers) == DEPTH_MAX:
             raise Malformed("nested too deeply")

@@ -62,9 +62,9 @@ class Agent:
             await trio.lowlevel.wait_readable(self.udp)
             self.apply_effects(self.node.receive_datagram(*self.udp.recvfrom(65536), now()))
 
-    async def read_message(self, stream, dialled):
+    async def read_message(self, stream, dialled, user_bytes=0):
         """Read one message from a TCP stream. `dialled` is True if this node opened the connection."""
-        decoder = self.node.stream_decoder(dialled)
+        decoder = self.node.stream_decoder(dialled, user_bytes)
         while decoder.message is None:
             decoder.feed(await stream.receive_some(65536) or decoder.eof())  # eof() raises WireError.
             while decoder.advance():
@@ -87,7 +87,7 @@ class Agent:
             try:
                 async with await trio.open_tcp_stream(*exchange.to) as stream:
                     await stream.send_all(exchange.request)
-                    message = await self.read_message(stream, dialled=True)
+                    message = await self.read_message(stream, dialled=True, user_bytes=exchange.user_bytes)
                     failure = ""
             except (OSError, trio.BrokenResourceError, WireError) as error:
                 failure = str(error)

@@ -92,6 +92,10 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """A received query has reached its deadline. Subject: its local id."""
     SCRIPT_REPORT = auto()
     """Send the latest report about the scripts of a query. Subject: the query's token."""
+    BLOB_EXPIRY = auto()
+    """Stop keeping a long output or the body of a query. Subject: its reference."""
+    BODY_FETCH = auto()
+    """Try to fetch the body of a received query. Subject: its local id."""
     FORGET_RETRY = auto()
     """Repeat the request to forget a member. Subject: the `ForgetRequest`."""
     PRUNE_AGAIN = auto()

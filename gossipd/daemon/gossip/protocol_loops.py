@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import trio
 
+from gossipd.core.serf.queries import bodies, outputs
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.exchange import Dialer
 from gossipd.daemon.net.sockets import Connect
@@ -13,6 +14,8 @@ from gossipd.daemon.tasks import open_tasks
 TCP_PINGS_MAX = 128
 # This many outgoing push/pulls may run at once.
 SYNCS_MAX = 64
+# The core starts no more fetches than this.
+FETCHES_MAX = outputs.FETCHES_MAX + bodies.AWAITED_MAX
 
 
 async def run_prober(
@@ -33,12 +36,15 @@ async def run_prober(
 async def run_gossiper(
     engine: Engine, connect: Connect, *, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Gossip until cancelled: run the timers of the gossiper and of the Serf layer, and their push/pulls.
+    """Gossip until cancelled: run the timers of the gossiper and of the Serf layer, their push/pulls and fetches.
 
     `nursery.start` returns the scope that cancels the subsystem.
     """
     async with open_tasks(engine.guard) as tasks:
-        with engine.dialing("sync", Dialer(engine, connect, tasks, SYNCS_MAX).dial):
+        with (
+            engine.dialing("sync", Dialer(engine, connect, tasks, SYNCS_MAX).dial),
+            engine.dialing("fetch", Dialer(engine, connect, tasks, FETCHES_MAX).dial),
+        ):
             tasks.start_loop(engine.run_timers, engine.node.gossiper)
             tasks.start_loop(engine.run_timers, engine.node.serf)
             task_status.started(tasks.cancel_scope)

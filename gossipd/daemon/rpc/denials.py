@@ -25,6 +25,8 @@ ACTIONS = {
     "stop": "stop streams",
     "leave": "make this node leave the cluster",
     "query": "send queries",
+    "outputs": "fetch the outputs of queries",
+    "rolling": "send queries",
     "respond": "respond to queries",
     "install-key": "install encryption keys",
     "use-key": "change the primary encryption key",

@@ -21,12 +21,13 @@ class _MemberResult(Enum):
     NO_RESULT = "no_result"  # A script has started, but its result has not arrived.
     NO_ACK = "no_ack"  # The member has sent nothing.
     NO_HANDLER = "no_handler"  # The member has no handler for the query.
+    UNSUPPORTED = "unsupported"  # The member cannot receive a large or signed query.
     UNKNOWN = "unknown"  # The member has only acknowledged the query.
     SUCCEEDED = "succeeded"
 
 
 # Any of these results makes the final log line a warning.
-_PROBLEMS = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK)
+_PROBLEMS = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK, _MemberResult.UNSUPPORTED)
 
 
 class QueryLog:
@@ -60,6 +61,8 @@ class QueryLog:
             self._results[name] = _MemberResult.FAILED if failed else _MemberResult.SUCCEEDED
         elif response.running:
             self._results[name] = _MemberResult.NO_RESULT
+        elif response.unsupported:
+            self._results[name] = _MemberResult.UNSUPPORTED
         elif response.ack:
             self._results.setdefault(name, _MemberResult.NO_HANDLER if response.declined else _MemberResult.UNKNOWN)
         elif self._results.get(name, _MemberResult.UNKNOWN) is _MemberResult.UNKNOWN:

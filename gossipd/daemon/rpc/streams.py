@@ -66,6 +66,8 @@ class StreamingConnection(Connection):
     def on_event(self, event: Event, now: float) -> None:
         """Queue a record for each stream whose filters match `event`. `now` is in monotonic seconds."""
         self._now = now
+        if isinstance(event, QueryEvent) and event.has_body:
+            return  # A client would not check the signature, and does not expect so large a payload.
         try:
             for stream in tuple(self._streams.values()):
                 if matches_event(stream.filters, event):
@@ -78,7 +80,7 @@ class StreamingConnection(Connection):
     def may_respond(self, query: QueryEvent) -> bool:
         """Return True if one of the client's streams receives `query` and the client might respond to it."""
         try:
-            return any(
+            return not query.has_body and any(
                 stream.responds and matches_event(stream.filters, query) and not self._belongs_to_serf_monitor(stream)
                 for stream in self._streams.values()
             )

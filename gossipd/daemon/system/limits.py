@@ -6,7 +6,7 @@ import ctypes
 import resource
 from contextlib import suppress
 
-FILES_WANTED = 4096  # This is enough for the maximum numbers of streams and RPC clients together.
+FILES_WANTED = 8192  # This is enough for the maximum numbers of streams and RPC clients together.
 LARGE_BLOCK_BYTES = 256 * 1024
 M_MMAP_THRESHOLD = -3  # This is the value from glibc's malloc.h.
 

@@ -18,8 +18,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.commands import Forget, ForgetOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import INFO, Effect, Notice, Reply
 from gossipd.core.serf.local_node import LocalNode, still_alive_error
-from gossipd.core.serf.messages import LeaveIntent, decode
-from gossipd.core.serf.queries.internal import PING
+from gossipd.core.serf.messages import PING, LeaveIntent, decode
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.rejoin import Rejoiner

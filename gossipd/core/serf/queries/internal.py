@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from gossipd.core.serf.messages import QueryMessage
+from gossipd.core.serf.messages import PING, QueryMessage
 from gossipd.core.swim.config import SwimConfig
 
 INTERNAL_PREFIX = "_serf_"  # The names of Serf's internal queries start with this. Users never see such queries.
-PING = "_serf_ping"  # An internal query whose ack is its response.
 
 
 def is_ping(query: QueryMessage) -> bool:
-    """Return True if a query is a ping, which gets one answer: an ack, or a response if it has a prune (forget.py)."""
+    """Return True if a query is a ping, which gets one answer: an ack, or a response (forget.py and rolling.py)."""
     return query.name == PING
 
 

@@ -17,6 +17,8 @@ it probably cannot repeat its answers. One more request comes just before the de
 one shows that the member is still at work. It is then left alone for half of the query's age, or until its next report
 is overdue if it reports on its scripts.
 
+A split query (see packing.py) is not broadcast. Its members get nothing but copies, so its requests begin at once.
+
 The requests of all queries share one rate, at which their answers fit this node's socket buffer.
 """
 
@@ -29,7 +31,7 @@ from math import inf
 
 from gossipd.core.effects import Effect
 from gossipd.core.serf.messages import ACK_FLAG, NO_BROADCAST_FLAG, QueryMessage, encode_query
-from gossipd.core.serf.queries.filters import NO_NODE
+from gossipd.core.serf.queries.filters import NO_NODE, encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, may_carry_keys, sends_plaintext
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
@@ -81,6 +83,12 @@ def reminder_for(query: QueryMessage) -> QueryMessage:
     )
 
 
+def addressed_to(query: QueryMessage, name: str, age_s: float) -> QueryMessage:
+    """Return the part of a split query that is for the member `name`, at `age_s` seconds after the query's start."""
+    filters = [*(encode_filters([name], {}) or ()), *(query.filters or ())]
+    return replace(query, filters=filters, age_ms=int(age_s * 1000) + 1)
+
+
 def reminded_id(query: QueryMessage) -> int | None:
     """Return the id of the query that a reminder is about, or None if `query` is not a reminder."""
     return query.id % _REMINDER_BIT if query.filters == [NO_NODE] else None
@@ -97,6 +105,7 @@ class _FollowUp:
     waits_for_scripts: bool  # True if running scripts extend the query beyond its deadline.
     copies_until: float
     last_newcomer_at: float  # When a member last answered for the first time.
+    is_split: bool
     has_begun: bool = False
     heard: dict[str, None] = field(default_factory=dict)  # The recipients that have sent anything.
     unanswered: dict[str, int] = field(default_factory=dict)  # The number of requests since the last answer.
@@ -115,6 +124,8 @@ class _FollowUp:
     @property
     def begins_at(self) -> float:
         """The time of the first requests, unless more members answer. It is in the first half of the query's time."""
+        if self.is_split:
+            return self.started
         quiet_s = min(QUIET_S, self.timeout_s / 4)
         return min(self.last_newcomer_at + quiet_s, self.started + self.timeout_s / 2)
 
@@ -146,14 +157,16 @@ class Repeater:
         *,
         waits_for_scripts: bool,
         is_resumed: bool,
+        is_split: bool,
     ) -> None:
         """Ask the members in `awaited` for as long as they are in it, until `stop` is called.
 
-        A query that `is_resumed` after this node's restart is never copied.
+        A query that `is_resumed` after this node's restart is never copied. For one that `is_split`, `query` is the
+        part that all members share.
         """
         may_copy = not is_resumed and (query.flags & ACK_FLAG or query.name.startswith(INTERNAL_PREFIX))
         copies_until = now + min(COPY_FRACTION * (deadline - now), COPY_MAX_S) if may_copy else -inf
-        follow_up = _FollowUp(query, awaited, now, deadline, waits_for_scripts, copies_until, last_newcomer_at=now)
+        follow_up = _FollowUp(query, awaited, now, deadline, waits_for_scripts, copies_until, now, is_split)
         self._follow_ups[query.ltime] = follow_up
         self._timers.set(_check_timer(query.ltime), follow_up.begins_at)
 
@@ -214,7 +227,8 @@ class Repeater:
     def _send_queued(self, follow_up: _FollowUp, limit: int, now: float, out: list[Effect]) -> int:
         """Send up to `limit` of a query's queued requests, and return their number."""
         reminder = encode_query(reminder_for(follow_up.query))
-        copy = self._encode_copy(follow_up, now)
+        copy = self._copy(follow_up, now)
+        shared_copy = encode_query(copy) if copy and not follow_up.is_split else None
         sent = 0
         while follow_up.queue and sent < limit:
             name = follow_up.queue.popleft()
@@ -227,18 +241,20 @@ class Repeater:
             unanswered = follow_up.unanswered[name] = follow_up.unanswered.get(name, 0) + 1
             follow_up.not_before[name] = follow_up.next_request_at(unanswered, now)
             if member is not None and member.is_up:  # After a restart, this node may not have found the member yet.
-                is_silent = name not in follow_up.heard
-                self._memberlist.send_user(member.address, copy if copy and is_silent else reminder, out)
+                message = reminder
+                if copy and name not in follow_up.heard:
+                    message = shared_copy or encode_query(addressed_to(copy, name, now - follow_up.started))
+                self._memberlist.send_user(member.address, message, out)
                 sent += 1
         return sent
 
-    def _encode_copy(self, follow_up: _FollowUp, now: float) -> bytes | None:
+    def _copy(self, follow_up: _FollowUp, now: float) -> QueryMessage | None:
         """Return a copy of the query for now, or None if it must not be copied any longer."""
         query = follow_up.query
         if now > follow_up.copies_until or (may_carry_keys(query) and sends_plaintext(self._memberlist.config)):
             return None
         remaining_ns = int((follow_up.deadline - now) * 1e9)
-        return encode_query(replace(query, flags=query.flags | NO_BROADCAST_FLAG, timeout_ns=remaining_ns))
+        return replace(query, flags=query.flags | NO_BROADCAST_FLAG, timeout_ns=remaining_ns)
 
 
 def _check_timer(ltime: int) -> SubjectTimer:

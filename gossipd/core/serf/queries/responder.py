@@ -47,13 +47,17 @@ SAMPLE_WORK_MAX = 5000  # The regular expression steps for one estimate.
 FILTER_STEPS_PER_S = 25_000.0
 FILTER_STEPS_BURST = 125_000.0
 
+TRANSIT_MAX_S = 1.0  # The longest time for which a packet is assumed to travel.
+
 
 def report_token(query: QueryMessage) -> bytes:
     """Return the token with which this query's scripts are reported, or b"" if the query asks for no results.
 
-    The token is the encoded query without payload and filters, so it stays valid after a restart (see results.py).
+    The token is the encoded query without its content and filters, so it stays valid after a restart (see results.py).
     """
-    return encode_query(replace(query, payload=None, filters=None)) if query.results else b""
+    if not query.results:
+        return b""
+    return encode_query(replace(query, payload=None, filters=None, body=b"", age_ms=0))
 
 
 def _always_may_respond(query: QueryEvent) -> bool:
@@ -77,7 +81,8 @@ class Responder:
 
     `on_own_response` receives the acks and responses to this node's own queries, which need no packet.
     `on_internal_query` handles Serf's internal queries. `reports_scripts` returns True if this node is reporting on
-    scripts for a query, so that their result will follow a response.
+    scripts for a query, so that their result will follow a response. `on_query_with_body` takes the queries whose
+    payload has to be fetched before their event is emitted.
 
     The attribute `may_respond` decides whether any handler or client may respond to a query. If not, the ack says so.
     If the attribute `runs_scripts` is set and returns True, the ack says that a result will follow. Otherwise a node
@@ -99,6 +104,7 @@ class Responder:
         *,
         on_own_response: Callable[[QueryResponse, float, list[Effect]], None],
         on_internal_query: Callable[[ReceivedQuery, float, list[Effect]], None],
+        on_query_with_body: Callable[[QueryMessage, QueryEvent, float, list[Effect]], None],
         reports_scripts: Callable[[QueryMessage], bool],
     ) -> None:
         self._config = config
@@ -112,6 +118,7 @@ class Responder:
         self._clock = clock
         self._on_own_response = on_own_response
         self._on_internal_query = on_internal_query
+        self._on_query_with_body = on_query_with_body
         self._reports_scripts = reports_scripts
         self.may_respond: Callable[[QueryEvent], bool] = _always_may_respond
         self.runs_scripts: Callable[[QueryEvent], bool] | None = None
@@ -119,8 +126,9 @@ class Responder:
         # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
         self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
         self._last_id = 0
-        # Until `_young_until`, a copy may belong to a query that is older than this process. The other two attributes
+        # Until `_young_until`, a copy may belong to a query that is older than this process. The last two attributes
         # are the time of the last push/pull in that period, and the query clock after it.
+        self._started_at = -inf
         self._young_until = -inf
         self._synced_at = -inf
         self._synced_ltime = 0
@@ -129,6 +137,7 @@ class Responder:
 
     def start(self, now: float) -> None:
         """Record the start of the process."""
+        self._started_at = now
         self._young_until = now + COPY_MAX_S
         self._synced_at = now
 
@@ -167,6 +176,8 @@ class Responder:
 
         The snapshot also prevents a second run, but a node need not have one.
         """
+        if query.age_ms and query.age_ms / 1000 + TRANSIT_MAX_S < now - self._started_at:
+            return False
         if query.ltime < self._synced_ltime:
             return True
         # The clock proves nothing about an origin that the last push/pull did not know.
@@ -185,23 +196,42 @@ class Responder:
 
     def _deliver(self, query: QueryMessage, now: float, out: list[Effect]) -> None:
         """Acknowledge a query for this node, then route it if it is internal, and emit it as an event otherwise."""
+        if query.body and query.name.startswith(INTERNAL_PREFIX):
+            return  # No node sends such a query.
         received = self.make_received(query, now)
         if received.reply_to is not None and not self._is_own(query):
             self._answers.open(query, received.reply_to, received.deadline, self._spread_s(query, now), out)
         if query.name.startswith(INTERNAL_PREFIX):
-            # A ping with a payload is a request to forget a member. It gets a response instead (see forget.py).
-            if not (is_ping(query) and query.payload):
+            # A ping that asks for something gets a response instead (see forget.py and rolling.py).
+            if not (is_ping(query) and (query.payload or query.rolling)):
                 self._ack(received, now, out, no_answer=False)
             self._on_internal_query(received, now, out)
             return
         self._add_pending(received, now)
         token = report_token(query)
         event = QueryEvent(
-            received.id, query.name, query.payload, query.ltime, query.source_node, received.deadline, token
+            received.id,
+            query.name,
+            query.payload,
+            query.ltime,
+            query.source_node,
+            received.deadline,
+            token,
+            has_body=bool(query.body),
         )
-        running = bool(token) and self.runs_scripts is not None and self.runs_scripts(event)
-        self._ack(received, now, out, no_answer=not self.may_respond(event), running=running)
-        out.append(Emit(event))
+        running = self.will_run_scripts(event)
+        if query.body:
+            # An ack with neither flag would mean that this node has taken the query for a ping.
+            self._ack(received, now, out, no_answer=not running, running=running)
+            if running:
+                self._on_query_with_body(query, event, now, out)
+        else:
+            self._ack(received, now, out, no_answer=not self.may_respond(event), running=running)
+            out.append(Emit(event))
+
+    def will_run_scripts(self, event: QueryEvent) -> bool:
+        """Return True if scripts are going to run for a query, and their result is going to be reported."""
+        return bool(event.token) and self.runs_scripts is not None and self.runs_scripts(event)
 
     def _spread_s(self, query: QueryMessage, now: float) -> float:
         """Return the time over which the recipients of a query spread their answers (see answers.py)."""

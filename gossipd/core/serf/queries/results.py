@@ -2,7 +2,7 @@
 
 While the scripts run, repeated acks say so. When they have ended, a final message carries the first failure with the
 end of its output, or otherwise the response. The reports use extra keys of gossipd, and are sent only for queries that
-ask for results.
+ask for results. An output that does not fit is kept as a blob, and the final message has its reference.
 """
 
 from __future__ import annotations
@@ -14,9 +14,12 @@ from itertools import chain, repeat
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode
+from gossipd.core.serf.queries.blobs import Blobs
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
+from gossipd.core.serf.references import BLOB_BYTES_MAX
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.errors import CommandError, WireError
+from gossipd.text import to_bytes
 
 RUNNING_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
 """The pauses before the first reports that scripts are running. Quick scripts end before the first one."""
@@ -28,7 +31,13 @@ RESULT_PAUSES_S = (1.0, 2.0, 4.0)
 """The pauses between copies of the final message. If its only copy were lost, a success would look like a failure."""
 
 OVERHEAD_BYTES = 192
-"""The size of a relayed final message without its output and without the names of the two nodes."""
+"""The room in a final message for everything but its output and the names of the two nodes.
+
+It is enough for either a relay's header or a reference.
+"""
+
+REFERENCE_FIELD_BYTES = 51
+"""The size of a reference with its key."""
 
 
 @dataclass(slots=True)
@@ -43,7 +52,8 @@ class _LatestReport:
 class ScriptReports:
     """Sends and repeats the reports about scripts. `local_name` is this node's name."""
 
-    def __init__(self, local_name: str, responder: Responder, timers: Timers) -> None:
+    def __init__(self, local_name: str, responder: Responder, blobs: Blobs, timers: Timers) -> None:
+        self._blobs = blobs
         self._local_name = local_name
         self._responder = responder
         self._timers = timers
@@ -76,15 +86,22 @@ class ScriptReports:
             self._latest[report.token] = _LatestReport(received, response, pauses_s)
             self._timers.set(SubjectTimer(Timer.SCRIPT_REPORT, report.token), now + next(pauses_s))
         else:
-            self._add_result(response, report, report.result, names_length=len(self._local_name + query.source_node))
+            self._add_result(response, report, report.result, query, now)
             self._latest[report.token] = _LatestReport(received, response, iter(RESULT_PAUSES_S))
             self.send_latest(report.token, now, out)
 
-    def _add_result(self, response: QueryResponse, report: Report, result: ScriptResult, names_length: int) -> None:
+    def cancel(self, token: bytes) -> None:
+        """Stop repeating the latest report for the query with this token."""
+        self._latest.pop(token, None)
+        self._timers.cancel(SubjectTimer(Timer.SCRIPT_REPORT, token))
+
+    def _add_result(
+        self, response: QueryResponse, report: Report, result: ScriptResult, query: QueryMessage, now: float
+    ) -> None:
         """Put the scripts' result and output into `response`.
 
         If the output is too large, the first of the report's other outputs that fits replaces it. Failing that, only
-        its end is kept, short enough for a relay. `names_length` is the length of both nodes' names together.
+        its end is sent, short enough for a relay, together with a reference to its last BLOB_BYTES_MAX bytes.
         """
 
         def fits(output: bytes) -> bool:
@@ -97,13 +114,20 @@ class ScriptReports:
                 output = alternative
                 result = replace(result, left_out=0)
             else:
-                room = max(self._responder.response_bytes - OVERHEAD_BYTES - names_length, 0)
-                cut = len(output) - room
+                reference = self._blobs.keep(output[-BLOB_BYTES_MAX:], now) if output else b""
+                cut = max(len(output) - self._room_for_output(query), 0)
                 output = output[cut:]
-                result = replace(result, left_out=result.left_out + cut)
+                result = replace(result, left_out=result.left_out + cut, reference=reference)
         response.payload = output or None
         response.result = result
         response.no_answer = report.last
+
+    def _room_for_output(self, query: QueryMessage) -> int:
+        """Return how many bytes from the end of a long output fit into the final message for `query`."""
+        overhead = OVERHEAD_BYTES + len(to_bytes(self._local_name + query.source_node))
+        if query.relay_factor:
+            overhead += REFERENCE_FIELD_BYTES
+        return max(self._responder.response_bytes - overhead, 0)
 
     def send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
         """Send the latest report for the query with this token, and schedule the next copy if one remains."""

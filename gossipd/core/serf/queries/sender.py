@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
@@ -13,10 +13,12 @@ from gossipd.core.effects import Effect, PartialResult, Reply
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, encode_query
+from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, QueryResponse, encode_body, encode_query
+from gossipd.core.serf.queries.blobs import Blobs
 from gossipd.core.serf.queries.filters import Filters, encode_filters
-from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, PING
-from gossipd.core.serf.queries.repeats import Repeater
+from gossipd.core.serf.queries.internal import INTERNAL_PREFIX
+from gossipd.core.serf.queries.packing import body_spread_ms, pack_query
+from gossipd.core.serf.queries.repeats import Repeater, addressed_to, reminder_for
 from gossipd.core.serf.queries.responder import TIMEOUT_MAX_S, Responder
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.roster import ALIVE, LEAVING, Roster
@@ -68,6 +70,8 @@ class RunningQuery:
     on_response: OnResponse
     on_end: OnEnd
     deadline: float  # Running scripts extend the query beyond it, unless the request has its own timeout.
+    has_body: bool = False
+    is_split: bool = False
     unchecked: list[Member] = field(default_factory=list)  # The members to which the tag filters are yet to be applied.
     acked: dict[str, None] = field(default_factory=dict)
     responded: dict[str, None] = field(default_factory=dict)
@@ -116,6 +120,7 @@ class Queries:
         local_node: LocalNode,
         responder: Responder,
         repeater: Repeater,
+        blobs: Blobs,
     ) -> None:
         self._config = config
         self._memberlist = memberlist
@@ -127,6 +132,7 @@ class Queries:
         self._local_node = local_node
         self._responder = responder
         self._repeater = repeater
+        self._blobs = blobs
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
         self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unchecked members.
 
@@ -163,27 +169,35 @@ class Queries:
         local = self._memberlist.local
         self._follow_up(running, QueryMessage(ltime, query_id, local.addr, local.port, local.name, "", None, 0), now)
 
-    def send(self, request: StartQuery, on_response: OnResponse, on_end: OnEnd, now: float, out: list[Effect]) -> None:
-        """Broadcast a query, which may be an internal one, and deliver it to this node too.
+    def send(
+        self,
+        request: StartQuery,
+        on_response: OnResponse,
+        on_end: OnEnd,
+        now: float,
+        out: list[Effect],
+        *,
+        rolling: str = "",
+    ) -> None:
+        """Send a query, which may be an internal one, and deliver it to this node too. See rolling.py for `rolling`.
 
         Raise CommandError if the query is too large, or if this node's protocol version has no queries.
         """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
         timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.timeout_s > 0 else self.default_timeout_s()
-        query = self._build_message(request, timeout_s)
-        message = encode_query(query)
-        limit = self._config.query_bytes
-        if len(message) > limit and query.results:
-            # The query may fit without gossipd's extra key.
-            query.results = False
-            message = encode_query(query)
-        if len(message) > limit:
-            raise CommandError(f"query exceeds limit of {limit} bytes", f"{len(message)} bytes")
+        packed = pack_query(self._build_message(request, timeout_s, rolling), request, self._config.query_bytes)
+        query = packed.query
         filters = Filters(query.filters, WORK_MAX)
-        members = self._live_members(filters)
+        members = self._live_members(dict.fromkeys(request.nodes) if packed.is_split else filters.names)
+        if query.body:
+            reference = self._blobs.keep(encode_body(request.payload, request.signature), now)
+            spread_ms = body_spread_ms(request, self._estimate_recipients(query, members))
+            query = replace(query, body=reference, body_spread_ms=spread_ms)
         names = [member.name for member in members]
         running = self._track(query.ltime, query.id, request, names, on_response, on_end, timeout_s, now)
+        running.has_body = bool(query.body)
+        running.is_split = packed.is_split
         self._follow_up(running, query, now)
         if filters.has_expressions or filters.uncertain:
             running.unchecked = members
@@ -191,9 +205,23 @@ class Queries:
         if running.unchecked:
             self._selecting.append((running, filters))
             self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
+        if packed.is_split:
+            if self._memberlist.config.name in request.nodes:
+                self._responder.receive(addressed_to(query, self._memberlist.config.name, 0.0), now, out)
+            # The broadcast is a query that no member passes. It advances all clocks, as the real one would have.
+            query = replace(reminder_for(query), flags=0)
         self._responder.receive(query, now, out)
-        self._queues.send(self._clock, message, now)
+        self._queues.send(self._clock, encode_query(query), now)
         self._schedule_end_if_finished(query.ltime, running, now)
+
+    def _estimate_recipients(self, query: QueryMessage, members: list[Member]) -> int:
+        """Estimate from a sample how many of `members` pass a query's tag filters."""
+        filters = Filters(query.filters, SLICE_WORK)
+        if not filters.has_expressions:
+            return len(members)
+        sample = self._rng.sample(members, min(len(members), SLICE_MEMBERS))
+        matches = sum(filters.match(member.name, decode_tags(member.meta)) for member in sample)
+        return len(members) if filters.uncertain or not sample else len(members) * matches // len(sample)
 
     def _track(
         self,
@@ -231,9 +259,10 @@ class Queries:
             now,
             waits_for_scripts=request.timeout_s <= 0,
             is_resumed=request.resumes is not None,
+            is_split=running.is_split,
         )
 
-    def _build_message(self, request: StartQuery, timeout_s: float) -> QueryMessage:
+    def _build_message(self, request: StartQuery, timeout_s: float, rolling: str) -> QueryMessage:
         """Return the message for a query, with the current Lamport time, a random id and this node's address."""
         local = self._memberlist.local
         return QueryMessage(
@@ -249,14 +278,13 @@ class Queries:
             flags=ACK_FLAG if request.ack else 0,
             relay_factor=request.relay_factor,
             results=request.results,
+            rolling=rolling,
         )
 
-    def _live_members(self, filters: Filters) -> list[Member]:
-        """Return the members that can respond and that pass the filter of names, if there is one."""
-        members: Iterable[Member] = self._roster.table.values()
-        if (names := filters.names) is not None:
-            members = (member for member in members if member.name in names)
-        return [member for member in members if _can_respond(member)]
+    def _live_members(self, names: Collection[str] | None) -> list[Member]:
+        """Return the members that can respond and that are in `names`, unless that is None."""
+        members = self._roster.table.values()
+        return [member for member in members if (names is None or member.name in names) and _can_respond(member)]
 
     def select_recipients(self, now: float, out: list[Effect]) -> None:
         """Apply the tag filters of the oldest query that has unchecked members to the next slice of them."""
@@ -288,7 +316,8 @@ class Queries:
         if filters.uncertain:
             running.recipients = None
             running.unchecked.clear()
-            running.awaited.clear()
+            if not running.is_split:  # Otherwise these members are yet to be sent the query.
+                running.awaited.clear()
 
     def on_response(self, response: QueryResponse, now: float, out: list[Effect]) -> None:
         """Pass an ack, response or script report to its query's callback, and end the query if it is complete.
@@ -308,8 +337,9 @@ class Queries:
             self._track_scripts(running, response, now, out)
         was_awaited = source in running.awaited
         more_may_follow = response.is_ack or is_script_report
-        # The ack of a ping is its response.
-        if response.no_answer or not more_may_follow or running.request.name == PING:
+        is_unsupported = running.has_body and response.is_ack and not (response.running or response.no_answer)
+        # The ack of a ping is its response, and a member without support for bodies takes the query for a ping.
+        if response.no_answer or not more_may_follow or running.request.name == PING or is_unsupported:
             running.awaited.pop(source, None)
         if was_awaited:
             scripts_run = source in running.scripts_running and source not in running.just_started
@@ -320,7 +350,7 @@ class Queries:
             seen = running.acked
         else:
             seen = running.responded
-        is_wanted = running.request.ack or not response.is_ack
+        is_wanted = running.request.ack or not response.is_ack or is_unsupported
         if is_wanted and source not in seen and len(seen) < running.sources_max:
             seen[source] = None
             answer = QueryAnswer(
@@ -331,6 +361,7 @@ class Queries:
                 id=response.id,
                 declined=response.is_ack and response.no_answer,
                 result=response.result,
+                unsupported=is_unsupported,
             )
             running.on_response(answer, now, out)
         self._schedule_end_if_finished(response.ltime, running, now)

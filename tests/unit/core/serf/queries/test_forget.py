@@ -9,6 +9,7 @@ from gossipd.core.effects import Reply
 from gossipd.core.serf import roster
 from gossipd.core.serf.messages import (
     ACK_FLAG,
+    PING,
     JoinIntent,
     LeaveIntent,
     PushPullState,
@@ -28,7 +29,6 @@ from gossipd.core.serf.queries.forget import (
     REQUEST_PAUSE_S,
     REQUESTS_MAX,
 )
-from gossipd.core.serf.queries.internal import PING
 from gossipd.errors import CommandError, WireError
 from tests.support.serf import SerfBench
 
