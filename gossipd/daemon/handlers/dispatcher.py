@@ -31,7 +31,12 @@ from gossipd.daemon.handlers.log_text import abbreviate, describe_run
 from gossipd.daemon.handlers.ordering import Ticket
 from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.reconciler import Reconciler
-from gossipd.daemon.handlers.results import HELD_OUTPUT_BYTES_MAX, candidate_responses, decisive_result
+from gossipd.daemon.handlers.results import (
+    HELD_OUTPUT_BYTES_MAX,
+    candidate_responses,
+    decisive_result,
+    without_needless_refusals,
+)
 from gossipd.daemon.handlers.standby import Standby
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
@@ -306,7 +311,8 @@ class Dispatcher:
         cut_short = self._closing.is_set() and any(result.timed_out for result in results)
         if len(results) < len(runs) or cut_short:
             return  # This daemon is stopping, and does not know how the scripts end or would have ended.
-        decisive = decisive_result(_without_needless_refusals(runs))
+        scripts = [(run.handler.script, run.handler.user) for run in runs]
+        decisive = decisive_result(without_needless_refusals([*zip(scripts, results, strict=True)]))
         other_outputs = []
         if decisive.succeeded:
             other_outputs = [
@@ -406,16 +412,6 @@ class Dispatcher:
 def _body_bytes(query: QueryEvent) -> int:
     """Return the size of what was fetched for a large or signed query, and 0 for any other query."""
     return len(query.payload or b"") + len(query.signature) if query.has_body else 0
-
-
-def _without_needless_refusals(runs: list[_QueryRun]) -> list[ProcessResult]:
-    """Return the results of the finished runs, except refusals of a script that another handler has run.
-
-    Two handlers may differ only in their signers. A signature starts their script once, and one of them refuses it.
-    """
-    finished = [((run.handler.script, run.handler.user), run.result) for run in runs if run.result]
-    accepted = {script for script, result in finished if not result.refused}
-    return [result for script, result in finished if not (result.refused and script in accepted)]
 
 
 async def run_handlers(

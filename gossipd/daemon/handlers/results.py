@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 import trio
@@ -36,6 +37,21 @@ def decisive_result(results: Sequence[ProcessResult]) -> ProcessResult:
     return min(results, key=lambda result: (result.succeeded, not result.output))
 
 
+def without_needless_refusals(results: Sequence[tuple[Hashable, ProcessResult]]) -> list[ProcessResult]:
+    """Return the results, except refusals of a script that has run. Each comes with its script and user.
+
+    Two handlers may differ only in their signers. A signature starts their script once, and one of them refuses it.
+    """
+    accepted = {script for script, result in results if not result.refused}
+    return [result for script, result in results if not (result.refused and script in accepted)]
+
+
+@dataclass(slots=True)
+class _KeptRun:
+    script: Hashable  # This identifies the script and its user.
+    result: ProcessResult | None = None  # This stays None until the script has finished.
+
+
 class KeptResults:
     """The handler service's store of query results, by token, that no daemon has reported yet.
 
@@ -43,40 +59,41 @@ class KeptResults:
     """
 
     def __init__(self) -> None:
-        self._queries: dict[bytes, list[ProcessResult | None]] = {}  # None stands for a script that has not finished.
+        self._queries: dict[bytes, list[_KeptRun]] = {}
 
     @property
     def tokens(self) -> list[bytes]:
         """The tokens of the stored queries, oldest first."""
         return [*self._queries]
 
-    def add_run(self, token: bytes) -> Callable[[ProcessResult], None]:
+    def add_run(self, token: bytes, script: Hashable = None) -> Callable[[ProcessResult], None]:
         """Register one more script for the query `token`, and return the function that stores its result."""
         if len(self._queries) >= KEPT_QUERIES_MAX and token not in self._queries:
             del self._queries[next(iter(self._queries))]
-        results = self._queries.setdefault(token, [])
-        results.append(None)
-        return partial(self._store, results, len(results) - 1)
+        run = _KeptRun(script)
+        self._queries.setdefault(token, []).append(run)
+        return partial(self._store, run)
 
-    def _store(self, results: list[ProcessResult | None], index: int, result: ProcessResult) -> None:
-        """Store a script's result, and cut the oldest long outputs if there is too much output."""
-        results[index] = result
+    def _store(self, finished: _KeptRun, result: ProcessResult) -> None:
+        """Store a script's result, and cut the long outputs of the oldest queries if there is too much output."""
+        finished.result = result
         if len(result.output) <= OUTPUT_BYTES_MAX:
             return
         room = HELD_OUTPUT_BYTES_MAX
-        for kept_results in reversed(self._queries.values()):
-            for position, kept in enumerate(kept_results):
-                if kept and len(kept.output) > room:
-                    kept_results[position] = kept.cut_to(OUTPUT_BYTES_MAX)
-                elif kept:
-                    room -= len(kept.output)
+        for runs in reversed(self._queries.values()):
+            for run in runs:
+                if run.result and len(run.result.output) > room:
+                    run.result = run.result.cut_to(OUTPUT_BYTES_MAX)
+                elif run.result:
+                    room -= len(run.result.output)
 
     async def wait(self, token: bytes) -> ProcessResult | None:
         """Wait for all scripts of the query `token` and return the decisive result, or None if the query is unknown."""
-        results = self._queries.get(token, [])
-        while None in results:
+        runs = self._queries.get(token, [])
+        while any(run.result is None for run in runs):
             await trio.sleep(POLL_INTERVAL_S)
-        return decisive_result([result for result in results if result]) if results else None
+        results = without_needless_refusals([(run.script, run.result) for run in runs if run.result])
+        return decisive_result(results) if results else None
 
     def drop(self, token: bytes) -> None:
         """Forget the query `token`, if it is stored."""

@@ -72,10 +72,10 @@ class SignersFile:
             return f"{subject} does not count: line {number} of {self.path} {self.ignored_lines[number]}"
         if split_field(key)[0].endswith(CERTIFICATE_SUFFIX.encode()):
             return "the query was signed with a certificate, which does not count; choose a plain key with --key"
+        lines_of_other_keys = set(self.ignored_keys.values())
         for number, reason in self.ignored_lines.items():
-            if number not in self.ignored_keys.values():  # The line may be a damaged copy of this key.
+            if number not in lines_of_other_keys:  # The line may be a damaged copy of this key.
                 return f"{subject} is not in {self.path}, whose line {number} {reason}"
-            break
         return f"{subject} is not in {self.path}"
 
 
