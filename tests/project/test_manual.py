@@ -16,7 +16,7 @@ from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.ctl.arguments import parse as parse_gossipctl
 from gossipd.ctl.output import Exit
 from gossipd.ctl.spec import COMMANDS
-from gossipd.daemon.handlers.environment import event_variables
+from gossipd.daemon.handlers.environment import SIGNER_VARIABLE, event_variables
 from gossipd.daemon.services.probes import check_command
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
@@ -117,7 +117,7 @@ def test_no_other_package_reads_the_environment():
 
 
 def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
-    found = set()
+    found = {SIGNER_VARIABLE.decode()}
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
     for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
         found |= {name.decode() for name in event_variables(event, "a", {})}

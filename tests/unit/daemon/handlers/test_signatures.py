@@ -188,7 +188,7 @@ async def test_neither_the_environment_nor_a_tag_sets_the_signer(machine, with_s
 @in_real_time
 async def test_only_the_start_of_a_command_is_logged_and_no_other_payload(machine, caplog):
     caplog.set_level(logging.INFO)
-    machine.configure(handler_table("true", "query", signers=machine.signers))
+    machine.configure(*(handler_table("true", on, signers=machine.signers) for on in ("query:exec", "query:deploy")))
     payload = b"x" * LOGGED_CHARACTERS_MAX + b"secret\n"
     async with machine.daemon(False) as daemon:
         for name in ("exec", "deploy"):

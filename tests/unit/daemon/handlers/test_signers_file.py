@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from base64 import b64decode, b64encode
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.config.loader import load
 from gossipd.daemon import check
 from gossipd.daemon.check_signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
-from gossipd.daemon.handlers.signers_file import COMMENT_CHARACTERS_MAX, read_signers
+from gossipd.daemon.handlers.signers_file import COMMENT_CHARACTERS_MAX, read_signers, split_field
 from gossipd.errors import ConfigError
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
 
@@ -57,6 +58,17 @@ def test_a_line_that_is_not_a_plain_key_does_not_count_and_is_explained(tmp_path
     names, ignored = parse(tmp_path, f"{text}\n{a_key('bob').line}")
     assert names == ["bob"]
     assert [*ignored] == [1] and reason in ignored[1]
+
+
+@pytest.mark.parametrize(
+    ("plain_type", "fido_type"),
+    [("ed25519", "sk-ssh-ed25519@openssh.com"), ("ecdsa", "sk-ecdsa-sha2-nistp256@openssh.com")],
+)
+def test_the_key_of_a_fido_token_counts_and_has_the_fingerprint_that_openssh_shows(tmp_path, plain_type, fido_type):
+    _, numbers = split_field(b64decode(a_key("alice", plain_type).line.split()[1]))
+    key = len(fido_type).to_bytes(4, "big") + fido_type.encode() + numbers + b"\0\0\0\4ssh:"
+    names, _ = parse(tmp_path, f"{fido_type} {b64encode(key).decode()}\n")
+    assert names == [ssh_keygen("-l", "-f", str(tmp_path / "keys")).split()[1].decode()]
 
 
 @pytest.mark.parametrize("separator", ["\r", "\x0b", "\x85", "\u2028"])
