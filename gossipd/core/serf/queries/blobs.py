@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from gossipd.core.effects import Effect
-from gossipd.core.failures import PEER_TEXT_MAX, ExchangeFailure
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.serf.references import REFERENCE_BYTES, reference_to, referenced_bytes
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
@@ -117,7 +117,9 @@ def _checked(
     if isinstance(reply, User) and reference_to(reply.payload) == reference:
         return reply.payload
     if isinstance(reply, Err):
-        return FetchFailure(reply.error[:PEER_TEXT_MAX], is_final=reply.error == NOT_KEPT)
+        if reply.error == NOT_KEPT:
+            return FetchFailure(NOT_KEPT, is_final=True)
+        failure = ExchangeFailure.remote_error(reply.error)
     if failure is None:
         return FetchFailure("the data that arrived does not match its checksum")
     return FetchFailure(f"{port}: {failure}")

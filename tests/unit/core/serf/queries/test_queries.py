@@ -25,7 +25,9 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.core.serf.queries.responder import PENDING_MAX
+from gossipd.core.serf.references import reference_to
 from gossipd.core.serf.tags import decode_tags
+from gossipd.core.wire.codec import unpack_map
 from gossipd.errors import CommandError, WireError
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.vectors import load
@@ -681,3 +683,33 @@ def test_each_query_has_its_own_time():
     for number in range(3):
         bench.run_command(StartQuery("load"), number)
     assert sorted(decode(message).ltime for message in bench.drain_broadcasts()) == [1, 2, 3]
+
+
+# queries with a body
+
+BODY = reference_to(b"body")
+
+
+def test_a_query_with_a_body_is_a_ping_without_a_payload_on_the_wire():
+    query = QueryMessage(1, 7, bytes(4), 7946, "bea", "exec", None, 10**9, results=True, body=BODY, body_spread_ms=9)
+    fields = unpack_map(encode_query(query)[1:])
+    assert (fields[b"Name"], fields[b"Payload"]) == (b"_serf_ping", None)
+    assert (fields[b"Body"], fields[b"BodyName"], fields[b"BodySpread"]) == (BODY, b"exec", 9)
+    assert decode(encode_query(query)) == query
+
+
+@pytest.mark.parametrize(
+    "reference", [BODY[:-1], bytes(36), b"\x00\x10\x00\x01" + bytes(32)], ids=["short", "0", "big"]
+)
+def test_a_malformed_reference_drops_the_message(reference):
+    query = query_of(with_peers("bea"), "bea", results=True, body=reference)
+    response = encode_response(QueryResponse(1, 7, "bea", result=ScriptResult(0, 1.0, reference=reference)))
+    for message in (query, response):
+        with pytest.raises(WireError, match="not a reference"):
+            decode(message)
+
+
+def test_a_body_cannot_carry_an_internal_query_past_serfs_agents():
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "bea", name="_serf_list-keys", flags=ACK_FLAG, results=True, body=BODY))
+    assert bench.take_datagrams() == [] and bench.events() == []

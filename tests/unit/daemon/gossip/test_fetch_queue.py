@@ -1,0 +1,69 @@
+"""Members that fetch a blob wait for their turn, instead of being closed to make room for each other."""
+
+from __future__ import annotations
+
+import trio
+import trio.testing
+
+from gossipd.core.serf.queries.blobs import FETCH
+from gossipd.core.serf.references import reference_to
+from gossipd.core.wire.stream import encode_user
+from gossipd.daemon.gossip import fetch_queue
+from gossipd.daemon.gossip.admission import STREAMS_MAX
+from gossipd.daemon.gossip.fetch_queue import SERVED_MAX, FetchQueue
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.gossip.test_transport import PING, TIMEOUT_S, Host, a_host, read_to_end
+
+REQUEST = encode_user(FETCH + reference_to(b"blob"))
+
+
+def slow_readers(monkeypatch, seconds):
+    """Make each reply to a fetch take so long to write."""
+    answer = FetchQueue.answer
+
+    class Slow:
+        def __init__(self, stream):
+            self._stream = stream
+
+        async def send_all(self, data):
+            await trio.sleep(seconds)
+            await self._stream.send_all(data)
+
+    monkeypatch.setattr(
+        FetchQueue, "answer", lambda self, request, stream, source: answer(self, request, Slow(stream), source)
+    )
+
+
+async def start_fetches(host: Host, count: int):
+    streams = []
+    for _ in range(count):
+        streams.append(await host.dial())
+        await streams[-1].send_all(REQUEST)
+    await trio.testing.wait_all_tasks_blocked()
+    return streams
+
+
+@in_virtual_time
+async def test_more_fetches_than_streams_are_all_served_in_turns_and_hold_up_no_ping(monkeypatch):
+    slow_readers(monkeypatch, 1.0)
+    async with a_host() as host:
+        host.node.stream_reply = b"reply"
+        streams = await start_fetches(host, 3 * STREAMS_MAX)
+        assert len(host.node.streams) == SERVED_MAX  # The other replies have not been built yet.
+        began = trio.current_time()
+        assert await host.ask(PING) == b"reply" and trio.current_time() == began
+        assert {await read_to_end(stream) for stream in streams} == {b"reply"}
+        assert trio.current_time() - began > TIMEOUT_S
+        assert host.engine.counters == {}
+
+
+@in_virtual_time
+async def test_a_member_that_does_not_read_loses_its_turn_and_the_queue_is_limited(monkeypatch):
+    slow_readers(monkeypatch, 1000.0)
+    monkeypatch.setattr(fetch_queue, "WAITING_MAX", 3)
+    async with a_host() as host:
+        await start_fetches(host, SERVED_MAX + 5)
+        assert host.engine.counters == {"too many streams": 2}
+        await trio.sleep(TIMEOUT_S + 0.1)
+        assert host.engine.counters["stream too slow"] == SERVED_MAX
+        assert len(host.node.streams) == SERVED_MAX + 3
