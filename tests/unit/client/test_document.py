@@ -11,17 +11,20 @@ import gossipd.client.blocking
 import gossipd.client.trio
 from gossipd.core.commands import (
     ChangeKeys,
+    FetchOutputs,
     Forget,
     KeyOutcome,
     QueryAnswer,
     QueryOutcome,
     Respond,
+    ScriptResult,
     SendEvent,
     SetTags,
     StartQuery,
 )
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
+from gossipd.core.serf.references import reference_to
 from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
@@ -122,13 +125,26 @@ def test_a_response_and_the_log(run, daemon):
     assert [command for command in daemon.backend.commands if isinstance(command, Respond)] == [Respond(77, b"0.5")]
 
 
+@pytest.mark.parametrize(
+    ("fetched", "printed"),
+    [((b"whole", ""), ""), ((None, "why"), "only the end of the output of alpha has arrived: why\n")],
+    ids=["fetched", "failed"],
+)
+def test_a_long_output(run, daemon, fetched, printed):
+    reference = reference_to(b"whole")
+    daemon.backend.parts = [QueryAnswer("alpha", b"le", result=ScriptResult(0, 1.0, False, 3, reference))]
+    daemon.backend.results[FetchOutputs] = [fetched], ""
+    assert run(EXAMPLES[5]) == printed
+    assert daemon.backend.commands[-1] == FetchOutputs([("alpha", reference)])
+
+
 def test_the_same_with_trio(daemon, monkeypatch, capsys):
     class Client(gossipd.client.trio.Client):
         def __init__(self):
             super().__init__(daemon.path)
 
     monkeypatch.setattr(gossipd.client.trio, "Client", Client)
-    exec(EXAMPLES[5], {})
+    exec(EXAMPLES[6], {})
     lines = capsys.readouterr().out.splitlines()
     about_events = [line for line in lines if line.startswith(("member-failed", "user"))]
     assert [line for line in lines if line not in about_events] == [
@@ -144,4 +160,4 @@ def test_the_same_with_trio(daemon, monkeypatch, capsys):
 
 
 def test_there_are_no_other_examples():
-    assert len(EXAMPLES) == 6
+    assert len(EXAMPLES) == 7
