@@ -137,11 +137,23 @@ def test_an_output_is_shown_while_the_query_and_the_fetch_from_another_member_go
 @pytest.mark.parametrize("equal", [False, True])
 def test_unreachable_members_time_out_together(ctl, cluster, monkeypatch, equal):
     monkeypatch.setattr(fetcher, "SLOW_S", 0.01)
+    monkeypatch.setattr(fetcher, "RECENT_S", 0.01)
     together = threading.Barrier(fetcher.CALLS_MAX, timeout=WAIT_S)
     cluster.on_fetch = lambda name: together.wait() >= 0 and "timed out"
     for number in range(fetcher.CALLS_MAX):
         cluster.add(f"n{number}", long_text(equal or number, MIB))
     assert set(reasons(query_json(ctl)[1]).values()) == {"cannot fetch it: timed out"}
+
+
+def test_few_bytes_are_fetched_at_once_while_calls_end_quickly(ctl, cluster, monkeypatch):
+    monkeypatch.setattr(fetcher, "RECENT_S", WAIT_S)
+    announced, calls_before_the_first_ends = signal_when_shown(monkeypatch, "marker"), []
+    cluster.on_fetch = lambda name: announced.wait(WAIT_S) and calls_before_the_first_ends.append(len(cluster.calls))
+    for name in "abcdef":
+        cluster.add(name, long_text(name, MIB))
+    cluster.add("marker", b"short")
+    assert set(reasons(query_json(ctl)[1]).values()) == {None}
+    assert calls_before_the_first_ends[0] <= fetcher.RECENT_BYTES_HIGH // MIB
 
 
 @pytest.mark.parametrize("hangs", [False, True])

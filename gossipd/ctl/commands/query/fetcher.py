@@ -35,6 +35,10 @@ CACHED_BYTES_MAX = 8 * MIB  # with other views, how much is kept for members tha
 CALLS_MAX = 8  # how many calls run at once
 CALL_OUTPUTS_MAX = 8  # with CALLS_MAX, this makes the 64 fetches that a daemon runs at once
 CALL_BYTES_MAX = KEPT_BYTES_MAX
+# A call needs buffers of twice its size. As long as calls end quickly, few bytes at a time are therefore enough.
+RECENT_BYTES_HIGH = 2 * MIB  # no call starts while those of the last RECENT_S are fetching this much
+RECENT_S = 0.2
+POLL_S = 0.05  # how often the dispatcher checks whether a call that has to wait may start
 FAILURES_MAX_S = 30.0  # after this much time in calls that brought nothing, no more calls are made
 SLOW_S = 2.0  # after this long, the other members with the same output are asked too
 RESTART_TIMEOUT_S = 30.0  # how long a call waits for the daemon if that restarts
@@ -69,6 +73,7 @@ class _Call:
         # Copies, because an answer loses its reference as soon as another member has supplied the output.
         self.answers = [copy(arrival.answer) for _, arrival in items]
         self.results: list[tuple[bytes | None, str]] = [(None, "internal error")] * len(items)
+        self.size = sum(wanted.size for wanted, _ in items)
         self.started = monotonic()
         self.ended = inf
 
@@ -99,7 +104,7 @@ class Fetcher:
         self._cache: dict[str, bytes] = {}  # by reference, least recently used first
         self._cached_bytes = 0
         self._held_bytes = 0
-        self._calls = 0
+        self._calls: list[_Call] = []  # those that are under way
         self._failures_s = 0.0
         self._last_failure_at = -inf
         self._reconnected_at = -inf  # when a call last reached the daemon after it had been lost
@@ -164,11 +169,10 @@ class Fetcher:
             self._give_up(wanted, INTERRUPTED)
 
     def _take_messages(self, deadline: float) -> list[Arrival | _Call | float]:
-        """Wait for a message, for `deadline` or until a fetch counts as slow, and return all waiting messages."""
+        """Wait for a message, for `deadline` or until another call may be due, and return all waiting messages."""
         now = monotonic()
-        if self._calls < CALLS_MAX:
-            slow_at = [wanted.ask_more_at for wanted in self._wanted.values() if wanted.unasked and wanted.fetches]
-            deadline = min([deadline, *(max(moment, now + RETRY_S) for moment in slow_at)])
+        if len(self._calls) < CALLS_MAX and any(wanted.unasked for wanted in self._wanted.values()):
+            deadline = min(deadline, now + POLL_S)
         try:
             messages = [self._inbox.get(timeout=None if deadline == inf else max(deadline - now, 0.0))]
         except Empty:
@@ -186,11 +190,15 @@ class Fetcher:
             wanted.unasked.append(arrival)
 
     def _start_calls(self) -> None:
-        while self._calls < CALLS_MAX and (items := self._choose_items()):
-            self._calls += 1
+        while self._may_start_call() and (items := self._choose_items()):
             self._start_call(_Call(items))
 
+    def _may_start_call(self) -> bool:
+        recent_bytes = sum(call.size for call in self._calls if monotonic() < call.started + RECENT_S)
+        return len(self._calls) < CALLS_MAX and recent_bytes < RECENT_BYTES_HIGH
+
     def _start_call(self, call: _Call) -> None:
+        self._calls.append(call)
         if not _start_thread(lambda: self._run_call(call)):
             self._run_call(call)
 
@@ -232,7 +240,7 @@ class Fetcher:
         return not self._view.holds_outputs or self._held_bytes + size <= HELD_BYTES_MAX
 
     def _on_call_ended(self, call: _Call) -> None:
-        self._calls -= 1
+        self._calls.remove(call)
         is_needed = any(self._wanted.get(wanted.reference) is wanted for wanted, _ in call.items)
         if is_needed and all(output is None for output, _ in call.results):
             # Time in which several calls were failing counts once.
