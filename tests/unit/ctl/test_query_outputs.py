@@ -134,14 +134,15 @@ def test_an_output_is_shown_while_the_query_and_the_fetch_from_another_member_go
     assert reasons(query_json(ctl)[1]) == {"near": None, "far": "cannot fetch it: near was shown: True"}
 
 
+@pytest.mark.parametrize("size", [5000, MIB])
 @pytest.mark.parametrize("equal", [False, True])
-def test_unreachable_members_time_out_together(ctl, cluster, monkeypatch, equal):
+def test_unreachable_members_time_out_together(ctl, cluster, monkeypatch, equal, size):
     monkeypatch.setattr(fetcher, "SLOW_S", 0.01)
     monkeypatch.setattr(fetcher, "RECENT_S", 0.01)
     together = threading.Barrier(fetcher.CALLS_MAX, timeout=WAIT_S)
     cluster.on_fetch = lambda name: together.wait() >= 0 and "timed out"
     for number in range(fetcher.CALLS_MAX):
-        cluster.add(f"n{number}", long_text(equal or number, MIB))
+        cluster.add(f"n{number}", long_text(equal or number, size))
     assert set(reasons(query_json(ctl)[1]).values()) == {"cannot fetch it: timed out"}
 
 

@@ -19,7 +19,7 @@ import signal
 from collections import deque
 from collections.abc import Callable
 from copy import copy
-from math import inf
+from math import ceil, inf
 from queue import Empty, SimpleQueue
 from threading import Event, Thread
 from time import monotonic, sleep
@@ -207,6 +207,9 @@ class Fetcher:
         now = monotonic()
         items: list[tuple[_Wanted, Arrival]] = []
         call_bytes = 0
+        # A call is as slow as its slowest member, so the members are spread over all calls that may start.
+        unasked = sum(len(wanted.unasked) for wanted in self._wanted.values())
+        items_max = min(ceil(unasked / (CALLS_MAX - len(self._calls))), CALL_OUTPUTS_MAX)
         expected_bytes = sum(wanted.size for wanted in self._wanted.values() if wanted.fetches)
         for wanted in list(self._wanted.values()):
             if (refusal := self._refusal(wanted)) is not None:
@@ -214,7 +217,7 @@ class Fetcher:
                     self._give_up(wanted, refusal)
                 continue
             while wanted.unasked and (not wanted.fetches or now >= wanted.ask_more_at):
-                if items and (len(items) == CALL_OUTPUTS_MAX or call_bytes + wanted.size > CALL_BYTES_MAX):
+                if items and (len(items) == items_max or call_bytes + wanted.size > CALL_BYTES_MAX):
                     return items
                 if not wanted.fetches:
                     expected_bytes += wanted.size
