@@ -65,7 +65,8 @@ class FakeCluster:
         with connection, suppress(ConnectionError), connection.makefile("rb", buffering=0) as file:
             requests = msgpack.Unpacker(file, unicode_errors="surrogateescape")
             for header in requests:
-                for body in self._replies(header["Command"], next(requests)):
+                request = {} if header["Command"] == "stats" else next(requests)
+                for body in self._replies(header["Command"], request):
                     error = self.outputs_error if header["Command"] == "outputs" else ""
                     data = msgpack.packb({"Seq": header["Seq"], "Error": error})
                     if body is not None and not error:
@@ -77,6 +78,8 @@ class FakeCluster:
         if command == "members-filtered":
             names = dict.fromkeys(step["From"] for step in self.steps if isinstance(step, dict))
             yield {"Members": [{"Name": name, "Status": "alive"} for name in names]}
+        elif command == "stats":
+            yield {"agent": {"name": "local"}}
         elif command == "rolling":
             yield {"Runs": []}
         elif command == "outputs":

@@ -61,7 +61,7 @@ def test_a_long_output_is_an_answer_like_a_short_one(ctl, cluster):
     [
         (MIB, MIB, MIB, None),
         (MIB + 1, MIB, MIB, fetcher.TOO_LONG),
-        (20_000, 8192, 8192, fetcher.CUT_BY_SERVICE),
+        (20_000, 8192, 8192, fetcher.CUT_BY_MEMBER),
         (20_000, 0, 799, runner.CUT_BY_EARLIER_VERSION),
     ],
 )

@@ -48,7 +48,9 @@ GRACE_S = 1.0  # how long fetching goes on after an interruption
 
 # The values of `left_out_why`.
 TOO_LONG = f"a member keeps only the last {KEPT_BYTES_MAX // MIB} MiB of an output"
-CUT_BY_SERVICE = "the member's gossipd-handlers service is of an earlier version, which keeps only the end"
+CUT_BY_MEMBER = (
+    "the member kept only the end, because it held too many other outputs or still runs an earlier gossipd-handlers"
+)
 TOO_MUCH = f"this format holds at most {HELD_BYTES_MAX // MIB} MiB of output in all; use --output-dir or -o jsonl"
 GAVE_UP = f"it was not fetched, because {FAILURES_MAX_S:.0f} s had been spent on fetches that failed"
 
@@ -271,7 +273,7 @@ class Fetcher:
             self._held_bytes += 0 if is_free else len(output)
             self._remember(answer.reference, output)
             answer.take_output(output)
-            cause = TOO_LONG if len(output) >= KEPT_BYTES_MAX else CUT_BY_SERVICE
+            cause = TOO_LONG if len(output) >= KEPT_BYTES_MAX else CUT_BY_MEMBER
             arrival.left_out_why = cause if answer.left_out else ""
         else:
             arrival.left_out_why = TOO_MUCH
