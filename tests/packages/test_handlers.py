@@ -116,6 +116,8 @@ def test_events_that_wait_for_a_handler_survive_a_restart(machine: Machine):
 
 def test_a_handler_runs_when_its_own_machine_is_switched_off(machine: Machine):
     machine.run("systemctl stop gossipd-handlers.service")  # the service also exits by itself when idle
+    # This stands for a separate /var, which the shutdown is going to unmount.
+    machine.run("mkdir -p /var/lib/gossipd-handlers && mount -t tmpfs none /var/lib/gossipd-handlers")
     machine.power_off()
     machine.boot()
     assert machine.run("cat /root/left") == "x\n"

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from gossipd.core.commands import FetchOutputs, QueryAnswer, Report, ScriptResult, StartQuery
 from gossipd.core.events import Event, QueryEvent
 from gossipd.core.serf.queries.outputs import OUTPUTS_MAX
+from gossipd.core.serf.queries.responder import TRANSIT_MAX_S
 from tests.sim.host import Host
 from tests.sim.network import Quality
 from tests.sim.recorders import SentQuery, send_query
@@ -89,6 +90,7 @@ def query_fetches(run: Run) -> None:
     One packet in a hundred is lost. Each member runs its script once, and all outputs arrive.
     """
     world = run.new_world(quality=Quality(loss=0.01))
+    world.run_until(2 * TRANSIT_MAX_S)  # A younger process must assume that its predecessor may have run the query.
     payload = world.rng.randbytes(PAYLOAD_BYTES)
 
     def output_of(name: str) -> bytes:
