@@ -1,8 +1,9 @@
 """Counts the requests that fail during maintenance, and times how fast DNS follows a crash: `make restarts`.
 
 The machines boot systemd, run the packages in dist/, and are set up as docs/services.md says. Two HAProxy, one by DNS
-and one by `gossipctl render`, each get 100 requests a second. They neither retry nor check the servers themselves. The
-exit status is 1 if a request failed; the delays are only printed.
+and one by `gossipctl render`, each get 100 requests a second. They neither retry nor check the servers themselves. A
+second cluster, with three servers, runs the recipes of docs/commands.md. The exit status is 1 if a request failed; the
+delays are only printed.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import pytest
 
 from tests.bench.page import machine
 from tests.packages.conftest import built_packages, newer_packages
+from tests.packages.fleet import NAMES, Fleet
 from tests.packages.website import BY_DNS, BY_RENDER, WITHIN_S, Site
 from tests.soak.balancing import Load
 from tests.support.booted import Booted, Machine
@@ -59,14 +61,7 @@ def count_failures(site: Site, newer: list[Path]) -> bool:
             INTERRUPTION_S
         ),
     }
-    print(f"| failed requests | {' | '.join(BALANCERS.values())} |\n|---|--:|--:|", flush=True)
-    everything: defaultdict[str, list[Load]] = defaultdict(list)
-    for title, action in actions.items():
-        with site.under_load() as loads:
-            action()
-        print(f"| {title} | {' | '.join(map(describe_load, loads.values()))} |", flush=True)
-        for name, load in loads.items():
-            everything[name].append(load)
+    everything = print_failures(site, actions)
 
     print("\n| delay | median | maximum |\n|---|--:|--:|")
     for name, title in BALANCERS.items():
@@ -77,6 +72,19 @@ def count_failures(site: Site, newer: list[Path]) -> bool:
         ]
         print_delays(f"from `systemctl restart` to the server's last request, {title}", delays)
     return not any(load.failures for loads in everything.values() for load in loads)
+
+
+def print_failures(site: Site, actions: dict[str, Callable[[], None]]) -> dict[str, list[Load]]:
+    """Run each action under load, print a table of the failed requests, and return the loads by balancer."""
+    print(f"| failed requests | {' | '.join(BALANCERS.values())} |\n|---|--:|--:|", flush=True)
+    everything: defaultdict[str, list[Load]] = defaultdict(list)
+    for title, action in actions.items():
+        with site.under_load() as loads:
+            action()
+        print(f"| {title} | {' | '.join(map(describe_load, loads.values()))} |", flush=True)
+        for name, load in loads.items():
+            everything[name].append(load)
+    return everything
 
 
 def describe_load(load: Load) -> str:
@@ -122,6 +130,19 @@ def time_crash(site: Site, server: Machine) -> dict[str, float]:
     return {name: at - killed for name, at in changed.items()}
 
 
+def count_rolling_failures(fleet: Fleet, newer: list[Path]) -> bool:
+    """Print a row for each recipe of docs/commands.md. Return True if no request failed."""
+    actions: dict[str, Callable[[], None]] = {
+        "a rolling deploy": lambda: fleet.follow("Deploy"),
+        "a rolling upgrade of gossipd": lambda: fleet.upgrade(newer),
+        "a rolling reboot": fleet.reboot,
+        "a rolling reboot that stops, because nginx does not start": fleet.reboot_without_nginx,
+    }
+    print()
+    everything = print_failures(fleet.site, actions)
+    return not any(load.failures for loads in everything.values() for load in loads)
+
+
 def main() -> int:
     try:
         packages = built_packages()
@@ -129,12 +150,16 @@ def main() -> int:
         print(error, file=sys.stderr)
         return 1
     print("setting up four machines", file=sys.stderr)
-    with tempfile.TemporaryDirectory() as directory, Booted([BY_DNS, "web1", "web2", BY_RENDER], packages) as network:
+    with tempfile.TemporaryDirectory() as directory:
         newer = newer_packages(packages, Path(directory))
-        site = Site(network)
-        site.set_up()
-        passed = count_failures(site, newer)
-        time_crashes(site)
+        with Booted([BY_DNS, "web1", "web2", BY_RENDER], packages) as network:
+            site = Site(network)
+            site.set_up()
+            passed = count_failures(site, newer)
+            time_crashes(site)
+        print("setting up six machines", file=sys.stderr)
+        with Booted([*NAMES, BY_RENDER], packages) as network:
+            passed &= count_rolling_failures(Fleet(network), newer)
     print(f"\n{time.strftime('%Y-%m-%d')}, {packages[0].stem}, {machine()}, load {os.getloadavg()[1]:.1f}")
     return 0 if passed else 1
 

@@ -16,6 +16,7 @@ from tests.packages.conftest import INSTALL
 from tests.packages.guides import follow
 from tests.soak.balancing import REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine
+from tests.support.pages import commands_in, text_of
 from tests.support.processes import wait_until
 
 BY_DNS, BY_RENDER = "lb", "lb2"  # the names of the balancers
@@ -26,25 +27,37 @@ UNFORGIVING = r"sed -i -E 's/retries 20/retries 0/; /option redispatch|retry-on/
 
 
 class Site:
-    """web1 and web2 with nginx, which responds with the name of its machine, behind one or two balancers."""
+    """Web servers with nginx, which responds with the name of its machine, behind one or two balancers."""
 
     def __init__(self, network: Booted) -> None:
-        """Install the packages and form a cluster. The machines are BY_DNS, web1, web2 and optionally BY_RENDER."""
-        self.machines = network.machines
-        self.lb, self.web1, self.web2, *others = self.machines.values()
-        self.balancers = [self.lb, *others]
+        """Install the packages and form a cluster. It has BY_DNS, web1, web2, and optionally web3 and BY_RENDER."""
+        self.balancers = [one for name, one in network.machines.items() if name in (BY_DNS, BY_RENDER)]
+        self.servers = [one for name, one in network.machines.items() if name.startswith("web")]
+        self.machines = {machine.name: machine for machine in (*self.balancers, *self.servers)}
+        self.lb, self.web1, self.web2 = (self.machines[name] for name in (BY_DNS, "web1", "web2"))
         for machine in self.machines.values():
             machine.run(INSTALL)
-        accept = self.lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]
-        for machine in (self.web1, self.web2, *others):
+        accept = self.lb.run("systemctl enable --now haproxy; gossipctl invite --uses 4").strip().splitlines()[-1]
+        for machine in (*self.servers, *self.balancers[1:]):
             machine.run(accept)
-        for web in (self.web1, self.web2):
+        for web in self.servers:
             web.write("/var/www/html/index.html", web.name)
             web.run("systemctl enable --now nginx")
 
     def set_up(self) -> None:
         """Type the page, set up the second balancer with the recipe `haproxy`, and make both unforgiving."""
         follow("services.md", self.machines, ipv6=False)
+        self._set_up_balancers()
+
+    def set_up_quickly(self) -> None:
+        """Do the same for any number of servers, with only those commands of the page that configure something."""
+        for name, command, output in commands_in(text_of("services.md")):
+            if not output and command != "systemctl restart nginx":
+                for machine in [self.lb] if name == BY_DNS else self.servers:
+                    machine.run(command)
+        self._set_up_balancers()
+
+    def _set_up_balancers(self) -> None:
         self.lb.run(f"{UNFORGIVING} /etc/haproxy/haproxy.cfg && systemctl restart haproxy")
         for balancer in self.balancers[1:]:
             balancer.run(
@@ -56,8 +69,8 @@ class Site:
             balancer.run("grep 'retries 0' /etc/haproxy/haproxy.cfg && ! grep ' check$' /etc/haproxy/haproxy.cfg")
 
     def wait_until_balanced(self) -> None:
-        """Wait until each balancer sends requests to both servers."""
-        missing = {(balancer, web.name) for balancer in self.balancers for web in (self.web1, self.web2)}
+        """Wait until each balancer sends requests to all servers."""
+        missing = {(balancer, web.name) for balancer in self.balancers for web in self.servers}
 
         def found_all() -> bool:
             for balancer in self.balancers:
@@ -69,7 +82,7 @@ class Site:
 
     @contextmanager
     def under_load(self) -> Iterator[dict[str, Load]]:
-        """Send requests during the block, and until both servers are in use again. Yield the loads by balancer."""
+        """Send requests during the block, and until all servers are in use again. Yield the loads by balancer."""
         with ExitStack() as stack:
             yield {one.name: stack.enter_context(Load(self.lb.host, one.host.host)) for one in self.balancers}
             self.wait_until_balanced()

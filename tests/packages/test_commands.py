@@ -1,0 +1,164 @@
+"""Signed commands on booted machines: docs/commands.md, with a real ssh-agent, sshd and sudo.
+
+`make restarts` counts the requests during the page's recipes, and reboots a server whose service does not return.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+import shlex
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from tests.packages.conftest import invocation
+from tests.packages.fleet import NAMES, USER, Fleet, recipe
+from tests.packages.test_services import no_request_fails
+from tests.packages.website import WITHIN_S
+from tests.support.booted import Booted, Machine
+from tests.support.processes import wait_until
+
+RECORDS = "/var/lib/gossipd-handlers/signatures"
+COUNT_RUN = b"echo x >>/root/runs\n"
+DONE = (0, b"")
+REPLAYED = (127, b"refused: this signature has been used before")
+
+
+@pytest.fixture(scope="module")
+def whole_fleet(packages) -> Iterator[Fleet]:
+    with Booted(NAMES, packages) as network:
+        yield Fleet(network)
+
+
+@pytest.fixture
+def fleet(whole_fleet: Fleet) -> Fleet:
+    """Return the fleet once it has recovered from the previous test."""
+    wait_until(lambda: not whole_fleet.out_of_use(), lambda: f"{whole_fleet.out_of_use()} are in use", WITHIN_S)
+    return whole_fleet
+
+
+def sign(fleet: Fleet, script: bytes, node: str) -> bytes:
+    """Return the user's signature for a script, valid for an hour."""
+    now = int(time.time())
+    statement = json.dumps(
+        {
+            "query": "exec",
+            "input_sha256": hashlib.sha256(script).hexdigest(),
+            "cluster": "",
+            "nodes": [node],
+            "tags": {},
+            "signed": now,
+            "expires": now + 3600,
+            "nonce": secrets.token_hex(16),
+        }
+    )
+    command = f"printf %s {shlex.quote(statement)} | ssh-keygen -q -Y sign -n gossipd-query -f ~/.ssh/id_ed25519"
+    return f"{statement}\n{fleet.laptop.run(command, USER)}".encode()
+
+
+def send(machine: Machine, script: bytes, signature: bytes) -> tuple[int | None, bytes]:
+    """Send a signed script to a machine through its own daemon, and return its exit status and output."""
+    with machine.client() as client:
+        query = client.query("exec", script, nodes=[machine.name], results=True, signature=signature)
+        (result,) = [answer for answer in query if not answer.ack and not answer.running]
+    return result.status, (result.payload or b"").strip()
+
+
+def test_the_page_shows_the_real_output(fleet):
+    fleet.follow("Read the output")
+    assert fleet.type("cat packages/web2.out") == (0, fleet.site.web2.run("dpkg -l"))
+    log = fleet.site.web2.run("journalctl -u gossipd-handlers --grep 'signature accepted'")
+    assert f"signer='{USER}@laptop'" in log and "dpkg -l" in log
+
+
+def test_plain_sudo_hides_the_agent_and_the_error_says_what_to_do(fleet):
+    status, output = fleet.type("sudo gossipctl exec -- true")
+    assert status == 1 and "sudo --preserve-env=SSH_AUTH_SOCK" in output
+
+
+def test_root_on_a_member_cannot_run_a_command_without_a_listed_key(fleet):
+    web1 = fleet.site.web1
+    web1.run("ssh-keygen -q -t ed25519 -N '' -f /root/other")
+    for command in ("query exec 'touch /root/ran'", "exec --key /root/other -- touch /root/ran"):
+        output = web1.output(f"gossipctl {command}; echo status $?")
+        assert "refused: " in output and output.endswith("status 4\n"), output
+    for machine in fleet.site.machines.values():
+        machine.run("test ! -e /root/ran")
+
+
+def test_long_outputs_arrive_whole(fleet):
+    command = "seq -f $SERF_SELF_NAME-%g 60000"  # about 650 KB, which differ between the members
+    status, output = fleet.type(f"gossipctl exec --output-dir long -- '{command}'")
+    assert status == 0 and "incomplete" not in output, output
+    for name in fleet.site.machines:
+        fleet.site.lb.run(f"SERF_SELF_NAME={name}; {command} | cmp - ~/long/{name}.out", USER)
+
+
+def test_the_deploy_delivers_a_large_payload_and_loses_no_request(fleet):
+    with no_request_fails(fleet.site):
+        fleet.follow("Deploy")
+    expected = fleet.site.lb.run("sha256sum <~/site/picture", USER)
+    for server in fleet.site.servers:
+        assert server.run("sha256sum </var/www/html/picture; stat -c %U /var/www/html") == expected + "root\n"
+
+
+def test_the_upgrade_of_gossipd_includes_the_users_machine_and_loses_no_request(fleet, newer):
+    web1 = fleet.site.web1
+    signature = sign(fleet, b"true\n", web1.name)
+    assert send(web1, b"true\n", signature) == DONE
+    with no_request_fails(fleet.site):
+        fleet.upgrade(newer)
+    assert send(web1, b"true\n", signature) == REPLAYED
+    assert fleet.type("gossipctl exec -- true")[0] == 0
+
+
+def test_the_rolling_reboot_loses_no_request(fleet):
+    with no_request_fails(fleet.site):
+        fleet.reboot()
+
+
+def test_wait_stops_the_run_if_a_service_does_not_come_back(fleet):
+    before = [invocation(server, "nginx") for server in fleet.site.servers[1:]]
+    fleet.follow("Change one machine at a time")
+    assert [invocation(server, "nginx") for server in fleet.site.servers[1:]] == before
+
+
+def test_the_rolling_reboot_waits_for_a_machine_without_services_and_ends_with_the_users_own(fleet):
+    lb, web1 = fleet.site.lb, fleet.site.web1
+    web1.run("mv /etc/gossipd/web.toml /root; systemctl reload gossipd; systemctl disable gossipd-drain@nginx")
+    try:
+        _, output = fleet.type(recipe("Reboot").replace("--tag role=web", "--node lb,web1"))
+        wait_until(lb.awaits_boot, output, WITHIN_S)
+        lb.boot()
+        assert fleet.reboots == [("web1", {"web1"})] and "lb comes last" in output, output
+        # web1 has seen lb leave since its own boot.
+        web1.run("journalctl --boot -u gossipd --grep 'member-leave name=lb '")
+    finally:
+        web1.run("mv /root/web.toml /etc/gossipd; systemctl enable --now gossipd-drain@nginx; systemctl reload gossipd")
+
+
+def test_a_signature_runs_once_despite_crashes_a_power_failure_and_a_reinstallation(fleet):
+    """This test comes last, because it purges the package."""
+    web3 = fleet.site.servers[-1]
+    signature = sign(fleet, COUNT_RUN, web3.name)
+    assert send(web3, COUNT_RUN, signature) == DONE
+
+    def check_that_it_is_refused() -> None:
+        web3.wait("gossipctl members", WITHIN_S)
+        assert send(web3, COUNT_RUN, signature) == REPLAYED
+        assert web3.run("cat /root/runs") == "x\n"
+        assert send(web3, b"true\n", sign(fleet, b"true\n", web3.name)) == DONE
+
+    check_that_it_is_refused()
+    web3.run("systemctl kill --signal=KILL gossipd gossipd-handlers")
+    check_that_it_is_refused()
+    web3.power_fails()
+    web3.boot()
+    check_that_it_is_refused()
+    web3.run("apt-get remove -y gossipd && dpkg -i /root/gossipd_*.deb /root/python3-gossipd_*.deb")
+    check_that_it_is_refused()
+
+    web3.run(f"test -d {RECORDS} && apt-get purge -y gossipd && test ! -e /var/lib/gossipd-handlers")
