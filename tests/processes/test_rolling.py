@@ -1,0 +1,89 @@
+"""`gossipctl exec` and rolling runs that wait, with real daemons, service checks and signatures."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+
+import pytest
+
+from gossipd.ctl.commands.query import readiness
+from gossipd.ctl.main import main
+from tests.support.processes import GOSSIPCTL, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
+from tests.support.require import need_program
+
+
+def start_members(lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2")) -> list[Gossipd]:
+    """Start lb, and members with this handler whose service web is up unless the file NAME.broken exists."""
+    agents = [lab.gossipd("lb", settings={"snapshot": {"path": str(lab.directory / "lb.snapshot")}})]
+    for name in names:
+        agent = lab.gossipd(name, tags={"role": "web"})
+        check = f"test ! -e {lab.directory}/{name}.broken"
+        service = f'[[service]]\nname = "web"\nport = 80\ninterval = "100ms"\nrun = "{check}"\n'
+        agent.config.write_text(f"{service}[[handler]]\n{handler}\n")
+        agents.append(agent)
+    for agent in agents:
+        (state := lab.directory / f"{agent.name}.state").mkdir(mode=0o700)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("STATE_DIRECTORY", str(state))
+            agent.launch()
+    for agent in agents:
+        agent.ready()
+    for agent in agents[1:]:
+        agent.join(agents[0].gossip)
+    wait_until_all_alive(*agents)
+    wait_until(lambda: all(is_up(agents[0], name) for name in names), "the services are up")
+    return agents
+
+
+def is_up(observer: Gossipd, name: str) -> bool:
+    return observer.members()[name].tags.get("service:web") == "80"
+
+
+@pytest.fixture
+def ctl(lab, capsys, monkeypatch):
+    """Return a function that runs gossipctl in this process against lb, with a short settling time."""
+    monkeypatch.setattr(readiness, "SETTLE_S", 0.3)
+
+    def run(*words: str) -> tuple[int, str, str]:
+        monkeypatch.setenv("GOSSIPCTL_RPC", lab.agents["lb"].client_address)
+        return main(list(words)), *capsys.readouterr()
+
+    return run
+
+
+def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, ctl, monkeypatch):
+    key = lab.directory / "key"
+    subprocess.run([need_program("ssh-keygen", "signed queries"), "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
+    start_members(lab, f'on = ["query:exec"]\nrun = \'eval "$(cat)"\'\nsigners = "{key}.pub"')
+    # On web1, the script breaks the service, and returns when the member itself knows.
+    script = (
+        f"cd {lab.directory}; echo $SERF_SELF_NAME >>ran; [ $SERF_SELF_NAME = web1 ] || exit 0; touch web1.broken; "
+        "for i in $(seq 600); do grep -q 'service dow[n]' web1.log && break; sleep 0.05; done"
+    )
+    options = ["--key", str(key), "--tag=role=web", "--batch=1", "--wait=2s", "--json"]
+    code, out, err = ctl("exec", *options, "--", script)
+    assert (code, json.loads(out)["done"], json.loads(out)["not_asked"]) == (4, ["web1"], ["web2"]), err
+    assert "stopped: web1 is not back after 2s: its service web is down (the check exited with status 1)" in err
+    code, out, err = ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
+    assert (code, err, (lab.directory / "ran").read_text()) == (0, "", "web1\nweb2\n")
+
+
+def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
+    handler = f'on = ["query:deploy"]\nrun = "touch {lab.directory}/web1.$(cat)"'
+    lb, web1 = start_members(lab, handler, names=("web1",))
+    words = ["query", f"--rpc-socket={lb.socket}", "--node=web1", "--batch=1", "--wait=1m", "deploy", "broken"]
+    first = lab.spawn("first", [*GOSSIPCTL, *words])
+    lb.wait_for_log("ended name='deploy'")
+    wait_until(lambda: not is_up(lb, "web1"), "the service is down")
+    with lb.quick_restart():
+        lb.kill()
+    with web1.client() as client:
+        wait_until(lambda: client.announce_rolling_run("deploy"), "the run is announced again")
+    err = web1.ctl("query", "--batch=1", "--node=web1", "deploy", "again")[2]
+    assert "warning: another rolling run of deploy is under way: " in err and " started it on lb " in err
+    assert first.poll() is None
+    (lab.directory / "web1.broken").unlink()
+    assert first.wait(WAIT_S) == 0, (lab.directory / "first.log").read_text()
