@@ -20,7 +20,8 @@ class CommandText(NamedTuple):
 _ROLLING_RUNS = (
     "With --wait, the next batch starts only when the members of the last one have been alive for 6 seconds without "
     "a break, with every service up that was up before, and when the other selected members are still in that state. "
-    "Otherwise the run stops, and names the member and the service. The last batch is verified too. --wait cannot "
+    "Otherwise the run stops, adds the member to the row not back, and says which service is not up. "
+    "The last batch is verified too. --wait cannot "
     "see what begins after those 6 seconds, or a program that is not a service of gossipd. A machine that is about "
     "to reboot still looks well, so a reboot also needs a --pause that is longer than the machine takes to start "
     "shutting down; so does a service whose check has a long interval. With either option, the node that gossipctl "

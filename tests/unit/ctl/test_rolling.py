@@ -91,8 +91,8 @@ def test_a_service_that_breaks_after_the_script_has_returned_stops_the_run(roll,
     code, out, err = roll("--wait=1m", "--json")
     assert (code, cluster.batches()) == (4, [["web1"]])
     assert err.splitlines() == [
-        "gossipctl: note: web1 has run the script, so the command below neither repeats it there nor waits; "
-        "resume only when it is back",
+        "gossipctl: note: the command below does not repeat or verify the batches that are done; "
+        "resume only when web1 is back",
         f"gossipctl: stopped: web1 is not back after 1m: {why}. To resume: gossipctl query --batch 1 --wait 1m "
         "--output json '--node=web[2-3]' -- deploy",
     ]
@@ -118,7 +118,8 @@ def test_a_verdict_that_the_member_list_does_not_show_yet_stops_the_run(roll, cl
 def test_a_member_without_services_must_be_alive(roll, cluster, status, why):
     cluster.add("web1", {"role": "web"})
     cluster.script = lambda name: cluster.set_status(name, status, after_s=2)
-    assert f"stopped: web1 is not back after 30s: it {why}. " in roll("--wait=30s")[2]
+    _, out, err = roll("--wait=30s")
+    assert f"stopped: web1 is not back after 30s: it {why}. " in err and "not back     1  web1\n" in out
 
 
 def test_the_settling_time_starts_again_after_a_break(roll, cluster):

@@ -132,7 +132,7 @@ class ClusterClient:
 
     def stats(self) -> dict[str, dict[str, str]]:
         self.greet()
-        return {"agent": {"name": "lb"}, "serf": {"cluster": "shop"}}
+        return {"agent": {"name": "lb"}, "serf": {"cluster": "shop"}, "gossipd": {}}
 
     def outputs(self, answers: list[object]) -> list[object]:
         self._require_this_version()

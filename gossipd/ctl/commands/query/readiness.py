@@ -142,7 +142,7 @@ class Readiness:
             return printable(f"waiting up to {limit} for {problems[0].node}{others}: {problems[0].why}")
         if self._good_since is None:
             return f"checking {label}"
-        return f"watching that {label} stay{'' if label == 'all members' else 's'} up for {SETTLE_S:g} s"
+        return f"up, and settling for {SETTLE_S:g} s: {label}"
 
     def _look(self, names: list[str], *, pings: bool, pings_services: bool) -> list[Problem]:
         """Return the problems that the member list shows, or if it has none, those that the pings reveal."""

@@ -80,8 +80,8 @@ class StoppedRun:
             )
         if left_out := [str(entry["node"]) for entry in summary.not_back if entry["node"] not in remaining]:
             warn(
-                f"note: {clause(left_out, 'has', 'have')} run the script, so the command below neither repeats it "
-                f"there nor waits; resume only when {'it is' if len(left_out) == 1 else 'they are'} back"
+                "note: the command below does not repeat or verify the batches that are done; "
+                f"resume only when {clause(left_out, 'is', 'are')} back"
             )
         if payload and not _fits_command_line(payload):
             what = "script" if self._options.is_exec else "payload"

@@ -43,9 +43,9 @@ class RollingConnection:
 
     def _announce(self, client: Client) -> None:
         """Announce the run on `client`. Raises ConnectionLost if the caller must go on with another connection."""
-        if self._skips_announcement:
+        is_serf = "gossipd" not in client.stats()  # its agent would log the request as an error
+        if is_serf or self._skips_announcement:
             self._skips_announcement = False
-            client.greet()
             return
         try:
             others = client.announce_rolling_run(self._arguments.words[0], invoking_user())

@@ -113,6 +113,7 @@ class QuerySummary:
 
     def _other_rows(self, acks_requested: bool) -> tuple[tuple[str, list[str] | None], ...]:
         """Return the label and the names of each row whose members are not known to have succeeded."""
+        not_asked = set(self.not_asked)
         return (
             ("failed", self.failed),
             ("no result", self.no_result),
@@ -121,6 +122,7 @@ class QuerySummary:
             ("unknown", self.unknown),
             ("no ack" if acks_requested else "no reply", self.no_ack),
             ("not alive", self.not_alive),
+            ("not back", [str(entry["node"]) for entry in self.not_back if entry["node"] not in not_asked]),
             ("not asked", self.not_asked),
         )
 
