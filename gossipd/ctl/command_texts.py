@@ -322,9 +322,8 @@ TEXTS = {
                 "restart one server at a time, each when the previous one is back",
             ),
             (
-                "gossipctl exec --tag role=web --batch 1 --pause 2m --wait 10m "
-                "-- \"systemd-run sh -c 'sleep 3; reboot'\"",
-                "reboot one server at a time; the sleep lets each report its result first",
+                "gossipctl exec --tag role=web --batch 1 --pause 2m --wait 10m - <reboot.sh",
+                "reboot one at a time, with a script that returns first: systemd-run sh -c 'sleep 3; reboot'",
             ),
         ),
     ),

@@ -79,7 +79,7 @@ class FakeCluster:
             names = dict.fromkeys(step["From"] for step in self.steps if isinstance(step, dict))
             yield {"Members": [{"Name": name, "Status": "alive"} for name in names]}
         elif command == "stats":
-            yield {"agent": {"name": "local"}}
+            yield {"agent": {"name": "local"}, "gossipd": {}}
         elif command == "rolling":
             yield {"Runs": []}
         elif command == "outputs":

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from gossipd.core.commands import Command, SetTags
+from gossipd.core.commands import AnnounceRollingRun, Command, EndRollingRun, SetTags
 from gossipd.core.events import Event
 from gossipd.core.serf.tags import check_room
 from gossipd.core.services.tags import published_tags
@@ -19,11 +19,28 @@ from tests.support.subsystems import a_session
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 
+class EngineWithoutOtherRuns:
+    """Answers the announcements of rolling runs itself, so that `backend` gets only the commands under test."""
+
+    def __init__(self, backend: FakeBackend) -> None:
+        self._backend = backend
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._backend, name)
+
+    def submit(self, command: Command, done: Done, *part: OnPartialResult | None) -> None:
+        if isinstance(command, AnnounceRollingRun | EndRollingRun):
+            done([], "")
+        else:
+            self._backend.submit(command, done, *part)
+
+
 class FakeDaemon:
     """Serves one connection at a time on the unix socket `path`, with the data of `backend`."""
 
     def __init__(self, path: Path, backend: FakeBackend, **options: Any) -> None:
         self.path, self.backend, self._options = str(path), backend, {"log": NoLog()} | options
+        backend.engine = EngineWithoutOtherRuns(backend)  # type: ignore[assignment]
         self.events: list[Event] = []  # sent to every stream as soon as it is opened
         self.hangs_up = True  # close the connection after sending the events
         # If set, the daemon restarts as soon as a command is waiting, and then has these partial results.
