@@ -129,7 +129,7 @@ def test_the_local_journal_is_not_read_for_a_remote_daemon(ctl, tmp_path, monkey
         ("remove 'a b'", 2, "run: gossipctl forget 'a b'"),
         ("show web1", 2, "run: gossipctl members web1"),
         ("logs", 2, "run: journalctl -u gossipd"),
-        ("exec uptime", 2, "man gossipd-handlers"),
+        ("exec uptime", 2, "write -- before the command"),
         ("send deploy v2", 2, "run: gossipctl event deploy v2"),
         ("metrics", 0, "gossipd_members_failed 1"),
         ("help members", 0, "Usage: gossipctl members"),
