@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from gossipd.core.addresses import Address, format_address, unpack_ip
 from gossipd.core.serf import messages as serf
 from gossipd.core.wire.codec import decode, encode
-from gossipd.core.wire.messages import PING, USER, Ack, Ping
+from gossipd.core.wire.messages import PING, USER, Ack, Ping, PushPullEntry
 from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.secure import Keyring
 from gossipd.core.wire.stream import encode_push_pull, seal_stream
@@ -34,12 +34,16 @@ class StandIn:
 
     def __init__(self, members: int, key: bytes, shared_tags: dict[str, str] | None = None) -> None:
         self._port = reserve_port()
-        entries = crowd(members, port=self._port, shared_tags=shared_tags)
+        entries = self._name(crowd(members, port=self._port, shared_tags=shared_tags))
         self.seed = format_address(address(entries[0]))
         self._names = {address(entry)[0]: entry.name for entry in entries}
         self._envelope = Envelope(Keyring([key]), b"", False, os.urandom)
         push_pull = wrap_compressed(encode_push_pull(False, entries, serf_state(entries)))
         self._push_pull = seal_stream(self._envelope, push_pull, dialled=False)
+
+    def _name(self, entries: list[PushPullEntry]) -> list[PushPullEntry]:
+        """Return the entries with their final names."""
+        return entries
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -47,7 +51,7 @@ class StandIn:
         with self._bind(socket.SOCK_DGRAM) as udp, self._bind(socket.SOCK_STREAM) as tcp:
             udp.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
             udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8 << 20)
-            tcp.listen()
+            tcp.listen(socket.SOMAXCONN)
             process = multiprocessing.get_context("fork").Process(target=self._serve, args=(udp, tcp))
             process.start()
         try:
