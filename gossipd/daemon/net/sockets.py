@@ -29,6 +29,9 @@ BATCH_MAX = 64  # After this many datagrams, other tasks get to run.
 REFUSALS_MAX = 64  # At most this many entries of the error queue are read in one call.
 RECEIVE_BUFFER_BYTES = 4 << 20  # We request this size, and the kernel caps it at net.core.rmem_max.
 BACKLOG = 1024  # This many connections may wait to be accepted.
+FIRST_BYTE_WAIT_S = 3
+"""The kernel holds a connection back until its first data arrives, at most for so long. When hundreds of members
+connect at once, those that are about to send their requests would otherwise displace each other (see admission.py)."""
 SEGMENT_BYTES = 1220
 """The maximum TCP segment size of gossip streams, in both directions. With its headers, a segment fits into the 1280
 bytes that every IPv6 link carries. Larger segments would stall a stream on a path that silently drops them."""
@@ -260,6 +263,7 @@ class TcpListener:
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, FIRST_BYTE_WAIT_S)
         sock.listen(BACKLOG)
         self.address: Address = from_sockaddr(sock.getsockname())
         self._sock = trio.socket.from_stdlib_socket(sock)

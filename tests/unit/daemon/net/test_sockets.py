@@ -116,6 +116,7 @@ async def test_the_ipv6_wildcard_sends_and_receives_in_both_families():
         await other.wait()
         assert received(other) == [(b"back", (host, port.address[1]))]
         stream = await connect_tcp((host, listener.address[1]))
+        await stream.send_all(b"request")
         _, source = await listener.accept()
         assert source[0] == host
         await stream.aclose()
@@ -300,9 +301,21 @@ def test_the_search_for_a_port_free_for_both_is_limited(monkeypatch):
 
 
 @in_real_time
+async def test_a_connection_is_accepted_when_its_request_begins():
+    _, listener = bound()
+    async with await connect_tcp(listener.address) as early, await connect_tcp(listener.address) as late:
+        for ours in (late, early):
+            await ours.send_all(b"request")
+            theirs, source = await listener.accept()
+            await theirs.aclose()
+            assert source == ours.socket.getsockname()
+
+
+@in_real_time
 async def test_segments_of_a_stream_fit_any_link():
     _, listener = bound()
     ours = await connect_tcp(listener.address)
+    await ours.send_all(b"request")
     theirs, _ = await listener.accept()
     for stream in (ours, theirs):
         assert SEGMENT_BYTES - 40 <= stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= SEGMENT_BYTES
@@ -332,6 +345,7 @@ async def test_tasks_that_wait_on_the_sockets_continue_after_a_move():
         port.move(("127.0.0.2", 0))
         listener.move(("127.0.0.2", 0))
         stream = await connect_tcp(listener.address)
+        await stream.send_all(b"request")
     assert port.address[0] == listener.address[0] == "127.0.0.2"
     await stream.aclose()
 
