@@ -20,6 +20,7 @@ from tests.sim.test_scenarios import passing_run
 
 KEY = bytes(range(32))
 LARGE = bytes(range(256)) * 20
+BLOCKED = "connecting to its TCP port 7946 timed out (probably a firewall)"
 STRANGERS = [f"ip-10-0-{number}-1.eu-central-1.compute.internal" for number in range(100)]
 
 
@@ -75,9 +76,9 @@ def test_each_output_that_cannot_be_fetched_has_its_reason_and_holds_up_no_other
     began = world.now
     assert fetch_outputs(world, asked) == {
         "n0": (b"n0" + LARGE, ""),
-        "n1": (None, "it is not kept any more"),
-        "n2": (None, "TCP port 7946: timeout"),
-        "n3": (None, "TCP port 7946: timeout"),
+        "n1": (None, blobs.GONE),
+        "n2": (None, BLOCKED),
+        "n3": (None, BLOCKED),
         "n4": (None, "that member is not alive"),
         "n5": (b"n5" + LARGE, ""),
     }
@@ -214,14 +215,14 @@ def test_a_member_that_cannot_reach_the_sender_says_so_and_runs_nothing():
     scripts = Scripts(world)
     world.network.impair(LinkFault("n1", "n0", blocks_connections=True))
     asked = run_query(world, "n0", with_results(LARGE))
-    assert failures(asked) == {"n1": "cannot fetch the query from n0: TCP port 7946: timeout"}
+    assert failures(asked) == {"n1": f"cannot fetch the query from n0: {BLOCKED}"}
     assert bodies.RETRIES_S < world.now - asked.at < bodies.RETRIES_S + 15.0 and "n1" not in scripts.runs
 
 
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda world, scripts: world.hosts["n0"].core.serf.blobs._kept.clear(), "it is not kept any more"),
+        (lambda world, scripts: world.hosts["n0"].core.serf.blobs._kept.clear(), blobs.GONE),
         (lambda world, scripts: scripts.without.add("n1"), "the handler was removed"),
     ],
     ids=["body", "handler"],

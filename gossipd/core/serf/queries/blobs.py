@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from gossipd.core.effects import Effect
-from gossipd.core.failures import ExchangeFailure
+from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.serf.references import REFERENCE_BYTES, reference_to, referenced_bytes
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
@@ -31,6 +31,16 @@ KEPT_MAX = 4096
 
 NOT_KEPT = "it is not kept any more"
 """The error message for an unknown reference. It is part of the protocol, because it ends the attempts to fetch."""
+
+GONE = "that member no longer has it (its daemon has restarted, or has dropped it)"
+"""What the user is told in place of NOT_KEPT."""
+
+_TCP_FAILURES = {
+    FailureKind.REFUSED: "its {port} refuses connections (a firewall, or the daemon is not running)",
+    FailureKind.CONNECT_TIMEOUT: "connecting to its {port} timed out (probably a firewall)",
+    FailureKind.CONNECT_ERROR: "cannot connect to its {port}: {detail}",
+    FailureKind.READ_TIMEOUT: "the transfer from its {port} timed out",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +105,7 @@ class Blobs:
         if reference in self._kept:
             on_fetched(self._kept[reference], now, out)
         elif member is self._memberlist.local:
-            on_fetched(FetchFailure(NOT_KEPT, is_final=True), now, out)
+            on_fetched(FetchFailure(GONE, is_final=True), now, out)
         elif member is None or not member.is_up:
             on_fetched(FetchFailure("that member is not alive"), now, out)
         else:
@@ -118,8 +128,10 @@ def _checked(
         return reply.payload
     if isinstance(reply, Err):
         if reply.error == NOT_KEPT:
-            return FetchFailure(NOT_KEPT, is_final=True)
+            return FetchFailure(GONE, is_final=True)
         failure = ExchangeFailure.remote_error(reply.error)
     if failure is None:
         return FetchFailure("the data that arrived does not match its checksum")
+    if failure.kind in _TCP_FAILURES:
+        return FetchFailure(_TCP_FAILURES[failure.kind].format(port=port, detail=failure.detail))
     return FetchFailure(f"{port}: {failure}")
