@@ -49,6 +49,7 @@ class _Awaited:
     event: QueryEvent  # It has neither payload nor signature yet.
     reference: bytes
     spread_s: float
+    received_at: float
     retries_until: float
 
 
@@ -79,7 +80,7 @@ class BodyFetcher:
             return
         spread_s = min(query.body_spread_ms / 1000, SPREAD_MAX_S)
         begins_at = now + self._rng.uniform(0.0, spread_s)
-        self._awaited[event.id] = _Awaited(event, query.body, spread_s, begins_at + RETRIES_S)
+        self._awaited[event.id] = _Awaited(event, query.body, spread_s, now, begins_at + RETRIES_S)
         self._reports.report(Report(event.token), now, out)
         self._timers.set(SubjectTimer(Timer.BODY_FETCH, event.id), begins_at)
 
@@ -88,6 +89,8 @@ class BodyFetcher:
         awaited = self._awaited[id]
 
         def on_fetched(result: bytes | FetchFailure, now: float, out: list[Effect]) -> None:
+            if id not in self._awaited:
+                return  # The node has stopped, and has reported that nothing runs.
             if isinstance(result, FetchFailure) and not result.is_final and now < awaited.retries_until:
                 self._timers.set(SubjectTimer(Timer.BODY_FETCH, id), now + self._rng.uniform(*RETRY_PAUSE_S))
                 return
@@ -96,6 +99,13 @@ class BodyFetcher:
 
         deadline = now + self._config.tcp_timeout_s + SLOW_SENDER_SPREADS * awaited.spread_s
         self._blobs.fetch(awaited.event.source, awaited.reference, deadline, on_fetched, now, out)
+
+    def stop(self, out: list[Effect]) -> None:
+        """Fail all queries whose bodies are missing. Otherwise their senders could not tell that no script has run."""
+        for id, awaited in self._awaited.items():
+            self._timers.cancel(SubjectTimer(Timer.BODY_FETCH, id))
+            self._fail(awaited.event, "the daemon stopped before it had fetched the query", awaited.received_at, out)
+        self._awaited.clear()
 
     def _finish(self, event: QueryEvent, body: bytes | FetchFailure, now: float, out: list[Effect]) -> None:
         """Emit the query with its body, or report why no script runs."""
