@@ -6,6 +6,7 @@ import json
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ import pytest
 from tests.interop.conftest import KEY
 from tests.interop.test_serf_commands import serf
 from tests.support.netns import Network
-from tests.support.processes import Gossipd, Lab, Serf, wait_until, wait_until_gossip_ends
+from tests.support.processes import WAIT_S, Gossipd, Lab, Serf, wait_until, wait_until_gossip_ends
 from tests.support.require import need_iptables, need_program
 from tests.support.rpc import Connection, ask
 
@@ -36,7 +37,9 @@ class Mixed:
     def runs(self, query: str) -> list[str]:
         """Return the members that have run a query, once for each run. This first waits for any late ones."""
         wait_until_gossip_ends(self.ann, self.bea, self.cid)
-        assert self.ann.ctl("query", "--timeout", "20s", "marker")[0] == 0
+        with self.ann.client() as client:
+            responses = (answer for answer in client.query("marker", timeout_s=WAIT_S) if not answer.ack)
+            assert len(list(islice(responses, 3))) == 3
         lines = [line.split() for line in (self.ann.directory / "runs").read_text().splitlines()]
         return sorted(node for name, node in lines if name == query)
 
@@ -57,7 +60,9 @@ def mixed() -> Iterator[Mixed]:
         patch.delenv("SSH_AUTH_SOCK", raising=False)
         patch.setenv("HOME", str(lab.directory))
         key = str(lab.directory / "key")
-        subprocess.run([need_program("ssh-keygen", "signatures"), "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+        subprocess.run(
+            [need_program("ssh-keygen", "signatures"), "-q", "-t", "ed25519", "-N", "", "-f", key], check=True
+        )
         options = {"key": KEY, "options": handlers(lab.directory)}
         cluster = Mixed(lab.gossipd("ann", **options), lab.serf("bea", **options), lab.gossipd("cid", **options), key)
         lab.start_cluster(cluster.ann, cluster.bea, cluster.cid)
