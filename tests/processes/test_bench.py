@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.bench import large
+from tests.bench import large, outputs
 from tests.bench.__main__ import ROWS, table
 from tests.bench.page import END, PAGE, with_results
 from tests.support.processes import ROOT
@@ -89,7 +89,7 @@ def test_new_results_replace_only_their_own_part_of_the_page():
         with_results(page, "d", "new\n")
 
 
-@pytest.mark.parametrize("name", ["bench", "simulated"])
+@pytest.mark.parametrize("name", ["bench", "simulated", "outputs"])
 def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")
 
@@ -99,3 +99,9 @@ def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
     table = large.large_cluster_table(600)
     assert re.findall(r"tags changed in \S+ s; the `members` handler saw ([^|]*) \|", table) == ["601"] * 3, table
     assert "| 300 of 601 members |" in table
+
+
+@pytest.mark.parametrize("name", ["fold", "names", "burst"])
+def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name):
+    row = outputs.measure(outputs.CASES[name], 40)
+    assert outputs.MISSED not in "".join(row), row
