@@ -17,19 +17,30 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import median
+from tempfile import mkdtemp
+from unittest.mock import patch
 
 from gossipd.ctl.commands.query.fetcher import HELD_BYTES_MAX
 from gossipd.ctl.ranges import expand
 from tests.bench.page import conditions, write_results
 from tests.bench.script_stand_in import Behavior, ScriptStandIn
 from tests.support.crowd import CROWD_MAX
-from tests.support.processes import ROOT, Gossipd, Lab, die_with_parent
+from tests.support.processes import ROOT, Gossipd, Lab, die_with_parent, wait_until_all_alive
 
 MEMBERS = 1000
 OUTPUT_BYTES = 200_000
 DAEMON_BYTES_MAX = 100_000_000
 CASE_S = 600.0  # gossipctl is killed after so long.
 MISSED = "**"
+EXEC_DAEMONS = 10
+EXEC_RUNS = 9
+EXEC_HANDLER = """
+[[handler]]
+on = ["query:exec"]
+run = 'eval "$(cat)"'
+signers = "{signers}"
+"""
 # Runs gossipctl, and writes its status to the file in its first argument. The peak memory that wait4 reports would
 # include that of the parent.
 MEASURED_GOSSIPCTL = """
@@ -117,10 +128,15 @@ def _command(case: Case, names: list[str], directory: Path) -> list[str]:
     if case.names_all:
         words += [word for name in names for word in ("--node", name)]
     if case.is_signed:
-        key = str(directory / "key")
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
-        words += ["--key", key]
+        words += ["--key", _make_key(directory)]
     return [*words, "bench", *(["-"] if case.payload_bytes else [])]
+
+
+def _make_key(directory: Path) -> str:
+    """Make an SSH key, and return the path of its private half."""
+    path = str(directory / "key")
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path], check=True)
+    return path
 
 
 def _run_gossipctl(daemon: Gossipd, words: list[str], payload: bytes) -> tuple[int, float, int]:
@@ -188,6 +204,31 @@ def _target(text: str, is_met: bool) -> str:
     return text if is_met else f"{MISSED}{text}{MISSED}"
 
 
+def measure_exec() -> str:
+    """Time `gossipctl exec` in a small cluster of real daemons, and return the result as a sentence."""
+    with Lab() as lab:
+        signing_key = _make_key(lab.directory)
+        key = base64.b64encode(os.urandom(32)).decode()
+        daemons = [lab.gossipd(f"web{number}", key=key) for number in range(EXEC_DAEMONS)]
+        for daemon in daemons:
+            daemon.config.write_text(EXEC_HANDLER.format(signers=f"{signing_key}.pub"))
+        with patch.dict(os.environ):
+            for daemon in daemons:  # Each records the signatures that it has accepted.
+                os.environ["STATE_DIRECTORY"] = mkdtemp(dir=lab.directory)
+                daemon.start([daemons[0].gossip] if daemon is not daemons[0] else [])
+        wait_until_all_alive(*daemons)
+        times_s = []
+        for _ in range(EXEC_RUNS):
+            started = time.monotonic()
+            status, _, _ = _run_gossipctl(daemons[0], ["exec", "--key", signing_key, "--", "uptime"], b"")
+            times_s.append(time.monotonic() - started)
+            assert status == 0, (lab.directory / "stdout").read_text() + (lab.directory / "stderr").read_text()
+    return (
+        f"On {EXEC_DAEMONS} real daemons that verify the signature, `gossipctl exec -- uptime` takes "
+        f"{median(times_s):.2f} s (median of {EXEC_RUNS})."
+    )
+
+
 def heading(members: int) -> str:
     """Return the first two lines of the table."""
     return (
@@ -213,6 +254,9 @@ def main() -> int:
     for name in arguments.cases or CASES:
         lines.append(f"| {' | '.join(measure(CASES[name], arguments.members))} |")
         print(lines[-1], flush=True)
+    if not arguments.cases:
+        lines += ["", measure_exec()]
+        print("\n" + lines[-1])
     if arguments.write:
         write_results("outputs", "\n".join(lines))
     return any(MISSED in line for line in lines)
