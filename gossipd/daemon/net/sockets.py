@@ -263,7 +263,8 @@ class TcpListener:
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, FIRST_BYTE_WAIT_S)
+        with suppress(OSError):  # Some emulations of Linux lack this option, and the daemon works without it.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, FIRST_BYTE_WAIT_S)
         sock.listen(BACKLOG)
         self.address: Address = from_sockaddr(sock.getsockname())
         self._sock = trio.socket.from_stdlib_socket(sock)
