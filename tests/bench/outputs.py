@@ -178,7 +178,8 @@ def _outputs(view: str, directory: Path) -> Iterable[tuple[str, bytes]]:
                 output = lines[2:].replace("\n  ", "\n").encode()
                 yield from ((name, output) for name in expand(names))
         else:
-            records = json.load(stdout)["answers"] if view == "json" else map(json.loads, stdout)
+            document = json.load(stdout) if view == "json" else None
+            records = document["answers"] + document["results"] if document else map(json.loads, stdout)
             yield from ((record["node"], record["payload"].encode()) for record in records if record.get("payload"))
 
 

@@ -71,7 +71,7 @@ def test_what_is_left_out_is_counted_and_explained(ctl, cluster, size, kept_max,
     cluster.add("a", output, kept_max, Status=status)
     code, records, err = query_json(ctl)
     assert code == (4 if status else 0)
-    assert records["a"]["type"] == ("result" if reason or status else "answer")
+    assert records["a"]["type"] == "result"
     assert (records["a"]["payload"].encode(), records["a"]["left_out"]) == (output[-arrives:], size - arrives)
     assert err == (f"gossipctl: output of a is incomplete: {reason}\n" if reason else "")
 
@@ -98,7 +98,8 @@ def test_many_outputs_are_fetched_in_small_calls_and_listed_in_order_of_arrival(
         cluster.add(name, output)
     code, records, err = query_json(ctl)
     assert (code, err) == (0, "")
-    assert [(name, record["payload"].encode()) for name, record in records.items()] == list(outputs.items())
+    short_first = sorted(outputs.items(), key=lambda item: len(item[1]) > 1000)  # The answers precede the results.
+    assert [(name, record["payload"].encode()) for name, record in records.items()] == short_first
     assert len(cluster.fetched) == 200 and max(map(len, cluster.calls)) <= fetcher.CALL_OUTPUTS_MAX
 
 

@@ -53,9 +53,9 @@ class JsonView(View):
         """Yield the text that `json_text` would return for the whole document."""
         arrivals = sorted(self._arrivals, key=lambda arrival: arrival.after_ms)
         yield f'{{\n{INDENT}"name": {encode_json(self._query_name)},\n{INDENT}"answers": '
-        yield from _array([arrival for arrival in arrivals if arrival.answer.whole])
+        yield from _array([arrival for arrival in arrivals if arrival.is_response])
         yield f',\n{INDENT}"results": '
-        yield from _array([arrival for arrival in arrivals if not arrival.answer.whole])
+        yield from _array([arrival for arrival in arrivals if not arrival.is_response])
         yield "," + json_text(outcome).removeprefix("{")
 
 
@@ -75,10 +75,10 @@ def _record(arrival: Arrival) -> dict[str, object]:
     answer = arrival.answer
     if answer.ack:
         kind = "ack"
-    elif answer.whole:
+    elif arrival.is_response:
         kind = "answer"
     else:
-        kind = "result"
+        kind = "result"  # Scripts look for a long output here, so it stays a result even if it has arrived whole.
     record: dict[str, object] = {
         "type": kind,
         "node": answer.node,

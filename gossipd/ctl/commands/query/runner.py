@@ -73,7 +73,6 @@ class QueryRunner:
         self._ended: set[str] = set()
         self._failed: set[str] = set()
         self._fetching: set[str] = set()
-        self._answered_after_ms: dict[str, float] = {}  # for each member whose response is complete, when it arrived
         self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
         self.member_count: int | None = None
         self.client = connect(arguments)
@@ -155,7 +154,6 @@ class QueryRunner:
             interruption = interrupt
         if self._fetcher is not None:
             interruption = self._fetcher.finish(isinstance(interruption, KeyboardInterrupt)) or interruption
-            self._count_fetched_as_answered(query)
         # A restarted daemon does not know which members the query was sent to.
         return QueryResult(query, None if was_resumed else query.silent, interruption)
 
@@ -215,18 +213,9 @@ class QueryRunner:
         answer = arrival.answer
         if not answer.ack:
             self._fetching.discard(answer.node)
-        if answer.whole:
-            self._answered_after_ms.setdefault(answer.node, arrival.after_ms)
         if arrival.left_out_why:
             self._incomplete.setdefault(arrival.left_out_why, []).append(answer.node)
         self._view.add(arrival)
-
-    def _count_fetched_as_answered(self, query: Query) -> None:
-        """Move the members whose long output has arrived whole from `done` to `answered`, in order of arrival."""
-        after_ms = self._answered_after_ms
-        answered = dict.fromkeys([*query.answered, *(name for name in query.done if name in after_ms)])
-        query.answered = sorted(answered, key=lambda name: after_ms.get(name, inf))
-        query.done = [name for name in query.done if name not in answered]
 
     def show_summary(self, summary: QuerySummary) -> None:
         """Print what the format has left for the end, the summary, and which outputs are incomplete."""

@@ -23,7 +23,7 @@ class QuerySummary:
     def __init__(self) -> None:
         self.acked: list[str] = []
         self.answered: list[str] = []  # sent a response
-        self.done: list[str] = []  # succeeded without a response
+        self.done: list[str] = []  # succeeded without a response that fits a packet
         self.failed: list[str] = []
         self.no_result: list[str] = []  # its handlers were still running at the end, or its machine went down
         self.no_handler: list[str] = []
@@ -84,13 +84,16 @@ class QuerySummary:
         groups = (self.acked, self.answered, self.done, self.failed, self.no_result, self.no_handler, self.unknown)
         return any(groups) or bool(self.unsupported or self.no_ack or self.not_asked)
 
-    def to_text(self, acks_requested: bool) -> str:
-        """Format the summary with one row per result. Empty rows are omitted, except for the basic ones."""
+    def to_text(self, acks_requested: bool, fetched: set[str]) -> str:
+        """Format the summary with one row per result. Empty rows are omitted, except for the basic ones.
+
+        The members in `fetched` are shown as answered instead of done, because their long outputs have arrived whole.
+        """
         # Each row is a label, the names, and whether the row is shown even if it is empty.
         all_rows = (
             ("acked", self.acked, acks_requested),
-            ("answered", self.answered, True),
-            ("done", self.done, False),
+            ("answered", self.answered + [name for name in self.done if name in fetched], True),
+            ("done", [name for name in self.done if name not in fetched], False),
             *((label, names, names is self.no_ack) for label, names in self._other_rows(acks_requested)),
         )
         rows = {label: names for label, names, always in all_rows if names or always}

@@ -23,14 +23,16 @@ class Arrival:
     """An acknowledgement, response or result on its way to a view.
 
     `after_ms` is the time of its arrival, which does not include the fetch of a long output. `left_out_why` is the
-    reason for `answer.left_out`, or "" if nothing is left out.
+    reason for `answer.left_out`, or "" if nothing is left out. `is_response` is True for a complete response that has
+    needed no fetch.
     """
 
-    __slots__ = ("answer", "after_ms", "left_out_why")
+    __slots__ = ("answer", "after_ms", "is_response", "left_out_why")
 
     def __init__(self, answer: Answer, after_ms: float) -> None:
         self.answer = answer
         self.after_ms = after_ms
+        self.is_response = answer.whole
         self.left_out_why = ""
 
 
@@ -60,12 +62,15 @@ class TextView(View):
     def __init__(self, progress: Progress, acks_requested: bool) -> None:
         self._progress = progress
         self._acks_requested = acks_requested
+        self._fetched: set[str] = set()  # the members whose long output has been shown as an answer
 
     def add(self, arrival: Arrival) -> None:
+        if arrival.answer.whole and not arrival.is_response:
+            self._fetched.add(arrival.answer.node)
         self._progress.print(_answer_text(arrival.answer))
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([summary.to_text(self._acks_requested)])
+        write_pieces([summary.to_text(self._acks_requested, self._fetched)])
         explain_unknown(summary)
 
 
