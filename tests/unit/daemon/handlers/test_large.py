@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from hashlib import sha256
 
 import trio
@@ -16,6 +17,7 @@ from gossipd.daemon.handlers.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult
 from gossipd.daemon.handlers.protocol import REPLY_BYTES_MAX, RESULT, Request, decode_reply, receive_message
 from gossipd.daemon.handlers.results import HELD_OUTPUT_BYTES_MAX, KEPT_QUERIES_MAX, KeptResults
+from tests.support.processes import ROOT
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.handlers.signing import EVAL, Daemon, a_key, handler_table
 from tests.unit.daemon.handlers.support import (
@@ -179,3 +181,21 @@ async def test_the_service_cuts_the_oldest_unreported_outputs_beyond_a_limit():
     sizes = [OUTPUT_BYTES_MAX] * (KEPT_QUERIES_MAX - whole) + [RESULT_BYTES_MAX] * whole
     assert [len(each.output) for each in results] == sizes
     assert {len(each.output) + each.left_out for each in results} == {RESULT_BYTES_MAX + 5}
+
+
+@in_real_time
+async def test_a_script_gets_its_whole_input_even_if_the_process_that_started_it_is_killed(tmp_path):
+    go, received = tmp_path / "go", tmp_path / "received"
+    script = f"{until_exists(go)}; cat >{received}.part; mv {received}.part {received}"
+    starter = (
+        "import os, sys, trio\n"
+        "from gossipd.daemon.handlers.process import ScriptProcess\n"
+        "async def start():\n"
+        "    ScriptProcess(sys.argv[1], os.environb, sys.stdin.buffer.read())\n"
+        "    os.kill(os.getpid(), 9)\n"
+        "trio.run(start)\n"
+    )
+    await trio.run_process([sys.executable, "-c", starter, script], stdin=PAYLOAD, cwd=ROOT, check=False)
+    go.touch()
+    await until(received.exists)
+    assert received.stat().st_size == len(PAYLOAD)
