@@ -40,6 +40,8 @@ SSH_KEYGEN = "ssh-keygen"
 
 _ARMOR = re.compile(rb"-----BEGIN SSH SIGNATURE-----\n([A-Za-z0-9+/=\n]+)\n-----END SSH SIGNATURE-----\n?")
 _PREAMBLE = b"SSHSIG\0\0\0\1"  # The public key follows this magic word and version (OpenSSH, PROTOCOL.sshsig).
+_FIDO_PREFIX = "sk-"
+_USER_PRESENT = 0x01
 _ACCEPTED = f'Good "{NAMESPACE}" signature'.encode()
 _REJECTED = b"Could not verify signature"
 _PASSED_VARIABLES = re.compile(rb"SERF_(EVENT|QUERY_NAME|QUERY_LTIME|SELF_ROLE|TAG_.*)|" + RPC_VARIABLE)
@@ -102,12 +104,14 @@ class Verifier:
     async def _verify(self, handler: Handler, query_name: str, stdin: bytes, claim: Claim) -> Signer:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
         line, _, armored = claim.signature.partition(b"\n")
-        key = _signing_key(armored)
+        key, signature = _key_and_signature(armored)
         file = await in_thread(self.check_setup, handler.signers)
         signer = file.signers.get(key)
         if signer is None:
             raise Refused(file.explain_absence(key))
         await _run_ssh_keygen(signer, line, armored)
+        if signer.key_type.startswith(_FIDO_PREFIX):
+            _require_touch(signature)
 
         statement = parse_statement(line)
         statement.check_query(query_name, stdin)
@@ -135,8 +139,8 @@ def find_ssh_keygen() -> str:
     raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
 
 
-def _signing_key(armored: bytes) -> bytes:
-    """Return the public key that a signature claims to be made with. Raises Refused if it is malformed."""
+def _key_and_signature(armored: bytes) -> tuple[bytes, bytes]:
+    """Return the public key and the bare signature in the output of ssh-keygen. Raises Refused if it is malformed."""
     if len(armored) > ARMORED_BYTES_MAX:
         raise Refused(f"the SSH signature has more than {ARMORED_BYTES_MAX} bytes, which is the limit")
     match = _ARMOR.fullmatch(armored)
@@ -144,10 +148,24 @@ def _signing_key(armored: bytes) -> bytes:
         blob = b64decode(match[1]) if match else b""
     except ValueError:
         blob = b""
-    key, _ = split_field(blob[len(_PREAMBLE) :])
+    key, rest = split_field(blob[len(_PREAMBLE) :])
     if not (blob.startswith(_PREAMBLE) and key):
         raise Refused("the signature is malformed: it is not a statement followed by an SSH signature")
-    return key
+    for _ in ("namespace", "reserved", "hash algorithm"):
+        _, rest = split_field(rest)
+    return key, split_field(rest)[0]
+
+
+def _require_touch(signature: bytes) -> None:
+    """Raise Refused unless the valid signature of a FIDO key says that the user was present (OpenSSH, PROTOCOL.u2f).
+
+    sshd requires that of a key without options, but ssh-keygen does not. Any program that can reach a token can have
+    it sign without a touch.
+    """
+    _key_type, rest = split_field(signature)
+    _value, flags_and_counter = split_field(rest)
+    if not (flags_and_counter and flags_and_counter[0] & _USER_PRESENT):
+        raise Refused("the FIDO key has signed without being touched; use a key that requires a touch")
 
 
 async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes) -> None:

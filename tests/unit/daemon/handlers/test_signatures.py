@@ -7,10 +7,16 @@ import logging
 import os
 import random
 import shutil
+from base64 import b64encode, encodebytes
 from hashlib import sha256
 
 import pytest
 import trio
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Respond
@@ -412,3 +418,41 @@ def test_a_mutated_signature_is_refused_and_never_counts_as_a_broken_setup(machi
             trio.run(admit, mutated)
         assert not isinstance(refusal.value, CannotVerify), seed
     trio.run(admit, signature)
+
+
+def sign_as_fido_token(key_type: str, line: bytes, flags: int) -> tuple[str, bytes]:
+    """Return the public key of a new token, and its signature for `line` (OpenSSH, PROTOCOL.u2f and .sshsig)."""
+
+    def fields(*values: bytes) -> bytes:
+        return b"".join(len(value).to_bytes(4, "big") + value for value in values)
+
+    name = f"sk-{key_type}@openssh.com".encode()
+    scope = fields(b"gossipd-query", b"", b"sha256")
+    state = bytes([flags, 0, 0, 0, 1])  # The counter follows the flags.
+    signed = sha256(b"ssh:").digest() + state + sha256(b"SSHSIG" + scope + fields(sha256(line).digest())).digest()
+    if key_type == "ssh-ed25519":
+        edwards = Ed25519PrivateKey.generate()
+        key = fields(name, edwards.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw), b"ssh:")
+        value = edwards.sign(signed)
+    else:
+        nist = ec.generate_private_key(ec.SECP256R1())
+        point = nist.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
+        key = fields(name, b"nistp256", point, b"ssh:")
+        numbers = decode_dss_signature(nist.sign(signed, ec.ECDSA(SHA256())))
+        value = fields(*(number.to_bytes(number.bit_length() // 8 + 1, "big") for number in numbers))
+    blob = b"SSHSIG\0\0\0\1" + fields(key) + scope + fields(fields(name, value) + state)
+    armored = b"-----BEGIN SSH SIGNATURE-----\n%b-----END SSH SIGNATURE-----\n" % encodebytes(blob)
+    return f"{name.decode()} {b64encode(key).decode()} alice\n", line + b"\n" + armored
+
+
+@pytest.mark.parametrize("key_type", ["ssh-ed25519", "ecdsa-sha2-nistp256"])
+@pytest.mark.parametrize(("flags", "touched"), [(0, False), (1, True), (4, False), (5, True)])
+@in_real_time
+async def test_a_fido_key_counts_only_if_it_was_touched(machine, key_type, flags, touched):
+    public_key, signature = sign_as_fido_token(key_type, json.dumps(statement(WHO)).encode(), flags)
+    machine.signers.write_text(public_key)
+    async with machine.daemon(with_service=False) as daemon:
+        if touched:
+            assert await daemon.ask(WHO, signature) == RAN
+        else:
+            assert "without being touched" in await daemon.refusal(WHO, signature)
