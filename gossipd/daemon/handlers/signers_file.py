@@ -85,7 +85,7 @@ def read_signers(path: str) -> SignersFile:
     file = SignersFile(path)
     in_block = False
     # Where sshd sees one line, so must this parser, or the rest of a comment could become a key.
-    for number, raw_line in enumerate(text.split("\n" if "\n" in text else "\r"), 1):
+    for number, raw_line in enumerate(text.split("\n"), 1):
         line = raw_line.strip(" \t\r\ufeff")
         if in_block:
             in_block = not _BLOCK_END.match(line)

@@ -27,8 +27,8 @@ def parse(tmp_path: Path, text: str | bytes) -> tuple[list[str], dict[int, str]]
 
 @pytest.mark.parametrize(
     "layout",
-    ["{a}\n{b}", "{a}\r\n{b}\r\n", "{a}\r{b}\r", "\ufeff{a}\n\ufeff{b}\n", "# admins\n\n \t{a} \n\t# x\n{b}\n{a}2\n"],
-    ids=["no final newline", "CRLF", "CR", "byte order marks", "comments and a duplicate"],
+    ["{a}\n{b}", "{a}\r\n{b}\r\n", "\ufeff{a}\n\ufeff{b}\n", "# admins\n\n \t{a} \n\t# x\n{b}\n{a}2\n"],
+    ids=["no final newline", "CRLF", "byte order marks", "comments and a duplicate"],
 )
 @pytest.mark.parametrize("blank", [" ", "\t", "  "], ids=["space", "tab", "spaces"])
 def test_keys_count_however_the_file_is_laid_out(tmp_path, layout, blank):
@@ -72,8 +72,9 @@ def test_the_key_of_a_fido_token_counts_and_has_the_fingerprint_that_openssh_sho
 
 
 @pytest.mark.parametrize("separator", ["\r", "\x0b", "\x85", "\u2028"])
-def test_a_key_inside_a_comment_does_not_count(tmp_path, separator):
-    assert parse(tmp_path, f"# revoked{separator}{a_key().line}") == ([], {})
+@pytest.mark.parametrize("end", ["\n", ""])
+def test_a_key_inside_a_comment_does_not_count(tmp_path, separator, end):
+    assert parse(tmp_path, f"# revoked{separator}{a_key().line.strip()}{end}") == ([], {})
 
 
 def test_a_private_key_or_another_format_is_named_once_and_never_quoted(tmp_path):
