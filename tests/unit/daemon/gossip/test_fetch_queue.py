@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import cycle
+
 import trio
 import trio.testing
 
@@ -10,16 +12,17 @@ from gossipd.core.serf.references import reference_to
 from gossipd.core.wire.stream import encode_user
 from gossipd.daemon.gossip import fetch_queue
 from gossipd.daemon.gossip.admission import STREAMS_MAX
-from gossipd.daemon.gossip.fetch_queue import SERVED_MAX, FetchQueue
+from gossipd.daemon.gossip.fetch_queue import SERVED_MAX, WAITING_MAX, FetchQueue
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.gossip.test_transport import PING, TIMEOUT_S, Host, a_host, read_to_end
 
 REQUEST = encode_user(FETCH + reference_to(b"blob"))
 
 
-def slow_readers(monkeypatch, seconds):
-    """Make each reply to a fetch take so long to write."""
+def slow_readers(monkeypatch, seconds, hosts=("10.0.0.1", "10.0.0.2", "10.0.0.3")):
+    """Make each reply to a fetch take so long to write. The fetches come from these hosts in turn."""
     answer = FetchQueue.answer
+    sources = ((host, 7946) for host in cycle(hosts))
 
     class Slow:
         def __init__(self, stream):
@@ -30,7 +33,7 @@ def slow_readers(monkeypatch, seconds):
             await self._stream.send_all(data)
 
     monkeypatch.setattr(
-        FetchQueue, "answer", lambda self, request, stream, source: answer(self, request, Slow(stream), source)
+        FetchQueue, "answer", lambda self, request, stream, source: answer(self, request, Slow(stream), next(sources))
     )
 
 
@@ -67,3 +70,16 @@ async def test_a_member_that_does_not_read_loses_its_turn_and_the_queue_is_limit
         await trio.sleep(TIMEOUT_S + 0.1)
         assert host.engine.counters["stream too slow"] == SERVED_MAX
         assert len(host.node.streams) == SERVED_MAX + 3
+
+
+@in_virtual_time
+async def test_one_host_that_does_not_read_keeps_no_other_from_its_turn(monkeypatch):
+    flood = SERVED_MAX + WAITING_MAX
+    slow_readers(monkeypatch, TIMEOUT_S - 1, hosts=["10.0.0.1"] * flood + ["10.0.0.2"])
+    async with a_host() as host:
+        host.node.stream_reply = b"reply"
+        *_, other = await start_fetches(host, flood + 1)
+        began = trio.current_time()
+        assert await read_to_end(other) == b"reply"
+        assert trio.current_time() - began < TIMEOUT_S
+        assert host.engine.counters == {"too many streams": flood // 2}
