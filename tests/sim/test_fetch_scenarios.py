@@ -151,6 +151,17 @@ def test_requests_for_outputs_wait_for_room_and_all_end_in_time(size, per_reques
     assert host.replies[ids[-1]].result[0] == (None, "the daemon is busy with the outputs of other queries")
 
 
+@pytest.mark.parametrize("size", [8192, 8193, 70_000, 300_000])
+def test_a_result_fits_a_datagram_however_high_the_limit_on_responses_is(size):
+    world = real_world(1, 2, query_response_bytes=100_000)
+    whole = world.rng.randbytes(size)
+    Scripts(world, lambda host, event: whole)
+    asked = run_query(world, "n0", with_results(nodes=["n1"]))
+    answer = results_of(asked)["n1"]
+    assert (answer.payload, answer.result.left_out) == (whole[-8192:], size - 8192)
+    assert answer.result.reference == (reference_to(whole) if size > 8192 else b"")
+
+
 # Bodies
 
 

@@ -39,6 +39,9 @@ It is enough for either a relay's header or a reference.
 REFERENCE_FIELD_BYTES = 51
 """The size of a reference with its key."""
 
+PACKET_OUTPUT_BYTES_MAX = 8192
+"""The most output in a final message, as in Serf. The limit on responses may be set higher than a datagram allows."""
+
 
 @dataclass(slots=True)
 class _LatestReport:
@@ -105,6 +108,8 @@ class ScriptReports:
         """
 
         def fits(output: bytes) -> bool:
+            if len(output) > PACKET_OUTPUT_BYTES_MAX:
+                return False
             return self._responder.fits(replace(response, payload=output or None))
 
         output = report.output
@@ -127,7 +132,7 @@ class ScriptReports:
         overhead = OVERHEAD_BYTES + len(to_bytes(self._local_name + query.source_node))
         if query.relay_factor:
             overhead += REFERENCE_FIELD_BYTES
-        return max(self._responder.response_bytes - overhead, 0)
+        return min(max(self._responder.response_bytes - overhead, 0), PACKET_OUTPUT_BYTES_MAX)
 
     def send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
         """Send the latest report for the query with this token, and schedule the next copy if one remains."""
