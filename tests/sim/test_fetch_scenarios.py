@@ -165,6 +165,16 @@ def test_a_result_fits_a_datagram_however_high_the_limit_on_responses_is(size):
 # Bodies
 
 
+def test_results_are_reported_for_every_size_of_payload_around_the_limit_of_a_packet():
+    world = real_world(1, 2)
+    scripts = Scripts(world)
+    forms = set()
+    for size in range(860, 940):
+        assert set(results_of(run_query(world, "n0", with_results(bytes(size))))) == {"n0", "n1"}
+        forms.add(scripts.events["n1"].has_body)
+    assert forms == {False, True}
+
+
 def test_the_largest_body_arrives_and_one_more_byte_is_rejected_with_the_limit():
     world = real_world(1, 3, keys=(KEY,))
     scripts = Scripts(world, without={"n2"})

@@ -65,11 +65,9 @@ def pack_query(query: QueryMessage, request: StartQuery, limit: int) -> Packed:
 
 
 def _forms(query: QueryMessage, request: StartQuery) -> Iterator[QueryMessage]:
-    """Yield the forms in which a query may be sent, beginning with those that Serf's agents can run."""
+    """Yield the forms in which a query may be sent, beginning with the one that Serf's agents can run too."""
     if not request.signature:
         yield query
-        if query.results:
-            yield replace(query, results=False)  # It may fit without gossipd's extra key.
     if query.results and not query.name.startswith(INTERNAL_PREFIX):
         if body_bytes(request) > BODY_BYTES_MAX:
             raise CommandError(f"query exceeds limit of {BODY_BYTES_MAX} bytes", f"{body_bytes(request)} bytes")
@@ -81,6 +79,8 @@ def _forms(query: QueryMessage, request: StartQuery) -> Iterator[QueryMessage]:
             body=bytes(REFERENCE_BYTES),
             body_spread_ms=_SPREAD_MS_MAX,
         )
+    if query.results and not request.signature:
+        yield replace(query, results=False)  # Filters that leave no room for gossipd's keys may fit without them.
 
 
 def body_bytes(request: StartQuery) -> int:
