@@ -175,6 +175,14 @@ def test_results_are_reported_for_every_size_of_payload_around_the_limit_of_a_pa
     assert forms == {False, True}
 
 
+@pytest.mark.parametrize(("size", "has_body"), [(8000, False), (70_000, True)])
+def test_a_payload_that_fits_no_datagram_is_fetched_however_high_the_limit_on_queries_is(size, has_body):
+    world = real_world(1, 2, query_bytes=100_000)
+    scripts = Scripts(world)
+    run_query(world, "n0", with_results(bytes(size)))
+    assert (scripts.events["n1"].payload, scripts.events["n1"].has_body) == (bytes(size), has_body)
+
+
 def test_the_largest_body_arrives_and_one_more_byte_is_rejected_with_the_limit():
     world = real_world(1, 3, keys=(KEY,))
     scripts = Scripts(world, without={"n2"})

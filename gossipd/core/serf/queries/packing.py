@@ -30,6 +30,9 @@ SERVED_BYTES_PER_S = 25_000_000
 CONNECTION_BYTES = 50_000
 """A sender is assumed to serve bodies at this rate, and each connection to cost as much as so many bytes."""
 
+DATAGRAM_QUERY_BYTES_MAX = 64_000
+"""A longer query may not fit a datagram with its label and encryption, whatever the limit on queries is set to."""
+
 _SPREAD_MS_MAX = (1 << 32) - 1
 
 
@@ -48,6 +51,8 @@ def pack_query(query: QueryMessage, request: StartQuery, limit: int) -> Packed:
     """Return the first form of `query` whose packets have at most `limit` bytes. Raise CommandError if none has."""
     if request.signature and not (request.results and not request.name.startswith(INTERNAL_PREFIX)):
         raise CommandError("a signed query must ask for results, and cannot be an internal query")
+    if request.results:
+        limit = min(limit, DATAGRAM_QUERY_BYTES_MAX)
     may_split = len(request.nodes) > 1 and (request.results or request.early)
     size = 0
     for form in _forms(query, request):
