@@ -56,6 +56,7 @@ UNSAFE_NAMES_LOGGED = 5
 LOGGED_NAME_MAX = 200
 
 DEPARTURES = (MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP)
+_BACKLOG_FULL = f"not run: {EVENTS_MAX} queries are waiting for the script already"
 
 log = logging.getLogger("gossipd.handlers")
 
@@ -259,17 +260,17 @@ class Dispatcher:
             reason = f"not run: more than {BODIES_BYTES_MAX >> 20} MiB of payloads would be waiting for scripts"
             self._report(query.token, not_run(reason))
             return
-        runs = [
-            _QueryRun(handler, self._executor.enqueue(handler, members=None))
-            for handler in matching
-            if (handler.signers or not signed_counterparts(matching, handler, query.name)) and self._admit(handler)
-        ]
+        wanted = [each for each in matching if each.signers or not signed_counterparts(matching, each, query.name)]
+        runs = [_QueryRun(each, self._executor.enqueue(each, members=None)) for each in wanted if self._admit(each)]
         if runs:
             self._bodies_bytes += _body_bytes(query)
             # A query has a token if its sender wants the scripts' results rather than Serf's plain response.
-            self._tasks.start(self._run_and_report if query.token else self._run_and_respond, query, runs)
+            if query.token:
+                self._tasks.start(self._run_and_report, query, runs, len(runs) < len(wanted))
+            else:
+                self._tasks.start(self._run_and_respond, query, runs)
         elif matching and query.has_body:
-            self._report(query.token, not_run(f"not run: {EVENTS_MAX} queries are waiting for the script already"))
+            self._report(query.token, not_run(_BACKLOG_FULL))
         elif matching:
             self._engine.decline(query, self.may_respond)
 
@@ -303,8 +304,11 @@ class Dispatcher:
         if not responded:
             self._engine.decline(query, self.may_respond)
 
-    async def _run_and_report(self, query: QueryEvent, runs: list[_QueryRun]) -> None:
-        """Tell the query's sender that the scripts are running, run them, and report their combined result."""
+    async def _run_and_report(self, query: QueryEvent, runs: list[_QueryRun], has_dropped_run: bool) -> None:
+        """Tell the query's sender that the scripts are running, run them, and report their combined result.
+
+        That result is a failure if the run of another handler was dropped.
+        """
         self._report(query.token)
         await self._run_concurrently(query, runs)
         results = [run.result for run in runs if run.result is not None]
@@ -313,6 +317,8 @@ class Dispatcher:
             return  # This daemon is stopping, and does not know how the scripts end or would have ended.
         scripts = [(run.handler.script, run.handler.user) for run in runs]
         decisive = decisive_result(without_needless_refusals([*zip(scripts, results, strict=True)]))
+        if has_dropped_run and decisive.succeeded:
+            decisive = not_run(_BACKLOG_FULL)
         other_outputs = []
         if decisive.succeeded:
             other_outputs = [

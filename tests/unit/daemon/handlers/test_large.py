@@ -129,6 +129,20 @@ async def test_a_large_query_for_a_script_with_a_full_queue_fails_with_the_reaso
         assert report.result.status == 127 and b"2048 queries are waiting" in report.output
 
 
+@in_virtual_time
+async def test_the_success_of_another_handler_does_not_hide_a_script_whose_queue_was_full():
+    commands: list = []
+    engine = an_engine(recording(commands))
+    deploy = table("deploy", ("query", "x"))
+    async with running(engine, deploy, launcher=FakeLauncher(deploy=Script(50.0))) as dispatcher:
+        emit(engine, *map(large_query, range(EVENTS_MAX + 1)))
+        dispatcher.replace([table("log"), deploy])
+        emit(engine, large_query(9999))
+        await trio.sleep(2.0)
+        [report] = results_in(commands)
+        assert report.result.status == 127 and b"2048 queries are waiting" in report.output
+
+
 @in_real_time
 async def test_the_service_limits_the_payloads_that_wait_in_it(machine, monkeypatch):
     monkeypatch.setattr(service, "QUERY_INPUT_BYTES_MAX", len(PAYLOAD))
