@@ -286,3 +286,26 @@ def test_a_bug_in_the_dispatcher_is_reported_instead_of_hanging(ctl, cluster, mo
     monkeypatch.setattr(views.TextView, "add", lambda self, arrival: 1 / 0)
     cluster.add("a", long_text("a"))
     assert ctl("query", "x") == (1, "", "gossipctl: internal error: ZeroDivisionError: division by zero\n")
+
+
+def test_ctrl_c_during_the_start_of_the_dispatcher_does_not_make_a_second_one(ctl, cluster, monkeypatch, request):
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, before))
+    dispatchers = []
+
+    class InterruptedThread(threading.Thread):
+        def start(self):
+            super().start()
+            if threading.current_thread() is threading.main_thread():
+                signal.raise_signal(signal.SIGINT)
+
+    def dispatch(self, original=fetcher.Fetcher._dispatch):
+        dispatchers.append(threading.current_thread())
+        assert threading.current_thread() is not threading.main_thread()
+        original(self)
+
+    monkeypatch.setattr(fetcher, "Thread", InterruptedThread)
+    monkeypatch.setattr(fetcher.Fetcher, "_dispatch", dispatch)
+    cluster.add("a", long_text("a"))
+    code, records, _ = query_json(ctl)
+    assert (code, list(records), len(dispatchers)) == (130, ["a"], 1)

@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import signal
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from copy import copy
 from math import ceil, inf
 from queue import Empty, SimpleQueue
@@ -118,8 +119,9 @@ class Fetcher:
         self._inbox.put(arrival)
         if self._dispatcher_ended is None:
             ended = Event()
-            if _start_thread(lambda: self._run_dispatcher(ended)):
-                self._dispatcher_ended = ended
+            with _signals_blocked():  # after Ctrl-C, `finish` must know whether there is a dispatcher
+                if _start_thread(lambda: self._run_dispatcher(ended)):
+                    self._dispatcher_ended = ended
 
     def finish(self, interrupted: bool) -> KeyboardInterrupt | None:
         """Wait until all arrivals have been shown. Call this at the end of each query.
@@ -337,13 +339,20 @@ class Fetcher:
 
 def _start_thread(function: Callable[[], None]) -> bool:
     """Run `function` in a thread that leaves all signals to the main thread. Return False if there can be no thread."""
-
-    def run() -> None:
-        signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM))
-        function()
-
     try:
-        Thread(target=run, daemon=True).start()
+        with _signals_blocked():
+            Thread(target=function, daemon=True).start()
     except RuntimeError:  # the user has reached the limit on processes
         return False
     return True
+
+
+@contextmanager
+def _signals_blocked() -> Iterator[None]:
+    """Delay the signals that gossipctl handles until the block ends. A thread that starts inside it never gets them."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())  # the next call may raise after it has changed the mask
+    try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM))
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
