@@ -103,13 +103,22 @@ def test_a_named_member_that_the_tag_filter_excludes_is_reported(ctl):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_ends_a_query_with_the_summary_so_far(ctl, daemon, monkeypatch, request, number):
-    before = signal.signal(number, signal.SIG_IGN if number != signal.SIGINT else signal.default_int_handler)
+    before = signal.signal(number, (lambda *_: None) if number != signal.SIGINT else signal.default_int_handler)
     request.addfinalizer(lambda: signal.signal(number, before))
     monkeypatch.setattr(runner.Progress, "hide", lambda self: signal.raise_signal(number))
     monkeypatch.setenv("TERM", "dumb")
     daemon.backend.parts = [QueryAnswer("alpha", b"yes"), QueryAnswer("beta", b"yes")]
     code, out, _ = ctl("query", "deploy")
     assert code == 130 and "answered    1  alpha\nno ack      2  beta, gamma\n" in out
+
+
+def test_a_query_under_nohup_outlasts_its_terminal(ctl, daemon, monkeypatch, request):
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
+    monkeypatch.setattr(runner.Progress, "hide", lambda self: signal.raise_signal(signal.SIGHUP))
+    daemon.backend.parts = [QueryAnswer("alpha", b"yes"), QueryAnswer("beta", b"yes")]
+    code, out, _ = ctl("query", "--node=alpha,beta", "deploy")
+    assert code == 0 and "answered    2  alpha, beta\n" in out
 
 
 @pytest.mark.parametrize(("names_max", "busy"), [(38, "web[13-50]"), (37, "38 members")])

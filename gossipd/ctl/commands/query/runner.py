@@ -81,7 +81,8 @@ class QueryRunner:
     def __enter__(self) -> QueryRunner:
         # Treat these signals like Ctrl-C, so that the summary still says which members are done.
         for number in (signal.SIGHUP, signal.SIGTERM):
-            signal.signal(number, signal.default_int_handler)
+            if signal.getsignal(number) != signal.SIG_IGN:  # under nohup, a run must outlast its terminal
+                signal.signal(number, signal.default_int_handler)
         self._progress.__enter__()
         return self
 
