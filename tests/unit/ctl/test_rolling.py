@@ -168,6 +168,18 @@ def test_a_member_of_another_batch_that_has_just_died_stops_the_run(roll, cluste
     assert f"stopped: {victim} is {state} after 1m: it has failed. " in err and err.endswith(" --node=web3 -- deploy\n")
 
 
+@pytest.mark.parametrize("cause", ["service", "member", "failed", "running"])
+def test_the_command_that_resumes_is_preceded_by_what_it_will_not_wait_for(roll, cluster, cause):
+    if cause == "service":
+        cluster.set_tag("web3", WEB, "80:down:refused", after_s=1)
+    elif cause == "member":
+        cluster.set_status("web3", "failed", after_s=1)
+    else:
+        cluster.machines["web3"].outcome = cause
+    code, _, err = roll("--wait=10s")
+    assert code == 4 and "note: check web3 first, because the command below does not wait for members or " in err
+
+
 def test_an_earlier_member_whose_service_breaks_during_the_last_batch_fails_the_run(roll, cluster):
     cluster.script = lambda name: cluster.set_tag("web1", WEB, "80:down:refused") if name == "web3" else None
     assert roll("--wait=10s")[0] == 4

@@ -78,7 +78,13 @@ class StoppedRun:
                 f"note: {list_names(doubtful)} may already have run the script, or a part of it; "
                 "the command below runs it there again"
             )
-        if left_out := [str(entry["node"]) for entry in summary.not_back if entry["node"] not in remaining]:
+        not_back = [str(entry["node"]) for entry in summary.not_back]
+        if self._options.wait_s is not None and (unwell := remaining.intersection(doubtful + not_back)):
+            warn(
+                f"note: check {list_names(list(unwell))} first, because the command below does not wait for "
+                "members or services that are down when it starts"
+            )
+        if left_out := [name for name in not_back if name not in remaining]:
             warn(
                 "note: the command below does not repeat or verify the batches that are done; "
                 f"resume only when {clause(left_out, 'is', 'are')} back"
