@@ -314,6 +314,13 @@ def test_the_command_that_resumes_selects_exactly_the_remaining_members(ctl, clu
     assert cluster.batches() == [remaining, remaining]
 
 
+def test_the_command_that_resumes_keeps_the_tags_for_a_name_that_is_not_a_member_yet(ctl, cluster):
+    err = ctl("query", "--batch=1", "--tag=role=web", "--node=web[3-4]", "x")[2]
+    cluster.add("web4", {"role": "db"})
+    ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
+    assert "--node=web4" in err and cluster.batches() == [["web3"]]
+
+
 def test_ranges_that_are_too_long_for_one_argument_become_several():
     names = [f"{'x' * 100}{number}y{number}" for number in range(WORD_LENGTH_MAX // 100)]
     assert node_values(names, set(names), prefer_ranges=True) == names

@@ -104,7 +104,8 @@ class StoppedRun:
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]
         words += [f"--{key.replace('_', '-')}" for key in ("sign", "require_handler") if arguments.flag(key)]
-        if options.is_signed:  # the signature holds each member to these tags
+        # A signature holds each member to the tags. A name that is not a member's has not been tested against them.
+        if options.is_signed or not member_names.issuperset(nodes):
             words += [f"--tag={text}" for text in arguments.texts("tag")]
         prefer_ranges = options.is_signed or options.is_paced
         words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
