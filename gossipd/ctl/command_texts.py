@@ -24,9 +24,10 @@ _ROLLING_RUNS = (
     "The last batch is verified too. --wait cannot "
     "see what begins after those 6 seconds, or a program that is not a service of gossipd. A machine that is about "
     "to reboot still looks well, so a reboot also needs a --pause that is longer than the machine takes to start "
-    "shutting down; so does a service whose check has a long interval. With either option, the node that gossipctl "
-    "is connected to comes last, and nothing verifies its own reboot. A run with --batch warns if another such run "
-    "of the same query is under way."
+    "shutting down; so does a service whose check has a long interval. Members and services that are down at the "
+    "start are named in a warning and then ignored, also when a run is resumed. With --pause or --wait, the node that "
+    "gossipctl is connected to comes last, and nothing verifies its own reboot. A run with --batch warns if another "
+    "such run of the same query is under way."
 )
 
 TEXTS = {
