@@ -10,16 +10,42 @@ As in admission.py, one host gets at most half of the turns and of the places, s
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import trio
 
 from gossipd.core.addresses import Address
-from gossipd.core.wire.messages import Message
+from gossipd.core.serf.queries.blobs import requested_bytes
+from gossipd.core.wire.messages import User
 from gossipd.daemon.engine import Engine
 
-SERVED_MAX = 16  # So many replies, of up to 1 MiB each, are written at once.
-WAITING_MAX = 2048  # So many further streams may wait. Any more are closed.
+SERVED_BYTES_MAX = 16 << 20  # The replies that are being written have this size together.
+REPLY_BYTES_MIN = 64 << 10  # A shorter reply counts as this much, so at most 256 are written at once.
+FETCHES_MAX = 2048  # So many streams may wait or be served. Any more are closed.
+
+
+class _Room:
+    """A number of bytes that tasks borrow in the order of their arrival."""
+
+    def __init__(self, size: int) -> None:
+        self._free = size
+        self._first_in_line = trio.Lock()
+        self._returned = trio.Event()
+
+    @asynccontextmanager
+    async def borrow(self, size: int) -> AsyncIterator[None]:
+        """Wait until `size` bytes are free, and hold them for the duration of the block."""
+        async with self._first_in_line:
+            while self._free < size:
+                self._returned = trio.Event()
+                await self._returned.wait()
+            self._free -= size
+        try:
+            yield
+        finally:
+            self._free += size
+            self._returned.set()
 
 
 class FetchQueue:
@@ -27,27 +53,28 @@ class FetchQueue:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._turns = trio.Semaphore(SERVED_MAX)
+        self._room = _Room(SERVED_BYTES_MAX)
         self._streams: Counter[str] = Counter()  # This counts the streams of each host that wait or are served.
-        self._turns_of_host: dict[str, trio.Semaphore] = {}
+        self._room_of_host: dict[str, _Room] = {}
 
-    async def answer(self, request: Message, stream: trio.abc.SendStream, source: Address) -> None:
+    async def answer(self, request: User, stream: trio.abc.SendStream, source: Address) -> None:
         """Wait for a turn, and then write the reply within `swim.tcp_timeout`."""
         host = source[0]
-        places = SERVED_MAX + WAITING_MAX
-        if self._streams.total() >= places or self._streams[host] >= places // 2:
+        if self._streams.total() >= FETCHES_MAX or self._streams[host] >= FETCHES_MAX // 2:
             self._engine.reject("too many streams", source)
             return
+        size = max(requested_bytes(request), REPLY_BYTES_MIN)
+        room_of_host = self._room_of_host.setdefault(host, _Room(SERVED_BYTES_MAX // 2))
         self._streams[host] += 1
         try:
-            async with self._turns_of_host.setdefault(host, trio.Semaphore(SERVED_MAX // 2)), self._turns:
+            async with room_of_host.borrow(size), self._room.borrow(size):
                 await self._write_reply(request, stream, source)
         finally:
             self._streams[host] -= 1
             if not self._streams[host]:
-                del self._streams[host], self._turns_of_host[host]
+                del self._streams[host], self._room_of_host[host]
 
-    async def _write_reply(self, request: Message, stream: trio.abc.SendStream, source: Address) -> None:
+    async def _write_reply(self, request: User, stream: trio.abc.SendStream, source: Address) -> None:
         engine = self._engine
         with trio.move_on_after(engine.node.config.swim.tcp_timeout_s) as scope, suppress(trio.BrokenResourceError):
             await stream.send_all(engine.receive_stream(request, source))

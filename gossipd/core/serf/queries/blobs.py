@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TypeGuard
 
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
-from gossipd.core.serf.references import REFERENCE_BYTES, reference_to, referenced_bytes
+from gossipd.core.serf.references import is_reference, reference_to, referenced_bytes
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
@@ -55,9 +56,14 @@ OnFetched = Callable[[bytes | FetchFailure, float, list[Effect]], None]
 """Called once with (the blob or the failure, now, out)."""
 
 
-def is_fetch(message: Message | None) -> bool:
+def is_fetch(message: Message | None) -> TypeGuard[User]:
     """Return True if a message on an incoming stream asks for a blob."""
-    return isinstance(message, User) and message.payload[:1] == FETCH and len(message.payload) == 1 + REFERENCE_BYTES
+    return isinstance(message, User) and message.payload[:1] == FETCH and is_reference(message.payload[1:])
+
+
+def requested_bytes(request: User) -> int:
+    """Return the size of the blob that a request asks for."""
+    return referenced_bytes(request.payload[1:])
 
 
 class Blobs:

@@ -8,15 +8,15 @@ import trio
 import trio.testing
 
 from gossipd.core.serf.queries.blobs import FETCH
-from gossipd.core.serf.references import reference_to
+from gossipd.core.serf.references import BLOB_BYTES_MAX, reference_to
 from gossipd.core.wire.stream import encode_user
 from gossipd.daemon.gossip import fetch_queue
 from gossipd.daemon.gossip.admission import STREAMS_MAX
-from gossipd.daemon.gossip.fetch_queue import SERVED_MAX, WAITING_MAX, FetchQueue
+from gossipd.daemon.gossip.fetch_queue import FETCHES_MAX, REPLY_BYTES_MIN, SERVED_BYTES_MAX, FetchQueue
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.gossip.test_transport import PING, TIMEOUT_S, Host, a_host, read_to_end
 
-REQUEST = encode_user(FETCH + reference_to(b"blob"))
+SERVED_MAX = SERVED_BYTES_MAX // BLOB_BYTES_MAX
 
 
 def slow_readers(monkeypatch, seconds, hosts=("10.0.0.1", "10.0.0.2", "10.0.0.3")):
@@ -37,11 +37,12 @@ def slow_readers(monkeypatch, seconds, hosts=("10.0.0.1", "10.0.0.2", "10.0.0.3"
     )
 
 
-async def start_fetches(host: Host, count: int):
+async def start_fetches(host: Host, count: int, size: int = BLOB_BYTES_MAX):
+    request = encode_user(FETCH + reference_to(bytes(size)))
     streams = []
     for _ in range(count):
         streams.append(await host.dial())
-        await streams[-1].send_all(REQUEST)
+        await streams[-1].send_all(request)
     await trio.testing.wait_all_tasks_blocked()
     return streams
 
@@ -61,9 +62,17 @@ async def test_more_fetches_than_streams_are_all_served_in_turns_and_hold_up_no_
 
 
 @in_virtual_time
+async def test_more_short_replies_than_long_ones_are_written_at_once(monkeypatch):
+    slow_readers(monkeypatch, 1.0)
+    async with a_host() as host:
+        await start_fetches(host, 300, size=500)
+        assert len(host.node.streams) == SERVED_BYTES_MAX // REPLY_BYTES_MIN
+
+
+@in_virtual_time
 async def test_a_member_that_does_not_read_loses_its_turn_and_the_queue_is_limited(monkeypatch):
     slow_readers(monkeypatch, 1000.0)
-    monkeypatch.setattr(fetch_queue, "WAITING_MAX", 3)
+    monkeypatch.setattr(fetch_queue, "FETCHES_MAX", SERVED_MAX + 3)
     async with a_host() as host:
         await start_fetches(host, SERVED_MAX + 5)
         assert host.engine.counters == {"too many streams": 2}
@@ -74,7 +83,7 @@ async def test_a_member_that_does_not_read_loses_its_turn_and_the_queue_is_limit
 
 @in_virtual_time
 async def test_one_host_that_does_not_read_keeps_no_other_from_its_turn(monkeypatch):
-    flood = SERVED_MAX + WAITING_MAX
+    flood = FETCHES_MAX
     slow_readers(monkeypatch, TIMEOUT_S - 1, hosts=["10.0.0.1"] * flood + ["10.0.0.2"])
     async with a_host() as host:
         host.node.stream_reply = b"reply"
