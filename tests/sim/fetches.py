@@ -48,7 +48,7 @@ class Scripts:
         host.core.set_responder_check(has_handler, has_handler)
 
     def _listen(self, host: Host, event: Event) -> None:
-        if isinstance(event, QueryEvent) and host.name not in self.without:
+        if isinstance(event, QueryEvent) and event.token and host.name not in self.without:
             self.runs[host.name] += 1
             self.events[host.name] = event
             self.started.append(self.world.now)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -171,7 +172,11 @@ def test_results_are_reported_for_every_size_of_payload_around_the_limit_of_a_pa
     forms = set()
     for size in range(860, 940):
         assert set(results_of(run_query(world, "n0", with_results(bytes(size))))) == {"n0", "n1"}
-        forms.add(scripts.events["n1"].has_body)
+        forms.add(has_body := scripts.events["n1"].has_body)
+        # A query needs a body only if Serf could not send it. Its random id may make it two bytes shorter.
+        with pytest.raises(CommandError) if has_body else nullcontext():
+            world.command("n0", StartQuery("deploy", bytes(size + (2 if has_body else -2)), ack=True))
+        world.run_for(0.1)
     assert forms == {False, True}
 
 

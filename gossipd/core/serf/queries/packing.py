@@ -56,17 +56,25 @@ def pack_query(query: QueryMessage, request: StartQuery, limit: int) -> Packed:
     may_split = len(request.nodes) > 1 and (request.results or request.early)
     size = 0
     for form in _forms(query, request):
-        size = len(encode_query(form))
+        size = _counted_bytes(form)
         if size <= limit:
             return Packed(form)
         if may_split:
             # A member is sent its packet until it acknowledges it.
             shared = replace(form, filters=encode_filters((), request.tags), flags=form.flags | ACK_FLAG)
             longest_name = max(request.nodes, key=lambda name: len(to_bytes(name)))
-            size = len(encode_query(addressed_to(shared, longest_name, COPY_MAX_S)))
+            size = _counted_bytes(addressed_to(shared, longest_name, COPY_MAX_S))
             if size <= limit:
                 return Packed(shared, is_split=True)
     raise CommandError(f"query exceeds limit of {limit} bytes", f"{size} bytes")
+
+
+def _counted_bytes(query: QueryMessage) -> int:
+    """Return a query's size without the key Results, so that whatever Serf can send also reaches Serf's agents.
+
+    Only senders check the limit, so a query may exceed it by these nine bytes.
+    """
+    return len(encode_query(replace(query, results=False)))
 
 
 def _forms(query: QueryMessage, request: StartQuery) -> Iterator[QueryMessage]:
@@ -84,8 +92,6 @@ def _forms(query: QueryMessage, request: StartQuery) -> Iterator[QueryMessage]:
             body=bytes(REFERENCE_BYTES),
             body_spread_ms=_SPREAD_MS_MAX,
         )
-    if query.results and not request.signature:
-        yield replace(query, results=False)  # Filters that leave no room for gossipd's keys may fit without them.
 
 
 def body_bytes(request: StartQuery) -> int:
