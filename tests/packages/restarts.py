@@ -2,8 +2,8 @@
 
 The machines boot systemd, run the packages in dist/, and are set up as docs/services.md says. Two HAProxy, one by DNS
 and one by `gossipctl render`, each get 100 requests a second. They neither retry nor check the servers themselves. A
-second cluster, with three servers, runs the recipes of docs/commands.md. The exit status is 1 if a request failed; the
-delays are only printed.
+second cluster, with three servers and the balancer by DNS, runs the recipes of docs/commands.md. The exit status is 1
+if a request failed; the delays are only printed.
 """
 
 from __future__ import annotations
@@ -76,7 +76,8 @@ def count_failures(site: Site, newer: list[Path]) -> bool:
 
 def print_failures(site: Site, actions: dict[str, Callable[[], None]]) -> dict[str, list[Load]]:
     """Run each action under load, print a table of the failed requests, and return the loads by balancer."""
-    print(f"| failed requests | {' | '.join(BALANCERS.values())} |\n|---|--:|--:|", flush=True)
+    titles = [BALANCERS[balancer.name] for balancer in site.balancers]
+    print(f"| failed requests | {' | '.join(titles)} |\n|---|{'--:|' * len(titles)}", flush=True)
     everything: defaultdict[str, list[Load]] = defaultdict(list)
     for title, action in actions.items():
         with site.under_load() as loads:
@@ -157,8 +158,8 @@ def main() -> int:
             site.set_up()
             passed = count_failures(site, newer)
             time_crashes(site)
-        print("setting up six machines", file=sys.stderr)
-        with Booted([*NAMES, BY_RENDER], packages) as network:
+        print("setting up five machines", file=sys.stderr)
+        with Booted(NAMES, packages) as network:
             passed &= count_rolling_failures(Fleet(network), newer)
     print(f"\n{time.strftime('%Y-%m-%d')}, {packages[0].stem}, {machine()}, load {os.getloadavg()[1]:.1f}")
     return 0 if passed else 1
