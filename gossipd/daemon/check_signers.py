@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.claim import CannotVerify
 from gossipd.daemon.handlers.lookup import check_owner
-from gossipd.daemon.handlers.signers_file import read_signers
+from gossipd.daemon.handlers.signers_file import TWO_KEYS, read_signers
 from gossipd.daemon.handlers.user import ROOT_UID
 from gossipd.daemon.handlers.verifier import find_ssh_keygen
 from gossipd.errors import ConfigError
@@ -65,7 +65,8 @@ def _file_problems(path: str, for_service: bool) -> Iterator[str]:
     elif os.stat(path).st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         yield f"{path}: other users can add their keys; run: chmod go-w {path}"
     for number, reason in [*file.ignored_lines.items()][:IGNORED_LINES_SHOWN_MAX]:
-        yield f"{path}:{number}: the line does not count, because it {reason}"
+        subject = "a part of the line" if reason == TWO_KEYS else "the line"
+        yield f"{path}:{number}: {subject} does not count, because it {reason}"
     if len(file.ignored_lines) > IGNORED_LINES_SHOWN_MAX:
         yield f"{path}: further lines that do not count: {len(file.ignored_lines) - IGNORED_LINES_SHOWN_MAX}"
     if not file.signers:

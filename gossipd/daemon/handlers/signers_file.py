@@ -28,9 +28,13 @@ FIELD_COUNTS = {
 }
 """The supported types of keys, each with the number of length-prefixed fields in its binary form."""
 
+TWO_KEYS = "has a second key; give each key its own line"
+"""The only reason in `ignored_lines` that leaves a key of the line in effect, the first one."""
+
 _LENGTH_BYTES = 4
 _BLANKS = re.compile(r"[ \t]+")
 _KEY_IN_LINE = re.compile(r"(?:^|[ \t])(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
+_KEY_IN_COMMENT = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
 _BLOCK_START = re.compile(r"-{4,5} ?BEGIN ")
 _BLOCK_END = re.compile(r"-{4,5} ?END ")
 _PRIVATE_KEY = "is a private key; use the public key, from the file that ends in .pub"
@@ -76,7 +80,7 @@ class SignersFile:
         for number, reason in self.ignored_lines.items():
             if number not in lines_of_other_keys:  # The line may be a damaged copy of this key.
                 return f"{subject} is not in {self.path}, whose line {number} {reason}"
-        return f"{subject} is not in {self.path}"
+        return f"{subject} is not in {self.path}; --key selects another key"
 
 
 def read_signers(path: str) -> SignersFile:
@@ -106,6 +110,9 @@ def _add_line(file: SignersFile, number: int, line: str) -> None:
         if _is_complete(key, first_word):
             printable = "".join(char if char.isprintable() else " " for char in comment[:COMMENT_CHARACTERS_MAX])
             file.signers.setdefault(key, Signer(first_word, key, printable.strip()))
+            if second := _KEY_IN_COMMENT.search(comment):  # The key was appended to a file without a final newline.
+                file.ignored_lines[number] = TWO_KEYS
+                file.ignored_keys.setdefault(_decode(second[1]), number)
         else:
             file.ignored_lines[number] = "has an incomplete or damaged key; a key must be on one line"
         return

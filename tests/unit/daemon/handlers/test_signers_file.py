@@ -164,3 +164,11 @@ def test_exec_without_signers_and_a_script_that_is_only_partly_signed_get_a_warn
     assert warning.startswith("handler sh: runs for query:exec without signers")
     [warning] = check.unsigned_warnings([signed, *parse_handler_spec("user=x")])
     assert "has signers in one handler but not in another" in warning
+
+
+def test_a_key_that_was_appended_to_a_line_without_a_newline_is_explained(tmp_path):
+    bob = a_key("bob")
+    (tmp_path / "keys").write_text(a_key().line.strip() + bob.line)
+    file = read_signers(str(tmp_path / "keys"))
+    assert len(file.signers) == 1
+    assert file.explain_absence(b64decode(bob.line.split()[1])).endswith("has a second key; give each key its own line")
