@@ -29,9 +29,11 @@ def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
     monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
 
     def run(*words: str) -> tuple[int, str, str]:
+        on_interrupt = signal.getsignal(signal.SIGINT)
         try:
             code = main(list(words))
         finally:
+            signal.signal(signal.SIGINT, on_interrupt)
             signal.setitimer(signal.ITIMER_REAL, 0.0)  # completion leaves a timer that would kill the test process
         out, err = capsys.readouterr()
         return code, out, err

@@ -10,6 +10,7 @@ import pty
 import select
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -21,7 +22,7 @@ import pytest
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.config.signatures import NAMESPACE, VALID_MAX_S, VALID_S
 from gossipd.ctl.commands.completion import candidates
-from gossipd.ctl.commands.query import signer, signing_key
+from gossipd.ctl.commands.query import runner, signer, signing_key
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, die_with_parent, wait_until
@@ -421,3 +422,78 @@ def test_completion_offers_the_options_of_exec_only_before_the_command():
 @pytest.mark.parametrize("word", ["run", "ssh"])
 def test_other_names_for_exec_get_a_suggestion_that_cannot_run_everywhere(ctl, word):
     assert "run: gossipctl exec --node NAME -- COMMAND" in ctl(word, "web1", "reboot")[2]
+
+
+@pytest.mark.parametrize("data", [b"", b"new\n"])
+def test_input_that_the_command_does_not_get_is_pointed_out_and_left_unread(ctl, cluster, monkeypatch, data):
+    reader, writer = os.pipe()
+    os.write(writer, data)
+    os.close(writer)
+    with open(reader) as stdin:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        code, _, err = ctl("exec", "--", "cat")
+        assert (code, "has not passed its standard input" in err, stdin.read()) == (0, bool(data), data.decode())
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "name"),
+    [
+        ("#!/bin/sh -e", 0, ""),
+        ("#! /usr/bin/env dash", 0, ""),
+        ("#!/bin/bash", 0, "bash"),
+        ("#!/usr/bin/env -S python3 -u", 2, "python3"),
+        ("#!/usr/bin/perl -w", 2, "perl"),
+    ],
+)
+def test_a_first_line_that_names_another_interpreter_is_explained(ctl, cluster, monkeypatch, line, code, name):
+    give_stdin(monkeypatch, f"{line}\ntrue\n".encode())
+    status, _, err = ctl("exec", "-")
+    assert (status, bool(cluster.sent)) == (code, code == 0)
+    assert f"put the line {name} <<'END' before" in err if name else err == ""
+
+
+@pytest.mark.parametrize(("script", "end"), [(b"false\n", " -- false\n"), (b"set -e\nfalse\n", " -- -\n")])
+def test_the_command_that_resumes_means_the_same_in_every_shell(ctl, cluster, monkeypatch, script, end):
+    cluster.machines["lb"].outcome = "failed"
+    give_stdin(monkeypatch, script)
+    assert ctl("exec", "--batch=1", "-")[2].endswith(end)
+
+
+@pytest.mark.parametrize(
+    ("damage", "why"),
+    [
+        (lambda key: key.replace(b"\n", b"\r\n"), "Windows line endings"),
+        (lambda key: key.rstrip(), "lacks its final newline"),
+        (lambda key: b"\xef\xbb\xbf" + key, "byte order mark"),
+    ],
+    ids=["CRLF", "newline", "BOM"],
+)
+def test_a_key_file_that_openssh_cannot_read_is_named_with_the_cause(ctl, cluster, home, damage, why):
+    (home / "id_ed25519").write_bytes(damage((home / "id_ed25519").read_bytes()))
+    code, _, err = ctl("exec", "--", "true")
+    assert code == 1 and why in err
+
+
+def test_the_advice_for_a_key_in_pem_format_works(ctl, cluster, home):
+    key = home / "cloud key.pem"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ecdsa", "-m", "PEM", "-N", "", "-f", key], check=True)
+    os.unlink(f"{key}.pub")
+    code, _, err = ctl("exec", "--key", str(key), "--", "true")
+    assert code == 1
+    subprocess.run(err.partition("or run: ")[2], shell=True, check=True)
+    assert ctl("exec", "--key", str(key), "--", "true")[0] == 0
+
+
+def test_a_name_that_is_no_members_is_not_just_listed_as_not_alive(ctl, cluster):
+    assert "warning: no member is named web-*;" in ctl("exec", "--node=web-*", "--", "true")[2]
+
+
+def test_a_signal_that_arrives_twice_interrupts_once(ctl, cluster, monkeypatch):
+    def send_twice(*arguments):
+        with pytest.raises(KeyboardInterrupt):
+            signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.SIGTERM)
+
+    monkeypatch.setattr(runner, "monotonic", lambda: 5.0)
+    monkeypatch.setattr(runner.QueryRunner, "show_summary", send_twice)
+    assert ctl("exec", "--", "true")[0] == 0

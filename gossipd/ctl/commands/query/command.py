@@ -69,6 +69,8 @@ def run_query(arguments: Arguments, options: QueryOptions) -> int:
 def _check_targets(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
     """Warn of probable errors in the selection. Raises UsageError if the query needs a list that gossipctl lacks."""
     arguments.check_names(targets.unknown_names, "--node")
+    if targets.unknown_names and (options.is_signed or options.is_paced):
+        arguments.warn(f"no member is named {list_names(targets.unknown_names)}; see: gossipctl members")
     if not targets.filter_error:
         if targets.filtered_out:
             arguments.warn(f"not queried, because --tag does not match: {list_names(targets.filtered_out)}")

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
+import re
 import sys
+import termios
 
 from gossipd.config.signatures import EXEC_QUERY
 from gossipd.ctl.arguments import Arguments, UsageError
@@ -14,6 +17,9 @@ from gossipd.ctl.spec_types import FOLD
 from gossipd.text import to_bytes, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
+INTERPRETER_LINE = re.compile(rb"#![ \t]*(?:\S*/env(?:[ \t]+-\S+)*[ \t]+)?(?:\S*/)?([\w.+-]{1,50})")
+POSIX_SHELLS = ("sh", "dash", "ash")
+OTHER_SHELLS = ("bash", "ksh", "zsh")  # many of their scripts also run in a POSIX shell
 
 
 def run(arguments: Arguments) -> int:
@@ -21,10 +27,41 @@ def run(arguments: Arguments) -> int:
     options = QueryOptions(arguments)  # an invalid option is reported before the script is read
     script = _read_script(arguments)
     _check_script(script)
+    _check_interpreter(script)
+    has_read_input = arguments.words == ["-"]
     arguments.words = [EXEC_QUERY, to_text(script)]
     if not arguments.text("output_dir"):
         arguments.values.setdefault("output", FOLD)
-    return command.run_query(arguments, options)
+    status = command.run_query(arguments, options)
+    # This is tested last, when the writer of a pipe has had its time. It is no error, because a loop may own the input.
+    if not has_read_input and _has_unread_input():
+        warn(
+            "warning: unlike ssh, exec has not passed its standard input to the command; "
+            "send data inside a script with `gossipctl exec -`, or add </dev/null"
+        )
+    return status
+
+
+def _has_unread_input() -> bool:
+    """Return True if standard input is a pipe or a file in which data is waiting."""
+    try:
+        return not sys.stdin.isatty() and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
+    except (AttributeError, OSError, ValueError):  # it is closed, or is a device such as /dev/null
+        return False
+
+
+def _check_interpreter(script: bytes) -> None:
+    """Warn if the script's first line names another shell, and raise UsageError if it names another language."""
+    match = INTERPRETER_LINE.match(script)
+    if not match or (name := match[1].decode()) in POSIX_SHELLS:
+        return
+    problem = (
+        f"the script's first line asks for {name}, but the handler's shell runs it (/bin/sh in the example); "
+        f"to use {name}, put the line {name} <<'END' before the script, and the line END after it"
+    )
+    if name not in OTHER_SHELLS:
+        raise UsageError(f"exec: {problem}")
+    warn(f"warning: {problem}")
 
 
 def _read_script(arguments: Arguments) -> bytes:

@@ -139,7 +139,7 @@ class Readiness:
         if problems := self.problems:
             others = f" and {len(problems) - 1} more" if len(problems) > 1 else ""
             limit = format_duration(self._wait_s)
-            return printable(f"waiting up to {limit} for {problems[0].node}{others}: {problems[0].why}")
+            return printable(f"{problems[0].node}{others}: {problems[0].why}; waiting up to {limit}")
         if self._good_since is None:
             return f"checking {label}"
         return f"up, and settling for {SETTLE_S:g} s: {label}"

@@ -89,7 +89,7 @@ class StoppedRun:
                 "note: the command below does not repeat or verify the batches that are done; "
                 f"resume only when {clause(left_out, 'is', 'are')} back"
             )
-        if payload and not _fits_command_line(payload):
+        if payload and self._as_argument(payload) is None:
             what = "script" if self._options.is_exec else "payload"
             warn(f"note: give the command below the same {what} on its standard input")
 
@@ -111,13 +111,18 @@ class StoppedRun:
         words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
         words += ["--"] if options.is_exec else ["--", arguments.words[0]]
         if payload:
-            words.append(to_text(payload) if _fits_command_line(payload) else "-")
+            words.append(self._as_argument(payload) or "-")
         return " ".join(map(_shell_quote, words))
 
-
-def _fits_command_line(payload: bytes) -> bool:
-    """Return True if the payload is short, and an argument can stand for it."""
-    return len(payload) <= PAYLOAD_SHOWN_BYTES_MAX and b"\0" not in payload and payload != b"-"
+    def _as_argument(self, payload: bytes) -> str | None:
+        """Return the argument that stands for the payload, or None if it must be given on standard input."""
+        if len(payload) > PAYLOAD_SHOWN_BYTES_MAX or b"\0" in payload or payload == b"-":
+            return None
+        if not self._options.is_exec:
+            return to_text(payload)
+        # A shell that does not know the $'...' form would turn the script into another one, which would then be signed.
+        script = to_text(payload).removesuffix("\n")
+        return script if script.isprintable() else None
 
 
 def _shell_quote(word: str) -> str:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
 RUNNING_NAMES_MAX = 1000  # beyond this, the progress message only counts the busy members, as folding takes time
+SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a second Ctrl-C
 RESTART_TIMEOUT_S = 30.0  # how long to wait for the daemon if it restarts during a query
 
 # The `left_out_why` of an output that was cut, but has no reference.
@@ -70,6 +71,7 @@ class QueryRunner:
         self._view = _choose_view(arguments, self._progress)
         self._fetcher: Fetcher | None = None  # created when the first long output is announced
         self._restarted_at = -inf  # when a query was last resumed
+        self._interrupted_at = -inf
         self._ended: set[str] = set()
         self._failed: set[str] = set()
         self._fetching: set[str] = set()
@@ -79,12 +81,18 @@ class QueryRunner:
         self.on_reconnect: Callable[[Client], None] | None = None  # is called before a query is resumed on a new client
 
     def __enter__(self) -> QueryRunner:
-        # Treat these signals like Ctrl-C, so that the summary still says which members are done.
-        for number in (signal.SIGHUP, signal.SIGTERM):
+        # Treat all of these like Ctrl-C, so that the summary still says which members are done.
+        for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
             if signal.getsignal(number) != signal.SIG_IGN:  # under nohup, a run must outlast its terminal
-                signal.signal(number, signal.default_int_handler)
+                signal.signal(number, self._interrupt)
         self._progress.__enter__()
         return self
+
+    def _interrupt(self, signal_number: int, frame: object) -> None:
+        """Raise KeyboardInterrupt, except for a copy of the last signal, which wrappers such as `timeout` send."""
+        if monotonic() - self._interrupted_at > SIGNAL_COPY_S:
+            self._interrupted_at = monotonic()
+            raise KeyboardInterrupt
 
     def __exit__(self, *exception: object) -> None:
         self._progress.__exit__(*exception)

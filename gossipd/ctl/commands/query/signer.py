@@ -16,7 +16,7 @@ from gossipd.client.filters import anchored
 from gossipd.config.signatures import CLOCK_SKEW_S, NAMESPACE, VALID_MAX_S, VALID_S
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.commands.query.signing_key import SigningKey, cannot_sign, select_key, sudo_advice
+from gossipd.ctl.commands.query.signing_key import SigningKey, cannot_sign, key_file_advice, select_key, sudo_advice
 from gossipd.ctl.output import CommandFailed, Exit, warn
 from gossipd.ctl.progress import Progress
 from gossipd.text import to_text
@@ -115,7 +115,7 @@ def _run_ssh_keygen(key: SigningKey, statement: bytes) -> bytes:
         status = process.wait()
     if status or not signature:
         why = "; ".join(complaints) or f"it exited with status {status}"
-        advice = sudo_advice()
+        advice = ("" if key.public else key_file_advice(key.name)) or sudo_advice()
         if not advice and "passphrase" in why and not _has_terminal():
             advice = "without a terminal for the passphrase, add the key to an ssh-agent"
         raise cannot_sign(f"ssh-keygen failed with {key.name}: {why}" + (f"; {advice}" if advice else ""))

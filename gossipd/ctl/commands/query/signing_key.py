@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from shlex import quote
 from typing import NamedTuple
 
 from gossipd.ctl.output import CommandFailed, Exit
@@ -65,6 +66,27 @@ def sudo_advice() -> str:
         "sudo hides your agent: run sudo --preserve-env=SSH_AUTH_SOCK gossipctl, or join the group gossipctl and "
         "run it without sudo"
     )
+
+
+def key_file_advice(path: str) -> str:
+    """Return what is wrong with a private key file that ssh-keygen could not load, or "" if nothing is evident."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(KEY_FILE_BYTES_MAX)
+    except OSError:
+        return ""
+    if b"BEGIN OPENSSH PRIVATE KEY" not in content:
+        if os.path.exists(f"{path}.pub"):
+            return ""
+        command = f"ssh-keygen -y -f {quote(path)} >{quote(path + '.pub')}"
+        return f"a key in PEM format needs its public key beside it; use ssh-add, or run: {command}"
+    if b"\r\n" in content:
+        return "the file has Windows line endings (CRLF), which OpenSSH cannot read; remove these with: tr -d '\\r'"
+    if not content.startswith(b"-----BEGIN"):
+        return "the file has a byte order mark or other text before the key, which OpenSSH cannot read"
+    if not content.endswith(b"\n"):
+        return "the file lacks its final newline, without which OpenSSH cannot read it"
+    return ""
 
 
 def _named_key(path: str, source: str) -> SigningKey:
