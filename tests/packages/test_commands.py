@@ -36,7 +36,7 @@ def whole_fleet(packages) -> Iterator[Fleet]:
 @pytest.fixture
 def fleet(whole_fleet: Fleet) -> Fleet:
     """Return the fleet once it has recovered from the previous test."""
-    wait_until(lambda: not whole_fleet.out_of_use(), lambda: f"{whole_fleet.out_of_use()} are in use", WITHIN_S)
+    wait_until(lambda: not whole_fleet.out_of_use(), lambda: f"{whole_fleet.out_of_use()} are back", WITHIN_S)
     return whole_fleet
 
 
@@ -122,7 +122,10 @@ def test_the_rolling_reboot_loses_no_request(fleet):
 
 def test_wait_stops_the_run_if_a_service_does_not_come_back(fleet):
     before = [invocation(server, "nginx") for server in fleet.site.servers[1:]]
-    fleet.follow("Change one machine at a time")
+    try:
+        fleet.follow("Change one machine at a time")
+    finally:
+        fleet.site.web1.run("systemctl start nginx")
     assert [invocation(server, "nginx") for server in fleet.site.servers[1:]] == before
 
 
