@@ -87,7 +87,7 @@ def test_commands_options_and_values_are_offered_by_position(shell):
     assert shell.words("gossipctl --timeout 5 keys ins" + TAB)[3:] == ["keys", "install"]
     assert shell.words("gossipctl rtt --rpc-so" + TAB)[2:] == ["--rpc-socket"]
     assert shell.words("gossipctl members --no-a" + TAB)[2:] == ["--no-a"], "another command's"
-    assert offered(shell, "gossipctl query --output ") == {"text", "json", "jsonl"}
+    assert offered(shell, "gossipctl query --output ") == {"text", "json", "jsonl", "fold"}
     assert shell.words("gossipctl members --output=w" + TAB)[2:] == ["--output=wide"]
     assert shell.words("gossipctl events --type member-j" + TAB)[3:] == ["member-join"]
 

@@ -194,7 +194,7 @@ def test_a_query_as_json(ctl, daemon):
         {"type": "answer", "node": "alpha", "payload": None, "payload_base64": "/w=="},
     ]
     for answer in answers:
-        answer |= {"status": None, "timed_out": False, "left_out": 0}
+        answer |= {"status": None, "timed_out": False, "left_out": 0, "left_out_why": None}
     acks = [{"type": "ack", "node": name, "payload": None, "payload_base64": None} for name in ("alpha", "beta")]
     outcome = {
         "acked": ["alpha", "beta"],
