@@ -15,8 +15,8 @@ from tests.support.require import MARK
 DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "hypothesis")
 
 
-SLOW = ("tests/interop/", "tests/processes/", "tests/sim/")
-"""The tests in these directories run first. They are spread over all workers unless they share a fixture."""
+SLOW = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
+"""The tests in these places run first. They are spread over all workers unless they share a fixture."""
 
 
 def pytest_configure(config: Any) -> None:
