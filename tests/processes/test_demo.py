@@ -129,7 +129,8 @@ def test_the_lines_for_a_first_cluster_work_and_are_in_the_readme(directory):
     lines = lines.replace(
         "sleep 2",
         """
-        until [ "$(gossipctl members -o name 2>/dev/null | wc -l)" = 2 ]; do sleep 0.1; done""",
+        # Until ana has its socket, gossipctl may reach the daemon of another test.
+        until [ "$(gossipctl members -o name 2>/dev/null | xargs)" = "ana bea" ]; do sleep 0.1; done""",
     )
     done = subprocess.run(
         ["bash", "-c", lines + "kill $(jobs -p); wait"],
