@@ -10,7 +10,7 @@ import os
 from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Member, Query
-from gossipd.client.calls import no_body
+from gossipd.client.calls import PING_QUERY, no_body
 from gossipd.client.session import Records
 from gossipd.serfcli.flags import Flags
 from gossipd.serfcli.output import (
@@ -296,8 +296,6 @@ def _payload_text(answer: Answer) -> str:
 
 # Reachability
 
-PING_QUERY = "_serf_ping"
-"""Serf's internal query that every member acknowledges and none responds to."""
 MISSING_ACKS_HINT = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue."
 EXTRA_ACKS_HINT = "Members considered failed have responded: the network may disturb failure detection."
 TROUBLESHOOTING_TIPS = """

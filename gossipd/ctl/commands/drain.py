@@ -12,10 +12,10 @@ from shlex import join
 from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, TimedOut
+from gossipd.client.calls import PING_QUERY
 from gossipd.client.services import ServiceInstance, drains_in, list_instances, services_in
 from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.commands.reachability import PING_QUERY
 from gossipd.ctl.connection import connect, reconnect
 from gossipd.ctl.output import CommandFailed, Exit, printable, show, warn
 from gossipd.ctl.progress import Progress

@@ -5,6 +5,7 @@ from __future__ import annotations
 from time import monotonic, time
 
 from gossipd.client.blocking import Client, PathResult, PathTest, Query
+from gossipd.client.calls import PING_QUERY
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
@@ -12,7 +13,6 @@ from gossipd.ctl.output import CommandFailed, Exit, elapsed_ms, printable, show,
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
 
-PING_QUERY = "_serf_ping"  # Serf's internal query that members only acknowledge
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 CANNOT_TEST = (
     "Serf's agent and earlier versions of gossipd cannot test a single member; "

@@ -33,8 +33,8 @@ TWO_KEYS = "has a second key; give each key its own line"
 
 _LENGTH_BYTES = 4
 _BLANKS = re.compile(r"[ \t]+")
-_KEY_IN_LINE = re.compile(r"(?:^|[ \t])(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
 _KEY_IN_COMMENT = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
+_KEY_IN_LINE = re.compile(rf"(?:^|[ \t]){_KEY_IN_COMMENT.pattern}", re.ASCII)
 _BLOCK_START = re.compile(r"-{4,5} ?BEGIN ")
 _BLOCK_END = re.compile(r"-{4,5} ?END ")
 _PRIVATE_KEY = "is a private key; use the public key, from the file that ends in .pub"

@@ -15,7 +15,7 @@ from random import Random
 
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect, Emit
-from gossipd.core.events import QueryEvent
+from gossipd.core.events import NOT_RUN_STATUS, QueryEvent
 from gossipd.core.serf.messages import QueryMessage, decode_body
 from gossipd.core.serf.queries.blobs import Blobs, FetchFailure
 from gossipd.core.serf.queries.responder import Responder
@@ -37,9 +37,6 @@ SLOW_SENDER_SPREADS = 8
 RETRY_PAUSE_S = (0.5, 2.0)
 RETRIES_S = 15.0
 """A failed fetch is repeated after a pause in this range, until so much time has passed since the first attempt."""
-
-NOT_RUN = 127
-"""The status of a query whose body did not arrive. Scripts that cannot be started have it too."""
 
 
 @dataclass(slots=True)
@@ -124,4 +121,4 @@ class BodyFetcher:
         out.append(Emit(replace(event, payload=payload, signature=signature)))
 
     def _fail(self, event: QueryEvent, reason: str, now: float, out: list[Effect]) -> None:
-        self._reports.report(Report(event.token, ScriptResult(NOT_RUN, 0.0), to_bytes(reason)), now, out)
+        self._reports.report(Report(event.token, ScriptResult(NOT_RUN_STATUS, 0.0), to_bytes(reason)), now, out)

@@ -27,7 +27,7 @@ from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Unreachable
 from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, View
-from gossipd.ctl.connection import RETRY_S
+from gossipd.ctl.connection import RESTART_TIMEOUT_S, RETRY_S
 
 MIB = 1 << 20
 KEPT_BYTES_MAX = MIB  # how much of an output a member keeps
@@ -42,7 +42,6 @@ RECENT_S = 0.2
 POLL_S = 0.05  # how often the dispatcher checks whether a call that has to wait may start
 FAILURES_MAX_S = 30.0  # after this much time in calls that brought nothing, no more calls are made
 SLOW_S = 2.0  # after this long, the other members with the same output are asked too
-RESTART_TIMEOUT_S = 30.0  # how long a call waits for the daemon if that restarts
 REJOIN_S = 5.0  # for this long after a restart, failed fetches are repeated, as the daemon may not know the member yet
 REJOIN_RETRY_S = 0.5
 GRACE_S = 1.0  # how long fetching goes on after an interruption

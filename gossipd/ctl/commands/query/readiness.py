@@ -25,6 +25,7 @@ from time import monotonic, sleep
 from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, Member
+from gossipd.client.calls import PING_QUERY
 from gossipd.core.services.tags import (
     SERVICE_PREFIX,
     STARTING,
@@ -45,7 +46,6 @@ POLL_INTERVAL_S = 0.25  # the pause between two readings of the member list
 PING_INTERVAL_S = 2.0  # the time between pings while the members settle; every member has to forward them
 RECONNECT_S = 1.0  # how long one look waits for a daemon that is restarting
 
-PING_QUERY = "_serf_ping"  # Serf's internal query that members only acknowledge
 UP_EXPRESSION = "[0-9]+(:(:.*)?)?"  # the values of a service's tag that mean up, on any port
 # With these limits, a ping fits a query's 1,024 bytes.
 PING_SERVICES_MAX = 4

@@ -11,7 +11,7 @@ from gossipd.cpython import signal
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.query.summary import QuerySummary
 from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, TextView, View
-from gossipd.ctl.connection import connect, reconnect
+from gossipd.ctl.connection import RESTART_TIMEOUT_S, connect, reconnect
 from gossipd.ctl.output import elapsed_ms, pluralize, printable, warn_verbatim
 from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
 RUNNING_NAMES_MAX = 1000  # beyond this, the progress message only counts the busy members, as folding takes time
 SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a second Ctrl-C
-RESTART_TIMEOUT_S = 30.0  # how long to wait for the daemon if it restarts during a query
 
 # The `left_out_why` of an output that was cut, but has no reference.
 CUT_BY_EARLIER_VERSION = "an earlier version of gossipd, on the member or on this machine, passes on only the end"
