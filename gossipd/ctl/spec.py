@@ -301,7 +301,7 @@ COMMANDS = {
         Command(
             "web",
             "show the cluster in a browser",
-            module="web",
+            module="web.command",
             options=(
                 Option("--since", "TIME", "show changes since TIME, written as for `gossipctl events`; default 1h"),
                 Option("--write", "FILE", "write a static copy of the page to FILE and exit", hint=FILES),

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 from collections.abc import Iterator
-from http.client import HTTPConnection
-from urllib.parse import urlsplit
 
 import pytest
 
@@ -44,27 +41,6 @@ def address(members) -> Iterator[str]:
     yield process.stdout.readline().strip()
     process.terminate()
     process.communicate(timeout=WAIT_S)
-
-
-def test_requests_without_the_key_or_with_another_host_name_are_refused(address):
-    url = urlsplit(address)
-
-    def ask(path: str, method: str = "GET", **headers: str) -> tuple[int, str, str]:
-        connection = HTTPConnection("127.0.0.1", url.port, timeout=WAIT_S)
-        connection.request(method, path, headers=headers)
-        response = connection.getresponse()
-        return response.status, response.getheader("Set-Cookie", ""), response.read().decode()
-
-    status, cookie, _ = ask(f"/?{url.query}")
-    assert status == 303 and cookie.endswith("; HttpOnly; SameSite=Strict; Path=/")
-    cookie = cookie.partition(";")[0]
-    assert ask("/data", Cookie=cookie)[0] == 200
-    assert ask("/")[0] == ask("/?k=x")[0] == ask("/data", Cookie=cookie[:-1])[0] == 403
-    assert ask("/data", Cookie=cookie, Host="evil.example")[0] == ask(f"/?{url.query}", Host="evil.example")[0] == 403
-    assert ask("/etc/passwd", Cookie=cookie)[0] == 404
-    assert ask("/data", "POST", Cookie=cookie)[0] == 501
-    found = json.loads(ask("/data", Cookie=cookie)[2])
-    assert {one["name"] for one in found["members"]} == {"ana", "bea", "cleo", HOSTILE}
 
 
 def test_a_crash_appears_with_its_reason_and_names_are_text(members, address, tmp_path):

@@ -303,6 +303,8 @@ def test_packages_and_a_plain_make_install_use_the_systems_python_whichever_is_f
     done = make("install", "install-serf", f"DESTDIR={tmp_path}", "PREFIX=/usr", *words, **environment)
     assert done.returncode == 0, done.stderr
     assert first_lines(tmp_path / "usr") == lines_for(SYSTEM_PYTHON)
+    (page,) = tmp_path.rglob("gossipd/ctl/commands/web")
+    assert {path.name for path in page.glob("*.*")} == {path.name for path in ROOT.glob("gossipd/ctl/commands/web/*.*")}
 
 
 def test_make_install_and_the_install_page_know_the_oldest_versions():
@@ -325,7 +327,7 @@ def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel
     files = {
         str(path.relative_to(ROOT))
         for path in (ROOT / "gossipd").rglob("*.*")
-        if path.suffix == ".py" or path.match("commands/completion.*") or path.name == "web.html"
+        if path.suffix == ".py" or path.match("commands/completion.*") or path.match("commands/web/*")
     }
     assert {name for name in wheel.namelist() if ".dist-info/" not in name} == files
 

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from gossipd.ctl.arguments import parse
-from gossipd.ctl.commands import web
+from gossipd.ctl.commands.web import command, data
 from tests.support.browser import Browser
 from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member
@@ -73,14 +73,14 @@ def draw(path: Path) -> None:
         (now - 1500, {"event": "trouble", "member": "dr2", "reason": troubles[1]["Reason"]}),
         *((now - 130, {"event": "member-failed", "member": name, "reason": FAILURE_REASON}) for name in FAILED),
     ]
-    web.read_events = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
+    data.read_events = lambda *options, silent: reversed(changes)  # type: ignore[assignment]
     with tempfile.TemporaryDirectory() as directory, running_fake_daemon(Path(directory) / "rpc.sock") as daemon:
         daemon.backend.name = "web1"
         daemon.backend.member_list = members
         daemon.backend.troubles = troubles
         daemon.backend.wall = lambda moment: now + moment  # type: ignore[method-assign]
         page = Path(directory) / "page.html"
-        web.run(parse(["web", "--rpc-socket", daemon.path, "--write", str(page)]))
+        command.run(parse(["web", "--rpc-socket", daemon.path, "--write", str(page)]))
         with Browser(1100, 890) as browser:
             browser.open(f"file://{page}")
             browser.run("document.querySelector('#wrong [data-name=db2]').click()")

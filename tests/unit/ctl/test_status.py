@@ -6,15 +6,12 @@ import errno
 import json
 import os
 import shlex
-from http.client import HTTPConnection
 from pathlib import Path
 from socket import socket
 
 import pytest
 
 from gossipd.client.blocking import Unreachable
-from gossipd.ctl.arguments import parse
-from gossipd.ctl.commands import web
 from gossipd.ctl.journal import since_option
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -175,21 +172,10 @@ def test_the_web_page_shows_only_the_latest_of_many_changes(ctl, tmp_path, monke
             *--lines=2*) printf {line} 1 1 2 2;;
         esac""",
     )
-    monkeypatch.setattr("gossipd.ctl.commands.web.CHANGES_MAX", 2)
+    monkeypatch.setattr("gossipd.ctl.commands.web.data.CHANGES_MAX", 2)
     assert ctl("web", "--write", str(tmp_path / "page.html"))[0] == 0
     data = (tmp_path / "page.html").read_text().partition('id="data">')[2].partition("</script>")[0]
     assert [change["names"] for change in json.loads(data)["changes"]] == [["n2"], ["n3"]]
-
-
-def test_a_web_page_without_journal_access_does_not_flood_the_terminal(daemon, tmp_path, monkeypatch, capfd):
-    monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
-    fake_journalctl(tmp_path, monkeypatch, "echo insufficient permissions >&2; exit 1")
-    with web.Server(parse(["web"])) as server:
-        page = HTTPConnection(web.HOST, server.server_port)
-        page.request("GET", "/data", headers={"Cookie": server.cookie})
-        server.handle_request()
-        assert json.load(page.getresponse())["changes"] == []
-    assert capfd.readouterr().err == ""
 
 
 def test_metrics_are_served_over_http(ctl, monkeypatch):

@@ -12,14 +12,14 @@ from http.client import HTTPConnection
 import pytest
 
 from gossipd.ctl.arguments import parse
-from gossipd.ctl.commands import web
-from gossipd.ctl.journal import NO_ACCESS
+from gossipd.ctl.commands.web.data import fetch_data
+from gossipd.ctl.commands.web.server import Server
 from tests.unit.daemon.rpc.fakes import a_member
 
 
 @pytest.fixture
 def server(daemon, machine):
-    with web.Server(parse(["web", f"--rpc-socket={daemon.path}"])) as running:
+    with Server(parse(["web", f"--rpc-socket={daemon.path}"])) as running:
         running.last_request_at = 0.0
         yield running
 
@@ -79,8 +79,9 @@ def test_the_server_prints_its_address_and_exits_a_minute_after_the_last_request
         if now[0] == 30:
             server.last_request_at = now[0]
 
-    monkeypatch.setattr(web, "monotonic", lambda: now[0])
-    monkeypatch.setattr(web.Server, "handle_request", wait_a_second)
+    for module in ("command", "server"):
+        monkeypatch.setattr(f"gossipd.ctl.commands.web.{module}.monotonic", lambda: now[0])
+    monkeypatch.setattr(Server, "handle_request", wait_a_second)
     code, out, err = ctl("web")
     with servers[0] as server:
         port = server.server_port
@@ -97,22 +98,42 @@ def test_a_written_page_has_escaped_data_and_allows_only_its_own_script_and_styl
     assert (data["live"], data["since"], data["headline"]) == (False, "2h", "4 members, 1 failed")
     assert "<table><tr><td>&lt;/script&gt;</td><td>192.0.2.14:7946</td><td>failed</td><td>silent</td></tr>" in page
     for element in ("script", "style"):
-        text = re.search(f"<{element}>(.*?)</{element}>", page, re.DOTALL)[1]
-        assert f"{element}-src 'sha256-{b64encode(sha256(text.encode()).digest()).decode()}';" in page
+        texts = re.findall(f"<{element}>(.*?)</{element}>", page, re.DOTALL)
+        hashes = [f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'" for text in texts]
+        assert hashes and f"{element}-src {' '.join(hashes)};" in page
     assert {"--since=-2h", f"_UID={os.geteuid()}"} <= set(machine.calls("journalctl")[0])
 
 
-def test_a_failure_of_journalctl_is_an_error_only_if_a_time_was_given(ctl, machine, tmp_path):
-    machine.journal(then="exit 1")
-    error = "gossipctl: option --since: journalctl does not accept 'never'\n"
-    assert ctl("web", f"--write={tmp_path}/page", "--since=never") == (1, "", error)
-    assert not (tmp_path / "page").exists()
-    assert ctl("web", f"--write={tmp_path}/page") == (0, "", "")
-    assert "--since=-1h" in machine.calls("journalctl")[-1]
+def test_the_journal_is_read_after_a_change_and_then_rarely(ctl, daemon, monkeypatch):
+    """A page that stays open overnight must cause almost no load."""
+    now, reads = [100.0], []
+    monkeypatch.setattr("gossipd.ctl.commands.web.server.monotonic", lambda: now[0])
+    monkeypatch.setattr(
+        "gossipd.ctl.commands.web.data.read_events", lambda *options, silent: reads.append(now[0]) or []
+    )
+    arguments = parse(["web"])
+    with Server(arguments) as server:
+
+        def stay_open(seconds: int) -> list[float]:
+            reads.clear()
+            for _ in range(seconds // 2):
+                for _tab in range(3):
+                    server.changes(fetch_data(arguments))
+                now[0] += 2
+            return reads
+
+        assert stay_open(60) == [100.0, 106.0]  # the second read finds lines that arrived late
+        daemon.backend.member_list.pop()
+        assert stay_open(10) == [160.0, 166.0]
+        assert len(stay_open(300)) <= 5
 
 
-def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, machine, monkeypatch, tmp_path):
-    machine.journal()
-    monkeypatch.setattr("os.getuid", lambda: os.geteuid() + 1)
-    warning = f"gossipctl: the page shows no past events, because {NO_ACCESS}\n"
-    assert ctl("web", f"--write={tmp_path}/page") == (0, "", warning)
+def test_a_web_page_without_journal_access_does_not_flood_the_terminal(daemon, machine, monkeypatch, capfd):
+    monkeypatch.setenv("GOSSIPCTL_RPC", daemon.path)
+    machine.journal(then="echo insufficient permissions >&2; exit 1")
+    with Server(parse(["web"])) as server:
+        page = HTTPConnection(*server.server_address)
+        page.request("GET", "/data", headers={"Cookie": server.cookie})
+        server.handle_request()
+        assert json.load(page.getresponse())["changes"] == []
+    assert capfd.readouterr().err == ""

@@ -1,71 +1,3 @@
-<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<!-- here -->
-<meta name="viewport" content="width=device-width">
-<title>gossipd</title>
-<link rel="icon" href="data:,">
-<style>
-:root {
-  --bg: #fbfaf7; --ink: #22231f; --dim: #6b6c63; --line: #dcdad0; --panel: #fff;
-  --alive: #2f7d4f; --trouble: #9a5b00; --failed: #b3261e; --left: #75766f; color-scheme: light dark;
-}
-@media (prefers-color-scheme: dark) {
-  :root {
-    --bg: #151613; --ink: #e9e8e0; --dim: #9fa095; --line: #33352e; --panel: #1d1f1a;
-    --alive: #6fc28f; --trouble: #f0b04f; --failed: #ff8a80; --left: #8f9089;
-  }
-}
-* { box-sizing: border-box }
-body { margin: 0; font: 15px/1.45 system-ui, sans-serif; background: var(--bg); color: var(--ink) }
-header { grid-area: top; padding-top: 14px; display: flex; gap: 4px 18px; flex-wrap: wrap; align-items: baseline }
-h1 { font-size: 17px; margin: 0 }
-h2 { font-size: 13px; margin: 0 0 8px; color: var(--dim) }
-p { margin: 0 0 8px }
-main { display: grid; gap: 14px; padding: 0 20px 20px; grid-template: "top top" "map wrong" "map chosen" 1fr "time time"
-  / minmax(0, 1.2fr) minmax(0, 1fr) }
-section { background: var(--panel); border: 1px solid var(--line); border-radius: 6px; padding: 12px 14px;
-  overflow-wrap: anywhere }
-#wrong { grid-area: wrong }
-#members { grid-area: map }
-#chosen { grid-area: chosen }
-#past { grid-area: time }
-svg { display: block; width: 100% }
-text { fill: var(--ink); font-size: 12px }
-.dim { fill: var(--dim); color: var(--dim) }
-.ring { fill: none; stroke: var(--line) }
-.cut { stroke: var(--trouble); stroke-dasharray: 5 4 }
-.alive { fill: var(--alive); color: var(--alive) }
-.trouble { fill: var(--trouble); color: var(--trouble) }
-.failed { fill: var(--failed); color: var(--failed) }
-.left { fill: var(--left); color: var(--left) }
-.mark { font-size: 15px; text-anchor: middle }
-.halo { fill: transparent }
-[data-name] { cursor: pointer }
-[data-name]:focus-visible, [data-name].chosen { outline: 2px solid var(--ink); outline-offset: 1px; border-radius: 4px }
-button { font: inherit; border: 0; background: none; padding: 0 3px }
-button span { color: var(--ink) }
-code { display: block; background: var(--bg); border: 1px solid var(--line); border-radius: 4px; padding: 2px 6px;
-  margin: 2px 0 12px; user-select: all }
-ul { list-style: none; margin: 0; padding: 0; font-variant-numeric: tabular-nums }
-td { padding: 2px 12px 2px 0 }
-@media (max-width: 760px) { main { padding: 0 10px 10px; grid-template: "top" "wrong" "map" "chosen" "time" / minmax(0, 1fr) } }
-</style>
-</head>
-<body>
-<noscript>
-<!-- here -->
-</noscript>
-<main hidden>
-<header><h1 id="headline"></h1><span class="dim" id="seen"></span></header>
-<section id="wrong" aria-live="polite"></section>
-<section id="members"><h2><label>Members by <select id="by"></select></label></h2><div id="map"></div></section>
-<section id="chosen" aria-live="polite"></section>
-<section id="past"><h2 id="when"></h2><svg id="time"></svg></section>
-</main>
-<script type="application/json" id="data"><!-- here --></script>
-<script>
 "use strict";
 const VISIBLE_MS = 2000;    // the polling interval while the tab is visible
 const HIDDEN_MS = 20000;    // the polling interval while it is hidden
@@ -316,6 +248,3 @@ if (data.live) {
   timer = setTimeout(poll, VISIBLE_MS);
   document.addEventListener("visibilitychange", () => { if (!document.hidden) poll(); });
 }
-</script>
-</body>
-</html>
