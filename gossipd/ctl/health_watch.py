@@ -8,10 +8,11 @@ counts as healthy only if the tests have finished in the same attempt.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from errno import EACCES
 from time import monotonic, sleep
 
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, Health, TimedOut, Unreachable
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Health, Member, TimedOut, Unreachable
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.output import pluralize
@@ -27,11 +28,14 @@ class Report:
     """The result of one attempt.
 
     `members_needed` is how many more live members --members requires. `is_tested` is False if the daemon could have
-    tested the paths to other members, but has not.
+    tested the paths to other members, but has not. `members` supplies the tags of those with troubles, and may be empty.
     """
 
-    def __init__(self, health: Health, members_needed: int = 0, is_tested: bool = True) -> None:
+    def __init__(
+        self, health: Health, members_needed: int = 0, is_tested: bool = True, members: Sequence[Member] = ()
+    ) -> None:
         self.health = health
+        self.members = members
         self.members_needed = members_needed
         self.is_tested = is_tested
 
@@ -112,7 +116,8 @@ class HealthWatch:
         """Connect to the daemon and update `report`. Raises ClientError."""
         with connect(self._arguments, self._request_timeout_s()) as client:
             health = client.health()
-            self.report = Report(health, self._members_needed(client), is_tested=not health.can_check)
+            members = self._fetch_members(client, health)
+            self.report = Report(health, self._members_needed(members), not health.can_check, members)
             self.error = None
             if self.report.is_tested or (self.report.has_problem and monotonic() < self._next_test_at):
                 return
@@ -122,14 +127,19 @@ class HealthWatch:
             except TimedOut:
                 return
             self._next_test_at = monotonic() + RETEST_INTERVAL_S
-            self.report = Report(checked, self._members_needed(client))
+            members = self._fetch_members(client, checked)
+            self.report = Report(checked, self._members_needed(members), members=members)
 
-    def _members_needed(self, client: Client) -> int:
-        """Return how many more live members --members requires. `Health.members` would include those that leave."""
-        if not self._members_min:
-            return 0
+    def _fetch_members(self, client: Client, health: Health) -> list[Member]:
+        """Return the member list if --members or the search for shared tags needs it, and otherwise an empty list."""
+        if not self._members_min and sum(len(trouble.members) for trouble in health.troubles) < 2:
+            return []
         client.timeout_s = self._request_timeout_s()
-        return max(self._members_min - len(client.members(status="alive")), 0)
+        return client.members()
+
+    def _members_needed(self, members: list[Member]) -> int:
+        """Return how many more live members --members requires. `Health.members` would include those that leave."""
+        return max(self._members_min - sum(member.status == "alive" for member in members), 0)
 
     def _request_timeout_s(self) -> float:
         """Return the time limit for the next request. It is rounded, because it appears in error messages."""

@@ -1,0 +1,132 @@
+"""Finds the tags that set the members with a problem apart from the others, such as `rack=r7`.
+
+Any few members with eight tags each have some tag in common, so a tag is reported only if it says something:
+
+* Most of the other live members do not have it.
+* Either most of the members that have it are affected, or chance would rarely pick so many of them.
+
+A candidate is one tag, or a few values of one key, as when two racks have failed. The best candidate is the one that
+chance is least likely to produce. The search is then repeated among the members that have it, to narrow it down: the
+database servers of one zone, for example.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import lgamma, log
+from typing import NamedTuple
+
+from gossipd.core.services.tags import DRAIN_ALL, DRAIN_PREFIX, ONCE_PREFIX, SERVICE_PREFIX
+from gossipd.ctl.output import pluralize, printable
+from gossipd.ctl.ranges import name_order
+
+SHARED_TAGS_MAX = 4  # how many tags are reported for one set of members
+RARE_CHANCE = 0.001  # a tag that chance would yield more often than this may be a coincidence
+PARTIAL_MEMBERS_MIN = 3  # a tag that only some of the affected members have counts if there are this many of them
+
+Tags = Mapping[str, str]
+
+
+class SharedTag(NamedTuple):
+    """A tag, with how many of the affected members have it, and how many other live members."""
+
+    key: str
+    value: str
+    affected: int
+    others: int
+
+    def describe(self, affected_total: int) -> str:
+        """Return a printable sentence about this tag, for a problem that has `affected_total` members."""
+        who = f"{self.affected} of them"
+        if self.affected == affected_total:
+            who = "both" if affected_total == 2 else "all"
+        rest = "no other live member has it"
+        if self.others:
+            rest = f"so {'does' if self.others == 1 else 'do'} {pluralize(self.others, 'other live member')}"
+        return f"{who} have {printable(f'{self.key}={self.value}')}; {rest}"
+
+
+class _Candidate(NamedTuple):
+    """Some values of one key. `log_chance` is the logarithm of the probability that chance would do as well."""
+
+    log_chance: float
+    key: str
+    values: tuple[str, ...]
+
+
+def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[SharedTag]:
+    """Return the tags that are typical of the `affected` members, the most telling first.
+
+    Both arguments have the tags of each member, and `others` are the members that are alive and not affected.
+    """
+    found: list[tuple[str, str]] = []
+    remaining_affected = affected
+    remaining_others = others
+    while len(found) < SHARED_TAGS_MAX and len(affected) >= 2:
+        candidates = sorted(_candidates(remaining_affected, remaining_others))
+        if not candidates:
+            break
+        best = candidates[0]
+        # Tags that describe the same members, such as a rack and its switch, are equally good.
+        for candidate in candidates:
+            if candidate.log_chance == best.log_chance and len(found) + len(candidate.values) <= SHARED_TAGS_MAX:
+                found += [(candidate.key, value) for value in candidate.values]
+        remaining_affected = [tags for tags in remaining_affected if tags.get(best.key) in best.values]
+        remaining_others = [tags for tags in remaining_others if tags.get(best.key) in best.values]
+    return [SharedTag(key, value, _count(affected, key, value), _count(others, key, value)) for key, value in found]
+
+
+def _count(members: Sequence[Tags], key: str, value: str) -> int:
+    return sum(tags.get(key) == value for tags in members)
+
+
+def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_Candidate]:
+    """Yield the candidates that are worth reporting."""
+    counts: dict[str, dict[str, int]] = {}
+    for tags in affected:
+        for key, value in tags.items():
+            by_value = counts.setdefault(key, {})
+            by_value[value] = by_value.get(value, 0) + 1
+    for key, by_value in counts.items():
+        hits = {value: count for value, count in by_value.items() if count >= 2}
+        if not hits or _is_managed(key):
+            continue
+        misses = dict.fromkeys(hits, 0)
+        for tags in others:
+            if tags.get(key) in misses:
+                misses[tags[key]] += 1
+        choices = [(value,) for value in hits]
+        mostly_affected = sorted((value for value in hits if hits[value] > misses[value]), key=name_order)
+        if 2 <= len(mostly_affected) <= SHARED_TAGS_MAX:
+            choices.append(tuple(mostly_affected))
+        for values in choices:
+            hit = sum(hits[value] for value in values)
+            missed = sum(misses[value] for value in values)
+            log_chance = _log_chance(hit, missed, len(affected), len(others))
+            if _is_telling(hit, missed, len(affected), len(others), log_chance):
+                yield _Candidate(log_chance, key, values)
+
+
+def _is_managed(key: str) -> bool:
+    """Return True for the tags that gossipd sets itself. They follow from a problem rather than explain it."""
+    return key == DRAIN_ALL or key.startswith((SERVICE_PREFIX, DRAIN_PREFIX, ONCE_PREFIX))
+
+
+def _is_telling(hit: int, missed: int, affected: int, others: int, log_chance: float) -> bool:
+    """Return True if a tag is worth reporting that `hit` of the `affected` have, and `missed` of the `others`."""
+    if 2 * missed > others or not others or hit * others <= missed * affected:
+        return False
+    is_rare = log_chance < log(RARE_CHANCE)
+    if hit == affected:
+        return is_rare or hit >= missed
+    return hit >= PARTIAL_MEMBERS_MIN and hit > missed and (is_rare or 2 * hit > affected)
+
+
+def _log_chance(hit: int, missed: int, affected: int, others: int) -> float:
+    """Return the logarithm of the hypergeometric probability that exactly `hit` of the affected members have a tag."""
+    return _log_choices(affected, hit) + _log_choices(others, missed) - _log_choices(affected + others, hit + missed)
+
+
+def _log_choices(total: int, chosen: int) -> float:
+    """Return the logarithm of the binomial coefficient."""
+    return lgamma(total + 1) - lgamma(chosen + 1) - lgamma(total - chosen + 1)
