@@ -6,11 +6,11 @@ Names and reasons may come from other members, so all text that this module retu
 from __future__ import annotations
 
 from gossipd.client.blocking import Trouble
+from gossipd.ctl.name_lists import NAMES_WIDTH_MAX, list_names
 from gossipd.ctl.output import format_duration, printable, rfc3339
 
 HARMLESS_CAUSES = ("restart", "stranger", "drained")  # these are shown, but the cluster still counts as healthy
 OUTAGE = "outage"  # the cause if no instance of a service is up
-NAMES_WIDTH_MAX = 400  # a list of names is cut after this many characters; the JSON output has all names
 SAME_CAUSE_MAX = 10  # further troubles with the same cause are summarized in one line
 
 
@@ -58,17 +58,6 @@ def troubles_text(troubles: list[Trouble], now: float) -> str:
 def describe_trouble(trouble: Trouble, names_width: int = NAMES_WIDTH_MAX) -> str:
     """Return the line "MEMBERS: REASON" for a trouble. `names_width` is as for `list_names`."""
     return f"{list_names(trouble.members, names_width) or 'this machine'}: {printable(trouble.reason)}"
-
-
-def list_names(names: list[str], width: int = NAMES_WIDTH_MAX) -> str:
-    """Join as many of the names as fit into `width` characters, but at least one, and say how many more there are."""
-    text = ""
-    for count, name in enumerate(map(printable, names)):
-        longer = f"{text}, {name}" if count else name
-        if count and len(longer) > width:
-            return f"{text} and {len(names) - count} more"
-        text = longer
-    return text
 
 
 def _duration_suffix(trouble: Trouble, now: float) -> str:

@@ -17,11 +17,11 @@ from gossipd.client.services import ServiceInstance, drains_in, list_instances, 
 from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect, reconnect
+from gossipd.ctl.name_lists import list_names
 from gossipd.ctl.output import CommandFailed, Exit, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.ctl.services import instance_json, suggest_service
-from gossipd.ctl.troubles import list_names
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
 UNDRAIN_WAIT_S = 60.0

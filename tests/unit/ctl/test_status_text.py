@@ -7,7 +7,8 @@ import json
 import pytest
 
 from gossipd.ctl.commands.status import NAGIOS_TEXT_BYTES_MAX
-from gossipd.ctl.troubles import NAMES_WIDTH_MAX, SAME_CAUSE_MAX
+from gossipd.ctl.name_lists import NAMES_WIDTH_MAX
+from gossipd.ctl.troubles import SAME_CAUSE_MAX
 from tests.unit.ctl.test_status import CRASHED
 
 NOW = CRASHED["Since"]

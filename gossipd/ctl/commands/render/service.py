@@ -14,8 +14,8 @@ from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
 from gossipd.core.services.catalog import instances_of, undrained
 from gossipd.ctl.commands.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
+from gossipd.ctl.name_lists import list_names
 from gossipd.ctl.services import suggest_service
-from gossipd.ctl.troubles import list_names
 
 SERVICE_SUFFIX = "service-name"
 
