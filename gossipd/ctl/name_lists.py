@@ -1,10 +1,138 @@
-"""Writes lists of member names for people. All text that this module returns is printable."""
+"""Writes lists of member names for people. All text that this module returns is printable.
+
+Names such as web1 to web300 fold into a few ranges. Others do not: random identifiers, or scattered addresses with a
+long domain. If their ranges do not all fit, the beginning or the domain that they share is written only once, and an
+ellipsis stands for it afterwards: `ip-10-0-12-[14,142].eu-central-1.compute.internal, ip-10-0-13-7…, ip-10-0-14-9…`.
+"""
 
 from __future__ import annotations
 
-from gossipd.ctl.output import printable
+import sys
+
+from gossipd.ctl.output import display_width, is_safe_for_stdout, printable
+from gossipd.ctl.ranges import fold_within
+from gossipd.ctl.terminal import terminal_size
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable
+    from typing import TextIO
 
 NAMES_WIDTH_MAX = 400  # a list of names is cut after this many characters; the JSON output has all names
+PLAIN_WIDTH_MAX = 40  # on a terminal, a list that is no wider than this is not folded
+MESSAGE_LINES_MAX = 2  # how many lines of a terminal the names in a message may fill
+MESSAGE_MARGIN = 4  # the columns of such a line that are left for its indentation and punctuation
+SHARED_LENGTH_MIN = 12  # a shorter beginning or domain is not worth an ellipsis
+SHARED_GROUPS_MAX = 8  # a beginning or domain counts as shared if at least one name in so many has it
+
+
+def describe_names(
+    names: Collection[str],
+    plain: str | None = None,
+    *,
+    lines_max: int = MESSAGE_LINES_MAX,
+    stream: TextIO | None = None,
+) -> str:
+    """Return the names for a message on `stream`, by default standard error.
+
+    On a terminal, a long list is folded into ranges that fill at most `lines_max` lines, followed by "and 12 more" if
+    needed. Otherwise the result is `plain`, by default all names with commas between them.
+    """
+    plain = printable(", ".join(names) if plain is None else plain)
+    size = terminal_size(stream or sys.stderr)
+    if size is None or display_width(plain) <= PLAIN_WIDTH_MAX:
+        return plain
+    return fold_names(names, size[0] - MESSAGE_MARGIN, lines_max)
+
+
+def fold_names(names: Collection[str], columns: int, lines_max: int) -> str:
+    """Return the result of `name_lines` as a phrase that can be wrapped at spaces: "web[1-9], db1 and 12 more"."""
+    lines, omitted = name_lines(names, columns, lines_max, separator=", ")
+    return ", ".join(lines) + (f" and {omitted} more" if omitted else "")
+
+
+def name_lines(names: Collection[str], columns: int, lines_max: int, separator: str = ",") -> tuple[list[str], int]:
+    """Lay out the names as whole ranges in at most `lines_max` lines. Return those, and how many names are left out.
+
+    If all names fit, each line is a valid value for --node. Otherwise the largest ranges come first, and shared parts
+    may be replaced with an ellipsis. A name that is wider than `columns` is not cut: its line counts as the rows that
+    it fills, and if it is the first, it is returned even if those are too many.
+    """
+    columns = max(columns, 1)
+    distinct = set(names)
+    ranges = fold_within(distinct, columns, _width)
+    lines, shown = _pack(ranges, columns, lines_max, separator)
+    if shown < len(distinct):
+        lines, shown = _pack(_largest_first(ranges), columns, lines_max, separator)
+    is_too_wide = any(display_width(line) > columns for line in lines)
+    if shown < len(distinct) or is_too_wide:
+        short_lines, short_shown = _pack(_abbreviated_ranges(distinct, columns), columns, lines_max, ", ")
+        if short_shown > shown or (is_too_wide and short_shown == shown):
+            lines, shown = short_lines, short_shown
+    return lines, len(distinct) - shown
+
+
+def _width(text: str) -> int:
+    return display_width(printable(text))
+
+
+def _largest_first(ranges: list[tuple[str, int]]) -> list[tuple[str, int]]:
+    return sorted(ranges, key=lambda item: -item[1])
+
+
+def _pack(ranges: list[tuple[str, int]], columns: int, lines_max: int, separator: str) -> tuple[list[str], int]:
+    """Fill lines with the ranges, in order, until one does not fit. Return the lines and the number of their names."""
+    lines: list[str] = []
+    rows = 0
+    shown = 0
+    for text, count in ranges if lines_max > 0 else []:
+        if lines and _width(lines[-1] + separator + text) <= columns:
+            lines[-1] += separator + printable(text)
+        else:
+            rows += max(-(-_width(text) // columns), 1)
+            if lines and rows > lines_max:
+                break
+            lines.append(printable(text))
+        shown += count
+    return lines, shown
+
+
+def _abbreviated_ranges(names: set[str], columns: int) -> list[tuple[str, int]]:
+    """Return ranges and their sizes, of which only the first with each shared beginning and domain spells those out."""
+    ellipsis = "…" if is_safe_for_stdout("…") else "..."
+    domains = _shared_parts(names, lambda name: (name[at:] for at in range(1, len(name)) if name[at] == "."))
+    beginnings = _shared_parts(names, lambda name: _beginnings(name.removesuffix(domains[name])))
+    groups: dict[tuple[str, str], list[str]] = {}
+    for name in sorted(names):
+        groups.setdefault((beginnings[name], domains[name]), []).append(name)
+    ranges = []
+    for (beginning, domain), members in sorted(groups.items(), key=lambda item: -len(item[1])):
+        middles = [name.removeprefix(beginning).removesuffix(domain) for name in members]
+        before = ellipsis if beginning else ""
+        after = ellipsis if domain else ""
+        # Without the shared parts in full, the ellipses of two groups could not be told apart.
+        if (beginning or domain) and (len(groups) > 1 or _width(members[0]) <= columns):
+            ranges += fold_within(members[:1], columns, _width)
+            middles = middles[1:]
+        folded = fold_within(middles, max(columns - len(before + after), 1), _width)
+        ranges += [(before + text + after, count) for text, count in _largest_first(folded)]
+    return ranges
+
+
+def _beginnings(name: str) -> list[str]:
+    """Return the beginnings of `name` that end with punctuation, the longest first."""
+    return [name[:end] for end in range(len(name) - 1, 0, -1) if name[end - 1] in "-_."]
+
+
+def _shared_parts(names: set[str], parts_of: Callable[[str], Iterable[str]]) -> dict[str, str]:
+    """Map each name to the first of its parts that is long and that many names share, or else to ""."""
+    parts = {name: [part for part in parts_of(name) if len(part) >= SHARED_LENGTH_MIN] for name in names}
+    counts: dict[str, int] = {}
+    for own in parts.values():
+        for part in own:
+            counts[part] = counts.get(part, 0) + 1
+    needed = max(len(names) / SHARED_GROUPS_MAX, 2)
+    return {name: next((part for part in own if counts[part] >= needed), "") for name, own in parts.items()}
 
 
 def list_names(names: list[str], width: int = NAMES_WIDTH_MAX) -> str:

@@ -14,7 +14,7 @@ from gossipd.errors import GossipdError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     # The numbers that are allowed at each position of a pattern. It stands for all their combinations.
     Box = tuple[tuple[str, ...], ...]
@@ -34,13 +34,53 @@ class RangeError(GossipdError):
 
 def fold(names: Iterable[str]) -> str:
     """Return the names as sorted, comma-separated ranges, each name once. The result is not yet `printable`."""
+    return ",".join(_format_box(texts, box) for texts, box in _boxes(names))
+
+
+def fold_within(names: Iterable[str], width: int, measure: Callable[[str], int] = len) -> list[tuple[str, int]]:
+    """Return the ranges of `fold`, each with the number of its names, and divided so that none is wider than `width`.
+
+    `measure` gives the width of a text. Where one name is wider than that, its range may be a multiple of `width` wide.
+    """
+    ranges = []
+    for texts, box in _boxes(names):
+        name_width = measure(_format_box(texts, tuple(numbers[-1:] for numbers in box)))
+        for part in _divide(texts, box, max(-(-name_width // width), 1) * width, measure):
+            ranges.append((_format_box(texts, part), _product(map(len, part))))
+    return ranges
+
+
+def _boxes(names: Iterable[str]) -> list[tuple[tuple[str, ...], Box]]:
+    """Return the texts and the numbers of each range that the names fold into."""
     patterns: dict[tuple[str, ...], list[Box]] = {}
     for name in set(names):
         texts, numbers = _split(name)
         patterns.setdefault(texts, []).append(tuple((number,) for number in numbers))
-    return ",".join(
-        _format_box(texts, box) for texts in sorted(patterns, key=_pattern_order) for box in _merge(patterns[texts])
-    )
+    return [(texts, box) for texts in sorted(patterns, key=_pattern_order) for box in _merge(patterns[texts])]
+
+
+def _divide(texts: tuple[str, ...], box: Box, width: int, measure: Callable[[str], int]) -> list[Box]:
+    """Divide the longest brackets of `box` between their spans, until each part fits into `width` or is one name."""
+    excess = measure(_format_box(texts, box)) - width
+    if excess <= 0 or all(len(numbers) == 1 for numbers in box):
+        return [box]
+    lengths = [len(_format_numbers(numbers)) if len(numbers) > 1 else 0 for numbers in box]
+    position = lengths.index(max(lengths))
+    room = lengths[position] - excess
+    chunks: list[list[str]] = []
+    used = 0
+    for span in _spans(box[position]):
+        length = len(_format_span(span))
+        if chunks and used + 1 + length <= room:
+            chunks[-1] += span
+            used += 1 + length
+        else:
+            chunks.append(span)
+            used = length
+    if len(chunks) == 1:  # even a single span is too long
+        chunks = [[number] for number in box[position]]
+    parts = ((*box[:position], tuple(chunk), *box[position + 1 :]) for chunk in chunks)
+    return [smaller for part in parts for smaller in _divide(texts, part, width, measure)]
 
 
 def name_order(name: str) -> tuple[object, ...]:
@@ -103,14 +143,22 @@ def _format_box(texts: tuple[str, ...], box: Box) -> str:
 
 def _format_numbers(numbers: tuple[str, ...]) -> str:
     """Format sorted numbers as in `1-3,5,08-10`."""
-    spans = [[numbers[0], numbers[0]]]
+    return ",".join(map(_format_span, _spans(numbers)))
+
+
+def _spans(numbers: tuple[str, ...]) -> list[list[str]]:
+    """Divide sorted numbers into runs of consecutive ones."""
+    spans = [[numbers[0]]]
     for number in numbers[1:]:
-        first, last = spans[-1]
-        if int(number) == int(last) + 1 and _same_padding(first, number):
-            spans[-1][1] = number
+        if int(number) == int(spans[-1][-1]) + 1 and _same_padding(spans[-1][0], number):
+            spans[-1].append(number)
         else:
-            spans.append([number, number])
-    return ",".join(first if first == last else f"{first}-{last}" for first, last in spans)
+            spans.append([number])
+    return spans
+
+
+def _format_span(span: list[str]) -> str:
+    return span[0] if len(span) == 1 else f"{span[0]}-{span[-1]}"
 
 
 def _same_padding(first: str, last: str) -> bool:
