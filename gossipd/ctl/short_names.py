@@ -1,0 +1,266 @@
+"""Shortens long member names by leaving out what they share, so that what tells them apart stays readable.
+
+A name has two parts: the words of its host, up to the first dot, and the labels of its domain. Names that begin or end
+alike form a family, so a `bastion` among 299 names from EC2 does not keep those from losing their domain. A word may be
+cut if the whole family has it. If that is not enough, it may be cut if all relatives of the same form have it, except
+for the first such word, which tells that form from the others. The domain is cut before the host:
+
+    ip-10-0-12-142.eu-central-1.compute.internal
+    ip-10-0-12-142.eu-central-1…                    as short as the domain gets in a fleet with two regions
+    ip-10-0-12-142…
+    …12-142…
+
+Names of the same form are cut alike, so that they can be compared in a column. The result does not depend on the order
+of the names. To keep it the same under a filter, pass the names of all members.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from gossipd.ctl.output import display_width
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable
+
+    Words = tuple[str, ...]
+
+ELLIPSIS = "…"
+ASCII_ELLIPSIS = "..."
+WORD_LENGTH_MAX = 20  # a longer label may be cut between its words, and a longer word between its characters
+MIDDLE_LENGTH_MIN = 3  # a shorter word in the middle of a name is not worth an ellipsis
+RELATED_WORDS = 3  # names that have so many words in a row in common are of one family
+
+_DIGITS = "0123456789"
+_AS_DASHES = str.maketrans("_:/@ ", "-----")
+_HOST = 0
+_DOMAIN = 1
+
+
+def ellipsis() -> str:
+    """Return the mark for text that is left out: "…", or "..." if standard output cannot encode that."""
+    try:
+        ELLIPSIS.encode(sys.stdout.encoding or "ascii")
+    except (UnicodeError, LookupError):
+        return ASCII_ELLIPSIS
+    return ELLIPSIS
+
+
+def shorten_names(names: Iterable[str], width: int, mark: str = "") -> dict[str, str]:
+    """Return a short form of each name, which is the name itself if that takes at most `width` terminal columns.
+
+    The short forms are distinct, and are wider than `width` if the names share too little. `mark` stands for each part
+    that is left out, and is `ellipsis()` by default. For a terminal, pass names that are already `printable`.
+    """
+    short = {name: name for name in names}
+    if all(display_width(name) <= width for name in short):
+        return short
+    return NameShortener(short, mark).shorten(width)
+
+
+class NameShortener:
+    """Knows what a set of names shares, for a caller that tries several widths. See `shorten_names`."""
+
+    def __init__(self, names: Iterable[str], mark: str = "") -> None:
+        self._names = [_Name(name, mark or ellipsis()) for name in dict.fromkeys(names)]
+        self._forms: list[list[_Name]] = []
+        for family in _families(self._names):
+            _plan_cuts(family, _DOMAIN)
+            _plan_cuts(family, _HOST)
+            self._forms += _group(family, lambda name: (name.first_word, *map(len, name.parts)))
+
+    def shorten(self, width: int, keep_hosts: bool = False) -> dict[str, str]:
+        """Return the short form of each name. With `keep_hosts`, only domains are cut."""
+        counts = dict.fromkeys(self._names, 0)
+        for form in self._forms:
+            long = [name for name in form if display_width(name.text) > width]
+            count = 0
+            for name in long:
+                count = name.cuts_to_fit(width, count, keep_hosts)
+            for name in long:
+                counts[name] = min(count, name.cuts_max(keep_hosts))
+        return _distinct(counts)
+
+
+class _Name:
+    """A name, its words, and the order in which it may lose them."""
+
+    __slots__ = ("_mark", "_shortened", "_spans", "cuts", "domain_cuts", "first_word", "parts", "text")
+
+    def __init__(self, text: str, mark: str) -> None:
+        self.text = text
+        self._mark = mark
+        self._shortened = {0: text}
+        host, *labels = text.split(".")
+        self._spans = _word_spans(host, 0)
+        host_words = len(self._spans)
+        start = len(host) + 1
+        for label in labels:
+            self._spans += _word_spans(label, start) if len(label) > WORD_LENGTH_MAX else [(start, start + len(label))]
+            start += len(label) + 1
+        words = tuple([text[start:end] for start, end in self._spans])
+        self.parts = words[:host_words], words[host_words:]
+        self.first_word = words[0].rstrip(_DIGITS)
+        self.cuts: list[int] = []  # positions among all words
+        self.domain_cuts = 0
+
+    def cuts_max(self, keep_hosts: bool) -> int:
+        return self.domain_cuts if keep_hosts else min(len(self.cuts), len(self._spans) - 1)
+
+    def cuts_to_fit(self, width: int, at_least: int, keep_hosts: bool) -> int:
+        """Return the number of cuts after which the name fits `width`, or has nothing more to lose."""
+        count = at_least
+        while count < self.cuts_max(keep_hosts) and display_width(self.after(count)) > width:
+            count += 1
+        return count
+
+    def after(self, count: int) -> str:
+        """Return the name after its first `count` cuts. The mark also replaces the separators next to a cut."""
+        if count not in self._shortened:
+            cut = set(self.cuts[:count])
+            pieces = []
+            previous_end = 0
+            for position, (start, end) in enumerate(self._spans):
+                follows_cut = position - 1 in cut
+                if position not in cut:
+                    pieces.append(self.text[start if follows_cut else previous_end : end])
+                elif not follows_cut:
+                    pieces.append(self._mark)
+                previous_end = end
+            short = "".join(pieces)
+            self._shortened[count] = short if display_width(short) < display_width(self.text) else self.text
+        return self._shortened[count]
+
+
+def _word_spans(text: str, start: int) -> list[tuple[int, int]]:
+    """Return the start and end of each word of `text`, which begins at `start` in its name."""
+    spans = []
+    for word in text.translate(_AS_DASHES).split("-"):
+        end = start + len(word)
+        if len(word) <= WORD_LENGTH_MAX and (word.isascii() or display_width(word) <= WORD_LENGTH_MAX):
+            spans.append((start, end))
+        else:
+            starts = [start + index for index in range(len(word)) if index == 0 or _may_cut_before(word, index)]
+            spans += zip(starts, [*starts[1:], end], strict=True)
+        start = end + 1
+    return spans
+
+
+def _may_cut_before(word: str, index: int) -> bool:
+    """Return False inside a number and before a combining character."""
+    is_in_number = word[index] in _DIGITS and word[index - 1] in _DIGITS
+    return not is_in_number and display_width(word[index]) > 0
+
+
+def _families(names: list[_Name]) -> list[list[_Name]]:
+    """Group the names that are linked by their first word, their last word, or several words in a row."""
+    parents: dict[Hashable, Hashable] = {}
+
+    def root(key: Hashable) -> Hashable:
+        while (parent := parents.setdefault(key, key)) != key:
+            parents[key] = parents[parent]
+            key = parents[key]
+        return key
+
+    for name in names:
+        host, domain = name.parts
+        last_word = (domain or host)[-1]
+        links: list[Hashable] = [("last", last_word)] if last_word.isalpha() else []
+        in_a_row = 0
+        for end, word in enumerate(host, start=1):
+            in_a_row = in_a_row + 1 if word.isalpha() else 0
+            if in_a_row >= RELATED_WORDS:
+                links.append(host[end - RELATED_WORDS : end])
+        for link in links:
+            parents[root(link)] = root(name.first_word)
+    return _group(names, lambda name: root(name.first_word))
+
+
+def _group(names: list[_Name], key: Callable[[_Name], Hashable]) -> list[list[_Name]]:
+    groups: dict[Hashable, list[_Name]] = {}
+    for name in names:
+        groups.setdefault(key(name), []).append(name)
+    return list(groups.values())
+
+
+def _plan_cuts(family: list[_Name], part: int) -> None:
+    """Append to the cuts of each name the words of its host or its domain that it shares with its relatives."""
+    names = [name for name in family if name.parts[part]]
+    plans = _shared_positions(names, part)
+    same_length = _group(names, lambda name: len(name.parts[part]))
+    same_form = _group(names, lambda name: (name.first_word, len(name.parts[part])))
+    for group in same_length + same_form:
+        if not 1 < len(group) < len(names):
+            continue
+        for name, positions in _shared_positions(group, part).items():
+            planned = set(plans[name])
+            telling = next((index for index in range(len(name.parts[part])) if index not in planned), None)
+            plans[name] = plans[name] + [index for index in positions if index not in planned and index != telling]
+    for name, positions in plans.items():
+        if part == _DOMAIN:
+            name.cuts += [len(name.parts[_HOST]) + position for position in positions]
+            name.domain_cuts = len(positions)
+        else:
+            name.cuts += positions
+
+
+def _shared_positions(names: list[_Name], part: int) -> dict[_Name, list[int]]:
+    """Return where each name has the words that all `names` share: first their end, then their start, then the rest."""
+    if len(names) < 2:
+        return {name: [] for name in names}
+    variants = {name.parts[part] for name in names}
+    shortest = min(map(len, variants))
+    suffix = _common_length([words[::-1] for words in variants])
+    prefix = min(_common_length(list(variants)), shortest - suffix)
+    if part == _HOST and len(variants) == 1:  # the end of a host says more than its start
+        prefix, suffix = suffix, prefix
+    middles = [words[prefix : len(words) - suffix] for words in variants]
+    middle = {
+        word
+        for word in set(middles[0]).intersection(*middles)
+        if len(word) >= MIDDLE_LENGTH_MIN and not word.isdigit() and _has_one_place(word, middles)
+    }
+    positions = {
+        words: [
+            *range(len(words) - 1, len(words) - 1 - suffix, -1),
+            *range(prefix),
+            *(index for index in range(prefix, len(words) - suffix) if words[index] in middle),
+        ]
+        for words in variants
+    }
+    return {name: positions[name.parts[part]] for name in names}
+
+
+def _has_one_place(word: str, variants: list[Words]) -> bool:
+    """Return True if all variants have `word` once, and those of equal length have it at the same position."""
+    places: dict[int, int] = {}
+    return all(
+        words.count(word) == 1 and places.setdefault(len(words), words.index(word)) == words.index(word)
+        for words in variants
+    )
+
+
+def _common_length(variants: list[Words]) -> int:
+    """Return the number of words with which all variants begin."""
+    first = min(variants)
+    last = max(variants)
+    return next((index for index, word in enumerate(first) if word != last[index]), len(first))
+
+
+def _distinct(counts: dict[_Name, int]) -> dict[str, str]:
+    """Return each name after its number of cuts, and take cuts back from names that would look the same."""
+    owners: dict[str, list[_Name]] = {}
+    pending = list(counts)
+    while pending:  # each round takes back at least one cut, and whole names are distinct
+        shorts = [name.after(counts[name]) for name in pending]
+        for name, short in zip(pending, shorts, strict=True):
+            owners.setdefault(short, []).append(name)
+        pending = []
+        for short in dict.fromkeys(shorts):
+            if len(owners[short]) > 1:
+                pending += [name for name in owners[short] if counts[name]]
+                owners[short] = [name for name in owners[short] if not counts[name]]
+        for name in pending:
+            counts[name] -= 1
+    return {name.text: name.after(count) for name, count in counts.items()}
