@@ -62,6 +62,7 @@ MEMBERS_MAY_IMPORT = {
     "gossipd.ctl.commands",
     "gossipd.ctl.commands.members",
     "gossipd.ctl.stdout",
+    "gossipd.ctl.tables",
 }
 SCRIPT = """
 import sys

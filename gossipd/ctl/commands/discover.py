@@ -7,8 +7,9 @@ from time import sleep, time
 from gossipd.client.blocking import Discovered
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, format_duration, printable, rfc3339, show, table, warn
+from gossipd.ctl.output import Exit, format_duration, printable, rfc3339, show, warn
 from gossipd.ctl.progress import Progress
+from gossipd.ctl.tables import table
 
 WAIT_S = 1.0  # the default of --wait
 

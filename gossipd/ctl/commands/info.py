@@ -5,7 +5,8 @@ from __future__ import annotations
 from gossipd.client.blocking import SettingInfo
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import BOLD, Exit, colored, colors_wanted, printable, show, table
+from gossipd.ctl.output import BOLD, Exit, colored, colors_wanted, printable, show
+from gossipd.ctl.tables import table
 
 
 def run(arguments: Arguments) -> int:

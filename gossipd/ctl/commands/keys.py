@@ -10,9 +10,10 @@ from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, printable, show, table, warn
+from gossipd.ctl.output import Exit, printable, show, warn
 from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
+from gossipd.ctl.tables import table
 from gossipd.errors import ConfigError
 
 KEY_BYTES = 32  # the default length of a new key, which selects AES-256

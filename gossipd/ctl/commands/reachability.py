@@ -9,8 +9,9 @@ from gossipd.client.calls import PING_QUERY
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
-from gossipd.ctl.output import CommandFailed, Exit, elapsed_ms, printable, show, table, warn
+from gossipd.ctl.output import CommandFailed, Exit, elapsed_ms, printable, show, warn
 from gossipd.ctl.progress import Progress
+from gossipd.ctl.tables import table
 from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"

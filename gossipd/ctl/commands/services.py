@@ -8,9 +8,10 @@ from gossipd.core.services.tags import ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.name_lists import list_names
-from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, table, warn
+from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.services import instance_json, suggest_service
+from gossipd.ctl.tables import table
 
 
 def run(arguments: Arguments) -> int:

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.ctl.output import format_duration, json_line, json_text, printable, rfc3339, table
+from gossipd.ctl.output import format_duration, json_line, json_text, printable, rfc3339
+from gossipd.ctl.tables import table
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
