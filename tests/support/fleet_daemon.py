@@ -1,0 +1,42 @@
+"""Runs gossipd as if it had been in a fleet for days: `python -m tests.support.fleet_daemon FILE FLAGS...`.
+
+FILE is a JSON object with the age in seconds that a member's next failure is to have, by name. The daemon also knows
+the round-trip time to each member at once, for which it would otherwise have to probe them all.
+"""
+
+from __future__ import annotations
+
+import json
+import runpy
+import sys
+from pathlib import Path
+
+from gossipd.core.effects import Effect
+from gossipd.core.serf.coordinates import encode_coordinate
+from gossipd.core.serf.serf import Serf
+from gossipd.core.swim.table import Member
+from tests.support.fleet_stand_in import coordinate_of
+
+
+def give_history(ages_file: Path) -> None:
+    """Change the Serf layer of this process as described above."""
+    on_join = Serf.on_join
+    on_leave = Serf.on_leave
+
+    def join_with_coordinate(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
+        on_join(self, member, now, out)
+        if member.name != self.roster.local_name:
+            self.coordinates._peers[member.name] = encode_coordinate(coordinate_of(member.address[0]))
+            member.rtt_s = self.coordinates.rtt_s(member.name)
+
+    def leave_earlier(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
+        on_leave(self, member, now, out)
+        member.since = member.changed = now - json.loads(ages_file.read_text()).get(member.name, 0.0)
+
+    Serf.on_join = join_with_coordinate  # type: ignore[method-assign]
+    Serf.on_leave = leave_earlier  # type: ignore[method-assign]
+
+
+if __name__ == "__main__":
+    give_history(Path(sys.argv.pop(1)))
+    runpy.run_module("gossipd", run_name="__main__", alter_sys=True)
