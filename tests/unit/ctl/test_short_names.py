@@ -66,7 +66,7 @@ def test_names_that_share_only_their_middle_lose_that():
 
 def test_a_name_that_is_the_start_of_another_keeps_a_word():
     assert shorten(["shop-production-db", "shop-production-db-replica"], 3) == ["…db", "…replica"]
-    assert shorten(["db.shop.example.com", "db.shop.example.com.old"], 5) == ["db…", "db…old"]
+    assert shorten(["db.shop.example.com", "db.shop.example.com.old"], 6) == ["db…com", "db…old"]
 
 
 def test_a_long_word_is_cut_between_characters_but_not_inside_a_number():
