@@ -35,6 +35,8 @@ TEXTS = {
         description=(
             "Tests the network paths to the members that look unusual and to a few others, which can take two "
             "seconds, and lists the troubles that this node sees, each with its duration and advice on how to fix it. "
+            "On a terminal, similar troubles are combined, the most urgent come first, and the output fits on the "
+            "screen. If the affected members share a tag, such as rack=r7, the command says so. "
             "If the node is starting, the command waits up to three seconds for it, unless you give --wait 0. With "
             "--wait, it returns as soon as all is well, even if the daemon has yet to start or restarts in the "
             "meantime; when the time is up, it prints the last status and says what it was waiting for. A failed "

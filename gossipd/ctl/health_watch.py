@@ -28,7 +28,7 @@ class Report:
     """The result of one attempt.
 
     `members_needed` is how many more live members --members requires. `is_tested` is False if the daemon could have
-    tested the paths to other members, but has not. `members` supplies the tags of those with troubles, and may be empty.
+    tested the paths to other members, but has not. `members` is the member list, or empty if it is not needed.
     """
 
     def __init__(

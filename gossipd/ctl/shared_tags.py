@@ -6,13 +6,14 @@ Any few members with eight tags each have some tag in common, so a tag is report
 * Either most of the members that have it are affected, or chance would rarely pick so many of them.
 
 A candidate is one tag, or a few values of one key, as when two racks have failed. The best candidate is the one that
-chance is least likely to produce. The search is then repeated among the members that have it, to narrow it down: the
-database servers of one zone, for example.
+chance is least likely to produce. The search is then repeated among the members that lack it, and among those that have
+it, to narrow it down: to the database servers of one zone, for example.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from math import lgamma, log
 from typing import NamedTuple
 
@@ -59,21 +60,27 @@ def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[S
 
     Both arguments have the tags of each member, and `others` are the members that are alive and not affected.
     """
-    found: list[tuple[str, str]] = []
-    remaining_affected = affected
-    remaining_others = others
-    while len(found) < SHARED_TAGS_MAX and len(affected) >= 2:
-        candidates = sorted(_candidates(remaining_affected, remaining_others))
-        if not candidates:
-            break
-        best = candidates[0]
-        # Tags that describe the same members, such as a rack and its switch, are equally good.
-        for candidate in candidates:
-            if candidate.log_chance == best.log_chance and len(found) + len(candidate.values) <= SHARED_TAGS_MAX:
-                found += [(candidate.key, value) for value in candidate.values]
-        remaining_affected = [tags for tags in remaining_affected if tags.get(best.key) in best.values]
-        remaining_others = [tags for tags in remaining_others if tags.get(best.key) in best.values]
+    found = dict.fromkeys(islice(_search(affected, others), SHARED_TAGS_MAX))
     return [SharedTag(key, value, _count(affected, key, value), _count(others, key, value)) for key, value in found]
+
+
+def _search(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[tuple[str, str]]:
+    """Yield the best tags, then those for the members that they leave unexplained, then those that narrow them down."""
+    candidates = sorted(_candidates(affected, others))
+    if not candidates:
+        return
+    best, *equals = (candidate for candidate in candidates if candidate.log_chance == candidates[0].log_chance)
+
+    def having_it(members: Sequence[Tags], has_it: bool) -> list[Tags]:
+        return [tags for tags in members if (tags.get(best.key) in best.values) == has_it]
+
+    yield from ((best.key, value) for value in best.values)
+    unexplained = having_it(affected, False)
+    if len(unexplained) >= PARTIAL_MEMBERS_MIN:
+        yield from _search(unexplained, having_it(others, False))
+    # Tags that describe the same members, such as a rack and its switch, are equally good.
+    yield from ((equal.key, value) for equal in equals for value in equal.values)
+    yield from _search(having_it(affected, True), having_it(others, True))
 
 
 def _count(members: Sequence[Tags], key: str, value: str) -> int:

@@ -85,6 +85,7 @@ COMMANDS = {
             options=(
                 Option("--wait", "TIME", "wait up to TIME, such as 30s or 5m, until all is well"),
                 Option("--members", "N", "also require at least N live members, including this node"),
+                Option("--all", "", "show all troubles and names, even if they do not fit on the screen", FLAG),
                 Option(
                     "--nagios",
                     "",

@@ -7,9 +7,11 @@ the largest burst stay separate, and the rest is divided into recent and old tro
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from itertools import accumulate
 from shlex import quote
+from typing import NamedTuple
 
 from gossipd.client.blocking import Member, Trouble
 from gossipd.core.services.tags import SERVICE_PREFIX
@@ -20,14 +22,16 @@ from gossipd.ctl.troubles import HARMLESS_CAUSES, OUTAGE
 from gossipd.ctl.wrapping import split_commands
 
 BURST_GAP_S = 30.0  # troubles that begin within this time of each other are one burst
+BURST_LENGTH_MAX_S = 120.0  # if they keep coming for longer, they are no longer a burst
+BURST_RATE_FACTOR = 2.5  # among those, a stretch with this many times the usual rate is a burst again
 BURST_MEMBERS_MIN = 3  # a burst needs this many members to stay separate
 RECENT_S = 3600.0  # a group whose latest trouble is older than this is listed after the others
-FORGET_MEMBERS_MIN = 10  # from this many recent failures on, the advice includes how to forget them all
+FORGET_MEMBERS_MIN = 10  # if this many machines have vanished one by one, they were probably meant to
 
 DOWN = "down"
 SPLIT = "split"  # several members that are down since about the same time
 SERVICE_CAUSES = ("service", OUTAGE, "drained", "check")
-MAY_BE_GONE = ("crash", DOWN, "missing", "renamed")  # with these causes, nothing shows that the member still runs
+MAY_BE_GONE = ("crash", DOWN, SPLIT, "missing", "renamed")  # with these causes, nothing shows that a member runs
 
 # With these causes, the reasons differ only in details such as an address or a percentage. Each has a reason that is
 # true of all. Troubles with other causes are combined only if their reasons are equal.
@@ -48,10 +52,10 @@ COMMON_REASONS = {
 # The daemon uses the same words for members that it has combined itself.
 SPLIT_REASON = "stopped responding at about the same time"
 SPLIT_ADVICE = "check what they have in common, such as a switch, a router or a power supply"
+DOWN_ADVICE = "check whether these machines still exist, and their power and network"
 
 
-@dataclass(frozen=True, slots=True)
-class TroubleGroup:
+class TroubleGroup(NamedTuple):
     """Troubles that are shown together. The times are in Unix seconds."""
 
     cause: str
@@ -61,20 +65,36 @@ class TroubleGroup:
     reason: str
     shared_tags: list[SharedTag]
     advice: list[str]  # sentences that may contain commands
+    troubles: list[Trouble]
 
     @property
     def is_harmless(self) -> bool:
         return self.cause in HARMLESS_CAUSES
 
 
+class _Dated(NamedTuple):
+    """A trouble, with the times at which it began for the first and for the last of its members."""
+
+    trouble: Trouble
+    first: float
+    last: float
+
+
 def group_troubles(troubles: Sequence[Trouble], members: Sequence[Member], now: float) -> list[TroubleGroup]:
     """Return the troubles in groups, the most urgent first. `members` supplies the tags, and may be empty."""
     by_name = {member.name: member for member in members}
-    similar: dict[tuple[str, str], list[Trouble]] = {}
-    for trouble in troubles:
-        similar.setdefault(_kind(trouble), []).append(trouble)
+    similar: dict[tuple[str, str], list[_Dated]] = {}
+    for dated in sorted((_date(trouble, by_name) for trouble in troubles), key=lambda dated: dated.first):
+        similar.setdefault(_kind(dated.trouble), []).append(dated)
     groups = [_combine(part, by_name, now) for alike in similar.values() for part in _split_by_time(alike, now)]
     return sorted(groups, key=lambda group: _urgency(group, now))
+
+
+def _date(trouble: Trouble, by_name: Mapping[str, Member]) -> _Dated:
+    """Date a trouble. If its members are gone, their failures count, because a test may confirm them much later."""
+    members = [by_name[name] for name in trouble.members if name in by_name] if trouble.cause in MAY_BE_GONE else []
+    failures = [member.since for member in members if member.status == "failed" and member.since is not None]
+    return _Dated(trouble, min([trouble.since, *failures]), max(failures, default=trouble.since))
 
 
 def _kind(trouble: Trouble) -> tuple[str, str]:
@@ -94,73 +114,94 @@ def _urgency(group: TroubleGroup, now: float) -> tuple[object, ...]:
     return group.is_harmless, not is_critical, is_old, -len(group.members), -group.latest, group.reason
 
 
-def _split_by_time(troubles: list[Trouble], now: float) -> Iterator[list[Trouble]]:
-    """Divide similar troubles into the latest burst, the largest burst, and the other recent and old ones."""
-    runs: list[list[Trouble]] = []
-    for trouble in sorted(troubles, key=lambda trouble: trouble.since):
-        if runs and trouble.since - runs[-1][-1].since <= BURST_GAP_S:
-            runs[-1].append(trouble)
-        else:
-            runs.append([trouble])
-    bursts = [run for run in reversed(runs) if _size(run) >= BURST_MEMBERS_MIN]
-    separate = {id(run): run for run in (bursts[0], max(bursts, key=_size))} if bursts else {}
-    yield from separate.values()
-    rest = [trouble for run in runs if id(run) not in separate for trouble in run]
-    recent = [trouble for trouble in rest if now - trouble.since <= RECENT_S]
-    old = [trouble for trouble in rest if now - trouble.since > RECENT_S]
+def _split_by_time(troubles: list[_Dated], now: float) -> Iterator[list[_Dated]]:
+    """Divide similar, sorted troubles into the latest burst, the largest burst, and the other recent and old ones."""
+    bursts = [burst for run in reversed(_runs(troubles)) if _size(burst := _burst_in(run)) >= BURST_MEMBERS_MIN]
+    separate = bursts[:1]
+    if bursts and (largest := max(bursts, key=_size)) is not bursts[0]:
+        separate.append(largest)
+    yield from separate
+    taken = {id(dated) for burst in separate for dated in burst}
+    rest = [dated for dated in troubles if id(dated) not in taken]
+    recent = [dated for dated in rest if now - dated.last <= RECENT_S]
+    old = [dated for dated in rest if now - dated.last > RECENT_S]
     yield from filter(None, (recent, old))
 
 
-def _size(troubles: list[Trouble]) -> int:
-    return sum(len(trouble.members) for trouble in troubles)
+def _runs(troubles: list[_Dated]) -> list[list[_Dated]]:
+    """Split sorted troubles wherever none began for more than BURST_GAP_S."""
+    runs: list[list[_Dated]] = []
+    end = float("-inf")
+    for dated in troubles:
+        if dated.first - end > BURST_GAP_S:
+            runs.append([])
+        runs[-1].append(dated)
+        end = max(end, dated.last)
+    return runs
 
 
-def _combine(troubles: list[Trouble], by_name: Mapping[str, Member], now: float) -> TroubleGroup:
+def _burst_in(run: list[_Dated]) -> list[_Dated]:
+    """Return a run if it is short. Of a long one, such as steady turnover, return only a stretch that stands out."""
+    duration_s = run[-1].first - run[0].first
+    if duration_s <= BURST_LENGTH_MAX_S:
+        return run
+    starts = [dated.first for dated in run]
+    sizes = [0, *accumulate(len(dated.trouble.members) for dated in run)]
+    stretches = [(index, bisect_right(starts, start + BURST_GAP_S)) for index, start in enumerate(starts)]
+    begin, end = max(reversed(stretches), key=lambda stretch: sizes[stretch[1]] - sizes[stretch[0]])
+    usual_size = sizes[-1] * BURST_GAP_S / duration_s
+    return run[begin:end] if _size(run[begin:end]) >= BURST_RATE_FACTOR * usual_size else []
+
+
+def _size(troubles: list[_Dated]) -> int:
+    return sum(len(dated.trouble.members) for dated in troubles)
+
+
+def _combine(similar: list[_Dated], by_name: Mapping[str, Member], now: float) -> TroubleGroup:
     """Return the group for similar troubles, which are sorted by their start."""
-    example = troubles[-1]
+    troubles = [dated.trouble for dated in similar]
     names = sorted({name for trouble in troubles for name in trouble.members}, key=name_order)
-    since = troubles[0].since
-    latest = example.since
-    cause, reason, advice = example.cause, example.reason, example.advice
-    if len(troubles) > 1 and _kind(example)[0] == DOWN:
-        is_together = latest - since <= 2 * BURST_GAP_S
-        cause = SPLIT if is_together else DOWN
-        reason = SPLIT_REASON if is_together else COMMON_REASONS[DOWN]
-        advice = SPLIT_ADVICE if is_together else ""
-    else:
-        if any(trouble.reason != reason for trouble in troubles):
-            reason = COMMON_REASONS[cause]
-        if len(names) > 1 and any(_mentions(advice, name) for name in names) and len(troubles) > 1:
-            advice = f"for example, {advice}"
-    sentences = [advice, _forget_advice(cause, names, latest, by_name, now)]
-    shared_tags = _shared_tags(cause, names, by_name)
-    return TroubleGroup(cause, names, since, latest, reason, shared_tags, [text for text in sentences if text.strip()])
+    since = similar[0].first
+    latest = max(dated.last for dated in similar)
+    cause, reason, advice = _describe(troubles, is_burst=latest - since <= BURST_LENGTH_MAX_S)
+    sentences = [advice, _forget_advice(cause, names, now - latest, by_name, now)]
+    advice_given = [sentence for sentence in sentences if sentence.strip()]
+    return TroubleGroup(
+        cause, names, since, latest, reason, _shared_tags(cause, names, by_name), advice_given, troubles
+    )
 
 
-def _mentions(advice: str, name: str) -> bool:
-    return quote(name) in advice
+def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
+    """Return a cause, a reason and advice for all of the similar `troubles`."""
+    example = troubles[-1]
+    if len(troubles) == 1:
+        return example.cause, example.reason, example.advice
+    if example.cause in (DOWN, SPLIT):
+        return (SPLIT, SPLIT_REASON, SPLIT_ADVICE) if is_burst else (DOWN, COMMON_REASONS[DOWN], DOWN_ADVICE)
+    has_one_reason = all(trouble.reason == example.reason for trouble in troubles)
+    reason = example.reason if has_one_reason else COMMON_REASONS[example.cause]
+    names_example = any(quote(name) in example.advice for name in example.members)
+    return example.cause, reason, f"for example, {example.advice}" if names_example else example.advice
 
 
-def _forget_advice(cause: str, names: list[str], latest: float, by_name: Mapping[str, Member], now: float) -> str:
-    """Return advice on forgetting a group of members that may be gone, or "" if that would be premature.
+def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[str, Member], now: float) -> str:
+    """Return advice on forgetting members that have been gone for `age_s`, or "" if that would be premature.
 
     It says how many members the command selects, because those need not all be in this group.
     """
-    age_s = now - latest
-    is_leftover = age_s > RECENT_S or (len(names) >= FORGET_MEMBERS_MIN and cause != SPLIT)
-    if len(names) < 2 or not is_leftover or cause not in (*MAY_BE_GONE, SPLIT):
+    is_turnover = cause == DOWN and len(names) >= FORGET_MEMBERS_MIN
+    if len(names) < 2 or cause not in MAY_BE_GONE or not (age_s > RECENT_S or is_turnover):
         return ""
-    unit, unit_s = next((pair for pair in (("d", 86400), ("h", 3600), ("m", 60)) if age_s >= pair[1]), ("s", 1))
-    units = int(age_s // unit_s)
-    selected = [
-        member
+    unit, unit_s = next((pair for pair in (("d", 86400), ("h", 3600)) if age_s >= pair[1]), ("m", 60))
+    units = max(int(age_s // unit_s), 1)
+    count = sum(
+        member.status == "failed" and member.since is not None and now - member.since >= units * unit_s
         for member in by_name.values()
-        if member.status == "failed" and member.since is not None and now - member.since >= units * unit_s
-    ]
-    if units < 1 or not selected:
+    )
+    if not count:
         return ""
     return (
-        f"to forget the {pluralize(len(selected), 'member')} that failed at least {units}{unit} ago, "
+        f"to forget the {pluralize(count, 'member')} that failed at least {units}{unit} ago, "
         f"run: gossipctl forget --failed-for {units}{unit}"
     )
 

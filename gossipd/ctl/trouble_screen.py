@@ -1,0 +1,185 @@
+"""Lays out groups of troubles for a terminal, so that the most urgent one is never scrolled out of sight.
+
+The first group is shown with its names and advice. Each of the others gets its title, as far as the rows last. The
+rows that remain are then spent on details, in the order of the groups.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import IntEnum
+from typing import NamedTuple
+
+from gossipd.ctl.name_lists import name_lines
+from gossipd.ctl.output import BOLD, colored, colors_wanted, display_width, format_duration, pluralize, printable
+from gossipd.ctl.trouble_groups import SPLIT, TroubleGroup
+from gossipd.ctl.wrapping import rows_needed, wrap
+
+INDENT = "    "
+NAMES_IN_TITLE_MAX = 3  # a group of up to this many is named in its title, if that fits on a line
+REASONS_MAX = 3  # a group of up to this many troubles lists their own reasons, if those differ
+SPAN_MIN_S = 120.0  # if a group's troubles began further apart than this, the title gives both durations
+CAUSES_IN_NOTE_MAX = 3
+
+
+class Detail(IntEnum):
+    """How much of a group is shown. Each level includes those before it."""
+
+    TITLE = 0
+    TAG = 1  # the best shared tag
+    NAMES = 2  # one line of names
+    ADVICE = 3  # the advice, and all shared tags
+    MORE_NAMES = 4
+    EVERYTHING = 5
+
+
+NAME_LINES = {Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
+
+
+class _Block(NamedTuple):
+    """The lines of one group. If it `is_complete`, more detail would not show anything else that matters."""
+
+    title: list[str]
+    body: list[str]
+    is_complete: bool
+
+
+def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int | None, see_all: str = "") -> str:
+    """Format the groups in at most `rows` rows of a terminal, or in full if that is None. `now` is in Unix seconds.
+
+    If anything is left out, the last line says so and ends with `see_all`. The first title is never left out.
+    """
+    if rows is None:
+        return _join([_block(group, Detail.EVERYTHING, now, columns) for group in groups])
+    cache: dict[tuple[int, Detail], _Block] = {}
+
+    def blocks(details: list[Detail]) -> list[_Block]:
+        for index, detail in enumerate(details):
+            if (index, detail) not in cache:
+                cache[index, detail] = _block(groups[index], detail, now, columns)
+        return [cache[key] for key in enumerate(details)]
+
+    def note(shown: list[_Block]) -> list[str]:
+        return _note(groups[len(shown) :], all(block.is_complete for block in shown), see_all, columns)
+
+    def fits(details: list[Detail]) -> bool:
+        shown = blocks(details)
+        return rows_needed([*_lines(shown, bold=False), *note(shown)], columns) <= rows
+
+    details = [Detail.MORE_NAMES] * len(groups)
+    if groups and (len(groups) > rows or not fits(details)):
+        first_choices = (Detail.ADVICE, Detail.NAMES, Detail.TAG)
+        details = [next((detail for detail in first_choices if fits([detail])), Detail.TITLE)]
+        while len(details) < len(groups) and fits([*details, Detail.TITLE]):
+            details.append(Detail.TITLE)
+        for wanted in (Detail.TAG, Detail.NAMES, Detail.ADVICE, Detail.MORE_NAMES):
+            for index in range(len(details)):
+                better = [*details[:index], max(details[index], wanted), *details[index + 1 :]]
+                if fits(better):
+                    details = better
+    shown = blocks(details)
+    return _join(shown) + "".join(f"{line}\n" for line in note(shown))
+
+
+def _join(blocks: list[_Block]) -> str:
+    return "".join(f"{line}\n" for line in _lines(blocks, bold=colors_wanted()))
+
+
+def _lines(blocks: list[_Block], bold: bool) -> list[str]:
+    """Return the lines of the blocks, each after an empty line unless it and the one before have only a title."""
+    lines = []
+    for index, block in enumerate(blocks):
+        if index == 0 or block.body or blocks[index - 1].body:
+            lines.append("")
+        lines += [colored(line, BOLD) if bold else line for line in block.title]
+        lines += block.body
+    return lines
+
+
+def _note(omitted: list[TroubleGroup], is_complete: bool, see_all: str, columns: int) -> list[str]:
+    """Return the lines that say what is left out: the `omitted` groups, or details of the others."""
+    if omitted:
+        counts = Counter(printable(group.cause) for group in omitted)
+        causes = ", ".join(cause for cause, _ in counts.most_common(CAUSES_IN_NOTE_MAX))
+        causes += ", ..." if len(counts) > CAUSES_IN_NOTE_MAX else ""
+        return ["", *wrap(f"and {len(omitted)} more ({causes}); {see_all}", columns)]
+    return [] if is_complete else ["", *wrap(f"some details are left out; {see_all}", columns)]
+
+
+def _block(group: TroubleGroup, detail: Detail, now: float, columns: int) -> _Block:
+    """Return the lines of one group."""
+    title, names_in_title = _title(group, now, columns)
+    tags = group.shared_tags
+    if detail < Detail.ADVICE:
+        tags = tags[:1] if detail >= Detail.TAG else []
+    body = [line for tag in tags for line in _indented(tag.describe(len(group.members)), columns)]
+    is_complete = len(tags) == len(group.shared_tags)
+
+    reasons = _own_reasons(group, detail)
+    if reasons and detail >= Detail.ADVICE:
+        body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
+    elif not names_in_title:
+        names, has_all = _names(group.members, detail, columns)
+        body += names
+        is_complete = is_complete and has_all
+    if detail >= Detail.ADVICE:
+        body += [line for sentence in group.advice for line in _indented(printable(sentence), columns)]
+    return _Block(title, body, is_complete and (detail >= Detail.ADVICE or not (group.advice or reasons)))
+
+
+def _indented(text: str, columns: int) -> list[str]:
+    return wrap(text, columns, INDENT)
+
+
+def _title(group: TroubleGroup, now: float, columns: int) -> tuple[list[str], bool]:
+    """Return the lines of "WHO: REASON (for DURATION)", and whether they name all members."""
+    reason = printable(group.reason)
+    duration = _duration(group, now)
+    who = printable(", ".join(group.members)) or "this machine"
+    is_named = len(group.members) <= 1 or (
+        len(group.members) <= NAMES_IN_TITLE_MAX and display_width(f"{who}: {reason} {duration}".rstrip()) <= columns
+    )
+    if not is_named:
+        who = pluralize(len(group.members), "host" if group.cause == "stranger" else "member")
+    lines = wrap(f"{who}: {reason}", columns, INDENT, first="")
+    if duration and display_width(f"{lines[-1]} {duration}") <= columns:
+        lines[-1] += f" {duration}"
+    elif duration:
+        lines.append(INDENT + duration)
+    return lines, is_named
+
+
+def _duration(group: TroubleGroup, now: float) -> str:
+    """Return how long the troubles have lasted, as in "(for 25s)", or "" if they were detected only just now."""
+    longest = format_duration(now - group.since)
+    if group.cause == "own overload":  # the overload is over, and its reason already says how long it lasted
+        return f"({longest} ago)"
+    if group.latest - group.since > SPAN_MIN_S:
+        return f"(for {format_duration(now - group.latest)} to {longest})"
+    return f"(for {longest})" if now - group.since >= 1 else ""
+
+
+def _own_reasons(group: TroubleGroup, detail: Detail) -> list[str]:
+    """Return "NAME: REASON" for each member, if their reasons say more than the group's and there is room for them."""
+    troubles = group.troubles
+    is_wanted = detail is Detail.EVERYTHING or len(troubles) <= REASONS_MAX
+    if not is_wanted or group.cause == SPLIT or len(troubles) != len(group.members):
+        return []
+    if len({trouble.reason for trouble in troubles}) == 1:
+        return []
+    return [printable(f"{', '.join(trouble.members)}: {trouble.reason}") for trouble in troubles]
+
+
+def _names(members: list[str], detail: Detail, columns: int) -> tuple[list[str], bool]:
+    """Return the lines with the names of a group, and whether they have all names."""
+    if detail < Detail.NAMES:
+        return [], False
+    width = columns - len(INDENT)
+    # With enough lines for every name in full, none is left out or abbreviated.
+    lines_max = NAME_LINES.get(detail) or rows_needed([printable(name) for name in members], max(width, 1))
+    lines, omitted = name_lines(members, width, lines_max)
+    if omitted:
+        lines, omitted = name_lines(members, width - len(f" and {len(members)} more"), lines_max)
+    if omitted:
+        lines[-1] += f" and {omitted} more"
+    return [INDENT + line for line in lines], not omitted
