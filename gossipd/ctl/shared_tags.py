@@ -54,6 +54,11 @@ class _Candidate(NamedTuple):
     key: str
     values: tuple[str, ...]
 
+    @property
+    def rank(self) -> tuple[float, int]:
+        """A sort key with the best first. One zone says more than the list of its racks."""
+        return self.log_chance, len(self.values)
+
 
 def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[SharedTag]:
     """Return the tags that are typical of the `affected` members, the most telling first.
@@ -66,10 +71,10 @@ def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[S
 
 def _search(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[tuple[str, str]]:
     """Yield the best tags, then those for the members that they leave unexplained, then those that narrow them down."""
-    candidates = sorted(_candidates(affected, others))
+    candidates = sorted(_candidates(affected, others), key=lambda candidate: (candidate.rank, candidate.key))
     if not candidates:
         return
-    best, *equals = (candidate for candidate in candidates if candidate.log_chance == candidates[0].log_chance)
+    best, *equals = (candidate for candidate in candidates if candidate.rank == candidates[0].rank)
 
     def having_it(members: Sequence[Tags], has_it: bool) -> list[Tags]:
         return [tags for tags in members if (tags.get(best.key) in best.values) == has_it]

@@ -30,7 +30,8 @@ FORGET_MEMBERS_MIN = 10  # if this many machines have vanished one by one, they 
 
 DOWN = "down"
 SPLIT = "split"  # several members that are down since about the same time
-SERVICE_CAUSES = ("service", OUTAGE, "drained", "check")
+SERVICE = "service"
+SERVICE_CAUSES = (SERVICE, OUTAGE, "drained", "check")
 MAY_BE_GONE = ("crash", DOWN, SPLIT, "missing", "renamed")  # with these causes, nothing shows that a member runs
 
 # With these causes, the reasons differ only in details such as an address or a percentage. Each has a reason that is
@@ -85,7 +86,11 @@ def group_troubles(troubles: Sequence[Trouble], members: Sequence[Member], now: 
     by_name = {member.name: member for member in members}
     similar: dict[tuple[str, str], list[_Dated]] = {}
     for dated in sorted((_date(trouble, by_name) for trouble in troubles), key=lambda dated: dated.first):
-        similar.setdefault(_kind(dated.trouble), []).append(dated)
+        trouble = dated.trouble
+        cause = DOWN if trouble.cause == SPLIT else trouble.cause
+        # The troubles of this machine are never combined.
+        key = _common_reason(trouble) if trouble.members else str(len(similar))
+        similar.setdefault((cause, key), []).append(dated)
     groups = [_combine(part, by_name, now) for alike in similar.values() for part in _split_by_time(alike, now)]
     return sorted(groups, key=lambda group: _urgency(group, now))
 
@@ -97,14 +102,17 @@ def _date(trouble: Trouble, by_name: Mapping[str, Member]) -> _Dated:
     return _Dated(trouble, min([trouble.since, *failures]), max(failures, default=trouble.since))
 
 
-def _kind(trouble: Trouble) -> tuple[str, str]:
-    """Return a key that is equal for troubles that may be combined."""
-    if not trouble.members:
-        return trouble.cause, f"this machine: {trouble.reason} {trouble.advice}"
-    cause = DOWN if trouble.cause == SPLIT else trouble.cause
+def _common_reason(trouble: Trouble) -> str:
+    """Return the reason of a trouble without its details. Troubles with equal causes and such reasons are similar."""
+    if trouble.cause == SPLIT:
+        return COMMON_REASONS[DOWN]
+    if trouble.cause in (SERVICE, OUTAGE):
+        # The daemon reports a trouble for each service and reason, which begins with the name of the service.
+        service, is_down, _ = trouble.reason.partition(" is down")
+        if is_down:
+            return f"{service} is down; no instance is up" if trouble.cause == OUTAGE else f"{service} is down"
     # A trouble that names several members for one of these causes describes the path between them.
-    is_common = cause in COMMON_REASONS and (cause == DOWN or len(trouble.members) == 1)
-    return cause, "" if is_common else trouble.reason
+    return COMMON_REASONS.get(trouble.cause, trouble.reason) if len(trouble.members) == 1 else trouble.reason
 
 
 def _urgency(group: TroubleGroup, now: float) -> tuple[object, ...]:
@@ -165,10 +173,8 @@ def _combine(similar: list[_Dated], by_name: Mapping[str, Member], now: float) -
     latest = max(dated.last for dated in similar)
     cause, reason, advice = _describe(troubles, is_burst=latest - since <= BURST_LENGTH_MAX_S)
     sentences = [advice, _forget_advice(cause, names, now - latest, by_name, now)]
-    advice_given = [sentence for sentence in sentences if sentence.strip()]
-    return TroubleGroup(
-        cause, names, since, latest, reason, _shared_tags(cause, names, by_name), advice_given, troubles
-    )
+    sentences = [sentence for sentence in sentences if sentence.strip()]
+    return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
 
 
 def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
@@ -179,7 +185,7 @@ def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
     if example.cause in (DOWN, SPLIT):
         return (SPLIT, SPLIT_REASON, SPLIT_ADVICE) if is_burst else (DOWN, COMMON_REASONS[DOWN], DOWN_ADVICE)
     has_one_reason = all(trouble.reason == example.reason for trouble in troubles)
-    reason = example.reason if has_one_reason else COMMON_REASONS[example.cause]
+    reason = example.reason if has_one_reason else _common_reason(example)
     names_example = any(quote(name) in example.advice for name in example.members)
     return example.cause, reason, f"for example, {example.advice}" if names_example else example.advice
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from gossipd.ctl.name_lists import name_lines
 from gossipd.ctl.output import BOLD, colored, colors_wanted, display_width, format_duration, pluralize, printable
-from gossipd.ctl.trouble_groups import SPLIT, TroubleGroup
+from gossipd.ctl.trouble_groups import DOWN, SPLIT, TroubleGroup
 from gossipd.ctl.wrapping import rows_needed, wrap
 
 INDENT = "    "
@@ -34,6 +34,14 @@ class Detail(IntEnum):
 
 
 NAME_LINES = {Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
+# The order in which spare rows are spent: on which detail, and for how many groups. None stands for all.
+UPGRADES = (
+    (Detail.TAG, None),
+    (Detail.MORE_NAMES, 1),
+    (Detail.NAMES, None),
+    (Detail.ADVICE, None),
+    (Detail.MORE_NAMES, None),
+)
 
 
 class _Block(NamedTuple):
@@ -72,8 +80,8 @@ def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int 
         details = [next((detail for detail in first_choices if fits([detail])), Detail.TITLE)]
         while len(details) < len(groups) and fits([*details, Detail.TITLE]):
             details.append(Detail.TITLE)
-        for wanted in (Detail.TAG, Detail.NAMES, Detail.ADVICE, Detail.MORE_NAMES):
-            for index in range(len(details)):
+        for wanted, count in UPGRADES:
+            for index in range(len(details))[:count]:
                 better = [*details[:index], max(details[index], wanted), *details[index + 1 :]]
                 if fits(better):
                     details = better
@@ -116,15 +124,17 @@ def _block(group: TroubleGroup, detail: Detail, now: float, columns: int) -> _Bl
     is_complete = len(tags) == len(group.shared_tags)
 
     reasons = _own_reasons(group, detail)
-    if reasons and detail >= Detail.ADVICE:
-        body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
-    elif not names_in_title:
+    shows_reasons = bool(reasons) and detail >= Detail.ADVICE
+    if not names_in_title and not (shows_reasons and len(reasons) == len(group.members)):
         names, has_all = _names(group.members, detail, columns)
         body += names
         is_complete = is_complete and has_all
+    if shows_reasons:
+        body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
     if detail >= Detail.ADVICE:
         body += [line for sentence in group.advice for line in _indented(printable(sentence), columns)]
-    return _Block(title, body, is_complete and (detail >= Detail.ADVICE or not (group.advice or reasons)))
+    is_complete = is_complete and (shows_reasons or not _reasons_differ(group))
+    return _Block(title, body, is_complete and (detail >= Detail.ADVICE or not group.advice))
 
 
 def _indented(text: str, columns: int) -> list[str]:
@@ -159,15 +169,20 @@ def _duration(group: TroubleGroup, now: float) -> str:
     return f"(for {longest})" if now - group.since >= 1 else ""
 
 
+def _reasons_differ(group: TroubleGroup) -> bool:
+    """Return True if the reasons of a group's troubles say more than its own. Silent members differ only in address."""
+    return group.cause not in (DOWN, SPLIT) and len({trouble.reason for trouble in group.troubles}) > 1
+
+
 def _own_reasons(group: TroubleGroup, detail: Detail) -> list[str]:
-    """Return "NAME: REASON" for each member, if their reasons say more than the group's and there is room for them."""
+    """Return "WHO: REASON" for each trouble of a group, if the reasons differ and there is room for them."""
     troubles = group.troubles
-    is_wanted = detail is Detail.EVERYTHING or len(troubles) <= REASONS_MAX
-    if not is_wanted or group.cause == SPLIT or len(troubles) != len(group.members):
+    if not _reasons_differ(group) or (detail < Detail.EVERYTHING and len(troubles) > REASONS_MAX):
         return []
-    if len({trouble.reason for trouble in troubles}) == 1:
-        return []
-    return [printable(f"{', '.join(trouble.members)}: {trouble.reason}") for trouble in troubles]
+    return [
+        printable(f"{one.members[0] if len(one.members) == 1 else f'{len(one.members)} members'}: {one.reason}")
+        for one in troubles
+    ]
 
 
 def _names(members: list[str], detail: Detail, columns: int) -> tuple[list[str], bool]:

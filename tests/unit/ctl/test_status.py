@@ -225,3 +225,15 @@ def test_the_history_of_one_member_is_read_with_a_match_for_its_name(ctl, monkey
     fake_journalctl(tmp_path, monkeypatch, f'echo "$@" > {tmp_path}/options')
     assert ctl("members", "beta")[0] == 0
     assert "GOSSIPD_MEMBER=beta" in (tmp_path / "options").read_text().split()
+
+
+def test_a_shared_tag_follows_the_usual_lines_in_a_pipe_and_is_in_the_json(ctl, daemon):
+    daemon.backend.troubles = [CRASHED | {"Members": [name]} for name in ("web2", "web3")]
+    daemon.backend.member_list += [a_member(f"web{number}", 10 + number, "failed") for number in (2, 3)]
+    without_tag = ctl("status")[1]
+    daemon.backend.member_list[-2:] = [a_member(f"web{n}", 10 + n, "failed", tags={"rack": "r7"}) for n in (2, 3)]
+    sentence = "both have rack=r7; no other live member has it"
+    assert ctl("status")[:2] == (4, f"{without_tag}\n2 members (gossipd is not running): {sentence}\n")
+    assert f"\n    {sentence}\n" in ctl("status", "--all")[1]
+    (group,) = json.loads(ctl("status", "-o", "json")[1])["groups"]
+    assert [tag["tag"] for tag in group["shared_tags"]] == ["rack=r7"]
