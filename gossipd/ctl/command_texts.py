@@ -236,8 +236,11 @@ TEXTS = {
     "web": CommandText(
         description=(
             "Starts a web server that is reachable only from this machine, and prints its URL. The URL contains a "
-            "secret key, without which other users cannot open the page. The command exits one minute after the "
-            "page is closed."
+            "secret key, without which other users cannot open the page. To open it on another machine, run the "
+            "printed ssh command there. Any local port will do, if you use it in the URL too. The server runs until "
+            "you press Ctrl-C or close its terminal, or until no browser has asked for the page for 24 hours, and "
+            "says on standard error why it has stopped. --write saves a snapshot instead. It replaces FILE "
+            "atomically where that is possible, and accepts /dev/stdout."
         ),
         examples=(
             ("gossipctl web", "serve the page and print its URL"),

@@ -305,7 +305,7 @@ COMMANDS = {
             module="web.command",
             options=(
                 Option("--since", "TIME", "show changes since TIME, written as for `gossipctl events`; default 1h"),
-                Option("--write", "FILE", "write a static copy of the page to FILE and exit", hint=FILES),
+                Option("--write", "FILE", "write a snapshot of the page to FILE and exit", hint=FILES),
             ),
         ),
         Command(

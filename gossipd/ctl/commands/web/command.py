@@ -2,35 +2,94 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+import signal
 import sys
-from pathlib import Path
+from contextlib import suppress
+from pwd import getpwuid
 from socket import gethostname
-from time import monotonic
+from time import monotonic, strftime
 
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.web.data import fetch_data, read_changes
 from gossipd.ctl.commands.web.document import render_page
+from gossipd.ctl.commands.web.feed import Feed
+from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
-from gossipd.ctl.output import Exit, warn
+from gossipd.ctl.output import CommandFailed, Exit, warn
 
-IDLE_TIMEOUT_S = 60.0  # after this long without a request, the page is taken to be closed and the server exits
+# Silence does not mean that the page is closed: the tunnel may not be up yet, and browsers freeze hidden tabs. The
+# limit therefore only ends a server that has been forgotten.
+IDLE_HOURS_MAX = 24
+SSH_PORT = "22"
+STOP_REASONS = {
+    signal.SIGINT: "it was interrupted",
+    signal.SIGHUP: "its terminal was closed (SIGHUP)",
+    signal.SIGTERM: "it was terminated (SIGTERM)",
+}
 
 
 def run(arguments: Arguments) -> int:
-    """Write the page to the --write file, or serve it until it is closed, and return the exit status."""
+    """Write the page to the --write file, or serve it until it is stopped, and return the exit status."""
+    # The server needs this too, so that a missing daemon or permission is reported on the terminal.
+    data = fetch_data(arguments)
+    changes = read_changes(arguments)
     if path := arguments.text("write"):
-        Path(path).write_text(
-            render_page(fetch_data(arguments) | {"live": False, "changes": read_changes(arguments)}), "utf-8"
-        )
+        page = render_page(data | {"live": False, "changes": changes})
+        try:
+            save(path, page.encode())
+        except BrokenPipeError:
+            pass  # a reader such as `head` may stop early
+        except OSError as error:
+            raise CommandFailed(Exit.ERROR, f"cannot write {path}: {error.strerror}") from None
         return Exit.OK
-    # Fetch everything once, so that a missing daemon or permission is reported on the terminal.
-    fetch_data(arguments)
-    read_changes(arguments)
-    server = Server(arguments)
+
+    with Server(Feed(arguments, changes)) as server:
+        received = _serve(server)
+    reason = STOP_REASONS[received] if received else f"no browser has asked for the page for {IDLE_HOURS_MAX} hours"
+    warn(f"the server stopped at {strftime('%Y-%m-%d %H:%M:%S %Z')}, because {reason}")
+    if received:
+        signal.raise_signal(received)  # its usual effect sets the exit status
+    return Exit.OK
+
+
+def _serve(server: Server) -> signal.Signals | None:
+    """Print the URL and handle requests. Return the signal that has stopped the server, or None if it was idle."""
+    received: list[signal.Signals] = []
+    handlers = {
+        number: signal.signal(number, lambda number, _: received.append(signal.Signals(number)))
+        for number in STOP_REASONS
+        if signal.getsignal(number) != signal.SIG_IGN  # as under nohup
+    }
+    try:
+        _announce(server)
+        while not received and monotonic() < server.last_request_at + IDLE_HOURS_MAX * 3600:
+            server.handle_request()
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+    return received[0] if received else None
+
+
+def _announce(server: Server) -> None:
+    """Print the URL on standard output, and how to reach it and when it ends on standard error."""
     port = server.server_port
     sys.stdout.write(f"http://{HOST}:{port}/?k={server.key}\n")
     sys.stdout.flush()
-    warn(f"to open it on another machine, first run there: ssh -L {port}:{HOST}:{port} {gethostname()}")
-    while monotonic() < server.last_request_at + IDLE_TIMEOUT_S:
-        server.handle_request()
-    return Exit.OK
+    tunnel = shlex.join(["ssh", "-L", f"{port}:{HOST}:{port}", "-N", *_ssh_destination()])
+    warn(f"to open it on another machine, go there and run: {tunnel}")
+    warn(f"any local port will do: change the first {port}, and the one in the URL")
+    warn(f"serving until you press Ctrl-C, or for {IDLE_HOURS_MAX} hours after the last request")
+
+
+def _ssh_destination() -> list[str]:
+    """Return the arguments with which ssh logs in here, if possible in the way that this session did."""
+    # The host's own name often does not resolve elsewhere. The fields are the client's address and port, and ours.
+    connection = os.environ.get("SSH_CONNECTION", "").split()
+    host, port = connection[2:] if len(connection) == 4 else (gethostname(), SSH_PORT)
+    user = os.environ.get("SUDO_USER", "")
+    with suppress(KeyError):  # in a container, the user may have no name
+        user = user or getpwuid(os.getuid()).pw_name
+    destination = f"{user}@{host}" if user else host
+    return [destination] if port == SSH_PORT else ["-p", port, destination]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import Iterator
+from datetime import datetime
 from hashlib import sha256
 from html import escape
 from pathlib import Path
@@ -47,6 +48,12 @@ def _csp_hash(text: str) -> str:
 
 def _noscript_table(data: dict[str, Any]) -> Iterator[str]:
     """Yield the HTML of a plain member table, with live members last, for browsers without JavaScript."""
+    moment = f"{datetime.fromisoformat(data['now']).astimezone():%Y-%m-%d %H:%M:%S %Z (UTC%z)}"
+    if data.get("error"):
+        yield f"<h1>The state of the cluster is unknown</h1><p>{moment}: {escape(data['error'])}</p>"
+        return
+    advice = "Reload the page to update it." if data["live"] else "It is not updated."
+    yield f"<p>This is a snapshot from {moment}. {advice}</p>"
     yield f"<h1>{escape(data['headline'])}</h1><table>"
     for member in sorted(data["members"], key=lambda member: member["status"] == "alive"):
         cells = (member["name"], member["address"], member["status"], member["reason"] or "")

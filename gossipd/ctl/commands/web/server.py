@@ -1,120 +1,144 @@
-"""The HTTP server of `gossipctl web`.
+"""The HTTP server of `gossipctl web`: decides who gets the page and its data.
 
 The page embeds the initial data, and polls /data for updates. Other local users are kept out by a random key in the
-URL, which the first request exchanges for a cookie.
+URL, which the first request exchanges for a cookie. The browser may be at the far end of `ssh -L`, so the server does
+not know the port, or even the loopback address, by which it is reached.
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from hmac import compare_digest
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from secrets import token_urlsafe
-from threading import Lock
-from time import monotonic
-from typing import Any
-from urllib.parse import parse_qs, urlsplit
+from time import monotonic, time
+from urllib.parse import parse_qs
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.commands.web.data import fetch_data, read_changes
+from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.document import render_page
-from gossipd.ctl.output import encode_json, printable
+from gossipd.ctl.commands.web.feed import Feed, compress
+from gossipd.ctl.output import printable, rfc3339
 
-REQUEST_TIMEOUT_S = 10.0  # how long a browser may take to send its request
-JOURNAL_INTERVAL_S = 60.0  # how often the journal is read while the cluster does not change
-JOURNAL_LAG_S = 5.0  # the journal is read again this long after a change, because its entries may arrive late
 HOST = "127.0.0.1"
+# Any other Host header means DNS rebinding: the name of another site resolves to the loopback address.
+LOOPBACK_HOST = re.compile(r"(?:localhost|127(?:\.[0-9]{1,3}){3}|\[::1\])(?::(?P<port>[0-9]{1,5}))?", re.IGNORECASE)
+PROTECTIVE_HEADERS = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": "frame-ancestors 'none'",  # the page's own policy cannot say this
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+}
+# A browser withholds a SameSite=Strict cookie from a navigation that began on another site, also after a redirect. This
+# page begins a new navigation, which replaces it in the history.
+FORWARDING_PAGE = (
+    '<!doctype html><meta name="color-scheme" content="light dark"><meta http-equiv="refresh" content="0; url=/">'
+    '<link rel="icon" href="data:,"><title>gossipd</title><a href="/">Show the cluster</a>'
+)
+NOT_LOOPBACK = "This page is served only as localhost, 127.0.0.1 or [::1]. From another machine, use ssh -L."
+NO_KEY = "Open the whole URL that gossipctl web printed. Its key is different each time the command is started."
 
 
-class Server(ThreadingHTTPServer):
+class Server(BoundedServer):
     """The page's HTTP server, on a free port of the loopback interface."""
 
-    timeout = 1.0  # `handle_request` returns after this many seconds, so that `run` can check for idleness
+    timeout = 0.25  # `handle_request` returns after this many seconds, so that its caller can check whether to stop
 
-    def __init__(self, arguments: Arguments) -> None:
-        super().__init__((HOST, 0), RequestHandler)
-        self.arguments = arguments
+    def __init__(self, feed: Feed) -> None:
+        super().__init__(HOST, RequestHandler)
+        self.feed = feed
         self.key = token_urlsafe(16)
-        self.last_request_at = monotonic()
-        # The name includes the port, because browsers share cookies between the ports of a host.
-        self.cookie = f"gossipd_{self.server_port}={self.key}"
-        self._lock = Lock()
-        self._next_read_at = 0.0
-        self._state: object = None
-        self._cached_changes: list[dict[str, object]] = []
-
-    def changes(self, data: dict[str, Any]) -> list[dict[str, object]]:
-        """Return the journal's events, from a cache that all tabs share.
-
-        Reading the journal costs more than the rest of a request, so it is read only if the members or troubles in
-        `data` have changed, or the cache has expired.
-        """
-        state = (
-            [(trouble["cause"], trouble["members"]) for trouble in data["status"]["troubles"]],
-            [{**member, "rtt_ms": None} for member in data["members"]],
-        )
-        with self._lock:
-            if state != self._state or monotonic() >= self._next_read_at:
-                self._next_read_at = monotonic() + (JOURNAL_INTERVAL_S if state == self._state else JOURNAL_LAG_S)
-                self._cached_changes = read_changes(self.arguments, silent=True)
-                self._state = state
-            return self._cached_changes
+        self.last_request_at = monotonic()  # only requests with the key count
 
 
-class RequestHandler(BaseHTTPRequestHandler):
+class RequestHandler(BoundedHandler):
     """Handles one HTTP request for the page or its data."""
 
     server: Server
-    timeout = REQUEST_TIMEOUT_S
 
     def do_GET(self) -> None:
         """Check the Host header and the key or cookie, then serve the page or its data."""
-        server = self.server
-        url = urlsplit(self.path)
-        # Any other host name means DNS rebinding: another site's name resolves to the loopback address.
-        if self.headers["Host"] not in (f"{HOST}:{server.server_port}", f"localhost:{server.server_port}"):
-            self._reply(403, "This page is only for this machine.")
-        elif compare_digest(parse_qs(url.query).get("k", [""])[0].encode(), server.key.encode()):
-            server.last_request_at = monotonic()
-            self._reply(303, "", Location="/", Set_Cookie=f"{server.cookie}; HttpOnly; SameSite=Strict; Path=/")
-        elif not any(
-            compare_digest(cookie.strip().encode(), server.cookie.encode())
-            for cookie in (self.headers["Cookie"] or "").split(";")
-        ):
-            self._reply(403, "Open the URL that gossipctl web printed.")
-        elif url.path not in ("/", "/data"):
+        path, _, query = self.path.partition("?")
+        host = LOOPBACK_HOST.fullmatch(",".join(self.headers.get_all("Host", [])))
+        cookies = ";".join(self.headers.get_all("Cookie", [])).split(";")
+        if host is None:
+            self._reply(403, NOT_LOOPBACK)
+        elif self._is_embedded_elsewhere():
+            self._reply(403, "Other sites may not load this page.")
+        elif self._has_key(parse_qs(query).get("k", [])[:1]):
+            self.server.last_request_at = monotonic()
+            self._exchange_key(host["port"] or "80")
+        elif not self._has_key(cookie.partition("=")[2].strip() for cookie in cookies):
+            self._reply(403, NO_KEY)
+        elif path not in ("/", "/data"):
             self._reply(404, "There is only one page.")
         else:
-            server.last_request_at = monotonic()
-            self._serve(url.path)
+            self.server.last_request_at = monotonic()
+            self._serve(path)
+
+    def _has_key(self, candidates: Iterable[str]) -> bool:
+        return any(compare_digest(candidate.encode(), self.server.key.encode()) for candidate in candidates)
+
+    def _is_embedded_elsewhere(self) -> bool:
+        """Return True if the browser says that another origin wants the reply for a script, a frame or the like.
+
+        The cookie does not prevent this for other ports of localhost, which count as the same site.
+        """
+        is_foreign = self.headers["Sec-Fetch-Site"] in ("cross-site", "same-site")
+        return is_foreign and self.headers.get("Sec-Fetch-Dest", "document") != "document"
+
+    def _exchange_key(self, browser_port: str) -> None:
+        """Set the cookie, and send the browser to the URL without the key."""
+        # Browsers share cookies between the ports of a host, so each tunnel needs a name of its own.
+        cookie = f"gossipd_{browser_port}={self.server.key}; HttpOnly; SameSite=Strict; Path=/"
+        site = self.headers["Sec-Fetch-Site"]
+        is_older_browser = site is None and "text/html" in self.headers.get("Accept", "")
+        if site == "cross-site" or is_older_browser:
+            self._reply(200, FORWARDING_PAGE, "text/html", Set_Cookie=cookie)
+        else:
+            self._reply(303, "", Location="/", Set_Cookie=cookie)
 
     def _serve(self, path: str) -> None:
-        """Reply with the current page for "/" or its JSON data for "/data", or with 503 if fetching the data fails."""
+        """Reply with the current page for "/", or with its JSON data for "/data"."""
         try:
-            data = fetch_data(self.server.arguments)
-            data["changes"] = self.server.changes(data)
+            fetched = self.server.feed.current()
         except ClientError as error:
-            self._reply(503, printable(str(error)))
-            return
+            self._serve_error(path, str(error))
+        except Exception as error:  # a bug in gossipctl, or a malformed reply
+            self._serve_error(path, f"internal error: {type(error).__name__}: {error}")
+        else:
+            if path == "/":
+                self._reply(200, render_page(fetched.data), "text/html")
+            else:
+                self._send(200, fetched.gzipped_json if self._accepts_gzip() else fetched.json, "application/json")
+
+    def _serve_error(self, path: str, error: str) -> None:
+        """Say why there is no data. The page is still served, and recovers by polling."""
         if path == "/":
+            data = {"live": True, "now": rfc3339(time()), "error": printable(error)}
             self._reply(200, render_page(data), "text/html")
         else:
-            self._reply(200, encode_json(data, for_terminal=False), "application/json")
+            self._reply(503, printable(error))
+
+    def _accepts_gzip(self) -> bool:
+        codings = self.headers.get("Accept-Encoding", "").replace(" ", "").lower().split(",")
+        return any(re.fullmatch(r"gzip(;q=[0-9.]*[1-9][0-9.]*)?", coding[:16]) for coding in codings)
 
     def _reply(self, status: int, text: str, content_type: str = "text/plain", **headers: str) -> None:
         """Send a complete response. Underscores in the names of the additional `headers` become hyphens."""
+        body = text.encode()
+        self._send(status, compress(body) if self._accepts_gzip() else body, content_type, **headers)
+
+    def _send(self, status: int, body: bytes, content_type: str, **headers: str) -> None:
+        """Do the same for a body that is already compressed if the client accepts that."""
+        if self._accepts_gzip():
+            headers["Content-Encoding"] = "gzip"
+        headers["Content-Type"] = f"{content_type}; charset=utf-8"
+        headers["Content-Length"] = str(len(body))  # a reply that a broken tunnel cuts short is then an error
         self.send_response(status)
-        for name, value in {
-            **headers,
-            "Content-Type": f"{content_type}; charset=utf-8",
-            "Cache-Control": "no-store",
-            "Referrer-Policy": "no-referrer",
-            "X-Content-Type-Options": "nosniff",
-            "X-Frame-Options": "DENY",
-        }.items():
+        for name, value in (headers | PROTECTIVE_HEADERS).items():
             self.send_header(name.replace("_", "-"), value)
         self.end_headers()
-        self.wfile.write(text.encode())
-
-    def log_message(self, format: str, *args: object) -> None:
-        """Suppress the access log, which would fill the terminal."""
+        self.wfile.write(body)

@@ -1,0 +1,113 @@
+"""The file that `gossipctl web --write` produces, and how it replaces an earlier one."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import re
+import stat
+from base64 import b64encode
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from gossipd.ctl.commands.web import document
+from gossipd.ctl.commands.web.saving import save
+from tests.unit.daemon.rpc.fakes import a_member
+
+
+def failing(number):
+    def fail(*arguments):
+        raise OSError(number, os.strerror(number))
+
+    return fail
+
+
+@pytest.fixture
+def old(tmp_path):
+    """Return the only file in a directory."""
+    path = tmp_path / "www/page"
+    path.parent.mkdir()
+    path.write_text("the old page")
+    return path
+
+
+def test_a_written_page_has_escaped_data_and_allows_only_its_own_script_and_style(ctl, daemon, machine, tmp_path):
+    machine.journal()
+    daemon.backend.member_list.append(a_member("</script>", 14, "failed", reason="silent"))
+    assert ctl("web", f"--write={tmp_path}/page", "--since=2h") == (0, "", "")
+    page = (tmp_path / "page").read_text("utf-8")
+    data = json.loads(page.partition('id="data">')[2].partition("</script>")[0])
+    assert (data["live"], data["since"], data["headline"]) == (False, "2h", "4 members, 1 failed")
+    assert "<table><tr><td>&lt;/script&gt;</td><td>192.0.2.14:7946</td><td>failed</td><td>silent</td></tr>" in page
+    assert re.search(r"<noscript>.*a snapshot from \d{4}-\d\d-\d\d [\d:]{8} \S+ \(UTC[+-]\d{4}\)", page, re.DOTALL)
+    for element in ("script", "style"):
+        texts = re.findall(f"<{element}>(.*?)</{element}>", page, re.DOTALL)
+        hashes = [f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'" for text in texts]
+        assert hashes and f"{element}-src {' '.join(hashes)};" in page
+    assert {"--since=-2h", f"_UID={os.geteuid()}"} <= set(machine.calls("journalctl")[0])
+
+
+def test_every_style_sheet_and_script_is_part_of_the_page():
+    files = {path.name for path in Path(document.__file__).parent.iterdir() if path.suffix in (".css", ".js")}
+    assert files == {*document.STYLES, *document.SCRIPTS}
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("missing/page", "No such file or directory"), ("missing/", "No such file or directory"), (".", "Is a directory")],
+)
+def test_an_error_names_the_file_that_was_asked_for(ctl, machine, tmp_path, name, error):
+    path = f"{tmp_path}/{name}"
+    assert ctl("web", "--write", path) == (1, "", f"gossipctl: cannot write {path}: {error}\n")
+
+
+def test_a_reader_keeps_the_old_page_and_the_link_and_the_mode_stay(old, tmp_path):
+    old.chmod(0o640)
+    link = tmp_path / "link"
+    link.symlink_to("www/page")
+    with old.open() as reader:
+        save(str(link), b"new")
+        assert reader.read() == "the old page"
+    assert link.is_symlink() and (old.read_text(), stat.S_IMODE(old.stat().st_mode)) == ("new", 0o640)
+
+
+def test_a_new_file_gets_the_usual_mode_also_behind_a_link(old, tmp_path):
+    (tmp_path / "link").symlink_to("new")
+    save(str(tmp_path / "link"), b"new")
+    assert (tmp_path / "new").stat().st_mode == old.stat().st_mode
+
+
+def test_a_full_disk_leaves_the_old_page_and_nothing_else(old, monkeypatch):
+    monkeypatch.setattr(os, "fsync", failing(errno.ENOSPC))
+    with pytest.raises(OSError, match="No space"):
+        save(str(old), b"new")
+    assert [path.read_text() for path in old.parent.iterdir()] == ["the old page"]
+
+
+def test_a_file_that_cannot_be_replaced_is_written_in_place(old, monkeypatch):
+    monkeypatch.setattr(os, "replace", failing(errno.EBUSY))
+    save(str(old), b"new")
+    assert [path.read_text() for path in old.parent.iterdir()] == ["new"]
+
+
+def test_all_names_of_a_file_get_the_new_page(old, tmp_path):
+    os.link(old, tmp_path / "other")
+    save(str(old), b"new")
+    assert (tmp_path / "other").read_text() == "new"
+
+
+def test_standard_output_is_written_where_it_stands(capfd):
+    os.write(1, b"before ")
+    save("/dev/stdout", b"page")
+    os.write(1, b" after")
+    assert capfd.readouterr().out == "before page after"
+
+
+def test_a_named_pipe_stays_a_pipe(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    with open(os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        save(str(tmp_path / "pipe"), b"page")
+        assert reader.read() == b"page" and (tmp_path / "pipe").is_fifo()
