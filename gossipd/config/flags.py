@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from gossipd import __version__
 from gossipd.config.source import ConfigSource
+
+HELP_WIDTH = 80  # the help has at most this many columns
 
 
 class SettingFlag(NamedTuple):
@@ -64,11 +67,17 @@ class FlagSource(ConfigSource):
         return self.origin(section, key)
 
 
+def _help_formatter(prog: str) -> argparse.HelpFormatter:
+    """Return a formatter that leaves argparse's usual margin, and does not follow a terminal beyond HELP_WIDTH."""
+    return argparse.HelpFormatter(prog, width=min(shutil.get_terminal_size().columns, HELP_WIDTH) - 2)
+
+
 def parser() -> argparse.ArgumentParser:
     """Build the parser for gossipd's command line. Shell completion reads the options from it too."""
     argument_parser = argparse.ArgumentParser(
         prog="gossipd",
         allow_abbrev=False,
+        formatter_class=_help_formatter,
         description="Cluster membership, failure detection and events by gossip, compatible with Serf.",
         epilog="Signals: SIGINT leaves the cluster and stops the daemon, SIGTERM stops it immediately, and SIGHUP "
         "reloads the settings. See gossipd(8) and gossipd.toml(5).",

@@ -12,16 +12,27 @@ from typing import NamedTuple
 class CommandText(NamedTuple):
     """What the help says about a command, apart from its summary and its options."""
 
-    examples: tuple[tuple[str, str], ...]  # pairs of a command line and its explanation
-    description: str = ""
+    examples: tuple[tuple[str, str], ...]  # pairs of a command line, continued with \ if it is long, and its purpose
+    description: str = ""  # a newline begins a paragraph
 
+
+# The commands by task, in the order of the help and the manual page.
+GROUPS = {
+    "See the cluster": ("status", "members", "services", "web", "events", "metrics"),
+    "Find the cause of a problem": ("info", "monitor", "reachability", "rtt", "discover"),
+    "Add and remove machines": ("invite", "accept", "join", "leave", "forget", "force-leave"),
+    "Run commands on members": ("exec", "query", "event", "respond"),
+    "Manage this machine": ("drain", "undrain", "tags", "reload", "render"),
+    "Manage encryption keys": ("keys", "keygen"),
+    "Set up": ("migrate", "completion"),
+}
 
 # What the descriptions of `query` and `exec` have in common.
 _ROLLING_RUNS = (
     "With --wait, the next batch starts only when the members of the last one have been alive for 6 seconds without "
     "a break, with every service up that was up before, and when the other selected members are still in that state. "
     "Otherwise the run stops, adds the member to the row not back, and says which service is not up. "
-    "The last batch is verified too. --wait cannot "
+    "The last batch is verified too.\n--wait cannot "
     "see what begins after those 6 seconds, or a program that is not a service of gossipd. A machine that is about "
     "to reboot still looks well, so a reboot also needs a --pause that is longer than the machine takes to start "
     "shutting down; so does a service whose check has a long interval. Members and services that are down at the "
@@ -36,11 +47,11 @@ TEXTS = {
             "Tests the network paths to the members that look unusual and to a few others, which can take two "
             "seconds, and lists the troubles that this node sees, each with its duration and advice on how to fix it. "
             "On a terminal, similar troubles are combined, the most urgent come first, and the output fits on the "
-            "screen. If the affected members share a tag, such as rack=r7, the command says so. "
+            "screen. If the affected members share a tag, such as rack=r7, the command says so.\n"
             "If the node is starting, the command waits up to three seconds for it, unless you give --wait 0. With "
             "--wait, it returns as soon as all is well, even if the daemon has yet to start or restarts in the "
             "meantime; when the time is up, it prints the last status and says what it was waiting for. A failed "
-            "member is listed for four days by default, or until you run `gossipctl forget`. Exit status 0: the "
+            "member is listed for four days by default, or until you run `gossipctl forget`.\nExit status 0: the "
             "cluster is healthy. Exit status 4: something is wrong, such as a service that is down, or too few "
             "members are alive. A pending restart, a drained service, a non-member with another key, and members that "
             "left within the last hour are listed, but do not change the exit status."
@@ -122,7 +133,7 @@ TEXTS = {
             "members -o json`, except those that have left or failed. Members that failed together and outnumber "
             "the live ones are kept, because the likely cause is then a network failure. Each {{ }} must print a "
             "single word; a member for which it does not is left out. Each COMMAND is run by /bin/sh. FILE is not "
-            "touched if its content would not change, or while this node is still searching for its cluster. "
+            "touched if its content would not change, or while this node is still searching for its cluster.\n"
             "With --service, `members` holds those whose instance is used, by the rules of `gossipctl services` "
             "applied to the members that match --tag, and the field `service` of each is its instance in the format "
             "of `gossipctl services -o json`: write m.service.address for HOST:PORT. If no member has the service, "
@@ -135,11 +146,12 @@ TEXTS = {
             ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
             ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
             (
-                "gossipctl render --service web --reload 'systemctl reload nginx' web.j2 /etc/nginx/conf.d/web.conf",
+                "gossipctl render --service web --reload 'systemctl reload nginx' \\\n"
+                "    web.j2 /etc/nginx/conf.d/web.conf",
                 "keep the working instances of a service in a load balancer",
             ),
             (
-                "gossipctl render --check 'promtool check config {}' prometheus.j2 prometheus.yml",
+                "gossipctl render --check 'promtool check config {}' \\\n    prometheus.j2 prometheus.yml",
                 "update the file only if the new content is valid",
             ),
         ),
@@ -236,10 +248,10 @@ TEXTS = {
     "web": CommandText(
         description=(
             "Starts a web server that is reachable only from this machine, and prints its URL. The URL contains a "
-            "secret key, without which other users cannot open the page. To open it on another machine, run the "
+            "secret key, without which other users cannot open the page.\nTo open it on another machine, run the "
             "printed ssh command there. Any local port will do, if you use it in the URL too. The server runs until "
             "you press Ctrl-C or close its terminal, or until no browser has asked for the page for 24 hours, and "
-            "says on standard error why it has stopped. --write saves a snapshot instead. It replaces FILE "
+            "says on standard error why it has stopped.\n--write saves a snapshot instead. It replaces FILE "
             "atomically where that is possible, and accepts /dev/stdout."
         ),
         examples=(
@@ -279,10 +291,10 @@ TEXTS = {
             "The summary then lists each member in one of these rows: answered; done (succeeded without a "
             "response); failed; no result (its handlers were still running, or its machine went down); no handler; "
             "unsupported (the query is signed or large, and it runs Serf or an earlier gossipd); "
-            "unknown (it runs Serf); no ack; not alive. REGEX is as in `gossipctl members`, but write KEY=^$ to "
+            "unknown (it runs Serf); no ack; not alive.\nREGEX is as in `gossipctl members`, but write KEY=^$ to "
             "match an empty tag. If PAYLOAD is -, it is read from standard input. It may have up to 1000000 bytes. "
-            "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign. "
-            f"{_ROLLING_RUNS} Exit status 1: the query could not be signed. "
+            "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign.\n"
+            f"{_ROLLING_RUNS}\nExit status 1: the query could not be signed. "
             "Exit status 3: no live member matches, or none has a handler. "
             "Exit status 4: a member is in the row failed, no result, unsupported or no ack; or gossipctl cannot "
             "tell which members should have responded; or, with --node or --batch, a member is not alive; or --wait "
@@ -312,7 +324,7 @@ TEXTS = {
             "signers file lists your key: copy /usr/share/gossipd/examples/exec.toml to /etc/gossipd there, and "
             "reload. Under sudo, keep your agent with `sudo --preserve-env=SSH_AUTH_SOCK`. Members with the same "
             "output and result are shown together at the end. Ctrl-C stops only gossipctl, not the commands that "
-            f"have started. {_ROLLING_RUNS} Exit status 0: the command has run and succeeded on every selected live "
+            f"have started.\n{_ROLLING_RUNS}\nExit status 0: the command has run and succeeded on every selected live "
             "member. Exit status 1: it could not be signed, or a file could not be written. "
             "Exit status 3: no live member matches, or none has the handler. "
             "Exit status 4: a member has failed or refused the command, lacks the handler, runs Serf or an "

@@ -1,7 +1,7 @@
 """The table of all gossipctl commands and options.
 
 The parser, the help, shell completion and the manual page are all generated from this table. To add a command, add an
-entry here, one in `command_texts.py`, and a module in `commands/`. After any change, run
+entry here, its texts and group in `command_texts.py`, and a module in `commands/`. After any change, run
 `python -m tests.support.manual` to update the page.
 """
 

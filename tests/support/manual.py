@@ -21,7 +21,7 @@ from gossipd.config.schema import (
     Setting,
 )
 from gossipd.core.swim.config import PROFILES
-from gossipd.ctl.command_texts import TEXTS
+from gossipd.ctl.command_texts import GROUPS, TEXTS
 from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
 from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.spec_types import Command, Option
@@ -184,7 +184,11 @@ def gossipctl_page() -> str:
             _text(f"All commands except {_commands_without_output()} also accept these options:"),
             _list(OUTPUT_OPTIONS),
             ".Sh COMMANDS\n",
-            *map(_command, COMMANDS.values()),
+            _text("The following sections describe the commands by task:"),
+            ".Bl -tag -width Ds\n",
+            *(f".It Sx {title.upper()}\n.Cm {' , '.join(names)}\n" for title, names in GROUPS.items()),
+            ".El\n",
+            *(_group(title, names) for title, names in GROUPS.items()),
             ".Sh ENVIRONMENT\n",
             _list((f"Ev {name}", text) for name, text in ENVIRONMENT),
             ".Sh EXIT STATUS\n",
@@ -202,6 +206,11 @@ def _commands_without_output() -> str:
     return f"{', '.join(names)} and {last}"
 
 
+def _group(title: str, names: Iterable[str]) -> str:
+    """Return the section for a group of commands."""
+    return f".Sh {title.upper()}\n" + "".join(_command(COMMANDS[name]) for name in names)
+
+
 def _command(command: Command) -> str:
     """Return the subsection for a command. Options that OUTPUT_OPTIONS already describes are omitted."""
     usage = " ".join(filter(None, [command.name, _escaped(command.arguments)]))
@@ -211,7 +220,7 @@ def _command(command: Command) -> str:
     return "".join(
         (
             f".Ss {usage}\\&\n",
-            _text(f"{_sentence(command.summary)} {text.description}".strip()),
+            ".Pp\n".join(map(_text, f"{_sentence(command.summary)} {text.description}".strip().split("\n"))),
             _options(options) if options else "",
             f".Bd -literal -offset indent\n{examples}.Ed\n",
         )

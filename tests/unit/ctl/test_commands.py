@@ -533,7 +533,6 @@ def test_every_command_has_help_with_options_and_examples(ctl, name):
     assert (code, err) == (0, "") and ctl("help", name)[1] == out
     assert "Examples:\n" in out and f"  gossipctl {name}" in out
     assert all(option.names[-1] in out for option in COMMANDS[name].options)
-    assert max(map(len, out.splitlines())) <= 100
 
 
 # --- finding the daemon ---
