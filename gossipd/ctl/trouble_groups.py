@@ -193,23 +193,31 @@ def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
 def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[str, Member], now: float) -> str:
     """Return advice on forgetting members that have been gone for `age_s`, or "" if that would be premature.
 
-    It says how many members the command selects, because those need not all be in this group.
+    The command selects no recent failure outside this group. It may select old ones, so the advice counts them all.
     """
     is_turnover = cause == DOWN and len(names) >= FORGET_MEMBERS_MIN
     if len(names) < 2 or cause not in MAY_BE_GONE or not (age_s > RECENT_S or is_turnover):
         return ""
-    unit, unit_s = next((pair for pair in (("d", 86400), ("h", 3600)) if age_s >= pair[1]), ("m", 60))
-    units = max(int(age_s // unit_s), 1)
-    count = sum(
-        member.status == "failed" and member.since is not None and now - member.since >= units * unit_s
-        for member in by_name.values()
-    )
-    if not count:
+    failed_for_s = {
+        name: now - member.since
+        for name, member in by_name.items()
+        if member.status == "failed" and member.since is not None
+    }
+    text, limit_s = _round_down(age_s)
+    selected = {name for name, duration_s in failed_for_s.items() if duration_s >= limit_s}
+    if selected.isdisjoint(names) or any(failed_for_s[name] <= RECENT_S for name in selected.difference(names)):
         return ""
     return (
-        f"to forget the {pluralize(count, 'member')} that failed at least {units}{unit} ago, "
-        f"run: gossipctl forget --failed-for {units}{unit}"
+        f"to forget the {pluralize(len(selected), 'member')} that failed at least {text} ago, "
+        f"run: gossipctl forget --failed-for {text}"
     )
+
+
+def _round_down(duration_s: float) -> tuple[str, int]:
+    """Round a duration down to whole days, hours or minutes, but at least one minute. Return its text and seconds."""
+    unit, unit_s = next((pair for pair in (("d", 86400), ("h", 3600)) if duration_s >= pair[1]), ("m", 60))
+    units = max(int(duration_s // unit_s), 1)
+    return f"{units}{unit}", units * unit_s
 
 
 def _shared_tags(cause: str, names: list[str], by_name: Mapping[str, Member]) -> list[SharedTag]:

@@ -1,7 +1,7 @@
 """Lays out groups of troubles for a terminal, so that the most urgent one is never scrolled out of sight.
 
-The first group is shown with its names and advice. Each of the others gets its title, as far as the rows last. The
-rows that remain are then spent on details, in the order of the groups.
+The first group is shown with its names and advice. Each of the others gets its title and its best shared tag, as far as
+the rows last. The rows that remain are then spent on details, in the order of the groups.
 """
 
 from __future__ import annotations
@@ -36,7 +36,6 @@ class Detail(IntEnum):
 NAME_LINES = {Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
 # The order in which spare rows are spent: on which detail, and for how many groups. None stands for all.
 UPGRADES = (
-    (Detail.TAG, None),
     (Detail.MORE_NAMES, 1),
     (Detail.NAMES, None),
     (Detail.ADVICE, None),
@@ -78,8 +77,8 @@ def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int 
     if groups and (len(groups) > rows or not fits(details)):
         first_choices = (Detail.ADVICE, Detail.NAMES, Detail.TAG)
         details = [next((detail for detail in first_choices if fits([detail])), Detail.TITLE)]
-        while len(details) < len(groups) and fits([*details, Detail.TITLE]):
-            details.append(Detail.TITLE)
+        while len(details) < len(groups) and fits([*details, Detail.TAG]):
+            details.append(Detail.TAG)
         for wanted, count in UPGRADES:
             for index in range(len(details))[:count]:
                 better = [*details[:index], max(details[index], wanted), *details[index + 1 :]]

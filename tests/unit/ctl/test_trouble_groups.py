@@ -181,6 +181,13 @@ def test_forgetting_recent_failures_is_advised_only_if_there_are_many(count):
     assert ("--failed-for 5m" in cluster.text()) == (count >= limits.FORGET_MEMBERS_MIN)
 
 
+def test_the_advice_to_forget_spares_a_fresh_incident():
+    cluster = Cluster()
+    cluster.fail("down", {number: 70 + 100 * number for number in range(20)})
+    cluster.fail("crash", dict.fromkeys(RACK, 120))
+    assert "forget" not in cluster.text(rows=None)
+
+
 def test_a_short_trouble_looks_the_same_on_a_terminal_as_in_a_pipe():
     cluster = Cluster(0)
     cluster.add("split", ["web2", "web3"], 70, limits.SPLIT_REASON, limits.SPLIT_ADVICE)
