@@ -70,17 +70,26 @@ class NameShortener:
             _plan_cuts(family, _HOST)
             self._forms += _group(family, lambda name: (name.first_word, *map(len, name.parts)))
 
-    def shorten(self, width: int, keep_hosts: bool = False) -> dict[str, str]:
-        """Return the short form of each name. With `keep_hosts`, only domains are cut."""
+    def shorten(self, width: int) -> dict[str, str]:
+        """Return the short form of each name."""
+        return _distinct(self._cuts_to_fit(width))
+
+    def without_domains(self, width: int | None = None) -> dict[str, str]:
+        """Return each name without all that its domain shares, and with its host cut if that is wider than `width`."""
+        counts = {} if width is None else self._cuts_to_fit(width)
+        return _distinct({name: max(counts.get(name, 0), name.domain_cuts) for name in self._names})
+
+    def _cuts_to_fit(self, width: int) -> dict[_Name, int]:
         counts = dict.fromkeys(self._names, 0)
         for form in self._forms:
             long = [name for name in form if display_width(name.text) > width]
             count = 0
             for name in long:
-                count = name.cuts_to_fit(width, count, keep_hosts)
+                while count < name.cuts_max and display_width(name.after(count)) > width:
+                    count += 1
             for name in long:
-                counts[name] = min(count, name.cuts_max(keep_hosts))
-        return _distinct(counts)
+                counts[name] = min(count, name.cuts_max)
+        return counts
 
 
 class _Name:
@@ -105,15 +114,10 @@ class _Name:
         self.cuts: list[int] = []  # positions among all words
         self.domain_cuts = 0
 
-    def cuts_max(self, keep_hosts: bool) -> int:
-        return self.domain_cuts if keep_hosts else min(len(self.cuts), len(self._spans) - 1)
-
-    def cuts_to_fit(self, width: int, at_least: int, keep_hosts: bool) -> int:
-        """Return the number of cuts after which the name fits `width`, or has nothing more to lose."""
-        count = at_least
-        while count < self.cuts_max(keep_hosts) and display_width(self.after(count)) > width:
-            count += 1
-        return count
+    @property
+    def cuts_max(self) -> int:
+        """How many of its cuts the name can take. It keeps at least one word."""
+        return min(len(self.cuts), len(self._spans) - 1)
 
     def after(self, count: int) -> str:
         """Return the name after its first `count` cuts. The mark also replaces the separators next to a cut."""

@@ -63,6 +63,7 @@ MEMBERS_MAY_IMPORT = {
     "gossipd.ctl.commands.members",
     "gossipd.ctl.stdout",
     "gossipd.ctl.tables",
+    "gossipd.ctl.terminal",
 }
 SCRIPT = """
 import sys

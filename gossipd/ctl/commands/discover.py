@@ -9,7 +9,7 @@ from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, format_duration, printable, rfc3339, show, warn
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import table
+from gossipd.ctl.tables import KEEP, MINOR, NAMES, WHOLE, table
 
 WAIT_S = 1.0  # the default of --wait
 
@@ -34,7 +34,8 @@ def run(arguments: Arguments) -> int:
         ]
         for node in discovered.seen
     ]
-    text = table(["NAME", "ADDRESS", "STATUS", "INTERFACE", "HEARD"], rows) if rows else ""
+    heading = ["NAME", "ADDRESS", "STATUS", "INTERFACE", "HEARD"]
+    text = table(heading, rows, roles=[NAMES, WHOLE, KEEP, MINOR, MINOR], arguments=arguments) if rows else ""
     show(arguments, _discovered_json(discovered), text)
     for interface, family, trouble in discovered.links:
         if trouble:

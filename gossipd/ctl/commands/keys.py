@@ -10,13 +10,24 @@ from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, printable, show, warn
+from gossipd.ctl.output import Exit, pluralize, printable, show, warn
 from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import table
+from gossipd.ctl.tables import (
+    KEEP,
+    WHOLE,
+    is_taller_than_screen,
+    table,
+    table_width,
+    wrapped,
+)
+from gossipd.ctl.terminal import terminal_size
 from gossipd.errors import ConfigError
 
 KEY_BYTES = 32  # the default length of a new key, which selects AES-256
+SEPARATE_MESSAGES_MAX = 3  # on a terminal, the messages of more members than this are combined
+RANGE_LINES_MAX = 10  # on a terminal, the lines that the members with one result may take
+INDENT = "    "
 
 
 def run(arguments: Arguments) -> int:
@@ -40,15 +51,34 @@ def run(arguments: Arguments) -> int:
     show(
         arguments,
         _result_json(result, action),
-        _keys_table(result) if action == "list" else _format_change_result(result),
+        _keys_table(result, arguments) if action == "list" else _format_change_result(result),
     )
     if not result.error:
         return Exit.OK
     if action == "list" or result.done is None:
-        for node in sorted(result.messages):
-            warn(f"{printable(node)}: {result.messages[node]}")
+        _warn_about_members(result.messages)
     warn(result.error)
     return Exit.PARTIAL if result.responses > result.errors else Exit.ERROR
+
+
+def _warn_about_members(messages: dict[str, str]) -> None:
+    """Report each member's message. On a terminal, many members with the same message share a line."""
+    if len(messages) <= SEPARATE_MESSAGES_MAX or not terminal_size(sys.stderr):
+        for node in sorted(messages):
+            warn(f"{printable(node)}: {messages[node]}")
+        return
+    from gossipd.ctl.name_lists import describe_names
+
+    for message, names in _names_by_text(messages).items():
+        warn(f"{describe_names(names)}: {message}")
+
+
+def _names_by_text(texts: dict[str, str]) -> dict[str, list[str]]:
+    """Return the members that have each text, with the most common text first."""
+    names: dict[str, list[str]] = {}
+    for name in sorted(texts):
+        names.setdefault(texts[name], []).append(name)
+    return dict(sorted(names.items(), key=lambda item: -len(item[1])))
 
 
 def _rotate(arguments: Arguments) -> int:
@@ -100,7 +130,7 @@ def _find_key(client: Client, fingerprint: str) -> str:
     return matches[0]
 
 
-def _keys_table(result: KeyResult) -> str:
+def _keys_table(result: KeyResult, arguments: Arguments) -> str:
     """Format the table of keys, sorted by how many members encrypt with each key, then by how many have it."""
     primaries = result.primaries
     keys = sorted(result.keys, key=lambda key: (-(primaries or {}).get(key, 0), -result.keys[key], key))
@@ -108,6 +138,8 @@ def _keys_table(result: KeyResult) -> str:
     return table(
         ["KEY", "MEMBERS", "IN USE"][: 1 + len(columns)],
         [[fingerprint_of_text(key), *(f"{counts.get(key, 0)}/{result.nodes}" for counts in columns)] for key in keys],
+        roles=[KEEP, WHOLE, WHOLE][: 1 + len(columns)],
+        arguments=arguments,
     )
 
 
@@ -116,7 +148,25 @@ def _format_change_result(result: KeyResult) -> str:
     if result.done is None or result.silent is None:
         return f"done on {result.responses - result.errors} of {result.nodes} members\n"
     outcomes = dict.fromkeys(result.done, "done") | result.messages | dict.fromkeys(result.silent, "no reply")
-    return table(["NODE", "RESULT"], [[printable(name), printable(outcomes[name])] for name in sorted(outcomes)])
+    heading = ["NODE", "RESULT"]
+    rows = [[printable(name), printable(outcomes[name])] for name in sorted(outcomes)]
+    size = terminal_size()
+    if size and (is_taller_than_screen(len(rows)) or table_width(heading, rows) > size[0]):
+        return _summarize_outcomes(outcomes, size[0])
+    return table(heading, rows)
+
+
+def _summarize_outcomes(outcomes: dict[str, str], width: int) -> str:
+    """Format each result once, with its members as ranges. A table would cut results that cannot be shown again."""
+    from gossipd.ctl.name_lists import name_lines
+
+    lines = []
+    for outcome, names in _names_by_text(outcomes).items():
+        lines += wrapped(f"{len(names)} of {pluralize(len(outcomes), 'member')}: {printable(outcome)}", width, "  ", "")
+        if outcome != "done":
+            ranges, omitted = name_lines(names, width - len(INDENT), RANGE_LINES_MAX)
+            lines += [INDENT + line for line in ranges + ([f"and {omitted} more"] if omitted else [])]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _result_json(result: KeyResult, action: str) -> dict[str, object]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import CommandFailed, Exit, printable, show
+from gossipd.ctl.tables import fill_lines
+from gossipd.ctl.terminal import terminal_size
 
 
 def run(arguments: Arguments) -> int:
@@ -20,9 +22,12 @@ def run(arguments: Arguments) -> int:
                 raise CommandFailed(Exit.NO_MATCH, f"no coordinate for {name!r}: unknown member, or not measured yet")
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
-    show(
-        arguments,
-        {"nodes": names, "rtt_ms": round(rtt_ms, 6)},
-        f"{printable(names[0])} <-> {printable(names[1])}: {rtt_ms:.3f} ms\n",
-    )
+    show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)}, _format_estimate(names, rtt_ms))
     return Exit.OK
+
+
+def _format_estimate(names: list[str], rtt_ms: float) -> str:
+    """Format the estimate as one line. If that is too wide for the terminal, it is broken between its parts."""
+    parts = [printable(names[0]), f"<-> {printable(names[1])}:", f"{rtt_ms:.3f} ms"]
+    size = terminal_size()
+    return "".join(f"{line}\n" for line in (fill_lines(parts, size[0], "") if size else [" ".join(parts)]))

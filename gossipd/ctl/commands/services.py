@@ -7,11 +7,26 @@ from gossipd.client.services import ServiceInstance, list_instances
 from gossipd.core.services.tags import ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.name_lists import list_names
+from gossipd.ctl.name_lists import describe_names, list_names
 from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.services import instance_json, suggest_service
-from gossipd.ctl.tables import table
+from gossipd.ctl.tables import (
+    KEEP,
+    NAMES,
+    TEXT,
+    WHOLE,
+    count_states,
+    is_taller_than_screen,
+    natural_order,
+    table,
+    wrapped,
+)
+from gossipd.ctl.terminal import terminal_size
+
+# The order of the rows of a long table. The last ones stay on the screen, and only those that are down have a reason.
+STATES = (ServiceState.UP, ServiceState.FAILED, ServiceState.DRAINED, ServiceState.DOWN)
+COUNTED_SERVICES_MAX = 6  # up to so many services get a line of counts each
 
 
 def run(arguments: Arguments) -> int:
@@ -28,7 +43,11 @@ def run(arguments: Arguments) -> int:
         subject = f"a service named {quoted}" if unknown else "any service"
         advice = _hint(unknown, members) or "; for the reason, run: gossipctl status"
         raise CommandFailed(Exit.ERROR, f"cannot tell whether there is {subject}: {doubt}{advice}")
-    show(arguments, {"services": [instance_json(instance) for instance in instances]}, _format_table(instances))
+    show(
+        arguments,
+        {"services": [instance_json(instance) for instance in instances]},
+        _format_table(instances, arguments),
+    )
     _explain_fallback(instances)
     if doubt:
         warn(f"{doubt}; the list may be incomplete or out of date")
@@ -63,13 +82,36 @@ def _hint(unknown: list[str], members: list[Member]) -> str:
     return suggest_service(unknown, {instance.name for instance in list_instances(members)})
 
 
-def _format_table(instances: list[ServiceInstance]) -> str:
-    """Format the instances as a table, or return "" if there are none."""
+def _format_table(instances: list[ServiceInstance], arguments: Arguments) -> str:
+    """Format the instances as a table, or return "" if there are none.
+
+    If the table is taller than the terminal, the instances that are not up come last, followed by counts.
+    """
+    if arguments.json or not instances:
+        return ""
+    footer = ""
+    if size := terminal_size():
+        instances = sorted(instances, key=lambda one: (one.name, natural_order(one.member)))
+        if is_taller_than_screen(len(instances)):
+            footer = _count_instances(instances, size[0])
+            instances.sort(key=lambda one: STATES.index(one.state))
     rows = [
         [one.name, printable(one.member), one.address, one.state, printable(describe_reason(one.reason or ""))]
         for one in instances
     ]
-    return table(["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"], rows, color_column=3) if rows else ""
+    heading = ["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"]
+    return table(heading, rows, 3, roles=[KEEP, NAMES, WHOLE, KEEP, TEXT], arguments=arguments, footer=footer)
+
+
+def _count_instances(instances: list[ServiceInstance], width: int) -> str:
+    """Return lines that count the instances by state: for each service if there are only a few, or else for all."""
+    states: dict[str, list[str]] = {}
+    for instance in instances:
+        states.setdefault(instance.name, []).append(instance.state)
+    counts = [count_states(name, states[name], STATES) for name in states]
+    if len(states) > COUNTED_SERVICES_MAX:
+        counts = [count_states(f"{len(instances)} instances", [instance.state for instance in instances], STATES)]
+    return "".join(f"{line}\n" for count in counts for line in wrapped(count, width, "  ", ""))
 
 
 def _explain_fallback(instances: list[ServiceInstance]) -> None:
@@ -81,4 +123,4 @@ def _explain_fallback(instances: list[ServiceInstance]) -> None:
     up = {instance.name for instance in instances if instance.state == ServiceState.UP}
     for name, members in fallback.items():
         cause = f"most members with {name} have failed together" if name in up else f"no instance of {name} is up"
-        warn(f"{cause}, so clients may still be sent to: {list_names(members)}")
+        warn(f"{cause}, so clients may still be sent to: {describe_names(members, list_names(members))}")

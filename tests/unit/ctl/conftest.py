@@ -56,3 +56,16 @@ def machine(tmp_path: Path, monkeypatch: Any) -> FakeMachine:
     fake = FakeMachine(tmp_path / "programs")
     monkeypatch.setenv("PATH", str(fake.directory))
     return fake
+
+
+@pytest.fixture
+def terminal(capsys: Any, monkeypatch: Any) -> Callable[[int, int], None]:
+    """Return a function that makes standard output a terminal without colors, with these columns and rows."""
+
+    def resize(columns: int, rows: int) -> None:
+        monkeypatch.setattr("sys.stdout.isatty", lambda: True, raising=False)
+        monkeypatch.setenv("NO_COLOR", "1")
+        monkeypatch.setenv("COLUMNS", str(columns))
+        monkeypatch.setenv("LINES", str(rows))
+
+    return resize

@@ -80,7 +80,7 @@ def test_a_name_that_shares_nothing_stays_whole():
 
 
 def test_hosts_can_be_kept():
-    assert NameShortener(EC2, "…").shorten(0, keep_hosts=True)[EC2[0]] == "ip-10-0-10-100…"
+    assert NameShortener(EC2, "…").without_domains()[EC2[0]] == "ip-10-0-10-100…"
 
 
 @pytest.mark.parametrize(("encoding", "mark"), [("utf-8", "…"), ("ascii", "..."), ("latin-1", "...")])
