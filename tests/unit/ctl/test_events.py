@@ -163,3 +163,54 @@ def test_events_gives_up_only_after_six_short_connections_in_a_row(
     daemon.events = [UserEvent("deploy", None, 1, True)]
     found, out, _ = ctl("events", "--count=12")
     assert (found, out.count("deploy")) == (code, connections)
+
+
+DOMAIN = ".eu-central-1.compute.internal"
+SILENT = f"declared dead by ip-10-0-1-1{DOMAIN}: no response for 4.1 s, suspected by ip-10-0-1-2{DOMAIN}"
+
+
+def test_on_a_terminal_a_failed_rack_in_the_journal_is_one_range(ctl, machine, terminal):
+    rack = [f"ip-10-0-7-{number}{DOMAIN}" for number in range(1, 26)]
+    machine.journal(
+        an_entry(LOCAL_MORNING - 3600, "member-failed", "ann", GOSSIPD_REASON="late"),
+        *(an_entry(LOCAL_MORNING, "member-failed", name, GOSSIPD_REASON=SILENT) for name in rack[:20]),
+        an_entry(LOCAL_MORNING + 5, "member-failed", rack[20:]),
+        an_entry(LOCAL_MORNING + 6, "member-join", "ann"),
+    )
+    terminal(80, 24)
+    assert ctl("events", "--since=2h")[1].splitlines() == [
+        "Nov 14 08:08:07  member-failed  ann  late",
+        "Nov 14 09:08:07  member-failed  25 members in 5s: no response (20 of them)",
+        f"    ip-10-0-7-[1-25]{DOMAIN}",
+        "Nov 14 09:08:13  member-join    ann",
+        "details are cut; to see all, run: gossipctl events --since 2h | cat",
+    ]
+
+
+def test_on_a_terminal_live_events_that_do_not_fit_are_combined(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
+    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    rack = [a_member(f"ip-10-0-7-{host}{DOMAIN}", host, "failed", reason=SILENT) for host in range(1, 4)]
+    updated = a_member(f"db{DOMAIN}", 9, tags={"v": "2", "x": "y" * 40}, previous={"tags": {"v": "1", "x": "y" * 40}})
+    daemon.events = [
+        *(MemberEvent("member-failed", [member]) for member in rack),
+        UserEvent("ping", None, 2, True),
+        MemberEvent("member-update", [updated]),
+    ]
+    terminal(80, 24)
+    assert ctl("events", "--count=5")[1].splitlines() == [
+        "09:08:07  member-failed  3 members: no response",
+        f"    ip-10-0-7-[1-3]{DOMAIN}",
+        "09:08:07  user           ping",
+        "details are cut; to see all, run: gossipctl events --count 5 | cat",
+        f"09:08:07  member-update  db{DOMAIN}  v=2 (was 1)",
+    ]
+
+
+def test_on_a_terminal_the_last_events_are_shown_before_a_lost_connection(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "SHORT_CONNECTIONS_MAX", -1)
+    daemon.events = [MemberEvent("member-failed", [a_member(f"db{DOMAIN}", 1, "failed", reason=SILENT)])]
+    terminal(80, 24)
+    code, out, _ = ctl("events")
+    assert code == 6 and f"db{DOMAIN}  no response\n" in out
