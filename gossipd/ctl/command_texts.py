@@ -239,8 +239,13 @@ TEXTS = {
         ),
     ),
     "info": CommandText(
+        description=(
+            "On a terminal, the command shows this node's name, advertised address, state, encryption and version, "
+            "followed by the member counts, seeds, tags, what the daemon is waiting for, and the errors that it has "
+            "counted since it started. In a pipe and as JSON, it lists all statistics by section."
+        ),
         examples=(
-            ("gossipctl info", "show counters, queues, Lamport times and tags"),
+            ("gossipctl info", "show this node's name, address and state"),
             ("gossipctl info --settings", "show what is configured, and where"),
             ("gossipctl info -o json | jq -r .serf.members", "extract a single value"),
         ),
