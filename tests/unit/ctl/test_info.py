@@ -104,7 +104,9 @@ def test_a_terminal_gets_the_summary_unless_json_is_asked_for(ctl, monkeypatch):
 def test_the_settings_fit_the_terminal_and_keep_their_names_and_warnings(ctl, daemon, monkeypatch):
     monkeypatch.setattr("gossipd.ctl.tables.terminal_size", lambda: (80, 24))
     source = "/etc/gossipd/50-from-the-playbook.toml:12"
-    daemon.backend.set = [{"Name": "join.seeds", "Value": "seed " * 50, "Source": source, "Waiting": True, "Changed": ""}]
+    daemon.backend.set = [
+        {"Name": "join.seeds", "Value": "seed " * 50, "Source": source, "Waiting": True, "Changed": ""}
+    ]
     lines = ctl("info", "--settings")[1].splitlines()
     assert max(map(display_width, lines)) <= 80 and "| cat" in lines[-1]
     assert lines[1].startswith("join.seeds  seed") and lines[1].endswith(":12, needs a restart")
