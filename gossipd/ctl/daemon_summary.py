@@ -119,6 +119,8 @@ def _state(stats: Stats, own: Member | None) -> str:
         states.append(f"isolated: no member has responded for {format_duration(_number(daemon, 'isolated_s'))}")
     if not states or (own and own.status != "alive"):
         states.insert(0, own.status if own else "running")
+    if _live_count(stats.get("serf", {})) == 1:
+        states.append("no other member is alive")
     if stats.get("tags", {}).get("drain") == "yes":
         states.append("drained")
     if score := _number(stats.get("serf", {}), "health_score"):
@@ -133,12 +135,15 @@ def _version(stats: Stats) -> str:
 
 
 def _member_counts(serf: dict[str, str]) -> str:
-    """Return a text such as "268 live, 32 failed". The statistics' `members` includes those that failed or left."""
+    """Return a text such as "268 live, 32 failed"."""
     if "members" not in serf:
         return ""
-    gone = {status: count for status in ("failed", "left") if (count := _number(serf, status))}
-    live = _number(serf, "members") - sum(gone.values())
-    return ", ".join(f"{count} {status}" for status, count in {"live": live, **gone}.items())
+    gone = [f"{serf[status]} {status}" for status in ("failed", "left") if _number(serf, status)]
+    return ", ".join([f"{_live_count(serf)} live", *gone])
+
+
+def _live_count(serf: dict[str, str]) -> int:
+    return _number(serf, "members") - _number(serf, "failed") - _number(serf, "left")
 
 
 def _waiting(daemon: dict[str, str]) -> str:

@@ -8,8 +8,10 @@ from gossipd.client.blocking import SettingInfo
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import Exit, printable, show
-from gossipd.ctl.tables import KEEP, PATH, TEXT, table
+from gossipd.ctl.tables import KEEP, PATH, TEXT, table, table_width, wrapped
 from gossipd.ctl.terminal import terminal_size
+
+SETTINGS_HEADING = ["SETTING", "VALUE", "FROM"]
 
 
 def run(arguments: Arguments) -> int:
@@ -50,16 +52,25 @@ def _show_settings(arguments: Arguments, settings: list[SettingInfo]) -> None:
         }
         for setting in settings
     ]
-    rows = [[setting.name, printable(setting.value), _describe_origin(setting)] for setting in settings]
-    text = table(["SETTING", "VALUE", "FROM"], rows, roles=(KEEP, TEXT, PATH), arguments=arguments)
-    show(arguments, {"settings": records}, text)
+    show(arguments, {"settings": records}, _settings_table(arguments, settings))
 
 
-def _describe_origin(setting: SettingInfo) -> str:
-    """Return the FROM cell of a setting: where it was set, and why that value may not be in effect."""
-    text = printable(setting.source) or "default"
-    if setting.needs_restart:
-        text += ", needs a restart"
+def _settings_table(arguments: Arguments, settings: list[SettingInfo]) -> str:
+    """Format the settings. If the terminal is too narrow, their caveats go below the table, where they are not cut."""
+    rows = [[one.name, printable(one.value), printable(one.source) or "default"] for one in settings]
+    complete = [[*row[:-1], row[-1] + _caveats(one)] for row, one in zip(rows, settings, strict=True)]
+    size = terminal_size()
+    if size is None or table_width(SETTINGS_HEADING, complete) <= size[0]:
+        return table(SETTINGS_HEADING, complete)
+    notes = [f"{one.name} needs a restart" for one in settings if one.needs_restart]
+    notes += [f"{one.name} is set, but {printable(one.changed)}" for one in settings if one.changed]
+    footer = "".join(f"{line}\n" for note in notes for line in wrapped(note, size[0], "  ", ""))
+    return table(SETTINGS_HEADING, rows, roles=(KEEP, TEXT, PATH), arguments=arguments, footer=footer)
+
+
+def _caveats(setting: SettingInfo) -> str:
+    """Return the clauses that say why a setting's value may not be in effect, each after a comma."""
+    text = ", needs a restart" if setting.needs_restart else ""
     if setting.changed:
         text += f", but {printable(setting.changed)}"
     return text

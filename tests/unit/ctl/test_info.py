@@ -82,6 +82,11 @@ def test_a_node_that_is_cut_off_or_waiting_says_so(daemon, expected):
     assert expected in text and "errors" not in text
 
 
+def test_the_state_says_if_a_node_is_alone_drained_or_slow():
+    stats = {"serf": {"members": "2", "left": "1", "health_score": "3"}, "tags": {"drain": "yes"}}
+    assert "alive; no other member is alive; drained; health score 3 (0 is best)\n" in summary(stats, OWN, 80)
+
+
 @pytest.mark.parametrize("columns", [40, 80, 160])
 @pytest.mark.parametrize("value", ["x", "\x1b[2J漢字" * 40], ids=["short", "long"])
 def test_long_lists_fit_the_screen_and_count_what_is_missing(columns, value):
@@ -102,11 +107,13 @@ def test_a_terminal_gets_the_summary_unless_json_is_asked_for(ctl, monkeypatch):
 
 
 def test_the_settings_fit_the_terminal_and_keep_their_names_and_warnings(ctl, daemon, monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.tables.terminal_size", lambda: (80, 24))
+    for module in ("tables", "commands.info"):
+        monkeypatch.setattr(f"gossipd.ctl.{module}.terminal_size", lambda: (80, 24))
     source = "/etc/gossipd/50-from-the-playbook.toml:12"
     daemon.backend.set = [
         {"Name": "join.seeds", "Value": "seed " * 50, "Source": source, "Waiting": True, "Changed": ""}
     ]
     lines = ctl("info", "--settings")[1].splitlines()
     assert max(map(display_width, lines)) <= 80 and "| cat" in lines[-1]
-    assert lines[1].startswith("join.seeds  seed") and lines[1].endswith(":12, needs a restart")
+    assert lines[1].startswith("join.seeds  seed") and lines[1].endswith("/50-from-the-playbook.toml:12")
+    assert lines[2] == "join.seeds needs a restart"

@@ -192,7 +192,7 @@ def hours(monkeypatch):
 def test_a_forgotten_server_stops_a_day_after_the_last_request_and_says_so(ctl, machine, hours):
     code, out, err = ctl("web")
     assert (code, hours) == (0, [2 + 24]) and re.fullmatch(r"http://127\.0\.0\.1:\d+/\?k=[\w-]+\n", out)
-    assert "until you press Ctrl-C, or for 24 hours after the last request" in err
+    assert "until Ctrl-C, or for 24 hours after the last request" in err
     assert re.search(r"stopped at \d{4}-\d\d-\d\d [\d:]{8} \S+, because no browser has asked .* 24 hours\n$", err)
 
 
