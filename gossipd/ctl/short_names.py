@@ -2,8 +2,8 @@
 
 A name has two parts: the words of its host, up to the first dot, and the labels of its domain. Names that begin or end
 alike form a family, so a `bastion` among 299 names from EC2 does not keep those from losing their domain. A word may be
-cut if the whole family has it. If that is not enough, it may be cut if all relatives of the same form have it, except
-for the first such word, which tells that form from the others. The domain is cut before the host:
+cut if the whole family has it. If that is not enough, it may be cut if all relatives of the same form have it, unless
+it is where they part from other relatives. The domain is cut before the host:
 
     ip-10-0-12-142.eu-central-1.compute.internal
     ip-10-0-12-142.eu-central-1…                    as short as the domain gets in a fleet with two regions
@@ -194,19 +194,31 @@ def _plan_cuts(family: list[_Name], part: int) -> None:
     plans = _shared_positions(names, part)
     same_length = _group(names, lambda name: len(name.parts[part]))
     same_form = _group(names, lambda name: (name.first_word, len(name.parts[part])))
-    for group in same_length + same_form:
-        if not 1 < len(group) < len(names):
-            continue
+    groups = [group for group in same_length + same_form if 1 < len(group) < len(names)]
+    forks = _forks({name.parts[part] for name in names}) if groups else {}
+    for group in groups:
         for name, positions in _shared_positions(group, part).items():
-            planned = set(plans[name])
-            telling = next((index for index in range(len(name.parts[part])) if index not in planned), None)
-            plans[name] = plans[name] + [index for index in positions if index not in planned and index != telling]
+            excluded = forks[name.parts[part]].union(plans[name])
+            plans[name] = plans[name] + [index for index in positions if index not in excluded]
     for name, positions in plans.items():
         if part == _DOMAIN:
             name.cuts += [len(name.parts[_HOST]) + position for position in positions]
             name.domain_cuts = len(positions)
         else:
             name.cuts += positions
+
+
+def _forks(variants: set[Words]) -> dict[Words, set[int]]:
+    """Return the positions at which each variant parts from another one that has begun with the same words."""
+    children: list[dict[str | None, int]] = [{}]  # a trie, in which None ends a variant
+    paths: dict[Words, list[int]] = {}
+    for words in variants:
+        path = paths[words] = [0]
+        for word in (*words, None):
+            path.append(children[path[-1]].setdefault(word, len(children)))
+            if path[-1] == len(children):
+                children.append({})
+    return {words: {at for at, node in enumerate(path) if len(children[node]) > 1} for words, path in paths.items()}
 
 
 def _shared_positions(names: list[_Name], part: int) -> dict[_Name, list[int]]:

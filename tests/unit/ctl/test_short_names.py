@@ -59,6 +59,11 @@ def test_names_without_dots_lose_their_start_and_then_their_middle():
     assert shorten(GKE, 15) == ["…default…x7k2", "…default…q9", "…highmem…x7k2", "…highmem…q9"]
 
 
+def test_a_word_that_tells_one_form_from_another_stays():
+    names = GKE + [f"gke-shop-production-highmem-v2-pool-77aa01bc-{node}" for node in ("a1", "b2")]
+    assert shorten(names, 0)[-1] == "…highmem-v2…b2"
+
+
 def test_names_that_share_only_their_middle_lose_that():
     names = ["alpha-in-the-same-rack-1", "beta-in-the-same-rack-2", "bastion"]
     assert shorten(names, 12) == ["alpha-in…1", "beta-in…2", "bastion"]
