@@ -16,6 +16,7 @@ KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
 BURST_S = 60.0  # a burst ends this long after its first event
 SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their lines fit
+JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
 RANGE_LINES_MAX = 8  # the lines that the members of one burst may take for each reason
 
 
@@ -71,7 +72,8 @@ class Bursts:
         names = _names(group)
         if len(names) == 1:
             return [line for change in group for line in self._single_lines(change, width)]
-        summary = f"{len(names)} members"
+        may_lack_names = any(len(change.names) >= JOURNAL_NAMES_MAX for change in group)
+        summary = f"at least {len(names)} members" if may_lack_names else f"{len(names)} members"
         if (span_s := group[-1].moment - first.moment) >= 1:
             summary += f" in {format_duration(span_s)}"
         if explained := [change for change in group if change.gist]:

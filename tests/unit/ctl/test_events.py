@@ -11,9 +11,10 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.core.events import MemberEvent, UserEvent
-from gossipd.ctl import journal
+from gossipd.ctl import event_lines, journal
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands import events
+from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
 from tests.unit.daemon.rpc.fakes import a_member
 
 LOCAL_MORNING = mktime((2023, 11, 14, 9, 8, 7, 0, 0, -1))
@@ -185,6 +186,16 @@ def test_on_a_terminal_a_failed_rack_in_the_journal_is_one_range(ctl, machine, t
         "Nov 14 09:08:13  member-join    ann",
         "details are cut; to see all, run: gossipctl events --since 2h | cat",
     ]
+
+
+def test_a_full_entry_of_the_journal_gives_only_a_lower_bound_and_takes_few_lines(ctl, machine, terminal):
+    machine.journal(
+        an_entry(LOCAL_MORNING, "member-join", [f"n{7**number % 10**9:x}" for number in range(SUMMARY_FIELDS_MAX)])
+    )
+    terminal(80, 24)
+    heading, *ranges, more, note = ctl("events", "--since=2h")[1].splitlines()
+    assert heading.endswith("at least 200 members") and len(ranges) == event_lines.RANGE_LINES_MAX
+    assert more.endswith(" more") and note.startswith("details are cut")
 
 
 def test_on_a_terminal_live_events_that_do_not_fit_are_combined(ctl, daemon, monkeypatch, terminal):

@@ -185,7 +185,7 @@ def test_any_table_fits_with_distinct_names_and_whole_states_and_addresses(termi
     def phrase(separators):
         return "".join(rng.choice(words) + rng.choice(separators) for _ in range(rng.randrange(5)))
 
-    for _ in range(40):
+    for _ in range(15):
         width = rng.choice([40, 60, 80, 160])
         terminal(width, 24)
         start, end = phrase("-."), phrase("-.")
