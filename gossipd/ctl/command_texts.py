@@ -219,12 +219,22 @@ TEXTS = {
     ),
     "forget": CommandText(
         description=(
-            "The member must have failed, have left, or be stuck in the status leaving; stop a live member first. "
-            "Nodes that are unreachable now forget the member when they are back. Members that run Serf forget "
-            "it too, but send no confirmation. If the forgotten member is started again, it joins as a new "
-            "member. Exit status 3: no member has this name. Exit status 4: some live members did not respond."
+            "Each NAME is a member that has failed or left, or a range such as 'web[1-3],db1'. If a name is unknown "
+            "or a member is alive, nothing is forgotten. A member that is stuck in the status leaving must be the "
+            "only NAME. Nodes that are unreachable now forget the members when they are back. A forgotten member "
+            "that is started again joins as a new one. "
+            "--failed-for selects the members that are failed or missing; with names, it selects among them. The "
+            "time counts from when this daemon learned of the failure, and starts again when the daemon restarts. "
+            "It is no error if no member matches. While no member responds to this node, --failed-for needs names. "
+            "Members that run Serf send no confirmation for a single NAME; otherwise their lists are read. "
+            "Exit status 3: no member has one of the names. Exit status 4: some live members did not respond or "
+            "could not be verified, or one of several named members has returned."
         ),
-        examples=(("gossipctl forget db-3", "remove a machine that has been decommissioned"),),
+        examples=(
+            ("gossipctl forget db-3", "remove a machine that has been decommissioned"),
+            ("gossipctl forget 'web[10-19]' db-4", "remove eleven machines"),
+            ("gossipctl forget --failed-for 1h", "remove all that failed at least an hour ago"),
+        ),
     ),
     "discover": CommandText(
         description=(

@@ -262,12 +262,20 @@ COMMANDS = {
         ),
         Command(
             "forget",
-            "remove a failed member from the lists of all nodes",
-            module="leave",
-            arguments="NAME",
-            min_arguments=1,
-            max_arguments=1,
-            options=(_output_option(TEXT, JSON),),
+            "remove failed members from the lists of all nodes",
+            module="forget",
+            arguments="[NAME...]",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option(
+                    "--failed-for",
+                    "DURATION",
+                    "forget the members that failed at least this long ago, such as 30m, 1h or 2d",
+                    hint=("5m", "1h", "1d"),
+                ),
+                Option("--dry-run", "", "show which members would be forgotten, and change nothing", FLAG),
+                _output_option(TEXT, JSON),
+            ),
             hint=MEMBERS,
         ),
         Command(

@@ -9,8 +9,11 @@ from __future__ import annotations
 import json
 import runpy
 import sys
+from math import inf
 from pathlib import Path
 
+from gossipd.core.addresses import Address
+from gossipd.core.diagnosis.signs import NO_SIGN, Sign, Signs
 from gossipd.core.effects import Effect
 from gossipd.core.serf.coordinates import encode_coordinate
 from gossipd.core.serf.serf import Serf
@@ -22,17 +25,26 @@ def give_history(ages_file: Path) -> None:
     """Change the Serf layer of this process as described above."""
     on_join = Serf.on_join
     on_leave = Serf.on_leave
+    latest_sign = Signs.latest
+    failed_at: dict[str, float] = {}  # The real times. Earlier packets would seem to have come after the failure.
 
     def join_with_coordinate(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
         on_join(self, member, now, out)
+        failed_at.pop(member.name, None)
         if member.name != self.roster.local_name:
             self.coordinates._peers[member.name] = encode_coordinate(coordinate_of(member.address[0]))
             member.rtt_s = self.coordinates.rtt_s(member.name)
 
     def leave_earlier(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
         on_leave(self, member, now, out)
+        failed_at[member.name] = now
         member.since = member.changed = now - json.loads(ages_file.read_text()).get(member.name, 0.0)
 
+    def latest_sign_since_failure(self: Signs, name: str, address: Address) -> Sign:
+        sign = latest_sign(self, name, address)
+        return sign if sign.at > failed_at.get(name, -inf) else NO_SIGN
+
+    Signs.latest = latest_sign_since_failure  # type: ignore[method-assign]
     Serf.on_join = join_with_coordinate  # type: ignore[method-assign]
     Serf.on_leave = leave_earlier  # type: ignore[method-assign]
 

@@ -7,6 +7,7 @@ the tests of `gossipctl status` as Serf's agents do, and answer queries as gossi
 
 from __future__ import annotations
 
+import base64
 import ctypes
 import math
 import os
@@ -107,6 +108,7 @@ class FleetStandIn:
     """
 
     def __init__(self, key: bytes, daemon: Address, control: Connection) -> None:
+        self._key = base64.b64encode(key).decode()
         self._envelope = Envelope(Keyring([key]), b"", False, os.urandom)
         self._daemon = daemon
         self._control = control
@@ -241,7 +243,7 @@ class FleetStandIn:
         await trio.sleep(self._rng.uniform(0.0, within_s))
         self._answers[query.ltime, query.id, name] = [
             bytes([USER]) + serf.encode_response(serf.QueryResponse(query.ltime, query.id, name, **fields))
-            for fields in _answer_fields(name, query)
+            for fields in _answer_fields(name, query, self._key)
         ]
         self._send_answers(name, query, query.id)
 
@@ -277,15 +279,17 @@ class FleetStandIn:
         return encode_push_pull(False, entries + real, serf_state(entries))
 
 
-def _answer_fields(name: str, query: serf.QueryMessage) -> list[dict[str, Any]]:
+def _answer_fields(name: str, query: serf.QueryMessage, key: str) -> list[dict[str, Any]]:
     """Return the fields of each packet with which the member `name` answers. Its only handler is for `uptime`."""
     ack: dict[str, Any] = {"flags": serf.ACK_FLAG}
     if query.name == "uptime":
         result = ScriptResult(0, 0.01) if query.results else None
         response = {"payload": f"{uptime_of(name)}\n".encode(), "result": result, "no_answer": query.results}
         return [ack | {"running": query.results}, response]
-    if query.name == serf.PING and query.payload and not query.body:
+    if query.name == serf.PING and (query.payload or query.forget):
         return [{"payload": FORGOTTEN}]
+    if query.name == "_serf_list-keys":
+        return [{"payload": serf.encode_key_response(serf.KeyResponse(True, keys=[key], primary=key))}]
     return [ack | {"no_answer": True}]
 
 

@@ -98,6 +98,10 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """Try to fetch the body of a received query. Subject: its local id."""
     FORGET_RETRY = auto()
     """Repeat the request to forget a member. Subject: the `ForgetRequest`."""
+    FORGET_REQUEST = auto()
+    """Send the next request to forget many members. Subject: the `Forgetting`."""
+    FORGET_READ = auto()
+    """Read the list of a node that cannot confirm that it has forgotten members. Subject: the `ListRead`."""
     PRUNE_AGAIN = auto()
     """Repeat the prunes that a peer has missed."""
     CONFLICT_COOLDOWN = auto()

@@ -149,6 +149,10 @@ class Memberlist:
         """Send a user message directly to `to`, in a packet of its own."""
         self.outbox.send_alone([_USER_TYPE + message], to, None, out)
 
+    def send_users(self, to: Member, messages: list[bytes], out: list[Effect]) -> None:
+        """Send user messages directly to a member, in as few packets as possible."""
+        self.outbox.send_many([[_USER_TYPE + message for message in messages]], to, out)
+
     def send_own_alive(self, to: Address, out: list[Effect]) -> None:
         """Send this node's alive message directly to `to`, which need not be a member."""
         self.outbox.send_alone([encode(self.states.own_alive())], to, None, out)

@@ -38,6 +38,8 @@ ACTIONS = {
     "health": "read the cluster's status",
     "check": "check the cluster's status",
     "forget": "forget members",
+    "forget-many": "forget members",
+    "failure-ages": "list members",
     "invite": "create invitations",
     "invitations": "list invitations",
     "revoke": "revoke invitations",

@@ -104,7 +104,7 @@ def test_other_text_and_anything_after_two_hyphens_is_a_payload(ctl, daemon, wor
         ("query x --node alpha\uff0cbeta", "--node alpha --node beta"),
         ("tags unset a,b", "write: a b"),
         ("tags set a=1,b=2", "tags set a=1 b=2"),
-        ("forget a,b", "one name"),
+        ("force-leave a,b", "one name"),
         ("query x --tag role=", "'role=^$'"),
     ],
 )

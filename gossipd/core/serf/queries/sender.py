@@ -178,15 +178,18 @@ class Queries:
         out: list[Effect],
         *,
         rolling: str = "",
+        forget: bytes = b"",
     ) -> None:
-        """Send a query, which may be an internal one, and deliver it to this node too. See rolling.py for `rolling`.
+        """Send a query, which may be an internal one, and deliver it to this node too.
 
-        Raise CommandError if the query is too large, or if this node's protocol version has no queries.
+        See rolling.py for `rolling`, and forget_many.py for `forget`. Raise CommandError if the query is too large, or
+        if this node's protocol version has no queries.
         """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
         timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.timeout_s > 0 else self.default_timeout_s()
-        packed = pack_query(self._build_message(request, timeout_s, rolling), request, self._config.query_bytes)
+        message = self._build_message(request, timeout_s, rolling, forget)
+        packed = pack_query(message, request, self._config.query_bytes)
         query = packed.query
         filters = Filters(query.filters, WORK_MAX)
         members = self._live_members(dict.fromkeys(request.nodes) if packed.is_split else filters.names)
@@ -262,7 +265,7 @@ class Queries:
             is_split=running.is_split,
         )
 
-    def _build_message(self, request: StartQuery, timeout_s: float, rolling: str) -> QueryMessage:
+    def _build_message(self, request: StartQuery, timeout_s: float, rolling: str, forget: bytes) -> QueryMessage:
         """Return the message for a query, with the current Lamport time, a random id and this node's address."""
         local = self._memberlist.local
         return QueryMessage(
@@ -279,6 +282,7 @@ class Queries:
             relay_factor=request.relay_factor,
             results=request.results,
             rolling=rolling,
+            forget=forget,
         )
 
     def _live_members(self, names: Collection[str] | None) -> list[Member]:

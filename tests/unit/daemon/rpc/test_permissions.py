@@ -18,6 +18,7 @@ CHANGING = [
     "leave",
     "force-leave",
     "forget",
+    "forget-many",
     "tags",
     "monitor",
     "install-key",

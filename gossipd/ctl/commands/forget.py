@@ -1,0 +1,357 @@
+"""`gossipctl forget`: removes members that have failed or left from the lists of all nodes."""
+
+from __future__ import annotations
+
+import re
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+
+from gossipd.client.blocking import Client, ClientError
+from gossipd.client.calls import FORGET_NAMES_MAX
+from gossipd.client.records import Forgotten, Member
+from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.connection import connect
+from gossipd.ctl.member_names import require_member
+from gossipd.ctl.output import (
+    CommandFailed,
+    Exit,
+    display_width,
+    format_duration,
+    pluralize,
+    printable,
+    show,
+    warn,
+)
+from gossipd.ctl.progress import Progress
+from gossipd.ctl.ranges import RangeError, expand, fold, fold_within, name_order
+from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.wrapping import wrap
+from gossipd.text import to_bytes
+
+UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+BATCH_BYTES_MAX = 64_000  # the names in one request to the daemon; with longer ones, a request could take minutes
+SINGLE_REQUESTS_AT_ONCE = 32  # for an earlier daemon, which forgets one member at a time
+NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
+NAMED_RANGES_MAX = 5  # a message has at most this many ranges of names
+RANGE_WIDTH_MAX = 70
+INDENT = "    "
+DEPARTED = ("failed", "left")
+
+
+@dataclass
+class Outcome:
+    """The members that were forgotten or found alive, and the nodes that were asked, by their worst response."""
+
+    forgotten: set[str] = field(default_factory=set)
+    alive: set[str] = field(default_factory=set)
+    confirmed: set[str] = field(default_factory=set)
+    unconfirmed: set[str] = field(default_factory=set)
+    silent: set[str] = field(default_factory=set)
+
+    def add(self, names: list[str], nodes: Forgotten) -> None:
+        """Add the result of one request for `names`."""
+        self.forgotten.update(name for name in names if name not in self.alive)
+        self.silent.update(nodes.silent)
+        self.unconfirmed = self.unconfirmed.union(nodes.unconfirmed) - self.silent
+        self.confirmed = self.confirmed.union(nodes.confirmed) - self.unconfirmed - self.silent
+
+
+@dataclass
+class View:
+    """What the daemon knows before anything is changed."""
+
+    members: dict[str, Member]
+    failed_s: dict[str, float | None]  # for how long each failed or missing member has been so, if that is known
+    forgets_many: bool  # False for Serf's agent and for earlier versions of gossipd
+
+    @property
+    def names(self) -> list[str]:
+        return list({**self.members, **self.failed_s})
+
+
+def run(arguments: Arguments) -> int:
+    """Forget the selected members, report which nodes confirmed it, and return the exit status."""
+    failed_for_s = parse_age(arguments.text("failed_for")) if arguments.text("failed_for") else None
+    words = arguments.words
+    if not words and failed_for_s is None:
+        raise UsageError("forget needs NAME or --failed-for DURATION")
+    view = _read_view(arguments)
+    names = _named_members(words, view.names, arguments)
+    if failed_for_s is not None:
+        names = _failed_for(failed_for_s, names, view, arguments)
+    elif names == words and len(names) == 1 and not arguments.flag("dry_run"):
+        return _forget_one(names[0], arguments)
+    else:
+        _require_departed(names, view)
+    if arguments.flag("dry_run") or not names:
+        outcome = Outcome(forgotten=set(names))
+    else:
+        outcome = (_forget_in_batches if view.forgets_many else _forget_singly)(names, arguments)
+    show(arguments, _outcome_json(outcome, arguments), _outcome_text(outcome, failed_for_s, arguments))
+    return _warn_of_gaps(outcome, view, is_by_age=failed_for_s is not None)
+
+
+# Selecting members
+
+
+def parse_age(text: str) -> float:
+    """Return a value of --failed-for, such as "90s", "1h30m" or "1.5d", in seconds. Raises UsageError.
+
+    A unit is required, because someone who writes 24 and means hours would forget members that have just failed.
+    """
+    part = r"([0-9]{1,9}(?:\.[0-9]{1,9})?) *(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?) *"
+    if text != "0" and not re.fullmatch(f"(?:{part})+", text.strip()):
+        raise UsageError(f"option --failed-for: {text!r} is not a duration with a unit, such as 90s, 5m, 1h30m or 2d")
+    return sum(float(number) * UNITS_S[unit[0]] for number, unit in re.findall(part, text))
+
+
+def _read_view(arguments: Arguments) -> View:
+    with connect(arguments) as client:
+        members = {member.name: member for member in client.members(unlisted=True)}
+        try:
+            return View(members, {**client.failure_ages()}, forgets_many=True)
+        except ClientError as error:
+            if type(error) is not ClientError:
+                raise
+    with connect(arguments) as client:  # the daemon has closed the first connection
+        failed_s: dict[str, float | None] = {
+            member.name: None if member.since is None else time.time() - member.since
+            for member in client.members()
+            if member.status == "failed"
+        }
+        missing = [name for cause, names in _troubles(client) if cause == "missing" for name in names]
+    return View(members, dict.fromkeys(missing) | failed_s, forgets_many=False)
+
+
+def _troubles(client: Client) -> list[tuple[str, list[str]]]:
+    """Return the cause and the members of each trouble, or nothing if the daemon does not report troubles."""
+    try:
+        return [(trouble.cause, trouble.members) for trouble in client.health().troubles]
+    except ClientError as error:
+        if type(error) is not ClientError:
+            raise
+        return []
+
+
+def _named_members(words: list[str], known: list[str], arguments: Arguments) -> list[str]:
+    """Return the names that the arguments stand for, each once. Raises CommandFailed unless all are `known`."""
+    known_set = set(known)
+    names: dict[str, None] = {}
+    for word in words:
+        try:
+            is_name = word in known_set or not any(character in word for character in "[],\\")
+            names |= dict.fromkeys([word] if is_name else expand(word))
+        except RangeError as error:
+            text = f"no member is named {word!r}, and it is not a range like 'web[1-3],db1': {error}"
+            raise CommandFailed(Exit.NO_MATCH, text) from None
+        if len(names) > len(known):  # some of them are unknown, and further ranges would only take time
+            break
+    unknown = [name for name in names if name not in known_set]
+    if len(unknown) > 1:
+        raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: no members are named {_brief(unknown)}")
+    for name in unknown:
+        try:
+            require_member(name, known, arguments)
+        except CommandFailed as error:
+            raise CommandFailed(error.code, f"nothing was forgotten: {error}") if len(names) > 1 else error from None
+    return list(names)
+
+
+def _require_departed(names: list[str], view: View) -> None:
+    """Raise CommandFailed if one of the members is still up."""
+    if up := [name for name in names if name in view.members and view.members[name].status not in DEPARTED]:
+        advice = "is alive: stop it first" if len(up) == 1 else "are alive: stop them first"
+        raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {_brief(up)} {advice}")
+
+
+def _failed_for(failed_for_s: float, named: list[str], view: View, arguments: Arguments) -> list[str]:
+    """Return the members that failed at least that long ago. If any members are `named`, only those are considered."""
+    if any(member.since is None for member in view.members.values()):
+        raise CommandFailed(
+            Exit.ERROR, "Serf's agent does not say when members failed: use --failed-for on a member that runs gossipd"
+        )
+    ages = {name: view.failed_s[name] for name in named or view.failed_s if name in view.failed_s}
+    if undated := [name for name, age_s in ages.items() if age_s is None]:
+        warn(f"this daemon does not say since when these members are missing, so name them: {_brief(undated)}")
+    selected = [name for name, age_s in ages.items() if age_s is not None and age_s >= failed_for_s]
+    if selected and not named:
+        with connect(arguments) as client:
+            if any(cause == "isolated" for cause, _ in _troubles(client)):
+                raise CommandFailed(
+                    Exit.ERROR,
+                    "nothing was forgotten: no member responds, so this machine may be the one that is cut off; "
+                    "if the members are really gone, forget them by name",
+                )
+    return selected
+
+
+# Forgetting
+
+
+def _forget_one(name: str, arguments: Arguments) -> int:
+    """Forget a single named member, report it, and return the exit status."""
+    with connect(arguments) as client, Progress(lambda: "waiting for all members"):
+        result = client.forget(name)
+    confirmed = sorted(result.confirmed)
+    unconfirmed = sorted(result.unconfirmed)
+    silent = sorted(result.silent)
+    count = len(confirmed + unconfirmed + silent)
+    show(
+        arguments,
+        {"name": name, "confirmed": confirmed, "unconfirmed": unconfirmed, "silent": silent},
+        f"{name!r} forgotten, confirmed by {len(confirmed)} of {count} members\n",
+    )
+    if unconfirmed:
+        warn(f"these members run Serf, which sends no confirmation: {_listed(unconfirmed)}")
+    if silent:
+        warn(f"these members did not respond, and will forget it when they are back: {_listed(silent)}")
+        return Exit.PARTIAL
+    return Exit.OK
+
+
+def split_into_batches(names: list[str]) -> list[list[str]]:
+    """Divide the names into lists that each fit one request to the daemon."""
+    batches: list[list[str]] = [[]]
+    size = 0
+    for name in sorted(names):
+        size += len(to_bytes(name))
+        if len(batches[-1]) == FORGET_NAMES_MAX or size > BATCH_BYTES_MAX:
+            batches.append([])
+            size = len(to_bytes(name))
+        batches[-1].append(name)
+    return batches
+
+
+def _progress(names: list[str], outcome: Outcome) -> Progress:
+    def describe() -> str:
+        done = len(outcome.forgotten) + len(outcome.alive)
+        return f"forgetting {pluralize(len(names), 'member')}: {f'{done} done' if done else 'waiting for all nodes'}"
+
+    return Progress(describe)
+
+
+def _forget_in_batches(names: list[str], arguments: Arguments) -> Outcome:
+    outcome = Outcome()
+    with connect(arguments) as client, _progress(names, outcome):
+        for batch in split_into_batches(names):
+            result = client.forget_many(batch)
+            outcome.alive.update(result.alive)
+            outcome.add(batch, result)
+    return outcome
+
+
+def _forget_singly(names: list[str], arguments: Arguments) -> Outcome:
+    """Forget the members through an earlier daemon. The requests overlap, because a silent node delays each of them."""
+
+    def forget(name: str) -> Forgotten | None:
+        with connect(arguments) as client:
+            try:
+                return client.forget(name)
+            except ClientError as error:
+                if str(error).startswith(f"{name!r} is alive"):  # these words of earlier versions are fixed
+                    return None
+                if str(error).startswith("no member is named"):  # another command has forgotten it meanwhile
+                    return Forgotten({"Confirmed": [], "Unconfirmed": [], "Silent": []})
+                raise
+
+    outcome = Outcome()
+    pool = ThreadPoolExecutor(SINGLE_REQUESTS_AT_ONCE)
+    try:
+        with _progress(names, outcome):
+            for name, result in zip(names, pool.map(forget, names), strict=True):
+                if result is None:
+                    outcome.alive.add(name)
+                else:
+                    outcome.add([name], result)
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+    return outcome
+
+
+# Reporting
+
+
+def _outcome_json(outcome: Outcome, arguments: Arguments) -> dict[str, object]:
+    return {
+        "names": sorted(outcome.forgotten, key=name_order),
+        "alive": sorted(outcome.alive, key=name_order),
+        "dry_run": arguments.flag("dry_run"),
+        "confirmed": sorted(outcome.confirmed),
+        "unconfirmed": sorted(outcome.unconfirmed),
+        "silent": sorted(outcome.silent),
+    }
+
+
+def _outcome_text(outcome: Outcome, failed_for_s: float | None, arguments: Arguments) -> str:
+    """Return a summary, and below it the names as ranges."""
+    count = pluralize(len(outcome.forgotten), "member")
+    if not outcome.forgotten and not outcome.alive:
+        assert failed_for_s is not None
+        subject = "none of these members" if arguments.words else "no member"
+        summary = f"nothing to forget: {subject} has been failed for {format_duration(failed_for_s)} or longer"
+    elif not outcome.forgotten:
+        summary = "nothing was forgotten"
+    elif arguments.flag("dry_run"):
+        summary = f"would forget {count}:"
+    else:
+        asked = len(outcome.confirmed) + len(outcome.unconfirmed) + len(outcome.silent)
+        summary = f"forgot {count}, confirmed by {len(outcome.confirmed)} of {pluralize(asked, 'live member')}:"
+    size = terminal_size()
+    if size is None:
+        lines = [summary, INDENT + printable(fold(outcome.forgotten))] if outcome.forgotten else [summary]
+    else:
+        lines_max = None if arguments.flag("dry_run") else NAME_LINES_MAX
+        lines = wrap(summary, size[0]) + name_lines(outcome.forgotten, size[0], lines_max)
+    return "".join(f"{line}\n" for line in lines)
+
+
+def name_lines(names: set[str], columns: int, lines_max: int | None) -> list[str]:
+    """Return the names as ranges on indented lines. Beyond `lines_max`, the last line counts the remaining ones."""
+    width = max(columns - len(INDENT), 1)
+    lines: list[str] = []
+    counts: list[int] = []
+    for text, count in fold_within(names, width, lambda text: display_width(printable(text))):
+        if lines and display_width(f"{lines[-1]},{printable(text)}") <= width:
+            lines[-1] += f",{printable(text)}"
+            counts[-1] += count
+        else:
+            lines.append(printable(text))
+            counts.append(count)
+    if lines_max is not None and len(lines) > lines_max:
+        lines[lines_max - 1 :] = [f"and {sum(counts[lines_max - 1 :])} more"]
+    return [INDENT + line for line in lines]
+
+
+def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
+    """Report the members that were kept and the nodes that did not confirm, and return the exit status.
+
+    A member that has returned no longer matches --failed-for, so keeping it is no failure there.
+    """
+    if outcome.alive:
+        warn(f"these members have returned or are alive at another node, and were kept: {_brief(outcome.alive)}")
+    if outcome.unconfirmed and view.forgets_many:
+        warn(
+            "these members may still list them; to check, run gossipctl members or serf members there: "
+            + _brief(outcome.unconfirmed)
+        )
+    elif outcome.unconfirmed:
+        warn(f"these members run Serf, which sends no confirmation: {_brief(outcome.unconfirmed)}")
+    if outcome.silent:
+        warn(f"these members did not respond, and will forget them when they are back: {_brief(outcome.silent)}")
+    is_unverified = outcome.silent or (outcome.unconfirmed and view.forgets_many)
+    return Exit.PARTIAL if is_unverified or (outcome.alive and not is_by_age) else Exit.OK
+
+
+def _brief(names: list[str] | set[str]) -> str:
+    """Return the first few ranges of the names, and how many names follow. The text is not yet `printable`."""
+    ranges = fold_within(names, RANGE_WIDTH_MAX)
+    more = sum(count for _, count in ranges[NAMED_RANGES_MAX:])
+    return ", ".join(text for text, _ in ranges[:NAMED_RANGES_MAX]) + (f" and {more} more" if more else "")
+
+
+def _listed(names: list[str]) -> str:
+    """Return all the names for a warning, or on a terminal their first ranges if they are many."""
+    is_long = len(names) > NAMED_RANGES_MAX and terminal_size(sys.stderr) is not None
+    return _brief(names) if is_long else ", ".join(names)
