@@ -35,7 +35,7 @@ from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Dead
 from gossipd.daemon.log import member_events
 from tests.support.fleet_stand_in import ZONES, Condition, FleetStandIn, Machine, uptime_of
-from tests.support.processes import COMMAND_S, GOSSIP_PORT, GOSSIPCTL, ROOT, Gossipd, Lab, reserve, wait_until
+from tests.support.processes import COMMAND_S, GOSSIP_PORT, GOSSIPCTL, ROOT, Agent, Gossipd, Lab, reserve, wait_until
 from tests.support.terminal import Screen, run_on_terminal
 
 HOUR_S = 3600.0
@@ -109,7 +109,7 @@ class Fleet:
 
     Unless it is `healthy`, seven members have crashed hours ago, and a few service instances are down or drained.
     With `markup`, two live members have HTML in their names, tags and check reasons. Further real agents can be added
-    to `lab`, with the encryption key `key`.
+    to `lab`, with the encryption key `key`, and must then join the daemon.
     """
 
     def __init__(self, members: int = 15, *, healthy: bool = False, markup: bool = False) -> None:
@@ -160,7 +160,7 @@ class Fleet:
         """Run gossipctl on a terminal of this size."""
         return run_on_terminal([*GOSSIPCTL, *words], columns, rows, self.environment)
 
-    # Incidents. Each method returns when the daemon lists the result.
+    # Incidents. Each method returns when the real agents list the result.
 
     def rack(self, rack: str = f"r{INCIDENT_RACK}") -> list[str]:
         """Return the names of the machines in a rack."""
@@ -225,13 +225,19 @@ class Fleet:
 
     def _direct(self, machines: list[Machine], messages: list[bytes]) -> None:
         self.machines |= {machine.name: machine for machine in machines}
-        self._control.send((machines, messages))
+        self._control.send((machines, messages, [(agent.host, GOSSIP_PORT) for agent in self._running_agents()]))
         assert self._control.poll(COMMAND_S), "the stand-in does not respond"
         self._control.recv()
 
     def _wait_for(self, names: Collection[str], status: str) -> None:
         expected = dict.fromkeys(names, status).items()
-        wait_until(lambda: expected <= self.daemon.statuses().items(), f"{len(names)} members are {status}")
+        wait_until(
+            lambda: all(expected <= agent.statuses().items() for agent in self._running_agents()),
+            f"{len(names)} members are {status}",
+        )
+
+    def _running_agents(self) -> list[Agent]:
+        return [agent for agent in self.lab.agents.values() if agent.running]
 
     def _record(self, kind: str, names: list[str], ago_s: float, reason: str = "") -> None:
         """Append an event to the journal. As in the daemon's log, only its first members get an entry each."""

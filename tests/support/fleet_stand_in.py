@@ -103,8 +103,8 @@ def uptime_of(name: str) -> str:
 class FleetStandIn:
     """Plays machines for the daemon at `daemon`, as `control` directs.
 
-    Each request on `control` has new or changed machines, and encoded messages for the daemon. It is acknowledged when
-    the machines are in their new condition and the messages have been sent.
+    Each request on `control` has new or changed machines, encoded messages, and their recipients. It is acknowledged
+    when the machines are in their new condition and the messages have been sent.
     """
 
     def __init__(self, key: bytes, daemon: Address, control: Connection) -> None:
@@ -133,11 +133,12 @@ class FleetStandIn:
             self._nursery.start_soon(self._probe_daemon)
             while True:
                 await trio.lowlevel.wait_readable(self._control.fileno())
-                machines, messages = self._control.recv()
+                machines, messages, recipients = self._control.recv()
                 for machine in machines:
                     self._update(machine)
                 for count, message in enumerate(messages, 1):
-                    self._send(next(iter(self._udp)), message, self._daemon)
+                    for recipient in recipients:
+                        self._send(next(iter(self._udp)), message, recipient)
                     if count % PACKETS_PER_BATCH == 0:
                         await trio.sleep(BATCH_PAUSE_S)
                 self._control.send(None)

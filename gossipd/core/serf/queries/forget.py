@@ -36,7 +36,7 @@ REQUESTS_MAX = 10
 REQUEST_PAUSE_S = 1.0
 """The pause before a request is repeated."""
 
-PRUNE_AGAIN_MAX = 32
+PRUNE_AGAIN_MAX = 100
 """The number of members that are pruned again in one round. Others follow after later push/pulls."""
 
 PRUNE_AGAIN_DELAY_S = 2.0

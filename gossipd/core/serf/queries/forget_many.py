@@ -18,7 +18,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from os.path import commonprefix
+from struct import Struct
 
 from gossipd.core.commands import ForgetMany, ForgetManyOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import Effect, Reply
@@ -68,12 +68,15 @@ READ_PAUSE_S = 0.3
 READING_MAX_S = 20.0
 """No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
 
+_LENGTHS = Struct("!BBH")
+_SHARED_BYTES_MAX = 255
+
 
 def pack_names(names: Iterable[str], bytes_max: int) -> list[bytes]:
     """Encode the names in as few blocks as their order allows. A block exceeds `bytes_max` only for a single name.
 
-    Each name is three lengths of one byte and a text: what it shares with the start and with the end of the previous
-    name, and what lies between. The names of a fleet thus take about five bytes each.
+    Each name is the lengths of what it shares with the start and with the end of the previous name, in one byte each,
+    and then what lies between, after a length of two bytes. The names of a fleet thus take about six bytes each.
     """
     blocks: list[bytes] = []
     previous = b""
@@ -91,10 +94,15 @@ def pack_names(names: Iterable[str], bytes_max: int) -> list[bytes]:
 
 
 def _pack_name(name: bytes, previous: bytes) -> bytes:
-    start = len(commonprefix([name, previous]))
-    end = len(commonprefix([name[start:][::-1], previous[start:][::-1]]))
+    start = _shared_length(name, previous)
+    end = _shared_length(name[start:][::-1], previous[start:][::-1])
     middle = name[start : len(name) - end]
-    return bytes([start, end, len(middle)]) + middle
+    return _LENGTHS.pack(start, end, len(middle)) + middle
+
+
+def _shared_length(first: bytes, second: bytes) -> int:
+    limit = min(len(first), len(second), _SHARED_BYTES_MAX)
+    return next((position for position in range(limit) if first[position] != second[position]), limit)
 
 
 def unpack_names(block: bytes) -> list[str]:
@@ -103,10 +111,10 @@ def unpack_names(block: bytes) -> list[str]:
     name = b""
     position = 0
     while position < len(block):
-        if len(names) == REQUEST_NAMES_MAX or position + 3 > len(block):
+        if len(names) == REQUEST_NAMES_MAX or position + _LENGTHS.size > len(block):
             raise WireError(BAD_FIELD, "Forget")
-        start, end, length = block[position : position + 3]
-        position += 3 + length
+        start, end, length = _LENGTHS.unpack_from(block, position)
+        position += _LENGTHS.size + length
         if position > len(block) or start + end > len(name) or start + length + end > NAME_MAX:
             raise WireError(BAD_FIELD, "Forget")
         name = name[:start] + block[position - length : position] + name[len(name) - end :]

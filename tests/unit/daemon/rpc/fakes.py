@@ -124,6 +124,7 @@ class FakeBackend:
         self.set: list[dict[str, Any]] = []  # returned by `settings`
         self.troubles: list[dict[str, Any]] = []  # returned by `health`
         self.left: dict[str, float] = {}  # returned by `health`
+        self.failure_ages: dict[str, float] = {}
 
     def members(self) -> list[Member]:
         self.members_asked += 1
@@ -172,6 +173,9 @@ class FakeBackend:
 
     def settings_body(self) -> list[dict[str, Any]]:
         return self.set
+
+    def failure_ages_body(self) -> dict[str, Any]:
+        return {"Ages": self.failure_ages}
 
     def health_body(self) -> dict[str, Any]:
         failed = [member.name for member in self.member_list if member.status == "failed"]

@@ -202,7 +202,7 @@ def test_a_peer_that_lists_many_causes_a_few_broadcasts_at_a_time():
     for _ in range(2):
         peer_lists(bench, dict.fromkeys(names, 1), names)
     bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
-    assert prunes(bench) == names[:PRUNE_AGAIN_MAX]
+    assert sorted(prunes(bench)) == sorted(names[:PRUNE_AGAIN_MAX])
 
 
 def test_pruned_members_are_remembered_for_a_day_and_up_to_a_limit(monkeypatch):

@@ -1,0 +1,28 @@
+"""Forgetting hundreds of members in a cluster of real daemons, a real Serf agent and a stand-in fleet."""
+
+from __future__ import annotations
+
+from tests.support.fleet import Fleet
+from tests.support.processes import wait_until
+
+
+def test_old_failures_are_forgotten_by_both_kinds_and_verified_and_a_fresh_one_stays():
+    with Fleet(4, healthy=True) as fleet:
+        others = [fleet.lab.gossipd("g2", key=fleet.key), fleet.lab.serf("s1", key=fleet.key)]
+        agents = [fleet.daemon, *others]
+        fleet.lab.start(*others)
+        for agent in others:
+            agent.join(fleet.daemon.gossip)
+        wait_until(lambda: all(len(agent.members()) == 6 for agent in agents), "all list each other")
+        old = fleet.add_short_lived(200)
+        (fresh,) = fleet.add_short_lived(1, ago_s=0.0)
+
+        screen = fleet.on_terminal("forget", "--failed-for", "1h")
+        assert screen.lines == [
+            "forgot 200 members, confirmed by 6 of 6 live members:",
+            "    ip-10-0-200-[4-203].eu-central-1.compute.internal",
+        ]
+        assert screen.status == 0
+        for agent in agents:
+            statuses = agent.statuses()
+            assert statuses[fresh] == "failed" and statuses.keys().isdisjoint(old), agent
