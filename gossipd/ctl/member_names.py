@@ -1,19 +1,123 @@
-"""Checks a member's name that was given on the command line."""
+"""Checks the names of members that were given on the command line, and suggests the ones that may be meant.
+
+A suggestion is only text. No command acts on a part of a name, because tomorrow it may match another member.
+"""
 
 from __future__ import annotations
 
+import sys
+
 from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.name_lists import MESSAGE_MARGIN, fold_names
 from gossipd.ctl.output import CommandFailed, Exit, warn
+from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+SUGGESTION_LINES_MAX = 3
+GUESSED_NAMES_MAX = 3  # only so many unknown names are compared with every member, which is slow
+CLOSE_CANDIDATES_MAX = 100  # how many members difflib compares with a name; it would take seconds for 10,000
+NAME_LENGTH_MAX = 1024  # a longer word is not close to any name
 
 
-def require_member(name: str, known: list[str], arguments: Arguments) -> None:
-    """Raise CommandFailed, suggesting a similar name if there is one, unless `name` is among the `known` names."""
+def require_member(name: str, known: Collection[str], arguments: Arguments) -> None:
+    """Raise CommandFailed, with suggestions if there are any, unless `name` is among the `known` names."""
     if name in known:
         return
-    from difflib import get_close_matches
-
     if "," in name:
         warn(f"warning: {arguments.name} takes one name, not a list: repeat it for each member")
-    similar = get_close_matches(name, known, n=1)
-    advice = f"; did you mean {similar[0]!r}?" if similar else ""
-    raise CommandFailed(Exit.NO_MATCH, f"no member is named {name!r}{advice}")
+    raise CommandFailed(Exit.NO_MATCH, f"no member is named {name!r}{suggest_members([name], known)}")
+
+
+def suggest_members(unknown: Iterable[str], known: Collection[str]) -> str:
+    """Return "; did you mean NAMES?" with the `known` names that the `unknown` ones may stand for, or "".
+
+    A name stands for the members that differ from it only in case or in their domain, and for those that begin with
+    it. Failing that, it stands for the member with the closest name. The text is printable, and a few lines long at
+    most.
+    """
+    members = _Members(known)
+    names = [name for name in dict.fromkeys(unknown) if 0 < len(name) <= NAME_LENGTH_MAX]
+    same: set[str] = set()
+    similar: set[str] = set()
+    guesses = 0
+    for name in names:
+        same_hosts = members.with_host(name)
+        same.update(same_hosts)
+        if same_hosts and len(names) > 1:
+            continue  # someone who lists web1 and web2 without their domain does not mean web10
+        longer = members.beginning_with(name)
+        similar.update(longer)
+        if not same_hosts and not longer and guesses < GUESSED_NAMES_MAX:
+            guesses += 1
+            similar.update(members.shortened_to(name) or members.closest_to(name))
+    groups = [group for group in (same, similar - same) if group]
+    if not groups:
+        return ""
+    lines_max = SUGGESTION_LINES_MAX - (len(groups) - 1)
+    return f"; did you mean {' or '.join(_describe(group, lines_max) for group in groups)}?"
+
+
+def _describe(names: set[str], lines_max: int) -> str:
+    """Return one name in quotes, or several as ranges."""
+    if len(names) == 1:
+        return repr(min(names))
+    columns, _ = terminal_size(sys.stderr) or (COLUMNS_DEFAULT, 0)
+    return fold_names(names, columns - MESSAGE_MARGIN, lines_max)
+
+
+class _Members:
+    """The names of the members, indexed so that looking up a thousand names takes little longer than one."""
+
+    def __init__(self, names: Collection[str]) -> None:
+        self._sorted = sorted((name.casefold(), name) for name in names)
+        self._by_folded: dict[str, list[str]] = {}
+        for folded, name in self._sorted:
+            self._by_folded.setdefault(folded, []).append(name)
+
+    def with_host(self, name: str) -> list[str]:
+        """Return the members that differ from `name` only in case, or else in a missing, extra or other domain."""
+        folded = name.casefold()
+        if found := self._by_folded.get(folded) or self.beginning_with(folded + "."):
+            return found
+        while "." in folded:
+            folded = folded.rpartition(".")[0]
+            if found := self._by_folded.get(folded):
+                return found
+        # If several members share the first label, it is not a host name, and the rest is not a domain.
+        start, end = self._span(folded + ".")
+        return [self._sorted[start][1]] if end - start == 1 else []
+
+    def beginning_with(self, name: str) -> list[str]:
+        start, end = self._span(name.casefold())
+        return [other for _, other in self._sorted[start:end]]
+
+    def _span(self, beginning: str) -> tuple[int, int]:
+        """Return the slice of the sorted names that have this beginning."""
+        from bisect import bisect_left
+
+        return bisect_left(self._sorted, (beginning,)), bisect_left(self._sorted, (beginning + chr(sys.maxunicode),))
+
+    def shortened_to(self, name: str) -> list[str]:
+        """Return the members that `name` may stand for if it was copied from a table, with its ellipses."""
+        first, *rest = name.casefold().replace("...", "…").split("…")
+        if not rest or not (first or any(rest)):
+            return []
+        return [other for folded, other in self._sorted if folded.startswith(first) and _has_parts(folded, rest)]
+
+    def closest_to(self, name: str) -> list[str]:
+        """Return a list with the member whose name is most like `name`, or an empty one if none is similar."""
+        from difflib import get_close_matches
+
+        candidates = [other for _, other in self._sorted]
+        if len(candidates) > CLOSE_CANDIDATES_MAX:
+            pieces = {name[start : start + size] for size in (2, 4) for start in range(len(name))}
+            candidates.sort(key=lambda other: (-sum(map(other.__contains__, pieces)), abs(len(other) - len(name))))
+        return get_close_matches(name, candidates[:CLOSE_CANDIDATES_MAX], n=1)
+
+
+def _has_parts(name: str, parts: list[str]) -> bool:
+    """Return True if `name` contains all the `parts`, and ends with the last."""
+    return name.endswith(parts[-1]) and all(part in name for part in parts)

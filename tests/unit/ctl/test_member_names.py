@@ -1,0 +1,61 @@
+"""Suggestions for a name that matches no member."""
+
+from __future__ import annotations
+
+from time import process_time
+
+import pytest
+
+from gossipd.ctl.member_names import CLOSE_CANDIDATES_MAX, GUESSED_NAMES_MAX, NAME_LENGTH_MAX, suggest_members
+
+DOMAIN = ".eu-central-1.compute.internal"
+KNOWN = [*(f"ip-10-0-12-{number}{DOMAIN}" for number in (7, 14, 140, 142, 143)), "db1", "Cache", "api.east", "api.west"]
+
+
+@pytest.mark.parametrize(
+    ("unknown", "suggested"),
+    [
+        (["ip-10-0-12-14"], f"'ip-10-0-12-14{DOMAIN}' or ip-10-0-12-[140,142-143]{DOMAIN}"),
+        (["ip-10-0-12-1"], f"ip-10-0-12-[14,140,142-143]{DOMAIN}"),
+        (["IP-10-0-12-7"], f"'ip-10-0-12-7{DOMAIN}'"),
+        (["ip-10-0-12-142.ec2.internal"], f"'ip-10-0-12-142{DOMAIN}'"),
+        (["ip-10-0-12-7", "ip-10-0-12-14"], f"ip-10-0-12-[7,14]{DOMAIN}"),
+        (["…12-142…"], f"'ip-10-0-12-142{DOMAIN}'"),
+        (["ip-10-0-12-7..."], f"'ip-10-0-12-7{DOMAIN}'"),
+        (["db1.example.org."], "'db1'"),
+        (["cache"], "'Cache'"),
+        (["api"], "api.east, api.west"),
+        (["api.wset"], "'api.west'"),
+        (["bd1"], "'db1'"),
+    ],
+)
+def test_a_name_suggests_the_members_that_it_may_stand_for(unknown, suggested):
+    assert suggest_members(unknown, KNOWN) == f"; did you mean {suggested}?"
+
+
+@pytest.mark.parametrize("name", ["", "…", "zzz", "\x1b", "d" * (NAME_LENGTH_MAX + 1)], ids=range(5))
+def test_a_name_that_resembles_none_suggests_nothing(name):
+    assert suggest_members([name], KNOWN) == ""
+
+
+def test_suggestions_are_printable_and_bounded():
+    assert suggest_members(["a"], ["a\x1b"]) == "; did you mean 'a\\x1b'?"
+    text = suggest_members(["i-"], [f"i-{number * 2654435761:017x}x" for number in range(1000)])
+    assert len(text) < 270 and text.endswith(" more?")
+
+
+def test_the_closest_name_is_found_among_more_members_than_difflib_sees():
+    known = [f"ip-10-0-{number // 100}-{number % 100}{DOMAIN}" for number in range(10 * CLOSE_CANDIDATES_MAX)]
+    assert suggest_members([f"pi-10-0-7-53{DOMAIN}"], known) == f"; did you mean 'ip-10-0-7-53{DOMAIN}'?"
+
+
+def test_only_the_first_names_are_compared_with_every_member():
+    known = ["alpha", "bravo", "charlie", "delta"]
+    assert suggest_members([f"x{name}" for name in known], known).count(",") == GUESSED_NAMES_MAX - 1
+
+
+def test_a_thousand_unknown_names_among_ten_thousand_members_take_little_time():
+    known = [f"ip-10-0-{number // 250}-{number % 250}{DOMAIN}" for number in range(10_000)]
+    started = process_time()
+    assert suggest_members([f"ip-10-9-{number}-1{DOMAIN}" for number in range(1000)], known)
+    assert process_time() - started < 3
