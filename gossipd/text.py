@@ -1,4 +1,4 @@
-"""Lossless conversion between bytes and text.
+"""Lossless conversion between bytes and text, and the width of text on a terminal.
 
 Names, tags and payloads are arbitrary bytes on the wire. As text, bytes that are not valid UTF-8 become lone surrogates
 (`surrogateescape`), so converting back restores the original bytes.
@@ -13,3 +13,12 @@ def to_bytes(text: str) -> bytes:
 def to_text(raw: bytes) -> str:
     """Decode `raw` as UTF-8, keeping invalid bytes as lone surrogates."""
     return raw.decode("utf-8", "surrogateescape")
+
+
+def display_width(text: str) -> int:
+    """Return the number of terminal columns that `text` occupies."""
+    if text.isascii():
+        return len(text)
+    from unicodedata import combining, east_asian_width
+
+    return sum(2 if east_asian_width(character) in "WF" else 1 for character in text if not combining(character))

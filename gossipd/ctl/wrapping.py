@@ -10,14 +10,16 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from gossipd.ctl.output import display_width
+from gossipd.text import display_width
 
 COMMAND_INDENT = "  "  # sets off a command that has a line of its own
 
 # A word includes the spaces between quotes. An apostrophe inside a word is not a quote.
 _WORD = re.compile(r"""(?=[^ ])(?:\(?(?:'[^']*'|"[^"]*"|`[^`]*`)+)?[^ ]*""")
 # These programs begin a command after any colon, as in "To resume: gossipctl ...".
-_PROGRAMS = ("gossipctl", "journalctl", "ssh", "sudo", "systemctl")
+_PROGRAMS = ("gossipctl", "journalctl", "ssh", "sudo", "systemctl", "tr")
+# A command or option in the middle of a sentence, as in: add --batch 1, or use gossipctl exec. It has no clear end.
+_MENTION = re.compile(r"\(?(gossipctl|sudo|usermod|ssh-keygen|chmod|chown|--?[a-zA-Z][\w-]*(=.*\w)?)")
 # After a semicolon, these words return from a command to prose.
 _PROSE_WORDS = ("and", "for", "if", "it", "on", "or", "otherwise", "the", "then", "to")
 
@@ -59,8 +61,10 @@ def _begins_command(words: list[str], index: int) -> bool:
     """Return True if the word at `index` is the first of a command."""
     if index == 0 or not words[index - 1].endswith(":"):
         return False
-    is_negated = index >= 2 and words[index - 2] in ("not", "cannot")
-    return words[index] in _PROGRAMS or (words[index - 1].lower() == "run:" and not is_negated)
+    if words[index] in _PROGRAMS:
+        return words[index + 1 : index + 2] != ["or"]
+    is_prose = index >= 2 and words[index - 2] in ("not", "cannot", "this")
+    return words[index - 1].lower() in ("run:", "write:") and not is_prose
 
 
 def _ends_command(words: list[str], index: int) -> bool:
@@ -112,11 +116,26 @@ def wrap(text: str, columns: int, indent: str = "", first: str | None = None) ->
 
 
 def _breakable_words(prose: str, columns: int) -> list[str]:
-    """Return the words of `prose`. A quotation counts as one word, unless it is longer than `columns`."""
-    words = []
+    """Return the words of `prose`. A quotation or mentioned command counts as one, unless it exceeds `columns`."""
+    phrases: list[list[str]] = []
     for word in _WORD.findall(prose):
-        words += [word] if display_width(word) <= columns else word.split()
+        if phrases and _continues_mention(phrases[-1], word):
+            phrases[-1].append(word)
+        else:
+            phrases.append([word])
+    words = []
+    for phrase in phrases:
+        for word in [" ".join(phrase)] if display_width(" ".join(phrase)) <= columns else phrase:
+            words += [word] if display_width(word) <= columns else word.split()
     return words
+
+
+def _continues_mention(phrase: list[str], word: str) -> bool:
+    """Return True if `phrase` mentions a command or an option, and `word` is probably one of its arguments."""
+    last = phrase[-1]
+    if not _MENTION.fullmatch(phrase[0]) or last.endswith((",", ";", ":", ".", ")")) or word.startswith("("):
+        return False
+    return phrase[0].startswith("(") or word.startswith("-") or _MENTION.fullmatch(last) is not None
 
 
 def _command_lines(command: str, columns: int, indent: str) -> list[str]:

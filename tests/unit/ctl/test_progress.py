@@ -68,7 +68,7 @@ def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, 
     assert code == 5
     assert f"{CLEAR}{progress}, 0 s " in said
     last = said.rpartition(CLEAR)[2]
-    assert last.startswith("gossipctl: no reply from ") and last.count("\n") == 1
+    assert " ".join(last.split()) == f"gossipctl: no reply from {slow_daemon.path} within 0.9 s"
 
 
 def test_a_query_shows_how_many_members_have_ended(slow_daemon):
