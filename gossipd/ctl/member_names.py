@@ -84,7 +84,7 @@ class _Members:
             return found
         while "." in folded:
             folded = folded.rpartition(".")[0]
-            if found := self._by_folded.get(folded):
+            if found := self._by_folded.get(folded, []):
                 return found
         # If several members share the first label, it is not a host name, and the rest is not a domain.
         start, end = self._span(folded + ".")

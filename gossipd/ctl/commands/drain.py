@@ -17,8 +17,8 @@ from gossipd.client.services import ServiceInstance, drains_in, list_instances, 
 from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect, reconnect
-from gossipd.ctl.name_lists import list_names
-from gossipd.ctl.output import CommandFailed, Exit, printable, show, warn
+from gossipd.ctl.name_lists import describe_names, list_names
+from gossipd.ctl.output import CommandFailed, Exit, printable, show_message, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.ctl.services import instance_json, suggest_service
@@ -148,7 +148,8 @@ def _warn_about_consequences(names: list[str], stats: Stats, members: list[Membe
     for name in drained:
         instances = [instance for instance in others if instance.name == name]
         if not any(instance.state == ServiceState.UP for instance in instances):
-            fallback = list_names([instance.member for instance in instances if instance.used])
+            used = [instance.member for instance in instances if instance.used]
+            fallback = describe_names(used, list_names(used))
             result = f"fall back to instances that do not work, on {fallback}" if fallback else "get no address for it"
             warn(f"warning: no other instance of {name} is up, so clients {result}")
     if "gossipd" not in stats:
@@ -206,7 +207,7 @@ class _Outcome:
     def show(self, text: str) -> None:
         """Write `text`, or the DRAIN object of docs/json.md."""
         record = {"services": [instance_json(instance) for instance in self.instances], "doubt": self.doubt or None}
-        show(self._arguments, record, text)
+        show_message(self._arguments, record, text)
 
 
 def _doubt_about_delivery(client: Client, stats: Stats, others: list[Member], is_sent: bool) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gossipd.client.blocking import ClientError, JoinFailed
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, show, warn
+from gossipd.ctl.output import Exit, show_message, warn
 from gossipd.ctl.progress import Progress
 
 
@@ -20,7 +20,7 @@ def run(arguments: Arguments) -> int:
             arguments.check_names(addresses)
             raise ClientError(_failure_message(error)) from None
         text = f"joined through {count} of {len(addresses)} addresses" if len(addresses) > 1 else "joined"
-        show(arguments, {"addresses": len(addresses), "contacted": count}, text + "\n")
+        show_message(arguments, {"addresses": len(addresses), "contacted": count}, text + "\n")
         if count < len(addresses):
             warn(f"{len(addresses) - count} of {len(addresses)} addresses could not be contacted")
             return Exit.PARTIAL

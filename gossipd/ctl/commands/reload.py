@@ -5,7 +5,7 @@ from __future__ import annotations
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, show, warn
+from gossipd.ctl.output import Exit, show_message, warn
 
 
 def run(arguments: Arguments) -> int:
@@ -24,7 +24,7 @@ def run(arguments: Arguments) -> int:
         for label, names in (("applied", result.applied), ("needs a restart", result.needs_restart))
         if names
     ]
-    show(
+    show_message(
         arguments,
         {"applied": result.applied, "needs_restart": result.needs_restart, "warnings": result.warnings},
         "".join(lines) or "nothing changed\n",

@@ -18,7 +18,8 @@ from time import monotonic, sleep
 from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import fingerprint_of_text
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.output import Exit, printable, show, warn
+from gossipd.ctl.name_lists import names_by_reason
+from gossipd.ctl.output import Exit, show_message, warn
 from gossipd.ctl.progress import Progress
 
 ATTEMPTS_MAX = 3  # how often each step is attempted, because packets may be lost
@@ -173,13 +174,14 @@ def rotate(client: Client, key: str, arguments: Arguments) -> int:
         error = STOPPED_MESSAGE
     missing = dict(sorted(rotation.missing.items()))
     fingerprint = fingerprint_of_text(key)
-    show(
+    show_message(
         arguments,
         {"error": error, "fingerprint": fingerprint, "missing": missing},
         "" if error else f"the cluster's key is now {fingerprint}; all other keys were removed\n",
     )
-    for name, reason in missing.items():
-        warn(f"{printable(name)}: {reason}" if error else f"{printable(name)}: {reason}; {LEFT_BEHIND_MESSAGE}")
+    for names, count, reason in names_by_reason(missing):
+        subject = f"{names}:" if count == 1 else f"each of {names}:"
+        warn(f"{subject} {reason}" if error else f"{subject} {reason}; {LEFT_BEHIND_MESSAGE}")
     if error:
         warn(error)
     return Exit.PARTIAL if missing else Exit.OK

@@ -84,6 +84,13 @@ def test_a_name_that_is_wider_than_the_lines_is_not_cut_and_uses_up_their_rows()
     assert name_lines(["a" * 255, "b" * 255], 80, 3) == (["a" * 255], 1)
 
 
+def test_names_lose_their_domain_if_they_are_wider_than_the_lines():
+    names = scattered(300, Random(1))
+    assert max(map(display_width, name_lines(names, 30, 1)[0])) <= 30
+    lines, omitted = name_lines(names, 30, None)
+    assert omitted == 0 and sorted(name for line in lines for name in expand(line)) == sorted(names)
+
+
 def test_no_names_and_no_room():
     assert name_lines([], 80, 3) == ([], 0)
     assert name_lines(["web1"], 80, 0) == ([], 1)

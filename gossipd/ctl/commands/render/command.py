@@ -12,7 +12,7 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from time import sleep, time
 from typing import NamedTuple
@@ -39,6 +39,7 @@ from gossipd.ctl.commands.render.service import (
     used_instances,
 )
 from gossipd.ctl.connection import connect
+from gossipd.ctl.name_lists import names_by_reason
 from gossipd.ctl.output import Exit, json_line, printable, warn, write_error
 from gossipd.ctl.services import instance_json
 from gossipd.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_left_or_displaced
@@ -199,8 +200,7 @@ def _select_members(arguments: Arguments, path: str) -> Selection:
             record = member_json(member) | ({"service": instance_json(instances[member.name])} if service else {})
             # The round trip escapes the bytes in tags that are not UTF-8, which could not be written to the file.
             records.append(json.loads(json_line(record)))
-        else:
-            warn(f"{member.name} is left out: not a host name")
+    _warn_of_left_out({member.name: "not a host name" for member in chosen if not HOST_NAME.fullmatch(member.name)})
     return Selection(records, failures, everyone)
 
 
@@ -303,9 +303,13 @@ def _render_without_rejected(members: list[Record], render: Renderer) -> str:
         ]
         if len(conflicting) >= remaining:
             raise rejection
-    for name, reason in left_out.items():
-        warn(f"{name} is left out: {reason}")
+    _warn_of_left_out(left_out)
     return render([member for member in members if member["name"] not in left_out])
+
+
+def _warn_of_left_out(reasons: Mapping[str, str]) -> None:
+    for names, count, reason in names_by_reason(reasons):
+        warn(f"{names} {'is' if count == 1 else 'are'} left out: {reason}")
 
 
 def _find_rejected(members: list[Record], render: Renderer, backwards: bool) -> dict[str, str]:

@@ -14,7 +14,7 @@ from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
 from gossipd.core.services.catalog import instances_of, undrained
 from gossipd.ctl.commands.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
-from gossipd.ctl.name_lists import list_names
+from gossipd.ctl.name_lists import describe_names, list_names
 from gossipd.ctl.services import suggest_service
 
 SERVICE_SUFFIX = "service-name"
@@ -55,7 +55,8 @@ def endangered_servers(service: str, path: str, disappearing: Collection[str]) -
     recorded = (read_if_exists(_record_path(path)) or b"").decode(errors="replace").strip()
     if recorded == service or not read_if_exists(path):
         return ""
-    return f"the instances of {recorded!r}" if recorded else list_names(sorted(disappearing))
+    names = sorted(disappearing)
+    return f"the instances of {recorded!r}" if recorded else describe_names(names, list_names(names))
 
 
 def record_service(path: str, service: str) -> None:
