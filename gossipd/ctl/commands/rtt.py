@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.client.blocking import Client
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.output import CommandFailed, Exit, printable, show
@@ -19,7 +20,8 @@ def run(arguments: Arguments) -> int:
         for name in names:
             coordinate = client.coordinate(name)
             if coordinate is None:
-                raise CommandFailed(Exit.NO_MATCH, f"no coordinate for {name!r}: unknown member, or not measured yet")
+                problem = f"no coordinate for {name!r}: unknown member, or not measured yet"
+                raise CommandFailed(Exit.NO_MATCH, problem + _suggest_member(client, name))
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
     show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)}, _format_estimate(names, rtt_ms))
@@ -31,3 +33,11 @@ def _format_estimate(names: list[str], rtt_ms: float) -> str:
     parts = [printable(names[0]), f"<-> {printable(names[1])}:", f"{rtt_ms:.3f} ms"]
     size = terminal_size()
     return "".join(f"{line}\n" for line in (fill_lines(parts, size[0], "") if size else [" ".join(parts)]))
+
+
+def _suggest_member(client: Client, name: str) -> str:
+    """Return the suggestion for `name` if no member has it, or ""."""
+    from gossipd.ctl.member_names import suggest_members
+
+    known = [member.name for member in client.members()]
+    return "" if name in known else suggest_members([name], known)
