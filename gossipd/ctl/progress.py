@@ -10,6 +10,7 @@ from time import monotonic
 from gossipd.cpython import allocate_lock, signal
 from gossipd.ctl.output import Exit, display_width
 from gossipd.ctl.stdout import raise_on_lost_output
+from gossipd.ctl.terminal import COLUMNS_DEFAULT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 FIRST_UPDATE_S = 0.4  # commands that finish sooner show no progress message
 UPDATE_INTERVAL_S = 0.25
 READER_POLL_INTERVAL_S = 0.5  # how often to check whether the reader of standard output is still there
-COLUMNS_DEFAULT = 80  # for terminals that do not report their width
 ELLIPSIS = "..."
 CLEAR_LINE = "\r\x1b[K"
 
@@ -75,24 +75,25 @@ class Progress:
         try:
             self._shown = True
             elapsed = f", {monotonic() - self._started:.0f} s "
-            _write_unbuffered(CLEAR_LINE + _fit_line(self._describe(), len(elapsed)) + elapsed)
+            _write_unbuffered(CLEAR_LINE + _fit_line(self._describe(), elapsed))
         finally:
             self._printing.release()
 
 
-def _fit_line(text: str, reserved: int) -> str:
-    """Shorten `text` so that `reserved` more columns fit on the terminal's line. A wrapped line cannot be erased."""
+def _fit_line(text: str, end: str) -> str:
+    """Return `text`, shortened so that it fits on the terminal's line, and `end`. A wrapped line cannot be erased."""
     try:
         columns = os.get_terminal_size(2).columns
     except OSError:
         columns = 0
-    room = (columns or COLUMNS_DEFAULT) - reserved - 1
+    width = (columns or COLUMNS_DEFAULT) - 1
+    room = width - len(end)
     if display_width(text) <= room:
-        return text
+        return text + end
     text = text[: max(room, 0)]
     while text and display_width(text + ELLIPSIS) > room:
         text = text[:-1]
-    return text + ELLIPSIS
+    return (text + ELLIPSIS + end)[:width] if room < len(ELLIPSIS) else text + ELLIPSIS + end
 
 
 def _write_unbuffered(text: str) -> None:

@@ -4,17 +4,28 @@ from __future__ import annotations
 
 from time import monotonic, time
 
-from gossipd.client.blocking import Client, PathResult, PathTest, Query
+from gossipd.client.blocking import Client, PathResult, PathTest, Query, Trouble
 from gossipd.client.calls import PING_QUERY
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
-from gossipd.ctl.output import CommandFailed, Exit, elapsed_ms, printable, show, warn
+from gossipd.ctl.name_lists import describe_names, labelled_names
+from gossipd.ctl.output import INDENT, CommandFailed, Exit, display_width, elapsed_ms, fit_prose, printable, show, warn
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import table
+from gossipd.ctl.short_names import shorten_names
+from gossipd.ctl.tables import KEEP, NAMES, align, table
+from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.trouble_groups import group_troubles
+from gossipd.ctl.trouble_screen import groups_text
 from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
+from gossipd.ctl.wrapping import wrap
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
+TEST_HEADING = ["TEST", "RESULT", "OBSERVED"]
+SEE_ALL = "to see everything, run: gossipctl status --all"
+SPARE_ROWS = 7  # the rows of a terminal that are needed for the heading, the warnings and the prompt
+SLOWEST_MAX = 5  # how many members the summary shows with their times
+SILENT_LINES_MAX = 5  # how many lines of the summary the members that did not reply may fill
 CANNOT_TEST = (
     "Serf's agent and earlier versions of gossipd cannot test a single member; "
     "to ping all members, run: gossipctl reachability"
@@ -47,7 +58,7 @@ def _test_member(arguments: Arguments, name: str) -> int:
             "seen_from": path.seen_from or None,
             "troubles": [trouble_json(trouble) for trouble in by_importance(troubles)],
         },
-        _path_text(path) + troubles_text(troubles, time()),
+        _path_text(path) + _troubles_text(troubles),
     )
     return Exit.OK if is_ok else Exit.PARTIAL
 
@@ -82,7 +93,30 @@ def _path_text(path: PathResult) -> str:
     counts = [f"{results.count(result)} {result}" for result in RESULTS if result in results]
     rows = [[printable(test.test), _result(test), printable(test.observed)] for test in path.tests]
     summary = printable(f"{path.name} at {path.address}: {', '.join(counts)}")
-    return f"{summary}\n\n{table(['TEST', 'RESULT', 'OBSERVED'], rows, color_column=1)}"
+    size = terminal_size()
+    if size is not None:
+        rows = _wrap_observations(rows, size[0])
+    return fit_prose(f"{summary}\n\n") + align(TEST_HEADING, rows, color_column=1)
+
+
+def _wrap_observations(rows: list[list[str]], columns: int) -> list[list[str]]:
+    """Continue each observation that is too long for the terminal in further rows, so that none of it is cut."""
+    start = sum(max(map(display_width, column)) + 2 for column in list(zip(TEST_HEADING, *rows, strict=True))[:2])
+    result = []
+    for test, outcome, observed in rows:
+        first, *rest = wrap(observed, max(columns - start, 1))
+        result += [[test, outcome, first], *(["", "", line] for line in rest)]
+    return result
+
+
+def _troubles_text(troubles: list[Trouble]) -> str:
+    """Format the troubles that concern the tested member, on a terminal as `gossipctl status` does."""
+    now = time()
+    text = troubles_text(troubles, now)
+    size = terminal_size()
+    if size is None or all(display_width(line) <= size[0] for line in text.splitlines()):
+        return text
+    return groups_text(group_troubles(troubles, [], now), now, size[0], size[1] // 2, SEE_ALL)
 
 
 def _ping_all(arguments: Arguments) -> int:
@@ -97,7 +131,6 @@ def _ping_all(arguments: Arguments) -> int:
         members = client.members()
     if silent is None:  # Serf's agent does not report which members stayed silent
         silent = [member.name for member in members if member.status == "alive" and member.name not in query.acked]
-    rows = [[printable(name), f"{after_ms:.1f}ms"] for name, after_ms in reached]
     show(
         arguments,
         {
@@ -105,11 +138,32 @@ def _ping_all(arguments: Arguments) -> int:
             "silent": silent,
             "duration_ms": elapsed_ms(started),
         },
-        table(["NODE", "AFTER"], rows + [[printable(name), "no reply"] for name in silent]),
+        _pings_text(reached, silent, arguments),
     )
     if failed := [member.name for member in members if member.status == "failed"]:
-        warn(f"failed members were not pinged: {', '.join(failed)}; for the reason, run: gossipctl status")
+        warn(f"failed members were not pinged: {describe_names(failed)}; for the reason, run: gossipctl status")
     if silent:
         warn(f"{len(silent)} of {len(silent) + len(reached)} live members did not respond")
         return Exit.PARTIAL
     return Exit.OK
+
+
+def _pings_text(reached: list[tuple[str, float]], silent: list[str], arguments: Arguments | None = None) -> str:
+    """Format a row for each member, or a summary if those do not fit the terminal. `reached` is in order of arrival."""
+    rows = [[printable(name), f"{after_ms:.1f}ms"] for name, after_ms in reached]
+    size = terminal_size()
+    if size is None or len(reached) + len(silent) <= max(size[1] - SPARE_ROWS, SLOWEST_MAX):
+        rows += [[printable(name), "no reply"] for name in silent]
+        return table(["NODE", "AFTER"], rows, roles=[NAMES, KEEP], arguments=arguments)
+    lines = []
+    if reached:
+        _, median = rows[(len(rows) - 1) // 2]
+        count = f"{len(reached)} of {len(reached) + len(silent)} live members"
+        lines += [*wrap(f"{count} replied, half of them within {median}", size[0], INDENT, ""), ""]
+        short_names = shorten_names((name for name, _ in rows), size[0] - len(f"  {rows[-1][1]}"))
+        slowest = [[short_names[name], after] for name, after in reversed(rows[-SLOWEST_MAX:])]
+        lines += [*align(["SLOWEST", "AFTER"], slowest).splitlines(), ""]
+    if silent:
+        lines += labelled_names(f"no reply  {len(silent)}", silent, size[0], SILENT_LINES_MAX)[0]
+    lines += wrap("For every member, run: gossipctl reachability | cat", size[0], INDENT, "")
+    return "".join(f"{line}\n" for line in lines)

@@ -59,3 +59,22 @@ def test_a_thousand_unknown_names_among_ten_thousand_members_take_little_time():
     started = process_time()
     assert suggest_members([f"ip-10-9-{number}-1{DOMAIN}" for number in range(1000)], known)
     assert process_time() - started < 3
+
+
+@pytest.mark.parametrize(
+    "line", ["members NAME", "rtt NAME", "rtt NAME alpha", "forget NAME", "force-leave NAME", "query x --node NAME"]
+)
+def test_commands_suggest_a_member_but_do_not_act_on_the_beginning_of_its_name(ctl, line):
+    code, out, err = ctl(*line.replace("NAME", "BET").split())
+    assert code == 3 and "; did you mean 'beta'?\n" in err and "beta" not in out
+
+
+def test_a_member_that_a_filter_excludes_gets_no_suggestion(ctl):
+    assert ctl("members", "beta", "--failed") == (3, "", "gossipctl: no member matches\n")
+
+
+def test_a_range_gets_suggestions_only_if_it_matches_no_member(ctl, cluster):
+    for number in (1, 3):
+        cluster.add(f"web{number}.example.org", b"")
+    assert ctl("query", "x", "--node", "web[1-3].example.org")[2] == ""
+    assert "; did you mean web[1,3].example.org?\n" in ctl("query", "x", "--node", "web[1-3]")[2]

@@ -202,9 +202,10 @@ def test_a_closed_pipe_ends_the_fetching_but_not_the_run(cluster):
 @pytest.mark.parametrize("text", ["web1," * 40, "漢" * 40])
 def test_the_progress_message_never_wraps(monkeypatch, text):
     monkeypatch.setattr(os, "get_terminal_size", lambda descriptor: os.terminal_size((40, 24)))
-    shortened = progress._fit_line(text, reserved=6)
-    assert shortened.endswith("...") and progress.display_width(shortened) == 33
-    assert progress._fit_line(text[:5], reserved=6) == text[:5]
+    shortened = progress._fit_line(text, ", 1 s ")
+    assert shortened.endswith("..., 1 s ") and progress.display_width(shortened) == 39
+    assert progress._fit_line(text[:5], ", 1 s ") == text[:5] + ", 1 s "
+    assert progress._fit_line(text, ", 1" + "0" * 40) == "..., 1" + "0" * 33
 
 
 # --- --output-dir ---

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from gossipd.ctl.arguments import Arguments, UsageError
-from gossipd.ctl.commands.query.names import clause, expand_nodes, list_names
+from gossipd.ctl.commands.query.names import clause, expand_nodes, list_names, unmatched_nodes
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.runner import Interruption, QueryRunner
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
 from gossipd.ctl.output import CommandFailed, Exit, warn
+from gossipd.ctl.progress import Progress
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # it is slow to import, and most queries are not signed
@@ -29,8 +30,9 @@ def run_query(arguments: Arguments, options: QueryOptions) -> int:
     with QueryRunner(arguments) as runner:
         nodes = expand_nodes(arguments.texts("node"), runner.client)
         targets = Targets(runner.client, nodes, options.tags)
-        runner.member_count = len(targets.alive)
-        _check_targets(arguments, options, targets)
+        runner.expect(targets)
+        with Progress(None):
+            _check_targets(arguments, options, targets)
         signer = _make_signer(arguments, options, runner) if options.is_signed and targets.alive else None
         if options.batch:
             from gossipd.ctl.commands.query.batches import BatchedRun
@@ -68,9 +70,13 @@ def run_query(arguments: Arguments, options: QueryOptions) -> int:
 
 def _check_targets(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
     """Warn of probable errors in the selection. Raises UsageError if the query needs a list that gossipctl lacks."""
+    warning_count = len(arguments.warnings)
     arguments.check_names(targets.unknown_names, "--node")
-    if targets.unknown_names and (options.is_signed or options.is_paced):
-        arguments.warn(f"no member is named {list_names(targets.unknown_names)}; see: gossipctl members")
+    is_explained = len(arguments.warnings) > warning_count
+    suggestion = _suggest_members(arguments, targets) if targets.unknown_names and not is_explained else ""
+    if suggestion or (targets.unknown_names and (options.is_signed or options.is_paced)):
+        advice = suggestion or "; see: gossipctl members"
+        arguments.warn(f"no member is named {list_names(targets.unknown_names)}{advice}")
     if not targets.filter_error:
         if targets.filtered_out:
             arguments.warn(f"not queried, because --tag does not match: {list_names(targets.filtered_out)}")
@@ -80,6 +86,13 @@ def _check_targets(arguments: Arguments, options: QueryOptions, targets: Targets
         raise UsageError(
             f"option --tag: cannot determine which members match, and a signature names them: {targets.filter_error}"
         )
+
+
+def _suggest_members(arguments: Arguments, targets: Targets) -> str:
+    """Return the suggestion for the values of --node that match nothing. A range with gaps is not a mistake."""
+    from gossipd.ctl.member_names import suggest_members
+
+    return suggest_members(unmatched_nodes(arguments.texts("node"), targets.member_names), targets.member_names)
 
 
 def _make_signer(arguments: Arguments, options: QueryOptions, runner: QueryRunner) -> Signer:

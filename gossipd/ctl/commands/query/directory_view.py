@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 from errno import ELOOP
 
+from gossipd.ctl.commands.query.names import list_ranges
 from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.commands.query.views import Arrival, View, explain_unknown, write_pieces
+from gossipd.ctl.commands.query.views import Arrival, View, explain_unknown, fit_summary, write_pieces
+from gossipd.ctl.name_lists import describe_names
 from gossipd.ctl.output import CommandFailed, Exit, printable, warn_verbatim
 from gossipd.ctl.ranges import fold
 from gossipd.text import to_bytes
@@ -75,12 +77,15 @@ class DirectoryView(View):
             file.write(data)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([summary.to_ranges(self._acks_requested)])
+        rows = summary.range_rows(self._acks_requested)
+        write_pieces([fit_summary(summary.to_ranges(self._acks_requested), rows, shown=[])])
         explain_unknown(summary)
         for error, members in self._unwritten.items():
-            warn_verbatim(printable(f"cannot write the output of {fold(members)} to {self._path}: {error}"))
-        if stale := fold(self._stale_files()):
-            shown = stale if len(stale) <= STALE_CHARACTERS_MAX else stale[:STALE_CHARACTERS_MAX] + "..."
+            warn_verbatim(printable(f"cannot write the output of {list_ranges(members)} to {self._path}: {error}"))
+        if files := self._stale_files():
+            stale = fold(files)
+            cut = stale if len(stale) <= STALE_CHARACTERS_MAX else stale[:STALE_CHARACTERS_MAX] + "..."
+            shown = describe_names(files, cut)
             warn_verbatim(printable(f"warning: {self._path} also has files that are not from this run: {shown}"))
 
     def _stale_files(self) -> list[str]:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Answer
-from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.commands.query.member_lines import MemberLines, lines_for
+from gossipd.ctl.commands.query.summary import QuerySummary, Targets
+from gossipd.ctl.commands.query.terminal_summary import format_summary
 from gossipd.ctl.commands.query.views import (
     Arrival,
     View,
     describe_failure,
     describe_left_out,
     explain_unknown,
+    fit_summary,
     printable_pieces,
     write_pieces,
 )
-from gossipd.ctl.output import BOLD, RED, colored, colors_wanted, printable
+from gossipd.ctl.name_lists import name_lines
+from gossipd.ctl.output import BOLD, RED, colored, colors_wanted, display_width, printable
 from gossipd.ctl.ranges import fold, name_order
 from gossipd.text import to_text
 
@@ -22,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 MARGIN = "  "
+HEADING_LINES_MAX = 3  # on a terminal, how many lines the names above an output may fill, unless it is a failure
 
 
 class _Group:
@@ -45,6 +50,9 @@ class _Group:
         compared_bytes = self.answer.kept_bytes or len(self.output)
         return len(self.names) > 1 and self.answer.left_out + len(self.output) > compared_bytes
 
+    def text(self) -> str:
+        return to_text(self.output).removesuffix("\n")
+
     def order(self) -> tuple[object, ...]:
         """Return a key that sorts successes first, then larger groups, then by name."""
         return bool(self.failure), -len(self.names), min(map(name_order, self.names))
@@ -59,6 +67,11 @@ class FoldView(View):
     def __init__(self, acks_requested: bool) -> None:
         self._acks_requested = acks_requested
         self._groups: dict[tuple[str, bytes | str, int], _Group] = {}
+        self._lines: MemberLines | None = None  # the layout for many members on a terminal
+        self._has_cut_names = False
+
+    def expect(self, targets: Targets) -> None:
+        self._lines = lines_for(targets)
 
     def add(self, arrival: Arrival) -> None:
         if not arrival.answer.ack:
@@ -66,25 +79,48 @@ class FoldView(View):
             self._groups.setdefault(group.key(), group).names.add(arrival.answer.node)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        for group in sorted(self._groups.values(), key=_Group.order):
+        groups = sorted(self._groups.values(), key=_Group.order)
+        if self._lines:
+            self._lines.make_room(group.text() for group in groups if len(group.names) == 1 and not group.failure)
+        for group in groups:
             write_pieces(self._format(group))
-        rows = summary.to_ranges(self._acks_requested)
-        write_pieces(["\n" + rows if self._groups else rows])
+        rows = summary.range_rows(self._acks_requested)
+        if self._lines:
+            text = format_summary(rows, self._lines.columns, ["failed"], self._has_cut_names)
+        else:
+            text = fit_summary(summary.to_ranges(self._acks_requested), rows, ["failed"])
+        write_pieces(["\n" + text if groups else text])
         explain_unknown(summary)
 
     def _format(self, group: _Group) -> Iterator[str]:
-        heading = f"{printable(fold(group.names))} ({len(group.names)})"
-        if group.failure:
-            heading += f" failed, {group.failure}"
-        yield (colored(heading, RED if group.failure else BOLD) if colors_wanted() else heading) + "\n"
+        has_twin = (group.failure, group.output + b"\n", group.answer.left_out) in self._groups
+        needs_remark = has_twin and not group.output.endswith(b"\n")  # the two groups would look the same
+        if self._lines and len(group.names) == 1 and not group.answer.left_out and not needs_remark:
+            notes = [f"failed, {group.failure}"] if group.failure else []
+            yield from self._lines.format(group.answer.node, notes, group.text(), bool(group.failure))
+            return
+        for line in self._heading(group):
+            yield (colored(line, RED if group.failure else BOLD) if colors_wanted() else line) + "\n"
         if group.answer.left_out:
             caveat = " (they may differ from member to member)" if group.may_differ() else ""
             yield f"{MARGIN}{describe_left_out(group.answer)}{caveat}\n"
         if not group.output:
             return
         yield MARGIN
-        yield from printable_pieces(to_text(group.output).removesuffix("\n"), MARGIN)
+        yield from printable_pieces(group.text(), MARGIN)
         yield "\n"
-        has_twin = (group.failure, group.output + b"\n", group.answer.left_out) in self._groups
-        if has_twin and not group.output.endswith(b"\n"):  # the two groups would look the same
+        if needs_remark:
             yield f"{MARGIN}[no final newline]\n"
+
+    def _heading(self, group: _Group) -> list[str]:
+        """Return the lines with the names of a group, their number, and how they have failed."""
+        end = f"({len(group.names)}) failed, {group.failure}" if group.failure else f"({len(group.names)})"
+        if self._lines is None:
+            return [f"{printable(fold(group.names))} {end}"]
+        lines, omitted = name_lines(group.names, self._lines.columns, None if group.failure else HEADING_LINES_MAX)
+        if omitted:
+            self._has_cut_names = True
+            end = f"and {omitted} more {end}"
+        if display_width(f"{lines[-1]} {end}") > self._lines.columns:
+            return [*lines, end]
+        return [*lines[:-1], f"{lines[-1]} {end}"]

@@ -27,6 +27,12 @@ def expand_nodes(texts: list[str], client: Client) -> list[str]:
     return list(dict.fromkeys(names))
 
 
+def unmatched_nodes(texts: list[str], known: set[str]) -> list[str]:
+    """Return the names in those values of --node that stand for no `known` name. `expand_nodes` must accept them."""
+    values = [expand(text) if _is_range(text) else [text] for text in texts if text not in known]
+    return [name for names in values if known.isdisjoint(names) for name in names]
+
+
 def node_values(names: list[str], known: set[str], prefer_ranges: bool) -> list[str]:
     """Return values of --node from which `expand_nodes` gets exactly `names`, if the members are those in `known`."""
     if prefer_ranges or len(names) > PLAIN_NAMES_MAX:
@@ -37,8 +43,17 @@ def node_values(names: list[str], known: set[str], prefer_ranges: bool) -> list[
 
 
 def list_names(names: list[str]) -> str:
-    """Return the names for a message: "web1, web2", or ranges if there are many. The text is not yet `printable`."""
-    return fold(names) if len(names) > PLAIN_NAMES_MAX else ", ".join(sorted(names))
+    """Return the names for a message: "web1, web2", or ranges if there are many. A terminal gets only the first."""
+    from gossipd.ctl.name_lists import describe_names
+
+    return describe_names(names, fold(names) if len(names) > PLAIN_NAMES_MAX else ", ".join(sorted(names)))
+
+
+def list_ranges(names: list[str]) -> str:
+    """Like `list_names`, but with ranges for a few names too."""
+    from gossipd.ctl.name_lists import describe_names
+
+    return describe_names(names, fold(names))
 
 
 def clause(names: list[str], singular: str, plural: str) -> str:

@@ -39,12 +39,14 @@ from gossipd.ctl.commands.query.rolling_connection import RollingConnection
 from gossipd.ctl.output import format_duration, printable, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.ranges import fold
+from gossipd.ctl.short_names import shorten_names
 from gossipd.text import to_bytes
 
 SETTLE_S = 6.0  # with the default checks, a service that hangs is down after 5.1 s: an interval and two timeouts
 POLL_INTERVAL_S = 0.25  # the pause between two readings of the member list
 PING_INTERVAL_S = 2.0  # the time between pings while the members settle; every member has to forward them
 RECONNECT_S = 1.0  # how long one look waits for a daemon that is restarting
+PROGRESS_NAME_WIDTH = 20  # a longer name would push the reason for the wait off the progress line
 
 UP_EXPRESSION = "[0-9]+(:(:.*)?)?"  # the values of a service's tag that mean up, on any port
 # With these limits, a ping fits a query's 1,024 bytes.
@@ -73,6 +75,7 @@ class Readiness:
         self._wait_s = wait_s
         self._expected: dict[str, set[str]] = {name: set() for name in names}
         self._members: dict[str, Member] = {}  # the member list at the latest look
+        self._short_names = shorten_names(map(printable, names), PROGRESS_NAME_WIDTH)
         self._good_since: float | None = None
         self.problems: list[Problem] = []
 
@@ -139,7 +142,8 @@ class Readiness:
         if problems := self.problems:
             others = f" and {len(problems) - 1} more" if len(problems) > 1 else ""
             limit = format_duration(self._wait_s)
-            return printable(f"{problems[0].node}{others}: {problems[0].why}; waiting up to {limit}")
+            node = self._short_names[printable(problems[0].node)]
+            return printable(f"{node}{others}: {problems[0].why}; waiting up to {limit}")
         if self._good_since is None:
             return f"checking {label}"
         return f"up, and settling for {SETTLE_S:g} s: {label}"

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sys
 from shlex import quote
 
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.query.names import clause, list_names, node_values
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.name_lists import PLAIN_WIDTH_MAX
 from gossipd.ctl.output import pluralize, printable, warn, warn_verbatim
 from gossipd.ctl.spec_types import FOLD
+from gossipd.ctl.terminal import terminal_size
 from gossipd.text import to_bytes, to_text
 
 PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standard input
@@ -41,14 +44,18 @@ class StoppedRun:
     def report(self, payload: bytes | None, member_names: set[str]) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
 
-        The command selects only members that are not known to have succeeded. It is the end of the last line, so that
-        it can be copied.
+        The command selects only members that are not known to have succeeded. It is the end of a line, so that it
+        can be copied.
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + self._missed + summary.not_asked
         if remaining:
             self._warn_before_resuming(set(remaining), payload)
-            warn_verbatim(f"stopped: {self._reason()}. To resume: {self._command(remaining, payload, member_names)}")
+            command = self._command(remaining, payload, member_names)
+            warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
+            size = terminal_size(sys.stderr)
+            if size is not None and len(command) > size[0] * size[1] // 2:  # it may push the reason off the screen
+                warn_verbatim(f"stopped: {self._reason()}. The command above resumes the run")
         elif self._wait_clauses:
             warn_verbatim(f"stopped: {self._reason()}. No member is left to run the script, so do not repeat it")
 
@@ -65,7 +72,7 @@ class StoppedRun:
             (summary.no_handler if self._options.requires_handler else [], "has no handler", "have no handler"),
             (self._missed, "is not alive", "are not alive"),
         )
-        clauses = [clause(names, singular, plural) for names, singular, plural in groups if names]
+        clauses = [_brief_clause(names, singular, plural) for names, singular, plural in groups if names]
         reason = "; ".join(clauses + self._wait_clauses)
         return printable(reason) or f"{pluralize(len(summary.not_asked), 'member')} not queried"
 
@@ -107,7 +114,8 @@ class StoppedRun:
         # A signature holds each member to the tags. A name that is not a member's has not been tested against them.
         if options.is_signed or not member_names.issuperset(nodes):
             words += [f"--tag={text}" for text in arguments.texts("tag")]
-        prefer_ranges = options.is_signed or options.is_paced
+        is_long = sys.stderr.isatty() and len(", ".join(nodes)) > PLAIN_WIDTH_MAX
+        prefer_ranges = options.is_signed or options.is_paced or is_long
         words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
         words += ["--"] if options.is_exec else ["--", arguments.words[0]]
         if payload:
@@ -123,6 +131,14 @@ class StoppedRun:
         # A shell that does not know the $'...' form would turn the script into another one, which would then be signed.
         script = to_text(payload).removesuffix("\n")
         return script if script.isprintable() else None
+
+
+def _brief_clause(names: list[str], singular: str, plural: str) -> str:
+    """Like `clause`, but on a terminal, members that do not fit one line are only counted: the summary names them."""
+    size = terminal_size(sys.stderr)
+    if size is not None and sys.stdout.isatty() and len(names) > 1 and len(list_names(names)) > size[0]:
+        return f"{len(names)} members {plural}"
+    return clause(names, singular, plural)
 
 
 def _shell_quote(word: str) -> str:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import sys
 from math import inf
 from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
 from gossipd.cpython import signal
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.commands.query.summary import QuerySummary
+from gossipd.ctl.commands.query.names import list_ranges
+from gossipd.ctl.commands.query.summary import QuerySummary, Targets
 from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, TextView, View
 from gossipd.ctl.connection import RESTART_TIMEOUT_S, connect, reconnect
 from gossipd.ctl.output import elapsed_ms, pluralize, printable, warn_verbatim
@@ -51,8 +53,8 @@ class QueryResult:
 class QueryRunner:
     """Sends the query of a command line, once or once per batch, and prints what arrives.
 
-    As a context manager, it shows a progress message and closes the connection at the end. Set `member_count` to the
-    number of members in all batches, for that message.
+    As a context manager, it shows a progress message and closes the connection at the end. Call `expect` before
+    the first query.
     """
 
     def __init__(self, arguments: Arguments) -> None:
@@ -75,7 +77,8 @@ class QueryRunner:
         self._failed: set[str] = set()
         self._fetching: set[str] = set()
         self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
-        self.member_count: int | None = None
+        self._member_count = 0  # in all batches
+        self._batch_label = ""
         self.client = connect(arguments)
         self.on_reconnect: Callable[[Client], None] | None = None  # is called before a query is resumed on a new client
 
@@ -102,6 +105,11 @@ class QueryRunner:
         """True if an output could not be written to its file."""
         return self._view.failed
 
+    def expect(self, targets: Targets) -> None:
+        """Pass the members of all batches to the progress message and the view."""
+        self._member_count = len(targets.alive)
+        self._view.expect(targets)
+
     def _describe_progress(self) -> str:
         """Return the progress message, such as "12 of 50 ended, 1 failed, at work: web[13-50]"."""
         query = self._current
@@ -109,7 +117,9 @@ class QueryRunner:
             return "sending query"
         ended = len(self._ended)
         # More members than expected may respond, if some have joined in the meantime.
-        parts = [f"{ended} of {max(self.member_count, ended)} ended" if self.member_count else f"{ended} ended"]
+        parts = [f"{ended} of {max(self._member_count, ended)} ended" if self._member_count else f"{ended} ended"]
+        if self._batch_label:
+            parts.append(self._batch_label)
         if self._failed:
             parts.append(f"{len(self._failed)} failed")
         if self._fetching:
@@ -140,6 +150,7 @@ class QueryRunner:
             signature=signature,
         )
         self._current = query
+        self._batch_label = batch_label
         deadline = monotonic() + (self._timeout_s or inf)
         was_resumed = False
         interruption: Interruption | None = None
@@ -229,7 +240,7 @@ class QueryRunner:
         """Print what the format has left for the end, the summary, and which outputs are incomplete."""
         self._view.finish(summary, elapsed_ms(self._started))
         for reason, names in self._incomplete.items():
-            warn_verbatim(printable(f"output of {fold(names)} is incomplete: {reason}"))
+            warn_verbatim(printable(f"output of {list_ranges(names)} is incomplete: {reason}"))
 
 
 def _choose_view(arguments: Arguments, progress: Progress) -> View:
@@ -248,6 +259,10 @@ def _choose_view(arguments: Arguments, progress: Progress) -> View:
         from gossipd.ctl.commands.query.json_views import JsonLinesView, JsonView
 
         return JsonView(arguments.words[0]) if output_format == JSON else JsonLinesView(progress)
+    if sys.stdout.isatty():
+        from gossipd.ctl.commands.query.member_lines import TerminalTextView
+
+        return TerminalTextView(progress, acks_requested)
     return TextView(progress, acks_requested)
 
 

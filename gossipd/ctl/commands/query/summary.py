@@ -89,6 +89,16 @@ class QuerySummary:
 
         The members in `fetched` are shown as answered instead of done, because their long outputs have arrived whole.
         """
+        rows = self.text_rows(acks_requested, fetched)
+        width = max(LABEL_WIDTH_MIN, *map(len, rows))
+        lines = []
+        for label, names in rows.items():
+            count = "  ?" if names is None else f"{len(names):3}"
+            lines.append(f"{label:{width}}  {count}  {printable(', '.join(sorted(names or ())))}".rstrip() + "\n")
+        return "".join(lines)
+
+    def text_rows(self, acks_requested: bool, fetched: set[str]) -> dict[str, list[str] | None]:
+        """Return the names in each row of `to_text`, by its label."""
         # Each row is a label, the names, and whether the row is shown even if it is empty.
         all_rows = (
             ("acked", self.acked, acks_requested),
@@ -96,23 +106,21 @@ class QuerySummary:
             ("done", [name for name in self.done if name not in fetched], False),
             *((label, names, names is self.no_ack) for label, names in self._other_rows(acks_requested)),
         )
-        rows = {label: names for label, names, always in all_rows if names or always}
-        width = max(LABEL_WIDTH_MIN, *map(len, rows))
-        lines = []
-        for label, names in rows.items():
-            count = "  ?" if names is None else f"{len(names):3}"
-            lines.append(f"{label:{width}}  {count}  {printable(', '.join(sorted(names or ())))}".rstrip() + "\n")
-        return "\n" + "".join(lines)
+        return {label: names for label, names, always in all_rows if names or always}
 
     def to_ranges(self, acks_requested: bool) -> str:
         """Format the rows that have names, with the names folded into ranges. "ok" stands for answered and done."""
-        all_rows = (("ok", self.answered + self.done), *self._other_rows(acks_requested))
-        rows = {label: names for label, names in all_rows if names}
+        rows = self.range_rows(acks_requested)
         width = max([3, *(len(str(len(names))) for names in rows.values())])
         return "".join(
             f"{label:{RANGES_LABEL_WIDTH}}  {len(names):{width}}  {printable(fold(names))}\n"
             for label, names in rows.items()
         )
+
+    def range_rows(self, acks_requested: bool) -> dict[str, list[str]]:
+        """Return the names in each row of `to_ranges`, by its label."""
+        all_rows = (("ok", self.answered + self.done), *self._other_rows(acks_requested))
+        return {label: names for label, names in all_rows if names}
 
     def _other_rows(self, acks_requested: bool) -> tuple[tuple[str, list[str] | None], ...]:
         """Return the label and the names of each row whose members are not known to have succeeded."""

@@ -5,15 +5,16 @@ from __future__ import annotations
 import sys
 
 from gossipd.client.blocking import Answer
-from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.output import printable, warn
+from gossipd.ctl.commands.query.summary import QuerySummary, Targets
+from gossipd.ctl.output import display_width, printable, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.stdout import is_output_lost
+from gossipd.ctl.terminal import terminal_size
 from gossipd.text import to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
 PIECE_CHARACTERS = 1 << 13  # how much of an output is escaped and indented at a time
 INTERRUPTED = "the command was interrupted before it was fetched"  # a value of `left_out_why`
@@ -43,6 +44,9 @@ class View:
     folds_outputs = False  # whether equal outputs count once towards the limit on those
     failed = False  # whether it could not store an output
 
+    def expect(self, targets: Targets) -> None:
+        """Prepare for the answers of these members."""
+
     def wants_outputs(self) -> bool:
         """Return False if long outputs need not be fetched any more, because they cannot be shown."""
         return not is_output_lost()
@@ -70,8 +74,19 @@ class TextView(View):
         self._progress.print(_answer_text(arrival.answer))
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([summary.to_text(self._acks_requested, self._fetched)])
+        text = summary.to_text(self._acks_requested, self._fetched)
+        write_pieces(["\n", fit_summary(text, summary.text_rows(self._acks_requested, self._fetched), ["failed"])])
         explain_unknown(summary)
+
+
+def fit_summary(text: str, rows: Mapping[str, list[str] | None], shown: Collection[str]) -> str:
+    """Return the summary `text`, or on a terminal that it does not fit, the result of `format_summary`."""
+    size = terminal_size()
+    if size is None or all(display_width(line) <= size[0] for line in text.splitlines()):
+        return text
+    from gossipd.ctl.commands.query.terminal_summary import format_summary
+
+    return format_summary(rows, size[0], shown)
 
 
 def write_pieces(pieces: Iterable[str]) -> None:

@@ -1,0 +1,212 @@
+"""Messages and the results of queries on a terminal, and that a pipe gets none of that layout."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+
+import pytest
+
+from gossipd.ctl.commands import reachability
+from gossipd.ctl.commands.query.member_lines import FEW_MEMBERS_MAX
+from gossipd.ctl.commands.query.terminal_summary import ROW_LINES_MAX, format_summary
+from gossipd.ctl.name_lists import SEPARATE_MESSAGES_MAX, names_by_reason
+from gossipd.ctl.output import display_width, fit_prose, warn, warn_verbatim
+from gossipd.ctl.ranges import expand
+from gossipd.errors import how_to_get_access
+
+DOMAIN = ".eu-central-1.compute.internal"
+UPTIME = " 04:12:40 up 12 min,  0 users,  load average: 0.21, 0.33, 0.18"
+
+
+def fleet_names(count):
+    return [f"ip-10-0-{number % 40}-{number * 7 % 251}{DOMAIN}" for number in range(count)]
+
+
+@pytest.fixture
+def terminal(capsys, monkeypatch):
+    """Return a function that makes streams count as terminals. Progress messages and colors stay off."""
+
+    def attach(columns=80, streams=("stdout", "stderr")):
+        monkeypatch.setenv("COLUMNS", str(columns))
+        monkeypatch.setenv("LINES", "24")
+        monkeypatch.setenv("TERM", "dumb")
+        for name in streams:
+            monkeypatch.setattr(getattr(sys, name), "isatty", lambda: True, raising=False)
+
+    return attach
+
+
+def widest(text):
+    return max(map(display_width, text.splitlines()))
+
+
+# --- messages ---
+
+
+def test_each_stream_decides_for_itself_whether_to_wrap(terminal, capsys):
+    text = "word " * 20 + "end"
+    terminal(40, ["stderr"])
+    warn(text)
+    err = capsys.readouterr().err
+    assert widest(err) <= 40 and err.split() == f"gossipctl: {text}".split()
+    assert fit_prose(text + "\n") == text + "\n"
+
+
+def test_a_result_wraps_on_a_terminal_and_a_warning_does_not_in_a_pipe(terminal, capsys):
+    text = "word " * 20 + "end"
+    terminal(40, ["stdout"])
+    warn(text)
+    assert capsys.readouterr().err == f"gossipctl: {text}\n"
+    assert widest(fit_prose(text + "\n")) <= 40
+
+
+@pytest.mark.parametrize(
+    ("text", "command"),
+    [
+        ("interrupted; the drain stays in effect. To end it, run: gossipctl undrain web", "gossipctl undrain web"),
+        ("'a,b' is treated as one name; for several, write: --node a --node b", "--node a --node b"),
+        ("it has Windows line endings (CRLF); remove these with: tr -d '\\r'", "tr -d '\\r'"),
+        ("all would otherwise run the script at once; for one at a time, add --batch 1", "--batch 1"),
+        ("it needs a signature; use gossipctl exec, or gossipctl query --sign", "gossipctl query --sign"),
+        (how_to_get_access("read", "gossipctl"), "usermod -aG gossipctl USER"),
+        (how_to_get_access("read", ""), "gossipctl reload"),
+    ],
+)
+def test_a_command_in_a_message_stays_on_one_line_at_any_width(terminal, capsys, text, command):
+    for columns in range(36, 90):
+        terminal(columns)
+        warn(text)
+        err = capsys.readouterr().err
+        assert command in err and widest(err) <= columns
+
+
+def test_a_command_with_the_text_of_the_user_is_never_changed(terminal, capsys):
+    command = "gossipctl exec -- $'a;  then b. Run: c; d'"
+    terminal(30)
+    warn_verbatim("stopped. To resume:", command)
+    assert capsys.readouterr().err == f"gossipctl: stopped. To resume:\n    {command}\n"
+
+
+def test_the_reference_to_the_help_is_not_broken(terminal, ctl):
+    words = ("query", "x", "--batch", "0")
+    assert ctl(*words)[2].endswith(" like 25% (see: gossipctl query --help)\n")
+    terminal()
+    code, _, err = ctl(*words)
+    assert code == 2 and widest(err) <= 80 and err.endswith("25%\ngossipctl: see: gossipctl query --help\n")
+
+
+def test_many_members_with_one_reason_share_a_message_only_on_a_terminal(terminal):
+    reasons = {f"webserver{number}": "has failed" for number in range(SEPARATE_MESSAGES_MAX + 1)}
+    assert names_by_reason(reasons) == [(name, 1, "has failed") for name in reasons]
+    terminal()
+    assert names_by_reason(reasons) == [("webserver[0-3]", 4, "has failed")]
+
+
+# --- queries ---
+
+
+@pytest.mark.parametrize("words", [[], ["-o", "fold"], ["--batch", "7"]])
+@pytest.mark.parametrize("columns", [80, 160])
+def test_each_member_has_one_line_and_is_named_once(terminal, ctl, cluster, words, columns):
+    names = fleet_names(15)
+    for number, name in enumerate(names):
+        cluster.steps.append({"Type": "ack", "From": name})
+        cluster.add(name, f"{UPTIME[:-2]}{number:02}\n".encode())
+    terminal(columns)
+    code, out, _ = ctl("query", "uptime", *words)
+    answers, _, summary = out.partition("\n\n")
+    shown = {line.split()[0] for line in answers.splitlines()}
+    assert code == 0 and widest(out) <= columns and len(answers.splitlines()) == len(shown) == 15
+    assert (shown == set(names)) == (columns == 160)
+    assert len(summary.splitlines()) <= 2 and " 15" in summary and "ip-" not in summary
+
+
+def test_outputs_are_never_cut_and_failures_are_marked(terminal, ctl, cluster):
+    outputs = [b"x" * 300, b"one\ntwo\n", b"", b"\x1b[2J", b"ok", b"boom\n"]
+    for number, output in enumerate(outputs):
+        cluster.add(f"web{number}", output, Status=3 if output == b"boom\n" else 0)
+    terminal()
+    assert ctl("query", "x")[1].splitlines() == [
+        *("web0  " + "x" * 300, "web1", "  one", "  two", "web2  [no output]", "web3  \\x1b[2J", "web4  ok"),
+        *("web5  [failed, status 3 after 0.1 s] boom", ""),
+        *("answered  4", "done      1", "failed    1  web5", "no ack    0"),
+    ]
+
+
+@pytest.mark.parametrize("words", [[], ["-o", "fold"]])
+def test_few_members_with_short_names_look_as_in_a_pipe(terminal, ctl, cluster, words):
+    for number in range(FEW_MEMBERS_MAX):
+        cluster.steps.append({"Type": "ack", "From": f"web{number}"})
+        cluster.add(f"web{number}", b"%d" % number)
+    piped = ctl("query", "x", *words)
+    terminal()
+    assert ctl("query", "x", *words) == piped
+
+
+def test_a_pipe_gets_every_name_in_full_even_if_errors_go_to_a_terminal(terminal, ctl, cluster):
+    names = sorted(fleet_names(30))
+    for name in names:
+        cluster.steps.append({"Type": "ack", "From": name})
+        cluster.add(name, b"ok\n")
+    terminal(40, ["stderr"])
+    everyone = ", ".join(names)
+    assert ctl("query", "x")[1] == (
+        "".join(f"ack     {name}\nanswer  {name}  ok\n" for name in names)
+        + f"\nacked      30  {everyone}\nanswered   30  {everyone}\nno ack      0\n"
+    )
+
+
+def test_the_folded_view_cuts_the_names_above_a_success_but_not_above_a_failure(terminal, ctl, cluster):
+    names = fleet_names(300)
+    for number, name in enumerate(names):
+        cluster.add(name, b"active" if number >= 20 else b"dead", Status=0 if number >= 20 else 3)
+    terminal()
+    out = ctl("query", "x", "-o", "fold")[1]
+    active, _, rest = out.partition(" more (280)\n  active\n")
+    failed = rest.partition("(20) failed, status 3")[0]
+    assert widest(out) <= 80 and len(active.splitlines()) <= 4 and "-o json" in rest
+    assert sorted(name for word in failed.split() for name in expand(word)) == sorted(names[:20])
+
+
+@pytest.mark.parametrize("columns", [40, 80, 160])
+def test_the_summary_is_a_few_lines_and_says_how_to_see_the_rest(columns):
+    names = fleet_names(1000)
+    rows = {"answered": names[:400], "no handler": names[400:800], "no ack": [], "not alive": names[800:]}
+    text = format_summary(rows, columns, shown=[])
+    assert widest(text) <= columns and len(text.splitlines()) <= 2 + 2 * (ROW_LINES_MAX + 2) + 4
+    assert "gossipctl members --status 'failed|left'" in text and "-o json" in text
+
+
+def test_members_that_did_not_acknowledge_are_all_listed_before_the_summary():
+    names = fleet_names(100)
+    listed, _, summary = format_summary({"ok": ["a"], "no ack": names}, 80, shown=[]).partition("\n\n")
+    assert sorted(name for line in listed.splitlines()[1:] for name in expand(line.strip())) == sorted(names)
+    assert summary.endswith(" more, listed above\n")
+
+
+def test_the_command_that_resumes_a_run_has_a_line_of_its_own(terminal, ctl, cluster):
+    names = sorted(fleet_names(100))
+    for name in names:
+        cluster.add(name, b"", Status=1)
+    terminal()
+    lines = ctl("query", "x", "a;  then b", "--batch", "2")[2].splitlines()
+    (command,) = [shlex.split(line) for line in lines if len(line) > 80]
+    assert command[:4] == ["gossipctl", "query", "--batch", "2"] and command[-3:] == ["--", "x", "a;  then b"]
+    assert sorted(expand(command[4].removeprefix("--node="))) == names
+    assert " ".join(" ".join(lines).split()).endswith(" failed. The command above resumes the run")
+
+
+# --- reachability ---
+
+
+def test_pings_that_do_not_fit_the_screen_are_summarized(terminal):
+    names = fleet_names(1000)
+    reached = [(name, float(number)) for number, name in enumerate(names[:997])]
+    assert len(reachability._pings_text(reached, names[997:]).splitlines()) == 1001
+    terminal()
+    text = reachability._pings_text(reached, names[997:])
+    assert text.startswith("997 of 1000 live members replied, half of them within 498.0ms\n")
+    assert len(text.splitlines()) <= 14 and widest(text) <= 80 and "996.0ms" in text
+    assert all(name in text for name in names[997:])
+    assert len(reachability._pings_text(reached[:15], []).splitlines()) == 16
