@@ -1,4 +1,4 @@
-"""The Dockerfile in docs/install.md, step by step in a chroot: a container without systemd."""
+"""The Dockerfile in docs/other-systems.md, step by step in a chroot: a container without systemd."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def container(packages: list[Path], tmp_path: Path) -> Iterator[Container]:
 
 
 def test_the_container_of_the_install_page_runs_leaves_no_zombies_and_stops(container):
-    (dockerfile,) = DOCKERFILE.findall((ROOT / "docs/install.md").read_text())
+    (dockerfile,) = DOCKERFILE.findall((ROOT / "docs/other-systems.md").read_text())
     for line in dockerfile.splitlines():
         container.follow(*line.split(" ", 1))
     (container.root / "etc/gossipd/handler.toml").write_text(HANDLER)

@@ -320,7 +320,7 @@ def test_make_install_and_the_install_page_know_the_oldest_versions():
 
 def test_the_install_page_creates_the_directory_of_the_key_before_it_names_the_key():
     before = (ROOT / "docs/install.md").read_text().partition("/etc/credstore/gossipd.key")[0]
-    assert "\ninstall -d -m 700 /etc/credstore\n" in before
+    assert '{path: /etc/credstore, state: directory, mode: "0700"}' in before
 
 
 def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel):

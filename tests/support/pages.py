@@ -26,3 +26,15 @@ def commands_in(text: str) -> Iterator[tuple[str, str, str]]:
     """Yield (machine, command, output) for each command in the code blocks. A prompt looks like "web1# "."""
     for block in BLOCK.findall(text):
         yield from COMMAND.findall(block)
+
+
+def section_of(name: str, heading: str) -> str:
+    """Return the text between a heading of the page docs/NAME and the next heading."""
+    (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^##+ |\Z)", text_of(name), re.MULTILINE | re.DOTALL)
+    return str(section)
+
+
+def block_of(name: str, heading: str, language: str) -> str:
+    """Return the only code block in `language` under a heading of the page docs/NAME."""
+    (block,) = re.findall(rf"^```{language}\n(.*?)^```$", section_of(name, heading), re.MULTILINE | re.DOTALL)
+    return str(block)
