@@ -20,6 +20,7 @@ import pytest
 from tests.demo import FIRST_CLUSTER
 from tests.support.picture import PICTURE
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, die_with_parent, free_host, wait_until
+from tests.support.require import need_program
 
 # The deadline for a whole run, which takes 10 s on an idle machine.
 RUN_S = 120.0
@@ -84,6 +85,7 @@ def demo(directory: Path) -> Iterator[Demo]:
 
 
 def test_the_demo_shows_join_crash_return_and_leave(directory):
+    need_program("ssh-keygen", "the signed command of the demo")
     with ExitStack() as stack:
         for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):  # the usual address is taken
             sock = stack.enter_context(socket.socket(socket.AF_INET, kind))
@@ -97,6 +99,9 @@ def test_the_demo_shows_join_crash_return_and_leave(directory):
         "ana deploys v1.2",
         "cal deploys v1.2",
         "web server bea",
+        "resolves web.service.internal to",
+        "ok             2  bea,cal",
+        "cal: gossipd is not running",
         "ana sees cal as failed",
         "bea sees cal as failed",
         "as alive again",
@@ -106,7 +111,7 @@ def test_the_demo_shows_join_crash_return_and_leave(directory):
         *commands_and_headlines(PICTURE.read_text()),
     ]
     assert [text for text in shown if text not in output] == []
-    assert output.count("$ gossipctl members") == 3 and output.count("role=web") == 6
+    assert output.count("$ gossipctl members") == 2
     assert "\x1b" not in output, "colours are for terminals"
     assert demo.leaves_nothing()
 

@@ -1,6 +1,4 @@
-"""Draws docs/demo.svg, which shows the first steps of the demo as in a light or dark terminal. Run by `make
-picture`.
-"""
+"""Draws docs/demo.svg, which shows three steps of the demo as in a light or dark terminal. Run by `make picture`."""
 
 from __future__ import annotations
 
@@ -13,7 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PICTURE = ROOT / "docs/demo.svg"
-SHOWN = ("Three daemons start", "An event runs", "cal crashes")  # The headlines of the sections to draw.
+SHOWN = ("check their service", "A command runs", "cal crashes")  # The headlines of the sections to draw.
 WIDTH, LINE_HEIGHT, MARGIN = 800, 19, 18  # pixels
 CLASSES = {"1": "bold", "2": "dim", "31": "red", "32": "green", "33": "yellow"}
 SVG = """\
