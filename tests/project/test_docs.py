@@ -1,26 +1,69 @@
-"""The README links to every document, and every link between the project's files has a target."""
+"""The README links to every document, every link has a target, and the recipes for automation match the product."""
 
 from __future__ import annotations
 
 import re
+import shlex
 from pathlib import Path
 
+from gossipd.ctl.arguments import parse
+from tests.support.pages import block_of
 from tests.support.paths import ROOT
 
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")]
+FIRST_SCREEN_LINES = 30
 
 
-def linked(page: Path) -> set[Path]:
-    """Return the files that a page links to or embeds."""
-    targets = re.findall(r"\]\(([^)#]+)", page.read_text())
-    return {(page.parent / target).resolve() for target in targets if "://" not in target}
+def links(page: Path) -> list[tuple[Path, str]]:
+    """Return the file and the anchor, which may be empty, of each link or picture on a page."""
+    found = re.findall(r"\]\(([^)#]*)#?([^)]*)\)", page.read_text())
+    return [((page.parent / (file or page.name)).resolve(), anchor) for file, anchor in found if "://" not in file]
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the anchors of the page's headings."""
+    prose = re.sub(r"^```.*?^```$", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
+    headings = re.findall(r"^#+ (.*)", prose, re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def test_every_link_leads_to_a_file():
-    assert [(page.name, path) for page in PAGES for path in linked(page) if not path.exists()] == []
+    assert [(page.name, path) for page in PAGES for path, _ in links(page) if not path.exists()] == []
+
+
+def test_every_anchor_leads_to_a_heading():
+    anchored = [(page.name, path, anchor) for page in PAGES for path, anchor in links(page) if anchor]
+    assert anchored and [(name, anchor) for name, path, anchor in anchored if anchor not in anchors(path)] == []
 
 
 def test_readme_links_every_document():
     documents = {path for folder in ("docs", "man") for path in (ROOT / folder).rglob("*") if path.is_file()}
     documents -= {path for path in documents if "__pycache__" in path.parts}
-    assert documents - linked(ROOT / "README.md") == set()
+    pictures = {path for page in PAGES for path, _ in links(page) if path.suffix == ".png"}
+    assert documents - pictures - {path for path, _ in links(ROOT / "README.md")} == set()
+
+
+def test_the_first_screen_of_the_readme_has_the_commands_to_run_and_to_test():
+    first_screen = (ROOT / "README.md").read_text().splitlines()[:FIRST_SCREEN_LINES]
+    assert {"make demo", "make test"} <= set(first_screen)
+
+
+def test_both_recipes_wait_for_status_and_do_not_accept_a_machine_that_is_alone():
+    for heading in ("Ansible", "cloud-init"):
+        recipe = re.sub(r"\{\{ \[.*, 2\] \| max \}\}", "2", block_of("install.md", heading, "yaml"))
+        (command,) = re.findall(r"gossipctl (status .*)", recipe)
+        arguments = parse(shlex.split(command))
+        assert arguments.time_span("wait", 0.0) > 0 and arguments.text("members") == "2"
+
+
+def test_the_recipe_for_images_deletes_all_state_and_all_credentials_of_the_units():
+    units = "".join(path.read_text() for path in (ROOT / "systemd").glob("gossipd*.service"))
+    places = {
+        "StateDirectory=": "/var/lib/",
+        "Environment=STATE_DIRECTORY=": "",
+        "LoadCredential=": "/etc/credstore/",
+        "LoadCredentialEncrypted=": "/etc/credstore.encrypted/",
+    }
+    paths = {place + name for key, place in places.items() for name in re.findall(rf"^{key}(.*)", units, re.MULTILINE)}
+    recipe = block_of("install.md", "Make a machine image", "sh")
+    assert paths == set(" ".join(re.findall(r"^rm -r?f (.*)", recipe, re.MULTILINE)).split())
