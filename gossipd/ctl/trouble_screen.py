@@ -189,8 +189,7 @@ def _names(members: list[str], detail: Detail, columns: int) -> tuple[list[str],
     if detail < Detail.NAMES:
         return [], False
     width = columns - len(INDENT)
-    # With enough lines for every name in full, none is left out or abbreviated.
-    lines_max = NAME_LINES.get(detail) or rows_needed([printable(name) for name in members], max(width, 1))
+    lines_max = NAME_LINES.get(detail)  # without a limit, no name is left out or abbreviated
     lines, omitted = name_lines(members, width, lines_max)
     if omitted:
         lines, omitted = name_lines(members, width - len(f" and {len(members)} more"), lines_max)
