@@ -13,7 +13,7 @@ from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.client.records import Forgotten, Member
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.member_names import require_member
+from gossipd.ctl.member_names import require_member, suggest_members
 from gossipd.ctl.output import (
     CommandFailed,
     Exit,
@@ -150,7 +150,8 @@ def _named_members(words: list[str], known: list[str], arguments: Arguments) -> 
             break
     unknown = [name for name in names if name not in known_set]
     if len(unknown) > 1:
-        raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: no members are named {_brief(unknown)}")
+        suggestion = suggest_members(unknown, known_set.difference(names))
+        raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: no members are named {_brief(unknown)}{suggestion}")
     for name in unknown:
         try:
             require_member(name, known, arguments)

@@ -62,7 +62,16 @@ def test_a_thousand_unknown_names_among_ten_thousand_members_take_little_time():
 
 
 @pytest.mark.parametrize(
-    "line", ["members NAME", "rtt NAME", "rtt NAME alpha", "forget NAME", "force-leave NAME", "query x --node NAME"]
+    "line",
+    [
+        "forget NAME zzz",
+        "members NAME",
+        "rtt NAME",
+        "rtt NAME alpha",
+        "forget NAME",
+        "force-leave NAME",
+        "query x --node NAME",
+    ],
 )
 def test_commands_suggest_a_member_but_do_not_act_on_the_beginning_of_its_name(ctl, line):
     code, out, err = ctl(*line.replace("NAME", "BET").split())
