@@ -85,7 +85,7 @@ class NameShortener:
             long = [name for name in form if display_width(name.text) > width]
             count = 0
             for name in long:
-                while count < name.cuts_max and display_width(name.after(count)) > width:
+                while count < name.cuts_max and _width(name.after(count)) > width:
                     count += 1
             for name in long:
                 counts[name] = min(count, name.cuts_max)
@@ -133,8 +133,13 @@ class _Name:
                     pieces.append(self._mark)
                 previous_end = end
             short = "".join(pieces)
-            self._shortened[count] = short if display_width(short) < display_width(self.text) else self.text
+            self._shortened[count] = short if _width(short) < _width(self.text) else self.text
         return self._shortened[count]
+
+
+def _width(text: str) -> int:
+    """Return `display_width(text)`, which is much faster if the ellipsis does not keep the text from being ASCII."""
+    return display_width(text.replace(ELLIPSIS, "."))
 
 
 def _word_spans(text: str, start: int) -> list[tuple[int, int]]:
