@@ -14,6 +14,7 @@ from gossipd.ctl.tables import GAP, wrapped
 
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
+TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer text begins on the next line
 BURST_S = 60.0  # a burst ends this long after its first event
 SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their lines fit
 JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
@@ -103,7 +104,8 @@ class Bursts:
     def _headed(self, change: Change, text: str, width: int) -> list[str]:
         head = self._head(change)
         head_width = self._head_width(change)
-        if head_width + display_width(text.partition(" ")[0]) > width:
+        start_width = max(display_width(text.partition(" ")[0]), min(display_width(text), TEXT_START_WIDTH))
+        if head_width + start_width > width:
             return [head.rstrip(), *wrapped(text, width, INDENT)]
         first, *rest = wrapped(text, width, INDENT, " " * head_width)
         return [(head + first[head_width:]).rstrip(), *rest]

@@ -151,9 +151,9 @@ def fit_columns(columns: list[Column], width: int, gap: int) -> dict[Column, lis
     def spare() -> int:
         return width + gap - sum(limit + gap for limit in limits.values() if limit != HIDDEN)
 
-    # Within a stage, wide cuts come first. Of the columns that are hidden, the rightmost goes first.
+    # Within a stage, small cuts come first, and among equal offers that of the widest column.
     offers = [(stage, limit, column) for column in columns[::-1] for stage, limit in column.offers()]
-    offers.sort(key=lambda offer: (offer[0], -offer[1], -limits[offer[2]] if offer[0] == Stage.LAST_RESORT else 0))
+    offers.sort(key=lambda offer: (offer[0], -offer[1], -limits[offer[2]]))
     taken = []
     for stage, limit, column in offers:
         if spare() >= 0:

@@ -43,10 +43,12 @@ class TagColumn(Column):
                 holders.setdefault(key, {}).setdefault(value, []).append(member)
         size = len({member.name for member in (*cluster, *shown)})
         failed = sum(member.status == "failed" for member in cluster)
-        self._kinds = {key: _kind(key, holders[key], size, failed) for key in self._tags}
+        incidents = {key: _incident_time(holders[key], size, failed) for key in self._tags}
+        self._kinds = {key: _kind(key, holders[key], size, incidents[key] is not None) for key in self._tags}
         for key in self._kinds.keys() & filters:
             self._kinds[key] = _FILTERED if len({member.tags.get(key) for member in shown}) > 1 else _CONSTANT
-        self._keys = sorted(self._tags, key=lambda key: (self._kinds[key], *_preference(key, holders[key])))
+        self._keys = sorted(self._tags, key=lambda key: _preference(key, holders[key]))
+        self._keys.sort(key=lambda key: (self._kinds[key], -(incidents[key] or 0.0)))
         self._useful = [key for key in self._keys if self._kinds[key] <= _GROUPING]
 
     def offers(self) -> list[tuple[int, int]]:
@@ -92,21 +94,28 @@ class TagColumn(Column):
         ]
 
 
-def _kind(key: str, holders: dict[str, list[Member]], cluster_size: int, failed: int) -> int:
-    """Return the kind of a key. `holders` has the members with each of its values, and `failed` counts all failures."""
+def _incident_time(holders: dict[str, list[Member]], cluster_size: int, failed: int) -> float | None:
+    """Return when most members with one value of a key last failed, unlike the others, or None if they have not.
+
+    `holders` has the members with each value, and `failed` is the number of failed members in the cluster.
+    """
+    times = []
+    for members in holders.values():
+        down = sorted(member.since or 0.0 for member in members if member.status == "failed")
+        others_are_well = 2 * (failed - len(down)) < cluster_size - len(members)
+        if len(down) >= INCIDENT_MEMBERS_MIN and 2 * len(down) > len(members) and others_are_well:
+            times.append(down[len(down) // 2])
+    return max(times, default=None)
+
+
+def _kind(key: str, holders: dict[str, list[Member]], cluster_size: int, has_incident: bool) -> int:
     count = sum(map(len, holders.values()))
     if key.startswith(MANAGED_PREFIXES):
         return _MANAGED
     if len(holders) == 1 and count == cluster_size:
         return _CONSTANT
-    for members in holders.values():
-        down = sum(member.status == "failed" for member in members)
-        if (
-            down >= INCIDENT_MEMBERS_MIN
-            and 2 * down > len(members)
-            and 2 * (failed - down) < cluster_size - len(members)
-        ):
-            return _INCIDENT
+    if has_incident:
+        return _INCIDENT
     is_mostly_distinct = len(holders) > 1 and 2 * len(holders) > count
     if is_mostly_distinct and key not in USUAL_KEYS and max(map(len, holders)) >= IDENTIFIER_LENGTH_MIN:
         return _IDENTIFYING

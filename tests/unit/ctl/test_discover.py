@@ -91,3 +91,15 @@ def test_no_result_exits_with_3_and_the_reason_at_once_if_discovery_is_off(ctl, 
     found.update(about, Seen=[])
     assert ctl("discover") == (3, "", f"gossipctl: {why}\n")
     assert ("waited" in found) == bool(found["Cluster"])
+
+
+def test_on_a_terminal_each_node_takes_one_line(ctl, found, terminal):
+    found.update(Seen=[{**BEA, "Name": f"ip-10-0-0-{host}.eu-central-1.compute.internal"} for host in (1, 2)])
+    terminal(50, 24)
+    assert ctl("discover")[1].splitlines() == [
+        "NAME          ADDRESS          STATUS  HEARD",
+        "ip-10-0-0-1…  192.0.2.12:7946  member  5s ago",
+        "ip-10-0-0-2…  192.0.2.12:7946  member  5s ago",
+        "NAME is cut, INTERFACE is hidden; to see all, run:",
+        "  gossipctl discover | cat",
+    ]

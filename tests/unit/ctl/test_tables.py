@@ -62,6 +62,19 @@ def test_a_narrow_terminal_hides_the_address_and_keeps_the_tag_that_explains_the
     ]
 
 
+def test_the_tag_of_the_latest_incident_comes_first(ctl, daemon, terminal):
+    def failed(host, changed, **tags):
+        return a_member(f"n{host}{DOMAIN}", host, "failed", state="dead", changed=changed, tags=tags)
+
+    daemon.backend.member_list = [
+        *(failed(host, -7200.0, role="spot", switch=f"s{host}") for host in range(100, 104)),
+        *(failed(host, 0.0, role=f"r{host}", switch="s1") for host in range(110, 113)),
+        *a_fleet(15),
+    ]
+    terminal(28, 40)
+    assert "n110…  failed  switch=s1,…" in ctl("members", "--failed")[1].splitlines()
+
+
 def test_a_complete_table_has_no_note(ctl, daemon, terminal):
     daemon.backend.member_list = a_fleet(2)
     piped = ctl("members")
