@@ -71,7 +71,10 @@ TEXTS = {
             "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
             "The status alive also matches members that are suspect. With a single NAME, the command also shows "
             "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
-            "Exit status 4: only some of the NAMEs match."
+            "Exit status 4: only some of the NAMEs match. On a terminal, each member takes one line: long names lose "
+            "what they share, the tags that tell members apart are preferred, and a last line says what was cut. If "
+            "the list is taller than the screen, the latest failures come last, or first with --watch. In a pipe, "
+            "nothing is cut or moved."
         ),
         examples=(
             ("gossipctl members", "list all members, sorted by name"),
@@ -429,7 +432,9 @@ TEXTS = {
     "events": CommandText(
         description=(
             "Runs until it is interrupted or the daemon stops, and reconnects if the daemon restarts. --timeout "
-            "applies only to connecting to the daemon."
+            "applies only to connecting to the daemon. On a terminal, members with the same event at about the same "
+            "time are combined into ranges, for which a line that is too wide waits up to 4 seconds. In a pipe, each "
+            "event is written at once and in full."
         ),
         examples=(
             ("gossipctl events", "show all events except isolated and reconnected, one per line"),

@@ -10,7 +10,7 @@ from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, pluralize, printable, show, warn
+from gossipd.ctl.output import INDENT, Exit, pluralize, printable, show, warn, wrap_prose
 from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.tables import (
@@ -19,7 +19,6 @@ from gossipd.ctl.tables import (
     is_taller_than_screen,
     table,
     table_width,
-    wrapped,
 )
 from gossipd.ctl.terminal import terminal_size
 from gossipd.errors import ConfigError
@@ -27,7 +26,6 @@ from gossipd.errors import ConfigError
 KEY_BYTES = 32  # the default length of a new key, which selects AES-256
 SEPARATE_MESSAGES_MAX = 3  # on a terminal, the messages of more members than this are combined
 RANGE_LINES_MAX = 10  # on a terminal, the lines that the members with one result may take
-INDENT = "    "
 
 
 def run(arguments: Arguments) -> int:
@@ -160,13 +158,13 @@ def _summarize_outcomes(outcomes: dict[str, str], width: int) -> str:
     """Format each result once, with its members as ranges. A table would cut results that cannot be shown again."""
     from gossipd.ctl.name_lists import name_lines
 
-    lines = []
+    text = ""
     for outcome, names in _names_by_text(outcomes).items():
-        lines += wrapped(f"{len(names)} of {pluralize(len(outcomes), 'member')}: {printable(outcome)}", width, "  ", "")
+        text += wrap_prose(f"{len(names)} of {pluralize(len(outcomes), 'member')}: {printable(outcome)}", width)
         if outcome != "done":
             ranges, omitted = name_lines(names, width - len(INDENT), RANGE_LINES_MAX)
-            lines += [INDENT + line for line in ranges + ([f"and {omitted} more"] if omitted else [])]
-    return "".join(f"{line}\n" for line in lines)
+            text += "".join(f"{INDENT}{line}\n" for line in ranges + ([f"and {omitted} more"] if omitted else []))
+    return text
 
 
 def _result_json(result: KeyResult, action: str) -> dict[str, object]:

@@ -8,7 +8,7 @@ from gossipd.core.services.tags import ServiceState, describe_reason
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.name_lists import describe_names, list_names
-from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, warn
+from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, warn, wrap_prose
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.services import instance_json, suggest_service
 from gossipd.ctl.tables import (
@@ -20,7 +20,6 @@ from gossipd.ctl.tables import (
     is_taller_than_screen,
     natural_order,
     table,
-    wrapped,
 )
 from gossipd.ctl.terminal import terminal_size
 
@@ -111,7 +110,7 @@ def _count_instances(instances: list[ServiceInstance], width: int) -> str:
     counts = [count_states(name, states[name], STATES) for name in states]
     if len(states) > COUNTED_SERVICES_MAX:
         counts = [count_states(f"{len(instances)} instances", [instance.state for instance in instances], STATES)]
-    return "".join(f"{line}\n" for count in counts for line in wrapped(count, width, "  ", ""))
+    return "".join(wrap_prose(count, width) for count in counts)
 
 
 def _explain_fallback(instances: list[ServiceInstance]) -> None:

@@ -224,7 +224,7 @@ def test_any_table_fits_with_distinct_names_and_whole_states_and_addresses(termi
 
 def test_the_results_of_a_key_change_name_only_the_members_that_did_not_succeed():
     outcomes = {f"web{number}": "done" if number > 25 else "no reply" for number in range(1, 301)}
-    assert _summarize_outcomes(outcomes, 80) == "275 of 300 members: done\n25 of 300 members: no reply\n    web[1-25]\n"
+    assert _summarize_outcomes(outcomes, 80) == "275 of 300 members: done\n25 of 300 members: no reply\n  web[1-25]\n"
 
 
 def test_numbers_in_names_are_sorted_by_value():
