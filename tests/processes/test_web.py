@@ -1,123 +1,489 @@
-"""The page of `gossipctl web`, in a browser, beside real daemons."""
+"""The page of `gossipctl web` in a browser, for a real daemon with 300 members whose rack r7 has failed.
+
+The tests share the browser and the fleet. Those that need no polling use a snapshot, which opens faster.
+"""
 
 from __future__ import annotations
 
+import signal
 import subprocess
 from collections.abc import Iterator
+from copy import deepcopy
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from tests.support.browser import Browser
-from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, Gossipd, Lab, die_with_parent, wait_until
+from gossipd.ctl.commands.web.document import render_page
+from gossipd.ctl.ranges import name_order
+from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, TAB
+from tests.support.fleet import MARKUP_NAMES, Fleet
+from tests.support.processes import GOSSIPCTL, ROOT, wait_until
+from tests.support.web_page import Page, read_snapshot, serving, write_snapshot
 from tests.unit.ctl.daemon import running_fake_daemon
 
-HOSTILE = "<img src=x onerror=alert(1)>"
-# A visible page polls every 2 s. The deadline is below the 20 s between the polls of a hidden one.
-SHOWN_S = 15.0
+HOSTILE = MARKUP_NAMES[0]
+Data = dict[str, Any]
+
+# Counts the elements in which green dominates the text or the background.
+COUNT_GREEN = """
+return [...document.querySelectorAll("#page *")].filter(element => {
+  const style = getComputedStyle(element);
+  return [style.color, style.backgroundColor].map(color => color.match(/[\\d.]+/g).map(Number))
+    .some(([red, green, blue]) => green > red + 25 && green > blue + 25);
+}).length
+"""
+# Returns the lowest contrast ratio of any text, as WCAG 2 defines it.
+LOWEST_CONTRAST = """
+const luminance = color => color.match(/[\\d.]+/g).slice(0, 3).map(value => value / 255)
+  .map(value => value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4)
+  .reduce((sum, value, i) => sum + value * [0.2126, 0.7152, 0.0722][i], 0.05);
+const background = element => {
+  const color = getComputedStyle(element).backgroundColor;
+  return color === "rgba(0, 0, 0, 0)" ? background(element.parentElement) : color;
+};
+return Math.min(...[...document.querySelectorAll("#page *")]
+  .filter(element => [...element.childNodes].some(node => node.data?.trim()))
+  .map(element => luminance(getComputedStyle(element).color) / luminance(background(element)))
+  .map(ratio => Math.max(ratio, 1 / ratio)))
+"""
+FITS = "return document.documentElement.scrollWidth <= innerWidth"
 
 
 @pytest.fixture(scope="module")
-def members() -> Iterator[list[Gossipd]]:
-    with Lab() as lab:
-        found = [lab.gossipd(name, tags={"role": f"<b>{name[:1]}</b>"}) for name in ("ana", "bea", "cleo")]
-        found.append(lab.gossipd("hostile"))
-        found[-1].name = HOSTILE
-        lab.start_cluster(*found)
-        yield found
+def fleet() -> Iterator[Fleet]:
+    with Fleet(300, markup=True) as fleet:
+        fleet.fail_rack(ago_s=120)
+        yield fleet
 
 
 @pytest.fixture(scope="module")
-def address(members) -> Iterator[str]:
-    """Return the URL that `gossipctl web` prints."""
-    process = subprocess.Popen(
-        [*GOSSIPCTL, f"--rpc-socket={members[0].socket}", "web"],
-        cwd=ROOT,
-        text=True,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        preexec_fn=die_with_parent,
-    )
-    assert process.stdout is not None
-    yield process.stdout.readline().strip()
-    process.terminate()
-    process.communicate(timeout=WAIT_S)
+def browser() -> Iterator[Page]:
+    with Page() as browser:
+        yield browser
 
 
-def test_a_crash_appears_with_its_reason_and_names_are_text(members, address, tmp_path):
-    with Browser() as browser:
-        browser.open(address)
-        assert "4 members, all is well" in browser.text() and "Nothing." in browser.text()
-        assert browser.run("return document.querySelectorAll('img, #map b').length") == 0
-        assert browser.run("return document.body.textContent").count("onerror=alert") >= 1
-        members[1].kill()
-        wait_until(lambda: members[0].statuses()["bea"] == "failed", "the crash is detected")
-        wait_until(lambda: "bea gossipd is not running" in " ".join(browser.text().split()), browser.text, SHOWN_S)
-
-        # by keyboard: from the list of what is wrong to the member
-        for _ in range(20):
-            if browser.run("return document.activeElement.dataset.name ?? ''") == "bea":
-                break
-            browser.type("\ue004")
-        browser.type("\ue007")
-        chosen = browser.run("return document.getElementById('chosen').innerText")
-        assert chosen.startswith("✕ bea") and "port refused" in chosen
-
-        members[1].start([members[0].gossip])
-        wait_until(lambda: "4 members, all is well" in browser.text(), browser.text)
-        assert browser.complaints() == []
-        assert browser.hosts() == {"127.0.0.1"}
+@pytest.fixture(scope="module")
+def server(fleet):
+    with serving(fleet) as server:
+        yield server
 
 
-def test_the_page_survives_a_restart_of_the_daemon(members, address):
-    with Browser(400, 800) as browser:
-        browser.open(address)
-        assert browser.run("return document.documentElement.scrollWidth <= innerWidth"), "fits on a phone"
-        colors = []
-        for dark in (False, True):
-            browser.dark(dark)
-            colors.append(browser.run("return getComputedStyle(document.body).backgroundColor"))
-        assert colors == ["rgb(251, 250, 247)", "rgb(21, 22, 19)"]
-        members[0].kill()
-        wait_until(lambda: "trying again" in browser.text(), browser.text)
-        members[0].start([members[2].gossip])
-        wait_until(lambda: "trying again" not in browser.text(), browser.text)
+@pytest.fixture(scope="module")
+def saved(fleet, tmp_path_factory) -> tuple[Path, Data]:
+    path = tmp_path_factory.mktemp("web") / "incident.html"
+    return path, write_snapshot(fleet, path)
 
 
-def test_a_saved_page_is_self_contained(members, tmp_path):
-    path = tmp_path / "incident.html"
-    assert members[0].ctl("web", "--write", str(path)) == (0, "", "")
-    text = path.read_text()
-    assert "onerror=alert(1)&gt;" in text and HOSTILE not in text, "also for browsers without scripts"
-    with Browser() as browser:
-        browser.open(f"file://{path}")
-        assert "4 members" in browser.text() and browser.complaints() == []
+@pytest.fixture
+def data(saved) -> Data:
+    return deepcopy(saved[1])
 
 
-def test_a_trouble_from_a_peer_stays_text_and_short(tmp_path):
+@pytest.fixture
+def blank(browser) -> Iterator[Page]:
+    """Yield the browser without a page. Afterwards, only failed requests may have been logged."""
+    browser.resize(1280, 800)
+    browser.dark(False)
+    yield browser
+    browser.open("about:blank")
+    assert [message for message in browser.complaints() if "Failed to load resource" not in message] == []
+
+
+@pytest.fixture
+def page(blank, saved) -> Page:
+    blank.open(saved[0].as_uri())
+    return blank
+
+
+@pytest.fixture
+def live(blank, server) -> Page:
+    blank.open(server[1])
+    blank.wait_for("h1", "300 members")
+    return blank
+
+
+def show(page: Page, data: Data, directory: Path) -> None:
+    (directory / "page.html").write_text(render_page(data), "utf-8")
+    page.open((directory / "page.html").as_uri())
+
+
+def show_troubles(page: Page, directory: Path, *troubles: tuple[str, list[str], str]) -> None:
+    """Show three members with troubles that are hard to cause, each given as (cause, members, reason)."""
+    with running_fake_daemon(directory / "rpc.sock") as daemon:
+        daemon.backend.troubles = [
+            {"Cause": cause, "Members": names, "Since": 1.7e9, "Reason": reason, "Advice": ""}
+            for cause, names, reason in troubles
+        ]
+        path = directory / "page.html"
+        subprocess.run([*GOSSIPCTL, "web", "--rpc-socket", daemon.path, "--write", path], cwd=ROOT, check=True)
+    show(page, read_snapshot(path) | {"live": True}, directory)
+    page.run("clearTimeout(connection.timer); dataAge = () => 0; draw()")  # there is no server to poll
+
+
+def shifted(moment: str, seconds: float) -> str:
+    return (datetime.fromisoformat(moment) + timedelta(seconds=seconds)).isoformat()
+
+
+def row(name: str) -> str:
+    return f'tr[data-name="{name}"]'
+
+
+def assert_unknown(page: Page, reason: str) -> None:
+    page.wait_for("#notice", reason)
+    title, icon = page.tab()
+    assert page.text_of("h1").startswith("State unknown since ") and title.startswith("? State unknown since ")
+    assert icon == page.run("return iconUrl('unknown')")
+    assert page.run(COUNT_GREEN) == 0
+    if page.rows():
+        assert "last known" in page.text_of("#members .bar")
+
+
+def assert_recovers(page: Page) -> None:
+    page.wait_for("h1", "300 members")
+    assert page.tab()[0].startswith("✕ ") and page.run(COUNT_GREEN) > 0 and page.texts("#notice, .badge") == []
+
+
+# What is broken, since when, and what it has in common
+
+
+@pytest.mark.parametrize("dark", [False, True], ids=["light", "dark"])
+@pytest.mark.parametrize("width", [400, 1280])
+def test_the_failed_rack_is_on_the_first_screen_and_everything_is_legible(page, width, dark):
+    page.resize(width, 700)
+    page.dark(dark)
+    first = page.texts(".problem")[0]
+    assert "25 members" in first and "rack=r7" in first and "2 min" in first
+    assert page.is_in_window(".problem .shared .tag") and page.is_in_window(".problem .when")
+    assert (page.run("return getComputedStyle(document.body).backgroundColor") == "rgb(15, 18, 22)") == dark
+    page.click("tr[data-name]")
+    assert page.run(FITS) and page.run(LOWEST_CONTRAST) >= 4.5
+    page.run("location.hash = 'mode=map'")
+    page.wait_for("#map", "rack=r7")
+    assert page.run(FITS) and page.run(LOWEST_CONTRAST) >= 4.5
+
+
+def test_a_shared_tag_or_a_problem_filters_the_table(page, fleet):
+    rack = sorted(fleet.rack(), key=name_order)
+    page.click(".problem .shared .tag")
+    assert page.rows() == rack and page.is_in_window("tr[data-name]")
+    page.run("location.reload()")
+    assert page.rows() == rack, "the URL keeps the filter"
+    page.click("#active .chip")
+    assert len(page.rows()) == 300
+    page.click(".problem .body > .link")
+    assert page.rows() == rack
+    page.click(".problem .names > .link")
+    assert len(page.texts(".problem .name")) == 25
+
+
+def test_every_problem_and_every_name_can_be_opened(blank, tmp_path):
     names = [f"web{number}" for number in range(300)]
-    page = tmp_path / "page.html"
-    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
-        daemon.backend.troubles = [
-            {"Cause": "handler", "Members": names, "Since": 1.7e9, "Reason": HOSTILE, "Advice": ""}
-        ]
-        subprocess.run([*GOSSIPCTL, "web", "--rpc-socket", daemon.path, "--write", page], cwd=ROOT, check=True)
-    with Browser() as browser:
-        browser.open(page.as_uri())
-        assert f"web19 and 280 more: {HOSTILE}" in browser.run("return document.getElementById('wrong').textContent")
-        assert browser.run("return document.querySelectorAll('#wrong img, #wrong code').length") == 0
+    others = [("disk", ["beta"], f"cannot write file {number}") for number in range(9)]
+    show_troubles(blank, tmp_path, ("handler", names, HOSTILE), *others)
+    blank.click(".problem .names > .link")
+    blank.click("#problems .more")
+    assert blank.texts(".problem:first-child .name") == names and len(blank.texts(".problem")) == 10
+    assert f"300 members: {HOSTILE}" in blank.text_of("#problems")
 
 
-def test_a_drained_member_is_healthy_and_a_service_that_is_down_cuts_no_path(tmp_path):
-    page = tmp_path / "page.html"
-    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
-        daemon.backend.troubles = [
-            {"Cause": cause, "Members": [name], "Since": 1.7e9, "Reason": f"web is {HOSTILE}", "Advice": ""}
-            for cause, name in (("drained", "beta"), ("service", "gamma"))
-        ]
-        subprocess.run([*GOSSIPCTL, "web", "--rpc-socket", daemon.path, "--write", page], cwd=ROOT, check=True)
-    with Browser() as browser:
-        browser.open(page.as_uri())
-        labels = browser.run("return [...document.querySelectorAll('#map [data-name]')].map(one => one.ariaLabel)")
-        assert sorted(labels) == ["alpha, alive", "beta, alive", "gamma, trouble"]
-        assert browser.run("return document.querySelectorAll('.cut, img').length") == 0
-        assert "3 members, 1 trouble" in browser.text() and browser.complaints() == []
+def test_a_command_is_copied_without_the_words_around_it(page):
+    page.run("[...document.querySelectorAll('.summary')].find(one => /not running/.test(one.textContent)).click()")
+    command = page.texts(".problem .command code")[0]
+    assert command == "journalctl -eu gossipd; systemctl start gossipd"
+    page.click(".problem .command code")
+    assert page.run("return String(getSelection())").strip() == command
+    page.click(".problem .copy")
+    page.wait_for(".problem .copy", "Copied")
+    page.click("#search")
+    page.devtools("Input.dispatchKeyEvent", type="keyDown", commands=["paste"])
+    assert page.run("return document.getElementById('search').value") == command
+
+
+def test_a_drained_member_is_healthy_and_the_headline_claims_only_what_is_known(blank, tmp_path):
+    show_troubles(blank, tmp_path, ("drained", ["beta"], "web is drained"))
+    assert blank.tab()[0] == "✓ 3 members, all is well as far as this node knows"
+    assert blank.texts("#states button") == ["●3 alive"] and "harmless" in blank.text_of(".problem")
+
+
+# The table and the map
+
+
+def test_the_search_finds_full_names_addresses_and_exact_tags(page, fleet):
+    name = fleet.rack("r2")[3]
+    for text, expected in (
+        (name.upper(), [name]),
+        (f"{fleet.machines[name].host}:", [name]),
+        ("rack=r1", [*fleet.rack("r1"), fleet.daemon.name]),
+        ("rack=r7 role=db", [one for one in fleet.rack() if fleet.machines[one].tags["role"] == "db"]),
+        ("no such thing", []),
+    ):
+        page.run("document.getElementById('search').select()")
+        page.devtools("Input.insertText", text=text)
+        assert sorted(page.rows()) == sorted(expected), text
+
+
+def test_states_services_and_tags_are_filters_with_counts(page, fleet):
+    failed = {*fleet.rack(), *fleet.old_crashes}
+    api = {name for name, machine in fleet.machines.items() if "service:api" in machine.tags}
+    assert f"of {len(api)} up" in page.texts("#services .facet")[0]
+    assert f"{len(api & failed)} failed" in page.texts("#services .facet")[0]
+    page.click("#states button")
+    assert set(page.rows()) == failed
+    page.click("#services .facet")
+    assert set(page.rows()) == failed & api
+    page.click("#tags .key")
+    assert page.texts("#tags .value")[0] == "r725 of 25 failed"
+    page.click("#tags .value")
+    assert set(page.rows()) == api & set(fleet.rack())
+
+
+def test_failures_come_first_and_columns_sort_in_natural_order(page, fleet):
+    assert page.rows()[:32] == sorted(fleet.rack(), key=name_order) + sorted(fleet.old_crashes, key=name_order)
+    page.click("th:first-child button")
+    ascending = page.rows()
+    machines = [name for name in ascending if name not in MARKUP_NAMES]
+    assert machines == sorted(machines, key=name_order)
+    page.click("th:first-child button")
+    assert page.rows() == ascending[::-1] and page.texts("[aria-sort=descending]") == ["Name"]
+
+
+def test_the_keyboard_reaches_every_member_with_few_tab_stops(page):
+    stops = "return [...document.querySelectorAll('button, input, [tabindex]')].filter(one => !one.tabIndex).length"
+    assert page.run(stops) < 50
+    page.type("/")
+    assert page.has_focus("#search")
+    for _ in range(15):
+        page.type(TAB)
+        if page.has_focus("tr"):
+            break
+    page.type(END, ENTER)
+    assert page.texts("#details h3") == page.rows()[-1:] and page.is_in_window("#details")
+    page.type(ESCAPE, HOME, DOWN)
+    assert page.texts("#details") == [] and page.has_focus(row(page.rows()[1]))
+
+
+@pytest.mark.parametrize("width", [400, 1280])
+def test_details_open_where_the_user_is_looking(page, width):
+    page.resize(width, 800)
+
+    def check(opener: str) -> None:
+        page.click(opener)
+        name = page.run("return document.querySelector(arguments[0]).dataset.name", opener)
+        assert page.texts("#details h3") == [name] and page.is_in_window("#details") and page.is_in_window(opener)
+        details, clicked = page.box("#details"), page.box(opener)
+        assert min(abs(details["top"] - clicked["bottom"]), abs(clicked["top"] - details["bottom"])) < 10
+        page.type(ESCAPE)
+        assert page.texts("#details") == [] and page.has_focus(opener)
+
+    check(".problem .name")
+    page.click("#timeline .row")
+    check("#timeline .name")
+    check(row(page.rows()[150]))
+    page.click("#members .segments button:last-child")
+    check("#map .lane [data-name]")
+
+
+def test_the_map_shows_a_slow_rack_and_keeps_its_menu(page, data):
+    for member in data["members"]:
+        member["rtt_ms"] = 40.0 if member["tags"]["rack"] == "r3" else 0.5
+    page.click("#members .segments button:last-child")
+    page.run("(window.menu = document.querySelector('#map select')).focus()")
+    page.update(data)
+    lanes = page.texts("#map .lane .what")
+    assert lanes[0] == "rack=r7 25 of 25 failed"
+    assert [lane.split()[0] for lane in lanes if "40 ms" in lane] == ["rack=r3"]
+    assert page.box('[aria-label="rack=r3"] circle')["left"] > page.box('[aria-label="rack=r2"] circle')["right"] + 100
+    assert page.run("return document.activeElement === menu && menu.value") == "tag rack"
+
+
+def test_short_names_are_distinct_and_never_cut_off(blank, data, tmp_path):
+    data["members"][5] |= {"name": "x" * 255, "short_name": "x" * 255}
+    data["members"][6] |= {"name": "東京" * 40, "short_name": "東京" * 40}
+    show(blank, data, tmp_path)
+    names = blank.texts("td.name")
+    assert len(set(names)) == 300 and not any("compute.internal" in name for name in names)
+    blank.run("document.querySelector('table').classList.remove('long')")
+    is_cut = "return [...document.querySelectorAll('.name')].some(one => one.scrollWidth > one.clientWidth)"
+    for width in (400, 1280):
+        blank.resize(width, 800)
+        assert blank.run(FITS) and not blank.run(is_cut)
+
+
+def test_markup_and_the_names_of_javascript_properties_stay_text(blank, data, tmp_path):
+    odd = ["__proto__", "constructor", "details", "a\u202eb"]
+    for member, name in zip(data["members"][10:], odd, strict=False):
+        member |= {"name": name, "short_name": name, "tags": {"__proto__": "toString", "constructor": name}}
+    show(blank, data, tmp_path)
+    assert {*MARKUP_NAMES, *odd} <= set(blank.rows()) and "a\\u202eb" in blank.texts("td.name")
+    blank.click(row("__proto__"))
+    assert blank.texts("#details .tag") == ["__proto__=toString", "constructor=__proto__"]
+    blank.click(row(HOSTILE))
+    assert "<i>note</i>=<script>alert(2)</script>" in blank.texts("#details .tag")
+    assert "down (<b>x</b>)" in blank.text_of("#details") and "<b>x</b>" in blank.text_of("#problems")
+    blank.click("#members .segments button:last-child")
+    assert blank.texts("main img, main script") == [] and "x" not in blank.texts("b") and "note" not in blank.texts("i")
+
+
+# The timeline
+
+
+def test_the_timeline_begins_with_the_rack_and_fits_the_incident(page):
+    first, second, *_ = page.texts("#timeline .row")
+    assert "25 members" in first and "rack=r7" in first and "7 members" in second
+    assert 0.6 < page.box(".track i")["width"] / page.box(".track")["width"] < 0.9
+    page.click("#timeline .segments button:nth-child(2)")
+    assert page.box(".track i")["width"] / page.box(".track")["width"] < 0.2
+    page.click("#timeline .segments button:nth-child(3)")
+    assert any(label[-1].isalpha() or " " in label for label in page.texts("#timeline .axis span")), "it has a date"
+
+
+def test_since_selects_the_range_of_the_timeline(blank, fleet, tmp_path):
+    write_snapshot(fleet, tmp_path / "page.html", "--since", "4d")
+    blank.open((tmp_path / "page.html").as_uri())
+    assert blank.texts("#timeline [aria-pressed=true]") == ["Since 4d"]
+    assert "300 membersjoined at" in blank.text_of("#timeline") and "No journal" not in blank.text_of("#timeline")
+
+
+def test_without_a_journal_the_timeline_shows_what_the_page_has_seen(blank, data, tmp_path):
+    data["changes"] = []
+    show(blank, data, tmp_path)
+    assert "rack=r7failed since" in blank.texts("#timeline .row")[0]
+    assert "No journal entries are available" in blank.text_of("#timeline .note")
+    data["now"] = shifted(data["now"], 2)
+    data["status"] |= {"groups": [], "troubles": []}
+    for member in data["members"]:
+        if member["tags"]["rack"] == "r7":
+            member |= {"status": "alive", "state": "alive", "since": data["now"]}
+    blank.update(data)
+    first = blank.texts("#timeline .row")[0]
+    assert "25 membersrack=r7failed at" in first and "over after" in first
+
+
+# Snapshots
+
+
+def test_a_snapshot_says_so_with_its_date_and_time_zone(blank, data, saved):
+    moment = datetime.fromisoformat(data["now"]) + timedelta(hours=5, minutes=30)
+    blank.devtools("Emulation.setTimezoneOverride", timezoneId="Asia/Kolkata")
+    try:
+        blank.open(saved[0].as_uri())
+        blank.run("const now = Date.now(); Date.now = () => now + 864e5; draw()")
+        expected = f"Snapshot of {moment:%Y-%m-%d %H:%M:%S} UTC+05:30"
+        assert blank.tab()[0].startswith(expected) and expected in blank.text_of("header")
+        assert blank.is_in_window("#notice") and "2 min" in blank.text_of(".problem .when")
+    finally:
+        blank.devtools("Emulation.setTimezoneOverride", timezoneId="")
+    assert "This is a snapshot from" in blank.text_of("noscript") and HOSTILE not in saved[0].read_text("utf-8")
+
+
+# Updates
+
+
+def test_an_update_keeps_details_focus_selection_and_scroll_position(live, fleet):
+    live.click("#search")
+    live.type(*"prod")
+    name = fleet.rack("r9")[10]
+    live.click(row(name))
+    live.run("getSelection().selectAllChildren(document.querySelector('#details h3'))")
+    top = live.box(row(name))["top"]
+    failed = fleet.fail_rack("r11", crash=True)
+    try:
+        live.wait_for("#problems", "rack=r11")
+        assert live.box(row(name))["top"] == pytest.approx(top, abs=1) and live.has_focus(row(name))
+        assert live.run("return [String(getSelection()).trim(), search.value]") == [name, "prod"]
+        assert live.tab()[0].startswith(f"✕ {32 + len(failed)} failed")
+        # Without details, the rows in the window stay in place too, although rows above them go away.
+        live.type(ESCAPE)
+        top = live.box(row(name))["top"]
+    finally:
+        fleet.bring_back(failed)
+    live.wait_for("h1", "32 failed")
+    assert live.box(row(name))["top"] == pytest.approx(top, abs=1) and live.has_focus(row(name))
+    assert "over after" in live.text_of("#timeline") and live.hosts() <= {"127.0.0.1"}
+
+
+def test_a_row_that_moves_keeps_its_focus_and_a_removed_member_its_details(page, data):
+    name = page.rows()[200]
+    page.click(row(name))
+    page.run("getSelection().selectAllChildren(document.querySelector('#details h3'))")
+    next(member for member in data["members"] if member["name"] == name)["status"] = "failed"
+    page.update(data)
+    assert page.rows().index(name) < 40 and page.has_focus(row(name)) and page.is_in_window("#details")
+    assert page.run("return String(getSelection()).trim()") == name
+    page.update(data | {"members": [member for member in data["members"] if member["name"] != name]})
+    assert "no longer listed" in page.text_of("#details")
+
+
+def test_screen_readers_hear_only_changes_of_the_headline(page, data):
+    assert page.texts("[role=status], [role=alert], [aria-live]") == ["300 members, 32 failed"]
+    page.run("(window.observer = new MutationObserver(() => window.heard = true))")
+    page.run("observer.observe(announcement, {subtree: true, childList: true, characterData: true})")
+    page.update(data | {"now": shifted(data["now"], 90)})
+    assert not page.run("return window.heard")
+    page.update(data | {"headline": "300 members, 33 failed"})
+    assert page.run("return window.heard")
+
+
+# Stale data
+
+
+@pytest.mark.parametrize("cause", ["isolated", "starting"])
+def test_a_node_that_cannot_see_the_cluster_says_that_its_state_is_unknown(blank, tmp_path, cause):
+    show_troubles(blank, tmp_path, (cause, [], "no member responds"))
+    assert_unknown(blank, "This node cannot see the cluster: no member responds.")
+    assert "This machine" in blank.text_of(".problem") and "Nov" in blank.text_of("h1")
+
+
+def test_the_clock_of_the_browser_does_not_matter(blank, server):
+    source = "const realNow = Date.now; Date.now = () => realNow() + 3 * 3600e3"
+    script = blank.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
+    try:
+        blank.open(server[1])
+    finally:
+        blank.devtools("Page.removeScriptToEvaluateOnNewDocument", **script)
+    assert_recovers(blank)
+    assert blank.texts(".problem .when b")[0].endswith(" min")
+
+
+@pytest.mark.parametrize("clock", ["Date", "performance"], ids=["after sleep", "after a stall"])
+def test_data_expires_while_a_request_hangs(live, server, clock):
+    server[0].send_signal(signal.SIGSTOP)
+    try:
+        live.run(f"const real = {clock}.now.bind({clock}); {clock}.now = () => real() + 600e3")
+        assert_unknown(live, "last known state, from 10 min ago")
+        for dark in (False, True):
+            live.dark(dark)
+            assert live.run(LOWEST_CONTRAST) >= 4.5 and live.run(COUNT_GREEN) == 0
+    finally:
+        server[0].send_signal(signal.SIGCONT)
+    assert_recovers(live)
+
+
+def test_a_frozen_tab_and_a_rejected_key_make_the_state_unknown(live):
+    assert live.run("document.dispatchEvent(new Event('freeze')); return document.title").startswith("? State unknown")
+    live.devtools("Network.clearBrowserCookies")
+    live.run("poll()")
+    assert_unknown(live, "rejected this page's key")
+
+
+def test_a_daemon_that_hangs_or_dies_and_a_server_that_exits_make_the_state_unknown(blank):
+    with Fleet(15, healthy=True) as fleet, serving(fleet) as (process, url):
+        blank.open(url)
+        blank.wait_for("h1", "all is well")
+        assert blank.tab()[1] == blank.run("return iconUrl('well')")
+        fleet.daemon.pause()
+        blank.run("poll()")
+        assert_unknown(blank, "gossipd has not responded")
+        fleet.daemon.kill()
+        wait_until(lambda: "has not responded" not in blank.run("poll(); return notice.textContent"), "a new reason")
+        assert_unknown(blank, "no data from the daemon")
+        assert "all is well" not in blank.text()
+        blank.open(url)
+        assert_unknown(blank, "no data from the daemon")
+        fleet.daemon.start()
+        blank.wait_for("#members", "alive")
+        process.kill()
+        blank.run("poll()")
+        assert_unknown(blank, "The server cannot be reached")

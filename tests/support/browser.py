@@ -28,6 +28,16 @@ FLAGS = [
 ]
 # The deadline for one WebDriver request. The first one starts Chromium.
 REPLY_S = 120.0
+# WebDriver's codes for keys without a character.
+TAB, ENTER, ESCAPE, END, HOME, DOWN = "\ue004", "\ue007", "\ue00c", "\ue010", "\ue011", "\ue015"
+_POINT_OF = """
+const element = document.querySelector(arguments[0]);
+element.scrollIntoView({block: "nearest"});
+const {left, top, width, height} = element.getBoundingClientRect();
+const point = [left + width / 2, top + height / 2];
+if (!element.contains(document.elementFromPoint(...point))) throw Error(`${arguments[0]} is covered`);
+return point;
+"""
 
 
 class Browser:
@@ -89,9 +99,26 @@ class Browser:
     def open(self, address: str) -> None:
         self._command("url", url=address)
 
-    def run(self, script: str) -> Any:
-        """Run JavaScript in the page, and return its result."""
-        return self._command("execute/sync", script=script, args=[])
+    def run(self, script: str, *arguments: object) -> Any:
+        """Run JavaScript in the page, where it has `arguments`, and return its result. A promise is awaited."""
+        return self._command("execute/sync", script=script, args=arguments)
+
+    def devtools(self, method: str, **parameters: object) -> Any:
+        """Call a method of the Chrome DevTools Protocol."""
+        return self._command("goog/cdp/execute", cmd=method, params=parameters)
+
+    def resize(self, width: int, height: int) -> None:
+        """Give the page exactly this size. A real window cannot be as narrow as a phone."""
+        self.devtools(
+            "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False
+        )
+
+    def click(self, selector: str) -> None:
+        """Click on the first element that matches a CSS selector, with the mouse."""
+        # WebDriver's own click would scroll the element to the window's edge, where a sticky header covers it.
+        x, y = self.run(_POINT_OF, selector)
+        for kind in ("mousePressed", "mouseReleased"):
+            self.devtools("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
 
     def text(self) -> str:
         return str(self.run("return document.body.innerText"))
@@ -113,13 +140,9 @@ class Browser:
 
     def dark(self, on: bool) -> None:
         """Make the browser prefer the dark color scheme, or the light one."""
-        self._command(
-            "goog/cdp/execute",
-            cmd="Emulation.setEmulatedMedia",
-            params={"features": [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]},
-        )
+        features = [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]
+        self.devtools("Emulation.setEmulatedMedia", features=features)
 
     def picture(self, path: Path) -> None:
         """Save a screenshot as a PNG file."""
-
         path.write_bytes(b64decode(self._request("GET", f"/session/{self._session}/screenshot")))

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import os
+from datetime import datetime
 from json import loads
 
+import pytest
+
+from gossipd.ctl.arguments import parse
+from gossipd.ctl.commands.web.data import fetch_data, period_start
 from gossipd.ctl.journal import NO_ACCESS
 from gossipd.ctl.output import encode_json, json_line
 
@@ -28,3 +33,33 @@ def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, m
     monkeypatch.setattr("os.getuid", lambda: os.geteuid() + 1)
     warning = f"gossipctl: the page shows no past events, because {NO_ACCESS}\n"
     assert ctl("web", f"--write={tmp_path}/page") == (0, "", warning)
+
+
+@pytest.mark.parametrize(
+    ("since", "start"),
+    [
+        ("1h 30m", "2026-06-10 10:30"),
+        ("2 days ago", "2026-06-08 12:00"),
+        ("yesterday", "2026-06-09 00:00"),
+        ("9:15", "2026-06-10 09:15"),
+        ("2026-06-01 10:30", "2026-06-01 10:30"),
+        ("2026-06-01t10:30:00z", "2026-06-01 10:30+00:00"),
+        ("9" * 30 + "y", "1970-01-01 00:00+00:00"),
+        ("3 fortnights", None),
+        ("25:00", None),
+    ],
+)
+def test_the_start_of_the_period_is_known_without_journalctl(since, start):
+    expected = start and datetime.fromisoformat(start).timestamp()
+    assert period_start(since, datetime(2026, 6, 10, 12).timestamp()) == expected
+
+
+@pytest.mark.parametrize(
+    ("cause", "members", "is_unknown"),
+    [("isolated", [], True), ("seeds", [], True), ("disk", [], False), ("unreachable", ["beta"], False)],
+)
+def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster(ctl, daemon, cause, members, is_unknown):
+    daemon.backend.troubles = [{"Cause": cause, "Members": members, "Since": 1.7e9, "Reason": "why", "Advice": ""}]
+    data = fetch_data(parse(["web"]))
+    assert data["doubt"] == ({"reason": "why", "since": "2023-11-14T22:13:20.000Z"} if is_unknown else None)
+    assert data["headline"] == ("State unknown: why" if is_unknown else "3 members, 1 trouble")

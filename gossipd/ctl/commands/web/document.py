@@ -14,8 +14,25 @@ from typing import Any
 from gossipd.ctl.output import encode_json, printable
 
 # The files that are inlined, in this order. Each becomes an element of its own.
-STYLES = ("page.css",)
-SCRIPTS = ("page.js",)
+STYLES = ("page.css", "members.css")
+SCRIPTS = (
+    "format.js",
+    "dom.js",
+    "keyboard.js",
+    "cluster.js",
+    "history.js",
+    "view.js",
+    "widgets.js",
+    "header.js",
+    "problems.js",
+    "timeline.js",
+    "table.js",
+    "map.js",
+    "members.js",
+    "details.js",
+    "connection.js",
+    "page.js",
+)
 
 
 def render_page(data: dict[str, Any]) -> str:

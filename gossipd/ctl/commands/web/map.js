@@ -1,0 +1,102 @@
+// The map of round-trip times. Members lie on a logarithmic scale, in one lane for each value of a tag, so that a slow
+// rack or zone stands out among a thousand. In a small cluster, each member has a lane of its own.
+"use strict";
+
+const LANES_MAX = 60;
+const OWN_LANES_DEFAULT_MAX = 30;     // up to this many members, each has its own lane at first
+const SLOWEST_SHOWN = 5;
+const RTT_MIN_MS = 0.01;
+const RTT_TICKS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000, 3000, 10000, 30000];
+
+function mapView(cluster, members) {
+  const choices = laneChoices(cluster);
+  if (!choices.has(view.lanes)) view.lanes = defaultLanes(cluster, choices);
+  const isMeasured = member => member.rtt > 0 && member.name !== cluster.node;
+  const times = cluster.members.filter(isMeasured).map(member => Math.max(RTT_MIN_MS, member.rtt));
+  const low = RTT_TICKS_MS.findLast(ms => ms <= times.reduce((a, b) => Math.min(a, b), times[0] ?? 1));
+  const high = RTT_TICKS_MS.find(ms => ms > times.reduce((a, b) => Math.max(a, b), low)) ?? RTT_TICKS_MS.at(-1);
+  const position = ms => `${(5 + 90 * Math.log(Math.min(high, Math.max(low, ms)) / low) / Math.log(high / low || 1)).toFixed(1)}%`;
+  const ticks = RTT_TICKS_MS.filter(ms => low <= ms && ms <= high);
+  const lanes = [...groupBy(members, laneOf)].map(([label, members]) => ({label, members, failed: countFailed(members)}));
+  lanes.sort((a, b) => b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)));
+  const slowest = members.filter(isMeasured).sort((a, b) => b.rtt - a.rtt).slice(0, SLOWEST_SHOWN);
+  return h("div", {id: "map"},
+    h("div", {class: "options"},
+      h("label", {}, "One lane for each ", h("select", {onchange: event => changeView({lanes: event.target.value})},
+        [...choices].map(([value, label]) => h("option", {key: value, value, selected: value === view.lanes}, label)))),
+      slowest.length > 0 && h("div", {class: "names", "data-list": true}, h("span", {class: "dim"}, "Slowest: "),
+        slowest.map(({name, rtt}) => nameButton(cluster, name, h("span", {class: "dim"}, ` ${formatRtt(rtt)}`))))),
+    cluster.members.some(member => member.state === "alive" && member.name !== cluster.node && !isMeasured(member))
+      && h("p", {class: "note"}, "Some members have no measurement yet, because this node probes only one at a time."),
+    h("div", {class: "lane scale"}, h("span", {}, "Median, and each round trip in ms"),
+      h("div", {class: "axis"}, ticks.map(ms => h("span", {key: ms, style: {left: position(ms)}}, String(ms)))),
+      h("span", {}, "No measurement")),
+    h("div", {"data-list": true, onclick: onMarkClick}, lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks))));
+}
+
+// Returns the label of each way to form lanes, by its value in the view.
+function laneChoices(cluster) {
+  const choices = new Map(cluster.members.length <= LANES_MAX ? [["member", "member"]] : []);
+  for (const [key, values] of cluster.tags) if (values.size <= LANES_MAX) choices.set(`tag ${key}`, printable(key));
+  return choices.set("state", "state of health");
+}
+
+// Prefers the tag that the members of a problem share, and then the one that divides the cluster most finely.
+function defaultLanes(cluster, choices) {
+  if (cluster.members.length <= OWN_LANES_DEFAULT_MAX) return "member";
+  const shared = cluster.problems.flatMap(problem => problem.shared_tags.map(tag => tag.key));
+  const finest = [...cluster.tags].filter(([, values]) => values.size > 1 && values.size <= cluster.members.length / 4)
+    .sort(([, a], [, b]) => b.size - a.size).map(([key]) => key);
+  return [...shared, ...finest].map(key => `tag ${key}`).find(choice => choices.has(choice)) ?? "state";
+}
+
+function laneOf(member) {
+  if (view.lanes === "member") return member.label;
+  if (view.lanes === "state") return member.state;
+  const key = view.lanes.slice("tag ".length);
+  return member.tags.has(key) ? tagText(key, member.tags.get(key)) : `no ${printable(key)}`;
+}
+
+function laneView(cluster, {label, members, failed}, isMeasured, position, ticks) {
+  const measured = members.filter(isMeasured), times = measured.map(member => member.rtt).sort((a, b) => a - b);
+  const median = times.length ? formatRtt(times[times.length >> 1]) : "";
+  const isOwn = view.lanes === "member", isCrowded = measured.length > 60;
+  const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
+  const waiting = members.length - measured.length - marked.length;
+  let summary = `${pluralize(members.length, "member")}${median && ` · ${median}`}`;
+  if (isOwn) summary = median || (members[0].name === cluster.node ? "this node" : members[0].state);
+  else if (failed) summary = `${formatCount(failed)} of ${formatCount(members.length)} failed${median && ` · ${median}`}`;
+  return h("div", {key: label, class: `lane${isCrowded ? " crowded" : ""}`, role: "group", "aria-label": label, "data-anchor": "item"},
+    h("span", {class: "what"}, h("b", {}, label), " ", h("span", {class: failed ? "failed" : "dim"}, summary)),
+    h("svg", {}, ticks.map(ms => h("line", {key: ms, x1: position(ms), x2: position(ms), y1: 0, y2: "100%"})),
+      measured.map(member => dotView(member, position(member.rtt), measured.length > 1))),
+    h("span", {class: "unmeasured"},
+      marked.map(member => memo("button", member.name, `${member.state} ${isSelected(member.name)}`, () =>
+        h("button", {...markAttributes(member), title: printable(member.name)}, MARKS[member.state]))),
+      waiting > 0 && h("span", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`)));
+}
+
+const isSelected = name => view.selected?.name === name;
+
+function markAttributes({name, state}) {
+  return {
+    class: state, role: "button", "data-name": name, "aria-label": `${printable(name)}, ${state}`,
+    "aria-expanded": String(isSelected(name)), ...ITEM,
+  };
+}
+
+function dotView(member, x, isSpread) {
+  const {name, state} = member, tag = state === "alive" ? "circle" : "text";
+  return memo(tag, name, `${x} ${state} ${isSpread} ${isSelected(name)}`, () => {
+    // The height means nothing. It comes from the name, so that equal times do not hide each other and dots do not jump.
+    member.fixed.height ??= 20 + [...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37 % 61;
+    const y = `${isSpread ? member.fixed.height : 50}%`, title = h("title", {}, printable(name));
+    if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4}, title);
+    return h(tag, {...markAttributes(member), x, y}, title, MARKS[state]);
+  });
+}
+
+function onMarkClick({target}) {
+  const element = target.closest("[data-name]");
+  if (element) toggleDetails(element.dataset.name, element, false);
+}

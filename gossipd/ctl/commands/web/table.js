@@ -1,0 +1,97 @@
+// The table of members. Every member has a row, so that the browser's own search finds it. In a long table, the style
+// sheet lets the browser skip the layout of rows outside the window.
+"use strict";
+
+const LONG_TABLE_ROWS = 60;
+const NAME_COLUMN_MAX = 34;     // in characters; a longer name wraps, and is never cut
+const SERVICE_LEVELS = {up: "alive", down: "trouble", failed: "failed", drained: "left"};
+
+// The sort key of each column. Ties are sorted by name.
+const COLUMNS = new Map([
+  ["name", member => member.nameKey],
+  ["state", member => STATES.indexOf(member.state) * 1e14 - stateSortTime(member)],
+  ["address", member => naturalKey(member.record.address)],
+  ["services", member => member.services.map(service => `${service.name} ${service.state}`).join(" ") || "\uffff"],
+  ["tags", (member, tagKeys) => naturalKey(orderedTags(member, tagKeys).join(" ")) || "\uffff"],
+]);
+
+// The latest problems come first, but the members of one problem stay in the order of their names.
+function stateSortTime({state, problems, since}) {
+  if (state === "alive" || state === "suspect") return 0;
+  return problems[0]?.latest ?? since ?? 0;
+}
+
+function tableView(past, members, doubt) {
+  const {cluster} = past;
+  const {keys, marked} = tagOrder(cluster);
+  const column = COLUMNS.has(view.sort) ? view.sort : VIEW_DEFAULTS.sort, sign = view.order === "descending" ? -1 : 1;
+  // The member whose details are open stays, even if an update has made it fail the filters or has removed it.
+  const selected = view.selected?.inTable ? view.selected.member : null;
+  const sorted = (selected && !members.includes(selected) ? [...members, selected] : members)
+    .map(member => ({member, key: COLUMNS.get(column)(member, keys)}))
+    .sort((a, b) => sign * (compare(a.key, b.key) || compare(a.member.nameKey, b.member.nameKey)));
+  const rows = [];
+  for (const {member} of sorted) {
+    rows.push(rowView(cluster, member, keys, marked, member === selected));
+    if (member === selected) {
+      rows.push(h("tr", {key: "details", class: "details-row", role: "row", "data-anchor": "details"},
+        h("td", {role: "gridcell", colspan: COLUMNS.size}, detailsView(past, doubt))));
+    }
+  }
+  const widest = text => cluster.members.reduce((width, member) => Math.max(width, text(member).length), 0);
+  const style = {
+    "--name": `${Math.max(8, Math.min(NAME_COLUMN_MAX, widest(member => member.label)))}`,
+    "--address": `${Math.max(9, Math.min(26, widest(member => member.record.address)))}`,
+  };
+  return h("table", {role: "grid", "aria-labelledby": "members-title", class: cluster.members.length > LONG_TABLE_ROWS && "long", style},
+    h("thead", {role: "rowgroup"}, h("tr", {role: "row"}, [...COLUMNS.keys()].map(name =>
+      columnHeader(name, name === "state" && doubt ? "Last known" : capitalize(name), name === column, sign)))),
+    h("tbody", {role: "rowgroup", "data-list": true}, rows));
+}
+
+function columnHeader(name, label, isSorted, sign) {
+  const onclick = () => changeView({sort: name, order: isSorted && sign > 0 ? "descending" : "ascending"});
+  return h("th", {role: "columnheader", "aria-sort": isSorted && (sign > 0 ? "ascending" : "descending")},
+    h("button", {onclick}, label));
+}
+
+// Returns the keys of the tags in the order of the table, and the tags to emphasize: those that the user has asked for,
+// and those that the members of a problem share.
+function tagOrder(cluster) {
+  const terms = searchTerms().filter(term => term.includes("="));
+  const shared = cluster.problems.flatMap(problem => problem.shared_tags.slice(0, 1).map(({tag}) => tag));
+  const marked = [...view.tags, ...terms, ...shared];
+  const keys = new Set([...marked.map(tag => tag.split("=")[0]), ...cluster.tags.keys()]);
+  return {keys: new Map([...keys].map((key, rank) => [key, rank])), marked: new Set(marked.map(printable))};
+}
+
+// Returns the texts of a member's tags. `keys` has the rank of each key.
+function orderedTags(member, keys) {
+  member.fixed.tagTexts ??= Array.from(member.tags, ([key, value]) => ({key, text: tagText(key, value)}));
+  return member.fixed.tagTexts.sort((a, b) => keys.get(a.key) - keys.get(b.key)).map(tag => tag.text);
+}
+
+function rowView(cluster, member, keys, marked, isSelected) {
+  const {name, state} = member;
+  const since = state === "trouble" ? member.problems[0].since : member.since;
+  const age = state !== "alive" && since !== null ? formatDuration(cluster.now - since) : "";
+  const tags = orderedTags(member, keys), lead = marked.has(tags[0]) ? tags.shift() : "", rest = tags.join("  ");
+  return memo("tr", `member ${name}`, [member.source, state, age, lead, rest, isSelected].join("\n"), () =>
+    h("tr", {role: "row", "data-name": name, "data-anchor": "item", ...ITEM, "aria-selected": String(isSelected), onclick: onRowClick},
+      h("td", {role: "gridcell", class: "name", title: printable(name)}, member.label),
+      h("td", {role: "gridcell", class: "state"}, mark(state), h("span", {class: state}, state), age && h("span", {class: "dim"}, ` ${age}`)),
+      h("td", {role: "gridcell", class: "address"}, member.record.address),
+      h("td", {role: "gridcell", class: "services"}, [...member.services].sort((a, b) => (a.state === "up") - (b.state === "up")).map(serviceView)),
+      h("td", {role: "gridcell", class: "tags", title: `${lead}  ${rest}`.trim()}, lead && h("b", {}, `${lead}  `), rest)));
+}
+
+function serviceView({name, state}) {
+  const isNews = state === "down" || state === "drained";     // the row says already that the member has failed
+  return h("span", {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"}, isNews ? `${name} ${state} ` : `${name} `);
+}
+
+function onRowClick(event) {
+  const row = event.currentTarget, selection = getSelection();
+  const hasSelectedText = event.detail > 0 && selection.type === "Range" && row.contains(selection.anchorNode);
+  if (!hasSelectedText) toggleDetails(row.dataset.name, row, true);
+}

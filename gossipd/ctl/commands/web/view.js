@@ -1,0 +1,95 @@
+// What the user has chosen to see. The filters, the order and the view are also kept in the fragment of the URL.
+"use strict";
+
+const NO_FILTERS = {search: "", state: "", service: "", problem: "", tags: []};
+const VIEW_DEFAULTS = {...NO_FILTERS, mode: "table", sort: "state", order: "ascending", lanes: "", range: ""};
+
+const view = {
+  ...VIEW_DEFAULTS,
+  selected: null,           // {member or name, opener, inTable} while details are open
+  expanded: new Map(),      // whether each part that can be opened is open, by an ID
+  copied: null,             // {text, succeeded} for a moment after a copy
+};
+
+function loadView() {
+  const parameters = new URLSearchParams(location.hash.slice(1));
+  for (const [name, value] of Object.entries(VIEW_DEFAULTS)) view[name] = parameters.get(name) ?? value;
+  view.tags = [...new Set(parameters.getAll("tag"))];
+}
+
+function saveView() {
+  const parameters = new URLSearchParams(view.tags.map(tag => ["tag", tag]));
+  for (const [name, value] of Object.entries(VIEW_DEFAULTS)) {
+    if (name !== "tags" && view[name] !== value) parameters.set(name, view[name]);
+  }
+  const url = new URL(location.href);
+  url.hash = parameters.toString();
+  try {
+    history.replaceState(null, "", url);
+  } catch {
+    // Browsers refuse this in a sandboxed preview, and if it happens too often. The view works without it.
+  }
+}
+
+function changeView(changes) {
+  Object.assign(view, changes);
+  if (view.selected?.inTable) view.selected = null;
+  saveView();
+  draw();
+  // Another selection or order of members is read from its beginning.
+  const section = document.getElementById("members");
+  if (!("range" in changes) && section.getBoundingClientRect().top < 0) section.scrollIntoView();
+}
+
+// Replaces the filters, and brings the list of members into the window.
+function showMembers(filters) {
+  view.selected = null;
+  changeView({...NO_FILTERS, ...filters});
+  goToMembers();
+}
+
+function goToMembers() {
+  const section = document.getElementById("members");
+  section.focus({preventScroll: true});
+  const {top} = section.getBoundingClientRect();
+  if (top < 0 || top > innerHeight * 0.6) section.scrollIntoView();
+}
+
+const isExpanded = id => view.expanded.get(id) ?? false;
+
+// Returns the attributes of a button that opens and closes the part `id`.
+function toggles(id) {
+  return {
+    "aria-expanded": String(isExpanded(id)),
+    onclick() {
+      view.expanded.set(id, !isExpanded(id));
+      draw();
+    },
+  };
+}
+
+// Returns the attributes of a button that sets a field of the view to `value`. With `off`, a second click sets that.
+function chooses(field, value, off = value) {
+  return {"aria-pressed": String(view[field] === value), onclick: () => changeView({[field]: view[field] === value ? off : value})};
+}
+
+const hasFilters = () => Boolean(view.search || view.state || view.service || view.problem || view.tags.length);
+const searchTerms = () => view.search.toLowerCase().split(/\s+/).filter(Boolean);
+
+// Returns the members that pass all filters except the one for the state, whose buttons show how many each would leave.
+function matchingMembers(cluster) {
+  const tagsOf = member => Array.from(member.tags, tag => tag.join("="));
+  const tests = searchTerms().map(term => {
+    // A complete tag matches only itself, so that rack=r1 does not also find rack=r10.
+    const hasTag = member => ` ${member.searchText} `.includes(` ${term} `);
+    if (term.includes("=") && cluster.members.some(hasTag)) return hasTag;
+    return member => member.searchText.includes(term) || member.state === term || member.label.toLowerCase() === term;
+  });
+  // Several values of one tag are alternatives.
+  for (const tags of groupBy(view.tags, tag => tag.split("=")[0]).values()) {
+    tests.push(member => tagsOf(member).some(tag => tags.includes(tag)));
+  }
+  if (view.service) tests.push(member => member.services.some(service => service.name === view.service));
+  if (view.problem) tests.push(member => member.problems.some(problem => problem.id === view.problem));
+  return cluster.members.filter(member => tests.every(test => test(member)));
+}

@@ -1,0 +1,90 @@
+"""Runs `gossipctl web` for a fleet, and reads its page in a browser."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from tests.support.browser import Browser
+from tests.support.fleet import Fleet
+from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, die_with_parent, wait_until
+
+
+@contextmanager
+def serving(fleet: Fleet) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """Run `gossipctl web`, and yield its process and the URL that it prints."""
+    process = subprocess.Popen(
+        [*GOSSIPCTL, "web"],
+        cwd=ROOT,
+        env=os.environ | fleet.environment,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=die_with_parent,
+    )
+    try:
+        assert process.stdout is not None
+        yield process, process.stdout.readline().strip()
+    finally:
+        process.kill()
+        process.communicate(timeout=WAIT_S)
+
+
+def write_snapshot(fleet: Fleet, path: Path, *options: str) -> dict[str, Any]:
+    """Run `gossipctl web --write`, and return the data in the file."""
+    assert fleet.ctl("web", "--write", str(path), *options) == (0, "", "")
+    return read_snapshot(path)
+
+
+def read_snapshot(path: Path) -> dict[str, Any]:
+    """Return the data in a file that `gossipctl web --write` has written."""
+    embedded = re.search(r'id="data">(.*?)</script>', path.read_text("utf-8"), re.DOTALL)
+    assert embedded
+    return dict(json.loads(embedded[1]))
+
+
+class Page(Browser):
+    """A browser with questions about the page. Selectors are those of CSS."""
+
+    def texts(self, selector: str) -> list[str]:
+        """Return the text of each matching element, with single spaces."""
+        found = self.run("return [...document.querySelectorAll(arguments[0])].map(one => one.textContent)", selector)
+        return [" ".join(text.split()) for text in found]
+
+    def text_of(self, selector: str) -> str:
+        return " ".join(self.texts(selector))
+
+    def rows(self) -> list[str]:
+        """Return the full names of the members in the table, in its order."""
+        return list(self.run("return [...document.querySelectorAll('tr[data-name]')].map(row => row.dataset.name)"))
+
+    def box(self, selector: str) -> dict[str, float]:
+        """Return the position of an element in the window."""
+        return dict(self.run("return document.querySelector(arguments[0]).getBoundingClientRect().toJSON()", selector))
+
+    def is_in_window(self, selector: str) -> bool:
+        box = self.box(selector)
+        width, height = self.run("return [innerWidth, innerHeight]")
+        return bool(0 <= box["left"] < box["right"] <= width and 0 <= box["top"] < box["bottom"] <= height)
+
+    def has_focus(self, selector: str) -> bool:
+        return bool(self.run("return document.activeElement.matches(arguments[0])", selector))
+
+    def tab(self) -> tuple[str, str]:
+        """Return the title and the icon's URL."""
+        title, icon = self.run("return [document.title, document.querySelector('link[rel=icon]').href]")
+        return title, icon
+
+    def wait_for(self, selector: str, text: str) -> None:
+        """Wait until the elements contain `text`."""
+        wait_until(lambda: text in self.text_of(selector), lambda: f"{text!r} in {self.text_of(selector)!r}")
+
+    def update(self, data: dict[str, Any]) -> None:
+        """Draw `data` as if a poll had returned it."""
+        self.run("accept(JSON.parse(arguments[0])); draw()", json.dumps(data))
