@@ -122,6 +122,13 @@ def test_each_member_has_one_line_and_is_named_once(terminal, ctl, cluster, word
     assert len(summary.splitlines()) <= 2 and " 15" in summary and "ip-" not in summary
 
 
+def test_one_output_that_cannot_fit_does_not_make_the_others_wrap(terminal, ctl, cluster):
+    for number, name in enumerate(fleet_names(15)):
+        cluster.add(name, f"{number:076}".encode() if number == 0 else f"{number:068}".encode())
+    terminal()
+    assert sum(len(line) > 80 for line in ctl("query", "x", "-o", "fold")[1].splitlines()) == 1
+
+
 def test_outputs_are_never_cut_and_failures_are_marked(terminal, ctl, cluster):
     outputs = [b"x" * 300, b"one\ntwo\n", b"", b"\x1b[2J", b"ok", b"boom\n"]
     for number, output in enumerate(outputs):

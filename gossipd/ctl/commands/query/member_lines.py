@@ -96,19 +96,20 @@ class MemberLines:
             return
         lines = [text for text in outputs if len(text) <= MEASURED_CHARACTERS_MAX and "\n" not in text]
         rooms = [self.columns - len(GAP) - display_width(printable(text.expandtabs())) for text in lines]
-        room = min((room for room in rooms if room > 0), default=self.columns)
-        width = min(self.columns // NAME_SHARE, room - spare)
+        room = min((room for room in rooms if room > 0), default=self.columns) - spare
+        width = min(self.columns // NAME_SHARE, room)
         short_names = {name: name for name in self._selected}
         if self._column_width(short_names, width) > width:
             shortener = NameShortener(map(printable, self._member_names))
             short_names = shortener.without_domains()
-            if self._column_width(short_names, width) > room - spare:
-                shorter = shortener.without_domains(width)
-                if self._column_width(shorter, width) <= room + spare:  # otherwise the lines wrap anyway
-                    short_names = shorter
+            host_width = self._column_width(short_names, width)
+            shorter = shortener.without_domains(width) if host_width > room else short_names
+            # Cutting the hosts as well is of no use if the lines wrap anyway.
+            if self._column_width(shorter, width) <= max(rooms, default=self.columns) + spare + 1:
+                short_names = shorter
         self._short_names = short_names
         self._name_width = self._column_width(short_names, width)
-        if room - spare < self._name_width <= room + spare + 1:  # one more column may keep lines from wrapping
+        if room < self._name_width:  # one more column may keep lines from wrapping
             self._gap = " "
 
     def _column_width(self, short_names: dict[str, str], width: int) -> int:

@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-ROW_LINES_MAX = 2  # how many lines the names of one row may fill
+ROW_LINES_MAX = 3  # how many lines the names of one row may fill
 SUCCESSES = ("acked", "answered", "done", "ok")  # the labels of the rows that only have a count
 NEVER_LOST = ("failed", "no result", "no ack", "no reply", "not back")  # the rows whose members are all shown somewhere
 NOT_ALIVE = "not alive"
@@ -44,7 +44,7 @@ def format_summary(
             continue
         where = ", listed above" if label in NEVER_LOST else ""
         row, omitted = labelled_names(start, names, columns, ROW_LINES_MAX, where)
-        if omitted and label not in NEVER_LOST:  # a second line of a list that is incomplete anyway says little
+        if omitted and label not in NEVER_LOST:  # more lines of a list that is incomplete anyway say little
             row, omitted = labelled_names(start, names, columns, 1)
         lines += row
         if not omitted or label in shown or label == NOT_ASKED:
