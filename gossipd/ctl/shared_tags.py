@@ -105,7 +105,7 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
             continue
         misses = dict.fromkeys(hits, 0)
         for tags in others:
-            if tags.get(key) in misses:
+            if key in tags and tags[key] in misses:
                 misses[tags[key]] += 1
         choices = [(value,) for value in hits]
         mostly_affected = sorted((value for value in hits if hits[value] > misses[value]), key=name_order)
