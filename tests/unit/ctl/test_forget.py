@@ -149,3 +149,7 @@ def test_a_long_list_of_names_fits_the_terminal_and_counts_the_rest():
         "    and 32 more",
     ]
     assert len(name_lines(names, 30, None)) == 18
+
+
+def test_completion_offers_no_live_member(ctl, backend):
+    assert ctl("__complete", "fish", "gossipctl", "forget", "web1", "")[1].split() == ["db1", *AGES_S]
