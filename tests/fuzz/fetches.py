@@ -24,6 +24,7 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.queries.blobs import FETCH, NOT_KEPT
+from gossipd.core.serf.queries.forget_many import pack_names
 from gossipd.core.serf.references import reference_to
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.codec import encode
@@ -50,6 +51,7 @@ SEEDS = {
         encode_query(replace(QUERY, body=REFERENCE, body_spread_ms=3)),
         encode_query(replace(QUERY, body=REFERENCE, age_ms=7, flags=NO_BROADCAST_FLAG)),
         encode_query(replace(QUERY, name=PING, rolling="exec")),
+        encode_query(replace(QUERY, name=PING, forget=pack_names(["n1", "n2"], 100)[0])),
     ],
     ANSWER_PACKET: [
         encode_response(

@@ -127,13 +127,24 @@ class Forgetter:
                 )
                 out.append(Reply(request.command_id, outcome))
 
-        # Other nodes do this when they receive the prune, but this node ignores its own prune as a duplicate.
-        self._rejoiner.forget(name)
         prune = self._local_node.broadcast_leave_intent(name, now, out, prune=True)
+        # Other nodes do this when they receive the prune, but this node ignores its own prune as a duplicate.
+        intent = decode(prune)
+        assert isinstance(intent, LeaveIntent)
+        self.end_search(name, intent.ltime, now, out)
         try:
             self._queries.send(StartQuery(PING, prune, ack=True, early=True), on_response, on_end, now, out)
         except CommandError as error:
             out.append(Reply(request.command_id, error=error.full))
+
+    def end_search(self, name: str, ltime: int, now: float, out: list[Effect]) -> None:
+        """Stop searching for a member that was pruned at this Lamport time.
+
+        A member that only the snapshot knows is recorded as pruned, or missed_departures.py would list it again.
+        """
+        if name in self._rejoiner.known and name not in self._roster.table:
+            self._roster.prune_departed(name, ltime, now, out)
+        self._rejoiner.forget(name)
 
     def _is_alive(self, name: str) -> bool:
         """Return True if the roster lists the member `name` as alive."""

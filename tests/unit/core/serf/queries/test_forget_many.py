@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from gossipd.client.calls import FORGET_NAMES_MAX
-from gossipd.core.commands import ForgetMany, ForgetManyOutcome
+from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome
 from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, encode_query
 from gossipd.core.serf.queries import forget_many
 from gossipd.core.serf.queries.forget_many import COMMANDS_MAX, NAMES_MAX, REQUEST_NAMES_MAX, pack_names, unpack_names
@@ -16,6 +16,7 @@ from gossipd.core.serf.rejoin import KnownMember
 from gossipd.core.swim.table import ALIVE, DEAD, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError, WireError
+from tests.sim.recorders import write_snapshot
 from tests.sim.world import World
 from tests.support.serf import SerfBench
 
@@ -155,6 +156,22 @@ def test_a_missing_member_is_no_longer_searched_for():
     assert not any(host.core.serf.rejoiner.known for host in world.hosts.values())
 
 
+@pytest.mark.parametrize("command", [Forget("n3"), ForgetMany(["n3"])], ids=["one", "many"])
+def test_a_member_that_is_forgotten_right_after_a_restart_stays_gone(command: Forget | ForgetMany):
+    world = make_world([])
+    for node in ("n0", "n1", "n3"):
+        world.crash(node)
+    world.run_for(20.0)
+    for node in ("n0", "n1"):
+        world.restart(node, snapshot=write_snapshot(world.hosts[node]))
+    world.run_for(3.0)
+    assert all("n3" in world.hosts[node].core.serf.rejoiner.known for node in ("n0", "n1"))
+    world.command("n0", command)
+    for _ in range(15):
+        world.run_for(1.0)
+        assert all(world.hosts[node].core.member("n3") is None for node in NODES[:3])
+
+
 def test_the_time_of_a_failure_outlasts_the_reaping_of_the_member():
     bench = SerfBench()
     bench.member_joins("a")
@@ -200,7 +217,11 @@ def test_the_overhead_of_a_request_is_within_its_bound():
 
 @pytest.mark.parametrize(
     "names",
-    [fleet_names(600), ["a", "aa", "aaa", "a", "aba", "é" * 127, "è" * 127, "\udcff", "x" * NAME_MAX, "x" * 511], ["a"] * 300],
+    [
+        fleet_names(600),
+        ["a", "aa", "aaa", "a", "aba", "é" * 127, "è" * 127, "\udcff", "x" * NAME_MAX, "x" * 511],
+        ["a"] * 300,
+    ],
     ids=["fleet", "overlapping", "many"],
 )
 def test_packed_names_are_unpacked_unchanged(names: list[str]):
