@@ -107,7 +107,7 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
         for tags in others:
             if key in tags and tags[key] in misses:
                 misses[tags[key]] += 1
-        choices = [(value,) for value in hits]
+        choices: list[tuple[str, ...]] = [(value,) for value in hits]
         mostly_affected = sorted((value for value in hits if hits[value] > misses[value]), key=name_order)
         if 2 <= len(mostly_affected) <= SHARED_TAGS_MAX:
             choices.append(tuple(mostly_affected))

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from gossipd.client.blocking import Member, Trouble
 from gossipd.core.services.tags import SERVICE_PREFIX
-from gossipd.ctl.output import pluralize, printable, rfc3339
+from gossipd.ctl.output import printable, rfc3339
 from gossipd.ctl.ranges import name_order
 from gossipd.ctl.shared_tags import SharedTag, find_shared_tags
 from gossipd.ctl.troubles import HARMLESS_CAUSES, OUTAGE
@@ -193,7 +193,7 @@ def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
 def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[str, Member], now: float) -> str:
     """Return advice on forgetting members that have been gone for `age_s`, or "" if that would be premature.
 
-    The command selects no recent failure outside this group. It may select old ones, so the advice counts them all.
+    The command selects no recent failure outside this group. It may select old ones, and the advice says so.
     """
     is_turnover = cause == DOWN and len(names) >= FORGET_MEMBERS_MIN
     if len(names) < 2 or cause not in MAY_BE_GONE or not (age_s > RECENT_S or is_turnover):
@@ -207,10 +207,7 @@ def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[
     selected = {name for name, duration_s in failed_for_s.items() if duration_s >= limit_s}
     if selected.isdisjoint(names) or any(failed_for_s[name] <= RECENT_S for name in selected.difference(names)):
         return ""
-    return (
-        f"to forget the {pluralize(len(selected), 'member')} that failed at least {text} ago, "
-        f"run: gossipctl forget --failed-for {text}"
-    )
+    return f"to forget all members that failed at least {text} ago, run: gossipctl forget --failed-for {text}"
 
 
 def _round_down(duration_s: float) -> tuple[str, int]:

@@ -161,7 +161,7 @@ def test_troubles_of_this_machine_and_between_two_others_are_not_combined():
     assert len(cluster.groups()) == 4
 
 
-def test_the_advice_to_forget_counts_all_members_that_the_command_selects():
+def test_forgetting_is_advised_for_old_failures_but_not_for_a_fresh_incident():
     cluster = Cluster()
     cluster.fail("crash", OLD_CRASHES)
     cluster.fail("down", {1: 30 * HOUR, 2: 1.9 * HOUR})
@@ -169,7 +169,7 @@ def test_the_advice_to_forget_counts_all_members_that_the_command_selects():
     rack, crashes, _ = map(group_json, cluster.groups())
     assert "forget" not in str(rack)
     assert crashes["advice"][-2:] == [
-        {"text": "to forget the 8 members that failed at least 2h ago, run:", "command": False},
+        {"text": "to forget all members that failed at least 2h ago, run:", "command": False},
         {"text": "gossipctl forget --failed-for 2h", "command": True},
     ]
 
