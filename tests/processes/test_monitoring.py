@@ -161,7 +161,7 @@ def test_a_web_hook_gets_the_reason_unchanged(tmp_path):
 
 def test_each_cause_has_its_row_on_the_page_about_troubles():
     rows = re.findall(r"^\| (.*) \| `([a-z ]+)` \| .+ \|$", (ROOT / "docs/trouble.md").read_text(), re.MULTILINE)
-    (documented,) = re.findall(r"^\| `cause` \| string \| (.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
+    (documented,) = re.findall(r"^\| `cause` \| string \| (`.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
     assert {cause for _, cause in rows} == set(re.findall(r"`([a-z ]+)`", documented))
     said = {cause: " ".join(text for text, of in rows if of == cause) for _, cause in rows}
     assert [text for cause, text, _ in EXPLANATIONS.values() if text not in said[cause]] == []
