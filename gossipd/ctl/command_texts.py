@@ -359,7 +359,7 @@ TEXTS = {
             ),
             (
                 "gossipctl exec --tag role=web --batch 1 --pause 2m --wait 10m - <reboot.sh",
-                "reboot one at a time, with a script that returns first: systemd-run sh -c 'sleep 3; reboot'",
+                "reboot one at a time, with the script in /usr/share/doc/gossipd/commands.md",
             ),
         ),
     ),

@@ -136,7 +136,7 @@ OBSCURE = (
             4,
             "acked        1  alpha\nanswered     1  beta\nunknown      1  alpha\nno ack       "
             "0\nnot alive    1  alhpa\n",
-            "",
+            "gossipctl: warning: no member is named alhpa; did you mean 'alpha'?\n",
         ),
         (
             [],

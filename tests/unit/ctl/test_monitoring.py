@@ -63,6 +63,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
             "advice": CRASHED["Advice"],
         }
     ]
+    assert [(group["cause"], group["members"]) for group in document.pop("groups")] == [("crash", ["web2"])]
     assert document == {
         "cluster": "",
         "node": "alpha",
