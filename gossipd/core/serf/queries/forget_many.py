@@ -33,7 +33,7 @@ from gossipd.core.serf.rejoin import Rejoiner
 from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
-from gossipd.core.swim.table import SUSPECT
+from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
 from gossipd.core.wire.reasons import BAD_FIELD
@@ -277,18 +277,27 @@ class BulkForgetter:
         forgetting = read.forgetting
         member = self._roster.table.get(read.node)
         ltimes = None if state is None else self._listed_departed(forgetting, state)
-        if not ltimes or member is None or read.attempt == READS_MAX:
+        if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
             self._end_reading(read, now, out, is_confirmed=ltimes == {})
             return
-        latest = max(ltimes.values())
-        if latest >= forgetting.prune_ltime:
-            self._clock.adopt(latest)
+        # Only gossipd names the sender. It also searches for missing members, which are not in its list.
+        names = self._departed(forgetting) if state.sender and read.attempt == 1 else list(ltimes)
+        if names:
+            self._send_prunes(forgetting, member, names, max(ltimes.values(), default=0), out)
+        if ltimes:
+            again = ListRead(forgetting, read.node, read.attempt + 1)
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, again), now + READ_PAUSE_S)
+        else:
+            self._end_reading(read, now, out, is_confirmed=True)
+
+    def _send_prunes(self, forgetting: Forgetting, to: Member, names: list[str], after: int, out: list[Effect]) -> None:
+        """Send a node prunes for the named members, with a Lamport time that is later than `after`."""
+        if after >= forgetting.prune_ltime:
+            self._clock.adopt(after)
             forgetting.prune_ltime = self._clock.increment()
             self._clock.note_broadcast(forgetting.prune_ltime)
-        prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in ltimes]
-        self._memberlist.send_users(member, prunes, out)
-        again = ListRead(forgetting, read.node, read.attempt + 1)
-        self._timers.set(SubjectTimer(Timer.FORGET_READ, again), now + READ_PAUSE_S)
+        prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in names]
+        self._memberlist.send_users(to, prunes, out)
 
     def _listed_departed(self, forgetting: Forgetting, state: PushPull) -> dict[str, int] | None:
         """Return the status times of the departed members that a peer still lists, or None if its state is invalid.

@@ -44,7 +44,7 @@ def make_world(failed: list[str]) -> World:
 
 
 def act_as_serf(world: World, node: str) -> None:
-    """Make a node ignore the names in requests, as Serf's agents do."""
+    """Make a node ignore the names in requests, as Serf's agents and earlier versions of gossipd do."""
     responder = world.hosts[node].core.serf.responder
     receive = responder.receive
     responder.receive = lambda query, now, out: receive(replace(query, forget=b""), now, out)
@@ -148,11 +148,15 @@ def test_a_member_that_returns_while_the_command_runs_is_kept():
     assert all(world.hosts[node].core.serf.roster.is_active("n1") for node in NODES[:3])
 
 
-def test_a_missing_member_is_no_longer_searched_for():
+@pytest.mark.parametrize("has_earlier_version", [False, True])
+def test_a_missing_member_is_no_longer_searched_for(has_earlier_version: bool):
     world = make_world([])
+    if has_earlier_version:
+        act_as_serf(world, "n3")
     for host in world.hosts.values():
         host.core.serf.rejoiner.known["missing"] = KnownMember(("192.0.2.1", 7946), 1e9, reaped=True)
-    forget(world, ["missing"], 1.0)
+    assert forget(world, ["missing"], 1.0) == ForgetManyOutcome(confirmed=NODES)
+    world.run_for(0.1)
     assert not any(host.core.serf.rejoiner.known for host in world.hosts.values())
 
 
