@@ -24,7 +24,7 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.queries.blobs import FETCH, NOT_KEPT
-from gossipd.core.serf.queries.forget_many import pack_names
+from gossipd.core.serf.queries.packed_names import pack_names
 from gossipd.core.serf.references import reference_to
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.codec import encode

@@ -15,10 +15,8 @@ A member that is up at any node is spared from then on. Nodes that miss all this
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from struct import Struct
 
 from gossipd.core.commands import ForgetMany, ForgetManyOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import Effect, Reply
@@ -27,6 +25,7 @@ from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.messages import PING, LeaveIntent, decode_push_pull, encode_leave
 from gossipd.core.serf.queries.forget import FORGOTTEN
+from gossipd.core.serf.queries.packed_names import pack_names, unpack_names
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.rejoin import Rejoiner
@@ -36,18 +35,14 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
-from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import CommandError, WireError
-from gossipd.text import to_bytes, to_text
+from gossipd.text import to_bytes
 
 NAMES_MAX = 1024
 """The names in one command. Their prunes fit the broadcast queue, and the queue of Serf's agent for received ones."""
 
 COMMANDS_MAX = 2
 """The commands that may run at the same time."""
-
-REQUEST_NAMES_MAX = 256
-"""The names in one request. A response identifies each of them by one byte."""
 
 REQUEST_OVERHEAD_BYTES = 180
 """An upper bound for the size of a request without its names and the name of its sender."""
@@ -67,59 +62,6 @@ READ_PAUSE_S = 0.3
 
 READING_MAX_S = 20.0
 """No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
-
-_LENGTHS = Struct("!BBH")
-_SHARED_BYTES_MAX = 255
-
-
-def pack_names(names: Iterable[str], bytes_max: int) -> list[bytes]:
-    """Encode the names in as few blocks as their order allows. A block exceeds `bytes_max` only for a single name.
-
-    Each name is the lengths of what it shares with the start and with the end of the previous name, in one byte each,
-    and then what lies between, after a length of two bytes. The names of a fleet thus take about six bytes each.
-    """
-    blocks: list[bytes] = []
-    previous = b""
-    count = 0
-    for name in map(to_bytes, names):
-        packed = _pack_name(name, previous)
-        if blocks and count < REQUEST_NAMES_MAX and len(blocks[-1]) + len(packed) <= bytes_max:
-            blocks[-1] += packed
-            count += 1
-        else:
-            blocks.append(_pack_name(name, b""))
-            count = 1
-        previous = name
-    return blocks
-
-
-def _pack_name(name: bytes, previous: bytes) -> bytes:
-    start = _shared_length(name, previous)
-    end = _shared_length(name[start:][::-1], previous[start:][::-1])
-    middle = name[start : len(name) - end]
-    return _LENGTHS.pack(start, end, len(middle)) + middle
-
-
-def _shared_length(first: bytes, second: bytes) -> int:
-    limit = min(len(first), len(second), _SHARED_BYTES_MAX)
-    return next((position for position in range(limit) if first[position] != second[position]), limit)
-
-
-def unpack_names(block: bytes) -> list[str]:
-    """Decode one block of `pack_names`. Raise WireError if it is invalid."""
-    names: list[str] = []
-    name = b""
-    position = 0
-    while position < len(block):
-        if len(names) == REQUEST_NAMES_MAX or position + _LENGTHS.size > len(block):
-            raise WireError(BAD_FIELD, "Forget")
-        start, end, length = _LENGTHS.unpack_from(block, position)
-        position += _LENGTHS.size + length
-        if position > len(block) or start + end > len(name) or start + length + end > NAME_MAX:
-            raise WireError(BAD_FIELD, "Forget")
-        name = name[:start] + block[position - length : position] + name[len(name) - end :]
-        names.append(to_text(name))
-    return names
 
 
 @dataclass(slots=True, eq=False)

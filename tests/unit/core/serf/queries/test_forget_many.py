@@ -11,11 +11,11 @@ from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome
 from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, encode_query
 from gossipd.core.serf.queries import forget_many
-from gossipd.core.serf.queries.forget_many import COMMANDS_MAX, NAMES_MAX, REQUEST_NAMES_MAX, pack_names, unpack_names
+from gossipd.core.serf.queries.forget_many import COMMANDS_MAX, NAMES_MAX
 from gossipd.core.serf.rejoin import KnownMember
 from gossipd.core.swim.table import ALIVE, DEAD, Member
 from gossipd.core.wire.codec import NAME_MAX
-from gossipd.errors import CommandError, WireError
+from gossipd.errors import CommandError
 from tests.sim.recorders import write_snapshot
 from tests.sim.world import World
 from tests.support.serf import SerfBench
@@ -217,28 +217,3 @@ def test_the_longest_names_fit_requests():
 def test_the_overhead_of_a_request_is_within_its_bound():
     query = QueryMessage(2**63, 2**31, bytes(16), 65535, "n" * 255, PING, None, 2**62, flags=ACK_FLAG)
     assert len(encode_query(replace(query, forget=bytes(500)))) <= 500 + 255 + forget_many.REQUEST_OVERHEAD_BYTES
-
-
-@pytest.mark.parametrize(
-    "names",
-    [
-        fleet_names(600),
-        ["a", "aa", "aaa", "a", "aba", "é" * 127, "è" * 127, "\udcff", "x" * NAME_MAX, "x" * 511],
-        ["a"] * 300,
-    ],
-    ids=["fleet", "overlapping", "many"],
-)
-def test_packed_names_are_unpacked_unchanged(names: list[str]):
-    blocks = pack_names(names, 1000)
-    assert [name for block in blocks for name in unpack_names(block)] == names
-    assert max(map(len, blocks)) <= 1000 and len(blocks) <= 5
-
-
-@pytest.mark.parametrize(
-    "block",
-    [b"\0", b"\0\0\0\2a", b"\1\0\0\1a", b"\0\0\2\1" + bytes(513), b"\0\0\0\1a" * (REQUEST_NAMES_MAX + 1)],
-    ids=["header", "text", "shared", "long", "many"],
-)
-def test_invalid_packed_names_are_rejected(block: bytes):
-    with pytest.raises(WireError):
-        unpack_names(block)
