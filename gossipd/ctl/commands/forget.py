@@ -177,15 +177,24 @@ def _failed_for(failed_for_s: float, named: list[str], view: View, arguments: Ar
     if undated := [name for name, age_s in ages.items() if age_s is None]:
         warn(f"this daemon does not say since when these members are missing, so name them: {_brief(undated)}")
     selected = [name for name, age_s in ages.items() if age_s is not None and age_s >= failed_for_s]
-    if selected and not named:
-        with connect(arguments) as client:
-            if any(cause == "isolated" for cause, _ in _troubles(client)):
-                raise CommandFailed(
-                    Exit.ERROR,
-                    "nothing was forgotten: no member responds, so this machine may be the one that is cut off; "
-                    "if the members are really gone, forget them by name",
-                )
+    if selected and not named and _is_cut_off(view, arguments):
+        raise CommandFailed(
+            Exit.ERROR,
+            "nothing was forgotten: no member responds, so this machine may be the one that is cut off; "
+            "if the members are really gone, forget them by name",
+        )
     return selected
+
+
+def _is_cut_off(view: View, arguments: Arguments) -> bool:
+    """Return True if no other member responds.
+
+    The trouble "isolated" appears before all members have failed, but not if the cause is known, such as a wrong key.
+    """
+    if sum(member.status not in DEPARTED for member in view.members.values()) <= 1:
+        return True
+    with connect(arguments) as client:
+        return any(cause == "isolated" for cause, _ in _troubles(client))
 
 
 # Forgetting

@@ -86,8 +86,10 @@ def test_nothing_is_changed(ctl, backend, line: str, status: int, text: str):
     assert (result[0], backend.commands) == (status, []) and text in result[2 if status else 1]
 
 
-def test_an_isolated_node_forgets_only_named_members(ctl, backend):
-    backend.troubles = [trouble("isolated")]
+@pytest.mark.parametrize(("cause", "beta_status"), [("isolated", "alive"), ("own key", "failed")])
+def test_a_node_that_is_cut_off_forgets_only_named_members(ctl, backend, cause: str, beta_status: str):
+    backend.troubles = [trouble(cause)]
+    backend.member_list[1] = a_member("beta", 2, status=beta_status)
     status, _, err = ctl("forget", "--failed-for", "1h")
     assert (status, backend.commands) == (1, []) and "cut off" in err
     assert ctl("forget", "--failed-for", "1h", "web1")[0] == 0
