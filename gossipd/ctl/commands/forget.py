@@ -77,11 +77,16 @@ def run(arguments: Arguments) -> int:
     words = arguments.words
     if not words and failed_for_s is None:
         raise UsageError("forget needs NAME or --failed-for DURATION")
-    view = _read_view(arguments)
+    is_single = len(words) == 1 and failed_for_s is None and not arguments.flag("dry_run")
+    with connect(arguments) as client:
+        members = {member.name: member for member in client.members(unlisted=True)}
+    if is_single and words[0] in members:  # an earlier daemon would log an error for the requests of `_read_view`
+        return _forget_one(words[0], arguments)
+    view = _read_view(members, arguments)
     names = _named_members(words, view.names, arguments)
     if failed_for_s is not None:
         names = _failed_for(failed_for_s, names, view, arguments)
-    elif names == words and len(names) == 1 and not arguments.flag("dry_run"):
+    elif is_single and names == words:  # a missing member
         return _forget_one(names[0], arguments)
     else:
         _require_departed(names, view)
@@ -107,9 +112,9 @@ def parse_age(text: str) -> float:
     return sum(float(number) * UNITS_S[unit[0]] for number, unit in re.findall(part, text))
 
 
-def _read_view(arguments: Arguments) -> View:
+def _read_view(members: dict[str, Member], arguments: Arguments) -> View:
+    """Add the ages of the failures to the member list."""
     with connect(arguments) as client:
-        members = {member.name: member for member in client.members(unlisted=True)}
         try:
             return View(members, {**client.failure_ages()}, forgets_many=True)
         except ClientError as error:

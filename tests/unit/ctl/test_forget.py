@@ -122,6 +122,15 @@ def test_an_earlier_daemon_gets_a_request_for_each_member(ctl, backend, monkeypa
     assert status == 4 and "were kept: web2" in err
 
 
+def test_a_single_listed_name_needs_no_request_that_an_earlier_daemon_lacks(ctl, backend, monkeypatch):
+    monkeypatch.setattr(backend, "failure_ages_body", lambda: {})  # gossipctl cannot use this reply
+    assert (ctl("forget", "web1")[0], backend.commands) == (0, [Forget("web1")])
+
+
+def test_a_single_missing_member_is_forgotten_like_a_listed_one(ctl, backend):
+    assert ctl("forget", "old")[:2] == (0, "'old' forgotten, confirmed by 1 of 2 members\n")
+
+
 @pytest.mark.parametrize(
     ("text", "seconds"),
     [("90s", 90), ("1h30m", 5400), ("1d", 86400), ("1.5d", 129600), ("2 days 1 hour", 176400), ("0", 0), ("5min", 300)],
