@@ -305,7 +305,8 @@ def _outcome_text(outcome: Outcome, failed_for_s: float | None, arguments: Argum
     if not outcome.forgotten and not outcome.alive:
         assert failed_for_s is not None
         subject = "none of these members" if arguments.words else "no member"
-        summary = f"nothing to forget: {subject} has been failed for {format_duration(failed_for_s)} or longer"
+        age = format_duration(failed_for_s)
+        summary = f"nothing to forget: since its start, this daemon has seen {subject} stay failed for {age}"
     elif not outcome.forgotten:
         summary = "nothing was forgotten"
     elif arguments.flag("dry_run"):
