@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 import time
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
@@ -14,19 +15,11 @@ from gossipd.client.records import Forgotten, Member
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import require_member, suggest_members
-from gossipd.ctl.output import (
-    CommandFailed,
-    Exit,
-    display_width,
-    format_duration,
-    pluralize,
-    printable,
-    show,
-    warn,
-)
+from gossipd.ctl.name_lists import MESSAGE_LINES_MAX, MESSAGE_MARGIN, describe_names, fold_names, name_lines
+from gossipd.ctl.output import CommandFailed, Exit, format_duration, pluralize, printable, show, warn
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.ranges import RangeError, expand, fold, fold_within, name_order
-from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.ranges import RangeError, expand, fold, name_order
+from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.wrapping import wrap
 from gossipd.text import to_bytes
 
@@ -34,8 +27,6 @@ UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 BATCH_BYTES_MAX = 64_000  # the names in one request to the daemon; with longer ones, a request could take minutes
 SINGLE_REQUESTS_AT_ONCE = 32  # for an earlier daemon, which forgets one member at a time
 NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
-NAMED_RANGES_MAX = 5  # a message has at most this many ranges of names
-RANGE_WIDTH_MAX = 70
 INDENT = "    "
 DEPARTED = ("failed", "left")
 
@@ -219,9 +210,9 @@ def _forget_one(name: str, arguments: Arguments) -> int:
         f"{name!r} forgotten, confirmed by {len(confirmed)} of {count} members\n",
     )
     if unconfirmed:
-        warn(f"these members run Serf, which sends no confirmation: {_listed(unconfirmed)}")
+        warn(f"these members run Serf, which sends no confirmation: {describe_names(unconfirmed)}")
     if silent:
-        warn(f"these members did not respond, and will forget it when they are back: {_listed(silent)}")
+        warn(f"these members did not respond, and will forget it when they are back: {describe_names(silent)}")
         return Exit.PARTIAL
     return Exit.OK
 
@@ -319,25 +310,11 @@ def _outcome_text(outcome: Outcome, failed_for_s: float | None, arguments: Argum
         lines = [summary, INDENT + printable(fold(outcome.forgotten))] if outcome.forgotten else [summary]
     else:
         lines_max = None if arguments.flag("dry_run") else NAME_LINES_MAX
-        lines = wrap(summary, size[0]) + name_lines(outcome.forgotten, size[0], lines_max)
+        ranges, omitted = name_lines(outcome.forgotten, size[0] - len(INDENT), lines_max)
+        if omitted:
+            ranges.append(f"and {omitted} more")
+        lines = wrap(summary, size[0]) + [INDENT + line for line in ranges]
     return "".join(f"{line}\n" for line in lines)
-
-
-def name_lines(names: set[str], columns: int, lines_max: int | None) -> list[str]:
-    """Return the names as ranges on indented lines. Beyond `lines_max`, the last line counts the remaining ones."""
-    width = max(columns - len(INDENT), 1)
-    lines: list[str] = []
-    counts: list[int] = []
-    for text, count in fold_within(names, width, lambda text: display_width(printable(text))):
-        if lines and display_width(f"{lines[-1]},{printable(text)}") <= width:
-            lines[-1] += f",{printable(text)}"
-            counts[-1] += count
-        else:
-            lines.append(printable(text))
-            counts.append(count)
-    if lines_max is not None and len(lines) > lines_max:
-        lines[lines_max - 1 :] = [f"and {sum(counts[lines_max - 1 :])} more"]
-    return [INDENT + line for line in lines]
 
 
 def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
@@ -360,14 +337,7 @@ def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
     return Exit.PARTIAL if is_unverified or (outcome.alive and not is_by_age) else Exit.OK
 
 
-def _brief(names: list[str] | set[str]) -> str:
-    """Return the first few ranges of the names, and how many names follow. The text is not yet `printable`."""
-    ranges = fold_within(names, RANGE_WIDTH_MAX)
-    more = sum(count for _, count in ranges[NAMED_RANGES_MAX:])
-    return ", ".join(text for text, _ in ranges[:NAMED_RANGES_MAX]) + (f" and {more} more" if more else "")
-
-
-def _listed(names: list[str]) -> str:
-    """Return all the names for a warning, or on a terminal their first ranges if they are many."""
-    is_long = len(names) > NAMED_RANGES_MAX and terminal_size(sys.stderr) is not None
-    return _brief(names) if is_long else ", ".join(names)
+def _brief(names: Collection[str]) -> str:
+    """Return the names for a message, as ranges that fill a few lines at most."""
+    columns, _ = terminal_size(sys.stderr) or (COLUMNS_DEFAULT, 0)
+    return fold_names(names, columns - MESSAGE_MARGIN, MESSAGE_LINES_MAX)

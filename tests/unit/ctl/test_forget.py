@@ -11,7 +11,7 @@ import pytest
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
 from gossipd.ctl.arguments import UsageError
-from gossipd.ctl.commands.forget import BATCH_BYTES_MAX, name_lines, parse_age, split_into_batches
+from gossipd.ctl.commands.forget import BATCH_BYTES_MAX, NAME_LINES_MAX, parse_age, split_into_batches
 from gossipd.daemon.rpc import session
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -156,14 +156,13 @@ def test_batches_are_limited_in_names_and_in_bytes():
     assert [*map(len, split_into_batches([f"{number:0250}" for number in range(300)]))][0] == BATCH_BYTES_MAX // 250
 
 
-def test_a_long_list_of_names_fits_the_terminal_and_counts_the_rest():
-    names = {f"{first}{second}-host\x1b" for first in "abcdef" for second in "abcdef"}
-    assert name_lines(names, 30, 3) == [
-        "    aa-host\\x1b,ab-host\\x1b",
-        "    ac-host\\x1b,ad-host\\x1b",
-        "    and 32 more",
-    ]
-    assert len(name_lines(names, 30, None)) == 18
+def test_a_long_list_of_names_fits_the_terminal_and_counts_the_rest(ctl, backend, monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.commands.forget.terminal_size", lambda *stream: (30, 24))
+    backend.failure_ages = {f"{first}{second}-host\x1b": 60.0 for first in "abcdef" for second in "abcdef"}
+    lines = [line for line in ctl("forget", "--failed-for", "1m")[1].splitlines() if line.startswith("    ")]
+    assert lines[0] == "    aa-host\\x1b,ab-host\\x1b"
+    assert lines[NAME_LINES_MAX:] == [f"    and {36 - 2 * NAME_LINES_MAX} more"]
+    assert ctl("forget", "--failed-for", "1m", "--dry-run")[1].count("-host") == 36
 
 
 def test_completion_offers_no_live_member(ctl, backend):
