@@ -228,10 +228,11 @@ TEXTS = {
             "that is started again joins as a new one. "
             "--failed-for selects the members that are failed or missing; with names, it selects among them. The "
             "time counts from when this daemon learned of the failure, and starts again when the daemon restarts. "
-            "It is no error if no member matches. While no member responds to this node, --failed-for needs names. "
+            "It is no error if no member matches. While no member responds to this node, those that fell silent "
+            "at about that time are kept unless you name them, because this node may be the one that is cut off. "
             "Members that run Serf send no confirmation for a single NAME; otherwise their lists are read. "
             "Exit status 3: no member has one of the names. Exit status 4: some live members did not respond or "
-            "could not be verified, or one of several named members has returned."
+            "could not be verified, one of several named members has returned, or some members were kept."
         ),
         examples=(
             ("gossipctl forget db-3", "remove a machine that has been decommissioned"),

@@ -1,4 +1,4 @@
-"""Shortens the reason for a member's state, for a table or a line about many members."""
+"""Reads the reason for a member's state. The protocol fixes its first words (core/swim/causes.py)."""
 
 from __future__ import annotations
 
@@ -6,6 +6,12 @@ from __future__ import annotations
 _DECLARATION = "declared dead by "
 _WITNESS_PHRASES = ("seen by ", "suspected by ")
 _SILENCE = "no response"
+_DAEMON_ENDED = ("port refused", "gossipd there was stopped")
+
+
+def shows_daemon_ended(reason: str) -> bool:
+    """Return True if a member failed because its machine refused the port, or its daemon said that it was stopping."""
+    return gist_of(reason).startswith(_DAEMON_ENDED)
 
 
 def gist_of(reason: str) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from gossipd.client.blocking import Client, ClientError
 from gossipd.client.calls import FORGET_NAMES_MAX
-from gossipd.client.records import Forgotten, Member
+from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import require_member, suggest_members
@@ -19,6 +19,7 @@ from gossipd.ctl.name_lists import MESSAGE_LINES_MAX, MESSAGE_MARGIN, describe_n
 from gossipd.ctl.output import CommandFailed, Exit, format_duration, pluralize, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.ranges import RangeError, expand, fold, name_order
+from gossipd.ctl.reasons import shows_daemon_ended
 from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.wrapping import wrap
 from gossipd.text import to_bytes
@@ -29,6 +30,11 @@ SINGLE_REQUESTS_AT_ONCE = 32  # for an earlier daemon, which forgets one member 
 NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
 INDENT = "    "
 DEPARTED = ("failed", "left")
+CUT_OFF_MARGIN_S = 120.0  # a member that failed this shortly before contact with all was lost may still be running
+CUT_OFF = (
+    "no member responds, so this machine may be the one that is cut off; "
+    "if these members are really gone, forget them by name"
+)
 
 
 @dataclass
@@ -75,8 +81,14 @@ def run(arguments: Arguments) -> int:
         return _forget_one(words[0], arguments)
     view = _read_view(members, arguments)
     names = _named_members(words, view.names, arguments)
+    doubtful: set[str] = set()
     if failed_for_s is not None:
-        names = _failed_for(failed_for_s, names, view, arguments)
+        names = _failed_for(failed_for_s, names, view)
+        if names and not words:
+            doubtful = _maybe_only_cut_off(names, view, arguments)
+            names = [name for name in names if name not in doubtful]
+        if doubtful and not names:
+            raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {CUT_OFF}: {_brief(doubtful)}")
     elif is_single and names == words:  # a missing member
         return _forget_one(names[0], arguments)
     else:
@@ -86,7 +98,10 @@ def run(arguments: Arguments) -> int:
     else:
         outcome = (_forget_in_batches if view.forgets_many else _forget_singly)(names, arguments)
     show(arguments, _outcome_json(outcome, arguments), _outcome_text(outcome, failed_for_s, arguments))
-    return _warn_of_gaps(outcome, view, is_by_age=failed_for_s is not None)
+    status = _warn_of_gaps(outcome, view, is_by_age=failed_for_s is not None)
+    if doubtful:
+        warn(f"{CUT_OFF}: {_brief(doubtful)}")
+    return Exit.PARTIAL if doubtful else status
 
 
 # Selecting members
@@ -117,14 +132,14 @@ def _read_view(members: dict[str, Member], arguments: Arguments) -> View:
             for member in client.members()
             if member.status == "failed"
         }
-        missing = [name for cause, names in _troubles(client) if cause == "missing" for name in names]
+        missing = [name for trouble in _troubles(client) if trouble.cause == "missing" for name in trouble.members]
     return View(members, dict.fromkeys(missing) | failed_s, forgets_many=False)
 
 
-def _troubles(client: Client) -> list[tuple[str, list[str]]]:
-    """Return the cause and the members of each trouble, or nothing if the daemon does not report troubles."""
+def _troubles(client: Client) -> list[Trouble]:
+    """Return the daemon's troubles, or nothing if it does not report troubles."""
     try:
-        return [(trouble.cause, trouble.members) for trouble in client.health().troubles]
+        return client.health().troubles
     except ClientError as error:
         if type(error) is not ClientError:
             raise
@@ -163,7 +178,7 @@ def _require_departed(names: list[str], view: View) -> None:
         raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {_brief(up)} {advice}")
 
 
-def _failed_for(failed_for_s: float, named: list[str], view: View, arguments: Arguments) -> list[str]:
+def _failed_for(failed_for_s: float, named: list[str], view: View) -> list[str]:
     """Return the members that failed at least that long ago. If any members are `named`, only those are considered."""
     if any(member.since is None for member in view.members.values()):
         raise CommandFailed(
@@ -172,25 +187,24 @@ def _failed_for(failed_for_s: float, named: list[str], view: View, arguments: Ar
     ages = {name: view.failed_s[name] for name in named or view.failed_s if name in view.failed_s}
     if undated := [name for name, age_s in ages.items() if age_s is None]:
         warn(f"this daemon does not say since when these members are missing, so name them: {_brief(undated)}")
-    selected = [name for name, age_s in ages.items() if age_s is not None and age_s >= failed_for_s]
-    if selected and not named and _is_cut_off(view, arguments):
-        raise CommandFailed(
-            Exit.ERROR,
-            "nothing was forgotten: no member responds, so this machine may be the one that is cut off; "
-            "if the members are really gone, forget them by name",
-        )
-    return selected
+    return [name for name, age_s in ages.items() if age_s is not None and age_s >= failed_for_s]
 
 
-def _is_cut_off(view: View, arguments: Arguments) -> bool:
-    """Return True if no other member responds.
+def _maybe_only_cut_off(selected: list[str], view: View, arguments: Arguments) -> set[str]:
+    """Return those of the failed members that may be running, because it is this machine that has lost contact.
 
-    The trouble "isolated" appears before all members have failed, but not if the cause is known, such as a wrong key.
+    While no other member responds, a failure is believed only if it came well before that, or if the member's machine
+    showed that its daemon had ended.
     """
-    if sum(member.status not in DEPARTED for member in view.members.values()) <= 1:
-        return True
     with connect(arguments) as client:
-        return any(cause == "isolated" for cause, _ in _troubles(client))
+        isolated_s = [time.time() - trouble.since for trouble in _troubles(client) if trouble.cause == "isolated"]
+    # The trouble appears before all members have failed, but not if the cause is known, such as a wrong key.
+    if not isolated_s and sum(member.status not in DEPARTED for member in view.members.values()) > 1:
+        return set()
+    latest_failure_s = min(age_s for age_s in view.failed_s.values() if age_s is not None)
+    alone_s = max([latest_failure_s, *isolated_s])
+    ended = {name for name, member in view.members.items() if shows_daemon_ended(member.reason or "")}
+    return {name for name in selected if (view.failed_s[name] or 0.0) <= alone_s + CUT_OFF_MARGIN_S} - ended
 
 
 # Forgetting

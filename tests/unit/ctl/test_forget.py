@@ -11,7 +11,7 @@ import pytest
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
 from gossipd.ctl.arguments import UsageError
-from gossipd.ctl.commands.forget import BATCH_BYTES_MAX, NAME_LINES_MAX, parse_age, split_into_batches
+from gossipd.ctl.commands.forget import BATCH_BYTES_MAX, CUT_OFF_MARGIN_S, NAME_LINES_MAX, parse_age, split_into_batches
 from gossipd.daemon.rpc import session
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -91,12 +91,26 @@ def test_nothing_is_changed(ctl, backend, line: str, status: int, text: str):
 
 
 @pytest.mark.parametrize(("cause", "beta_status"), [("isolated", "alive"), ("own key", "failed")])
-def test_a_node_that_is_cut_off_forgets_only_named_members(ctl, backend, cause: str, beta_status: str):
+def test_a_node_that_may_be_cut_off_forgets_the_members_that_it_lost_only_by_name(ctl, backend, cause, beta_status):
     backend.troubles = [trouble(cause)]
     backend.member_list[1] = a_member("beta", 2, status=beta_status)
+    backend.failure_ages = dict.fromkeys(AGES_S, 7200.0)
     status, _, err = ctl("forget", "--failed-for", "1h")
     assert (status, backend.commands) == (1, []) and "cut off" in err
     assert ctl("forget", "--failed-for", "1h", "web1")[0] == 0
+
+
+def test_the_last_live_member_forgets_those_that_crashed_or_failed_well_before_it_was_alone(ctl, backend):
+    crash = "declared dead by alpha: port refused, seen by alpha"
+    backend.member_list[1:] = [
+        a_member("crashed", 2, status="failed", reason=crash),
+        *(a_member(name, 3, status="failed", reason="no response") for name in ("last", "close", "early")),
+    ]
+    margin = 7200.0 + CUT_OFF_MARGIN_S
+    backend.failure_ages = {"crashed": 7200.0, "last": 7200.0, "close": margin, "early": margin + 1}
+    status, _, err = ctl("forget", "--failed-for", "1h")
+    assert (status, backend.commands) == (4, [ForgetMany(["crashed", "early"])])
+    assert err.endswith("forget them by name: close, last\n")
 
 
 @pytest.mark.parametrize(
