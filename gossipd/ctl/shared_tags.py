@@ -24,27 +24,33 @@ from gossipd.ctl.ranges import name_order
 SHARED_TAGS_MAX = 4  # how many tags are reported for one set of members
 RARE_CHANCE = 0.001  # a tag that chance would yield more often than this may be a coincidence
 PARTIAL_MEMBERS_MIN = 3  # a tag that only some of the affected members have counts if there are this many of them
+PARTIAL_SHARE_MIN = 0.75  # and, if it may be a coincidence, only if they are this share of the affected members
 
 Tags = Mapping[str, str]
 
 
 class SharedTag(NamedTuple):
-    """A tag, with how many of the affected members have it, and how many other live members."""
+    """A tag, with how many of the affected members have it, and how many other live members.
+
+    If there are `services`, only the other members that run all of them are counted.
+    """
 
     key: str
     value: str
     affected: int
     others: int
+    services: tuple[str, ...] = ()
 
     def describe(self, affected_total: int) -> str:
         """Return a printable sentence about this tag, for a problem that has `affected_total` members."""
         who = f"{self.affected} of them"
         if self.affected == affected_total:
             who = "both" if affected_total == 2 else "all"
-        rest = "no other live member has it"
+        which = f" that {'run' if self.others > 1 else 'runs'} {' and '.join(self.services)}" if self.services else ""
+        rest = f"no other live member{which} has it"
         if self.others:
-            rest = f"so {'does' if self.others == 1 else 'do'} {pluralize(self.others, 'other live member')}"
-        return f"{who} have {printable(f'{self.key}={self.value}')}; {rest}"
+            rest = f"so {'does' if self.others == 1 else 'do'} {pluralize(self.others, 'other live member')}{which}"
+        return printable(f"{who} have {self.key}={self.value}; {rest}")
 
 
 class _Candidate(NamedTuple):
@@ -115,7 +121,9 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
             hit = sum(hits[value] for value in values)
             missed = sum(misses[value] for value in values)
             log_chance = _log_chance(hit, missed, len(affected), len(others))
-            if _is_telling(hit, missed, len(affected), len(others), log_chance):
+            # In a small cluster, chance often offers several values that cover the affected members together.
+            is_credible = len(values) == 1 or log_chance < log(RARE_CHANCE) or (hit, missed) == (len(affected), 0)
+            if is_credible and _is_telling(hit, missed, len(affected), len(others), log_chance):
                 yield _Candidate(log_chance, key, values)
 
 
@@ -131,7 +139,7 @@ def _is_telling(hit: int, missed: int, affected: int, others: int, log_chance: f
     is_rare = log_chance < log(RARE_CHANCE)
     if hit == affected:
         return is_rare or hit >= missed
-    return hit >= PARTIAL_MEMBERS_MIN and hit > missed and (is_rare or 2 * hit > affected)
+    return hit >= PARTIAL_MEMBERS_MIN and hit > missed and (is_rare or hit >= PARTIAL_SHARE_MIN * affected)
 
 
 def _log_chance(hit: int, missed: int, affected: int, others: int) -> float:

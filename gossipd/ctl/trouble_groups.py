@@ -224,11 +224,13 @@ def _shared_tags(cause: str, names: list[str], by_name: Mapping[str, Member]) ->
     affected = [by_name[name].tags if name in by_name else {} for name in names]
     named = set(names)
     others = [member.tags for member in by_name.values() if member.status == "alive" and member.name not in named]
-    if cause in SERVICE_CAUSES:
-        # That the instances of a service have the same role is no news, so they are compared only with each other.
-        services = [key for key in affected[0] if key.startswith(SERVICE_PREFIX) and all(key in t for t in affected)]
-        others = [tags for tags in others if all(key in tags for key in services)]
-    return find_shared_tags(affected, others)
+    if cause not in SERVICE_CAUSES:
+        return find_shared_tags(affected, others)
+    # That the instances of a service have the same role is no news, so they are compared only with each other.
+    keys = [key for key in affected[0] if key.startswith(SERVICE_PREFIX) and all(key in tags for tags in affected)]
+    peers = [tags for tags in others if all(key in tags for key in keys)]
+    services = tuple(sorted(key.removeprefix(SERVICE_PREFIX) for key in keys))
+    return [tag._replace(services=services) for tag in find_shared_tags(affected, peers)]
 
 
 def group_json(group: TroubleGroup) -> dict[str, object]:

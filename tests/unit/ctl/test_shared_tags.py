@@ -71,9 +71,15 @@ def test_a_rack_is_found_among_a_larger_number_of_short_lived_machines():
     assert [text.partition(";")[0] for text in found] == ["200 of them have role=ci", "25 of them have rack=r7"]
 
 
-@pytest.mark.parametrize("size", [2, 3, 7, 25])
-def test_members_picked_by_chance_rarely_share_a_tag(size):
-    members = fleet(300)
+def test_in_a_small_cluster_a_rack_is_named_despite_a_survivor_or_an_unrelated_failure():
+    members = fleet(15, rack_size=4)
+    assert sentences(members, lambda tags: tags["id"] in ("i-4", "i-5", "i-6"))[0].startswith("all have rack=r1; so")
+    assert sentences(members, lambda tags: tags["rack"] == "r1" or tags["id"] == "i-0")[0].startswith("4 of them have")
+
+
+@pytest.mark.parametrize(("count", "size"), [(300, 2), (300, 3), (300, 7), (300, 25), (15, 7), (30, 5)])
+def test_members_picked_by_chance_rarely_share_a_tag(count, size):
+    members = fleet(count, rack_size=min(count // 5, 25))
     with_tag = 0
     for seed in range(1, 101):
         picked = {tags["id"] for tags in Random(seed).sample(members, size)}

@@ -152,6 +152,16 @@ def test_a_service_is_one_group_and_its_instances_are_compared_only_with_each_ot
     assert cluster.groups()[0].reason == "web is down"
 
 
+def test_a_tag_of_a_service_is_not_said_to_be_missing_from_members_without_that_service():
+    cluster = Cluster()
+    for number in (*range(3), *range(100, 130)):
+        cluster.members[host(number)].tags["service:web"] = "80"
+    cluster.add("service", [host(number) for number in range(3)], 9, "web is down: connection refused")
+    assert "    all have rack=r0; no other live member that runs web has it" in cluster.text().splitlines()
+    cluster.members[host(3)].tags["service:web"] = "80"
+    assert "    all have rack=r0; so does 1 other live member that runs web" in cluster.text().splitlines()
+
+
 def test_troubles_of_this_machine_and_between_two_others_are_not_combined():
     cluster = Cluster()
     cluster.add("handler", [], 9, "handler 1 fails", "look at a")
