@@ -43,14 +43,17 @@ class Bursts:
     def __init__(self, time_format: str) -> None:
         self._time_format = time_format
         self.pending: list[Change] = []
+        self._pending_names: set[str] = set()
         self.has_cut = False
 
     def add(self, change: Change, width: int) -> str:
         """Keep `change` for later. Return the text of the previous burst if this ends it, or else ""."""
         first = self.pending[0] if self.pending else change
         is_same_burst = change.kind == first.kind and 0 <= change.moment - first.moment <= BURST_S
-        text = "" if is_same_burst else self.flush(width)
+        # A burst is sorted by gist, which could put two changes of one member out of order.
+        text = "" if is_same_burst and self._pending_names.isdisjoint(change.names) else self.flush(width)
         self.pending.append(change)
+        self._pending_names.update(change.names)
         return text
 
     def fit(self, changes: list[Change], width: int) -> bool:
@@ -60,6 +63,7 @@ class Bursts:
     def flush(self, width: int) -> str:
         """Return the text of the pending changes, and forget them."""
         changes, self.pending = self.pending, []
+        self._pending_names.clear()
         lines = []
         if len(_names(changes)) <= SEPARATE_MEMBERS_MAX and self.fit(changes, width):
             lines = [self._head(change) + _line(change) for change in changes]
@@ -72,7 +76,7 @@ class Bursts:
         first = group[0]
         names = _names(group)
         if len(names) == 1:
-            return [line for change in group for line in self._single_lines(change, width)]
+            return self._single_lines(first, width)
         may_lack_names = any(len(change.names) >= JOURNAL_NAMES_MAX for change in group)
         summary = f"at least {len(names)} members" if may_lack_names else f"{len(names)} members"
         if (span_s := group[-1].moment - first.moment) >= 1:

@@ -225,3 +225,15 @@ def test_on_a_terminal_the_last_events_are_shown_before_a_lost_connection(ctl, d
     terminal(80, 24)
     code, out, _ = ctl("events")
     assert code == 6 and f"db{DOMAIN}  no response\n" in out
+
+
+def test_on_a_terminal_the_changes_of_one_member_stay_in_order(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
+    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    daemon.events = [
+        MemberEvent("member-update", [a_member(f"db{DOMAIN}", 9, tags={"v": new}, previous={"tags": {"v": old}})])
+        for old, new in ("12", "21", "12")
+    ]
+    terminal(72, 24)
+    changes = [line.rpartition("  ")[2] for line in ctl("events", "--count=3")[1].splitlines() if "(was" in line]
+    assert changes == ["v=2 (was 1)", "v=1 (was 2)", "v=2 (was 1)"]
