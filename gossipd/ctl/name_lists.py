@@ -63,7 +63,7 @@ def names_by_reason(reasons: Mapping[str, str]) -> list[tuple[str, int, str]]:
     return [(describe_names(names), len(names), reason) for reason, names in groups.items()]
 
 
-def fold_names(names: Collection[str], columns: int, lines_max: int) -> str:
+def fold_names(names: Collection[str], columns: int, lines_max: int | None) -> str:
     """Return the result of `name_lines` as a phrase that can be wrapped at spaces: "web[1-9], db1 and 12 more"."""
     lines, omitted = name_lines(names, columns, lines_max, separator=", ")
     return ", ".join(lines) + (f" and {omitted} more" if omitted else "")

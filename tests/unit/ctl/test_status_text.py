@@ -87,3 +87,10 @@ def test_the_nagios_level_depends_on_whose_trouble_it_is(ctl, daemon, cause, her
     for members, level in (([], here), (["beta"], there)):
         daemon.backend.troubles = [CRASHED | {"Cause": cause, "Members": members}]
         assert ctl("status", "--nagios")[0] == level
+
+
+def test_a_terminal_that_only_counts_the_members_that_left_says_how_to_see_them(ctl, daemon, terminal):
+    daemon.backend.left = dict.fromkeys(NAMES, NOW - 5)
+    terminal(80, 24)
+    assert ctl("status")[1].endswith("\n500 members left recently, the latest 5s ago; to see everything, add --all\n")
+    assert "web[" in ctl("status", "--all")[1]
