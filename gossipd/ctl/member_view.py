@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 STATUSES = ("alive", "suspect", "leaving", "left", "failed")  # the order in which they are counted
 STATUS_COLUMN = 2
 INCIDENT_GAP_S = 30.0  # members whose failures are no further apart stay in the order of their names
+INCIDENT_MEMBERS_MIN = 3  # the tag that so many of them share is shown before the usual ones
 
 _ROLES = {"ADDRESS": WHOLE, "STATUS": KEEP, "SINCE": KEEP, "INCARNATION": MINOR, "RTT": MINOR, "PROTOCOL": MINOR}
 
@@ -80,7 +81,7 @@ class MemberView:
         while True:
             text, losses = self._table(members[:count], width)
             if left_out := len(members) - count:
-                losses = ", ".join(filter(None, [f"{left_out} more not shown", losses]))
+                losses = "; ".join(filter(None, [f"{left_out} more not shown", losses]))
             whole = text + footer + self._note(losses, width)
             excess = whole.count("\n") + PROMPT_ROWS - height
             if excess <= 0 or count == 1:
@@ -115,7 +116,8 @@ class MemberView:
             return NameColumn(heading, cells, [printable(member.name) for member in self._cluster])
         if heading == "TAGS":
             filters = [*self._arguments.texts("tag"), *(word for word in self._arguments.words if "=" in word)]
-            return TagColumn(heading, cells, members, self._cluster, [text.partition("=")[0] for text in filters])
+            keys = [text.partition("=")[0] for text in filters]
+            return TagColumn(heading, cells, members, self._cluster, keys, _incident_key(self._cluster))
         if heading == "REASON":
             return TextColumn(heading, cells, [gist_of(cell) for cell in cells])
         return column_for(_ROLES[heading], heading, cells)
@@ -136,6 +138,18 @@ def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Mem
         incidents[-1].append(member)
         previous = since
     return rest, [sorted(incident, key=lambda member: natural_order(member.name)) for incident in incidents]
+
+
+def _incident_key(cluster: list[Member]) -> str | None:
+    """Return the key of the tag that sets the members of the latest incident apart, as `gossipctl status` finds it."""
+    rest, incidents = _split_incidents(cluster)
+    latest = next((incident for incident in reversed(incidents) if len(incident) >= INCIDENT_MEMBERS_MIN), None)
+    if latest is None:
+        return None
+    from gossipd.ctl.shared_tags import find_shared_tags
+
+    alive = [member.tags for member in rest if member.status == "alive"]
+    return next((tag.key for tag in find_shared_tags([member.tags for member in latest], alive)), None)
 
 
 def format_fields(heading: list[str], row: list[str], member: Member, width: int) -> str:

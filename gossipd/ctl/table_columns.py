@@ -18,6 +18,7 @@ HIDDEN = 0  # the width of a column that is not shown
 SHORT_NAME_WIDTH = 16  # names that are no wider keep their hosts in preference to an address
 AMPLE_NAME_WIDTH = 32  # if only a few names are wider, they are cut, so that they do not take the room of all rows
 FEW_NAMES = 10  # "a few" means at most one in so many
+SHARED_WIDTH_MIN = 4  # random identifiers share less than this by chance; if they must be cut anyway, they keep it
 CUT_WIDTH_MIN = 8  # nothing is cut to less than this
 TEXT_WIDTHS = (96, 80, 64, 48, 40, 32)  # several columns of text give way in turns, so that they share the room
 READABLE_TEXT_WIDTH = 24
@@ -134,6 +135,10 @@ class NameColumn(Column):
         if width >= self._hosts_width:
             return [self._hosts[cell] for cell in self.cells]
         short = self._shortener.without_domains(width)
+        for cell in self.cells:
+            short_width = display_width(short[cell])
+            if short_width > max(width, display_width(cell) - SHARED_WIDTH_MIN):
+                short[cell] = cell
         short = cut_distinctly({cell: short[cell] for cell in self.cells}, width, self.mark)
         return [short[cell] for cell in self.cells]
 

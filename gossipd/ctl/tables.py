@@ -8,7 +8,7 @@ from gossipd.ctl.terminal import terminal_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from gossipd.ctl.table_columns import Column
 
@@ -36,18 +36,22 @@ def table(
     roles: Sequence[str] = (),
     arguments: Arguments | None = None,
     footer: str = "",
+    member_names: Iterable[str] = (),
 ) -> str:
     """Format a table for standard output, with aligned columns two spaces apart. The cells must be printable.
 
     On a terminal the heading is bold, the states in `color_column` are colored, and each row takes one line. `roles`
     has one role for each column; by default, only the last one is TEXT. The lines of `footer` follow the rows. If
-    anything is cut, a last line says so, and repeats the command line in `arguments` with `| cat`.
+    anything is cut, a last line says so, and repeats the command line in `arguments` with `| cat`. A name in a NAMES
+    column keeps what tells it from the printable `member_names`, even from those that have no row.
     """
     size = terminal_size()
     if size is None or table_width(heading, rows) <= size[0]:
         return align(heading, rows, color_column) + footer
     roles = roles or [*[KEEP] * (len(heading) - 1), TEXT]
-    columns = [column_for(role, heading[index], [row[index] for row in rows]) for index, role in enumerate(roles)]
+    columns = [
+        column_for(role, heading[index], [row[index] for row in rows], member_names) for index, role in enumerate(roles)
+    ]
     text, losses = fitted_table(columns, size[0], color_column)
     return text + footer + note_on_cuts(losses, size[0], arguments)
 
@@ -72,19 +76,20 @@ def align(heading: list[str], rows: list[list[str]], color_column: int | None = 
         if use_color and number == 0:
             cells = [colored(cell, BOLD) for cell in cells]
         elif use_color and color_column is not None and line[color_column] in COLORS:
-            cells[color_column] = colored(cells[color_column], COLORS[line[color_column]])
+            state = line[color_column]
+            cells[color_column] = colored(state, COLORS[state]) + cells[color_column].removeprefix(state)
         text.append(GAP.join(cells).rstrip() + "\n")
     return "".join(text)
 
 
-def column_for(role: str, heading: str, cells: list[str]) -> Column:
+def column_for(role: str, heading: str, cells: list[str], member_names: Iterable[str] = ()) -> Column:
     """Return the column for a role."""
     from gossipd.ctl.table_columns import Column, NameColumn, Stage, TextColumn, WholeColumn
 
     if role == KEEP:
         return Column(heading, cells)
     if role == NAMES:
-        return NameColumn(heading, cells)
+        return NameColumn(heading, cells, member_names)
     if role in (TEXT, PATH):
         return TextColumn(heading, cells, keep_end=role == PATH)
     return WholeColumn(heading, cells, Stage.MINOR_COLUMNS if role == MINOR else Stage.WHOLE_COLUMNS)
@@ -97,7 +102,7 @@ def fitted_table(columns: list[Column], width: int, color_column: int | None) ->
     shown = fit_columns(columns, width, len(GAP))
     cut = [column.heading for column, cells in shown.items() if cells != column.cells]
     hidden = [column.heading for column in columns if column not in shown and any(column.cells)]
-    losses = ", ".join(_clause(headings, state) for headings, state in ((cut, "cut"), (hidden, "hidden")) if headings)
+    losses = "; ".join(_clause(headings, state) for headings, state in ((cut, "cut"), (hidden, "hidden")) if headings)
     colored_at = next(
         (at for at, column in enumerate(shown) if color_column is not None and column is columns[color_column]), None
     )

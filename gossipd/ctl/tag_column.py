@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 USUAL_KEYS = ("role", "rack", "zone", "az", "dc", "datacenter", "region")  # these are preferred, in this order
 MANAGED_PREFIXES = ("service:", "drain:")  # `gossipctl services` shows what these tags say
 IDENTIFIER_LENGTH_MIN = 9  # in a small cluster even racks are mostly distinct, but their names are shorter than this
-INCIDENT_MEMBERS_MIN = 3  # a tag explains failures if so many of its members have failed, and most others have not
 FEW_ROWS = 10  # a key is shown although it does not fit in one of so many rows
 LEADING_TAGS_WIDTH_MAX = 32  # the first keys get no more room than this at the expense of other columns
 
@@ -26,10 +25,19 @@ _FILTERED, _INCIDENT, _GROUPING, _MANAGED, _IDENTIFYING, _CONSTANT = range(6)
 
 
 class TagColumn(Column):
-    """The tags of the `shown` members. Keys are judged in the whole `cluster`, and `filters` are those of the user."""
+    """The tags of the `shown` members. Keys are judged in the whole `cluster`.
+
+    `filters` has the keys by which the user has selected members, and `incident_key` explains the latest failures.
+    """
 
     def __init__(
-        self, heading: str, cells: list[str], shown: list[Member], cluster: list[Member], filters: Collection[str]
+        self,
+        heading: str,
+        cells: list[str],
+        shown: list[Member],
+        cluster: list[Member],
+        filters: Collection[str],
+        incident_key: str | None,
     ) -> None:
         super().__init__(heading, cells)
         self._tag_counts = [len(member.tags) for member in shown]
@@ -42,13 +50,10 @@ class TagColumn(Column):
             for key, value in member.tags.items():
                 holders.setdefault(key, {}).setdefault(value, []).append(member)
         size = len({member.name for member in (*cluster, *shown)})
-        failed = sum(member.status == "failed" for member in cluster)
-        incidents = {key: _incident_time(holders[key], size, failed) for key in self._tags}
-        self._kinds = {key: _kind(key, holders[key], size, incidents[key] is not None) for key in self._tags}
+        self._kinds = {key: _kind(key, holders[key], size, key == incident_key) for key in self._tags}
         for key in self._kinds.keys() & filters:
             self._kinds[key] = _FILTERED if len({member.tags.get(key) for member in shown}) > 1 else _CONSTANT
-        self._keys = sorted(self._tags, key=lambda key: _preference(key, holders[key]))
-        self._keys.sort(key=lambda key: (self._kinds[key], -(incidents[key] or 0.0)))
+        self._keys = sorted(self._tags, key=lambda key: (self._kinds[key], _preference(key, holders[key])))
         self._useful = [key for key in self._keys if self._kinds[key] <= _GROUPING]
 
     def offers(self) -> list[tuple[int, int]]:
@@ -92,20 +97,6 @@ class TagColumn(Column):
             ",".join(tags if len(tags) == count else [*tags, self.mark])
             for tags, count in zip(rows, self._tag_counts, strict=True)
         ]
-
-
-def _incident_time(holders: dict[str, list[Member]], cluster_size: int, failed: int) -> float | None:
-    """Return when most members with one value of a key last failed, unlike the others, or None if they have not.
-
-    `holders` has the members with each value, and `failed` is the number of failed members in the cluster.
-    """
-    times = []
-    for members in holders.values():
-        down = sorted(member.since or 0.0 for member in members if member.status == "failed")
-        others_are_well = 2 * (failed - len(down)) < cluster_size - len(members)
-        if len(down) >= INCIDENT_MEMBERS_MIN and 2 * len(down) > len(members) and others_are_well:
-            times.append(down[len(down) // 2])
-    return max(times, default=None)
 
 
 def _kind(key: str, holders: dict[str, list[Member]], cluster_size: int, has_incident: bool) -> int:

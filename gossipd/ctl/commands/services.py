@@ -45,7 +45,7 @@ def run(arguments: Arguments) -> int:
     show(
         arguments,
         {"services": [instance_json(instance) for instance in instances]},
-        _format_table(instances, arguments),
+        _format_table(instances, members, arguments),
     )
     _explain_fallback(instances)
     if doubt:
@@ -81,7 +81,7 @@ def _hint(unknown: list[str], members: list[Member]) -> str:
     return suggest_service(unknown, {instance.name for instance in list_instances(members)})
 
 
-def _format_table(instances: list[ServiceInstance], arguments: Arguments) -> str:
+def _format_table(instances: list[ServiceInstance], members: list[Member], arguments: Arguments) -> str:
     """Format the instances as a table, or return "" if there are none.
 
     If the table is taller than the terminal, the instances that are not up come last, followed by counts.
@@ -99,7 +99,9 @@ def _format_table(instances: list[ServiceInstance], arguments: Arguments) -> str
         for one in instances
     ]
     heading = ["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"]
-    return table(heading, rows, 3, roles=[KEEP, NAMES, WHOLE, KEEP, TEXT], arguments=arguments, footer=footer)
+    roles = [KEEP, NAMES, WHOLE, KEEP, TEXT]
+    names = [printable(member.name) for member in members]
+    return table(heading, rows, 3, roles=roles, arguments=arguments, footer=footer, member_names=names)
 
 
 def _count_instances(instances: list[ServiceInstance], width: int) -> str:

@@ -100,6 +100,6 @@ def test_on_a_terminal_each_node_takes_one_line(ctl, found, terminal):
         "NAME          ADDRESS          STATUS  HEARD",
         "ip-10-0-0-1…  192.0.2.12:7946  member  5s ago",
         "ip-10-0-0-2…  192.0.2.12:7946  member  5s ago",
-        "NAME is cut, INTERFACE is hidden; to see all, run:",
+        "NAME is cut; INTERFACE is hidden; to see all, run:",
         "  gossipctl discover | cat",
     ]

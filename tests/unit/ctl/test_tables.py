@@ -12,7 +12,7 @@ from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands.keys import _summarize_outcomes
 from gossipd.ctl.output import display_width
 from gossipd.ctl.reasons import gist_of
-from gossipd.ctl.table_columns import cut_end
+from gossipd.ctl.table_columns import NameColumn, cut_end
 from gossipd.ctl.tables import KEEP, MINOR, NAMES, PATH, TEXT, WHOLE, natural_order, note_on_cuts, table
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -109,7 +109,7 @@ def test_a_watched_list_stays_on_the_screen_and_follows_its_size(ctl, daemon, te
     terminal(100, 12)
     _, first, second = (screen.splitlines() for screen in ctl("members", "--watch")[1].split("\x1b[H\x1b[J"))
     assert len(first) == 11 and "failed" in first[1]
-    assert first[-1] == "22 more not shown, NAME and TAGS are cut; to see all, run: gossipctl members | cat"
+    assert first[-1] == "22 more not shown; NAME and TAGS are cut; to see all, run: gossipctl members | cat"
     assert len(second) <= 9 and max(map(len, second)) <= 40 and "failed" in second[1]
 
 
@@ -248,3 +248,38 @@ def test_numbers_in_names_are_sorted_by_value():
 )
 def test_the_gist_of_a_reason_has_no_witnesses(reason, gist):
     assert gist_of(reason) == gist
+
+
+def test_a_tag_that_scattered_old_failures_happen_to_share_does_not_displace_the_usual_ones(ctl, daemon, terminal):
+    def member(host, team, **state):
+        return a_member(f"n{host}{DOMAIN}", host, tags={"role": f"r{host % 3}", "team": team}, **state)
+
+    daemon.backend.member_list = [
+        *(member(host, "a", status="failed", state="dead", changed=-3600.0 * host) for host in range(1, 4)),
+        *(member(host, "ab"[host > 4]) for host in range(4, 9)),
+    ]
+    terminal(24, 40)
+    assert ctl("members")[1].splitlines()[1] == "n1…   failed  role=r1,…"
+
+
+def test_no_line_of_a_colored_table_ends_with_spaces(terminal, monkeypatch):
+    terminal(80, 24)
+    monkeypatch.delenv("NO_COLOR")
+    monkeypatch.setenv("TERM", "xterm")
+    lines = table(["STATE", "REASON"], [["up", ""], ["down", "refused"]], 0).splitlines()
+    assert lines[1:] == ["\x1b[32mup\x1b[0m", "\x1b[31mdown\x1b[0m   refused"]
+
+
+def test_the_name_of_an_instance_cannot_be_taken_for_a_member_without_the_service(ctl, daemon, terminal):
+    names = ["db1.fra.production.example.com", "db2.fra.production.example.com"]
+    daemon.backend.member_list = [
+        *(a_member(name, host, tags={"service:db": "5432"}) for host, name in enumerate(names, start=1)),
+        a_member("db1.ams.production.example.com", 3, tags={}),
+    ]
+    terminal(60, 24)
+    assert [line.split()[1] for line in ctl("services")[1].splitlines()[1:3]] == ["db1.fra…", "db2.fra…"]
+
+
+def test_identifiers_that_share_a_character_by_chance_keep_their_start():
+    names = ["c4b2883df2770147995db67cbebb36fa", "caa69d87fa24c9f5a1b42672315b8afa", "350cd2f9b330047d3c5cacb3456fa655"]
+    assert NameColumn("NAME", names).within(14) == ["c4b2883…bb36fa", "caa69d8…5b8afa", "350cd2f…6fa655"]
