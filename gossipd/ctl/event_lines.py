@@ -9,8 +9,8 @@ from __future__ import annotations
 from time import localtime, strftime
 
 from gossipd.ctl.name_lists import name_lines
-from gossipd.ctl.output import COLORS, colored, colors_wanted, display_width, format_duration, printable
-from gossipd.ctl.tables import GAP, wrapped
+from gossipd.ctl.output import COLORS, colored, colors_wanted, display_width, format_duration, printable, wrap_lines
+from gossipd.ctl.tables import GAP
 
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
@@ -99,7 +99,7 @@ class Bursts:
         line = GAP.join(filter(None, [name, change.gist]))
         if self._head_width(change) + display_width(line) <= width:
             return [self._head(change) + line]
-        return self._headed(change, name, width) + (wrapped(change.gist, width, INDENT) if change.gist else [])
+        return self._headed(change, name, width) + (wrap_lines(change.gist, width, INDENT) if change.gist else [])
 
     def whole(self, change: Change, text: str, width: int) -> str:
         """Return the time and kind of `change`, followed by all of the printable `text`, wrapped at words."""
@@ -110,8 +110,8 @@ class Bursts:
         head_width = self._head_width(change)
         start_width = max(display_width(text.partition(" ")[0]), min(display_width(text), TEXT_START_WIDTH))
         if head_width + start_width > width:
-            return [head.rstrip(), *wrapped(text, width, INDENT)]
-        first, *rest = wrapped(text, width, INDENT, " " * head_width)
+            return [head.rstrip(), *wrap_lines(text, width, INDENT)]
+        first, *rest = wrap_lines(text, width, INDENT, " " * head_width)
         return [(head + first[head_width:]).rstrip(), *rest]
 
     def _head(self, change: Change) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.output import COLORS, colored, colors_wanted, display_width, pluralize, printable
+from gossipd.ctl.output import COLORS, colored, colors_wanted, display_width, pluralize, printable, wrap_lines
 from gossipd.ctl.tables import (
     GAP,
     KEEP,
@@ -20,7 +20,6 @@ from gossipd.ctl.tables import (
     natural_order,
     note_on_cuts,
     table_width,
-    wrapped,
 )
 
 TYPE_CHECKING = False
@@ -91,7 +90,7 @@ class MemberView:
     def _count(self, order: str, width: int) -> str:
         statuses = [printable(member.shown_status) for member in self._members]
         line = count_states(pluralize(len(statuses), "member"), statuses, STATUSES)
-        return "".join(f"{line}\n" for line in wrapped(line + order, width))
+        return "".join(f"{line}\n" for line in wrap_lines(line + order, width))
 
     def _note(self, losses: str, width: int) -> str:
         return note_on_cuts(losses, width, self._arguments, without=["watch"])
@@ -166,7 +165,7 @@ def format_fields(heading: list[str], row: list[str], member: Member, width: int
         elif title == "STATUS" and cell in COLORS and colors_wanted():
             lines.append(first + colored(cell, COLORS[cell]))
         elif title == "REASON":
-            lines += wrapped(cell, width, indent, first)
+            lines += wrap_lines(cell, width, indent, first)
         elif display_width(first + cell) > width:
             lines += [title, cell]  # on a line of its own, it is more likely to fit, and can be copied in one piece
         else:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.ctl.arguments import Arguments, options_of
-from gossipd.ctl.output import BOLD, COLORS, DIM, colored, colors_wanted, display_width
+from gossipd.ctl.output import BOLD, COLORS, DIM, colored, colors_wanted, display_width, wrap_lines
 from gossipd.ctl.terminal import terminal_size
 
 TYPE_CHECKING = False
@@ -127,18 +127,8 @@ def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: 
         advice = f"run: {command} | cat"
     else:
         advice = "add '| cat' to the command"
-    lines = wrapped(f"{losses}; to see all, {advice}", width)
+    lines = wrap_lines(f"{losses}; to see all, {advice}", width)
     return "".join(f"{colored(line, DIM) if colors_wanted() else line}\n" for line in lines)
-
-
-def wrapped(text: str, width: int, indent: str = "", first: str | None = None) -> list[str]:
-    """Return the result of `wrapping.wrap`, without its slow imports if the text fits one line."""
-    line = (indent if first is None else first) + text
-    if display_width(line) <= width:
-        return [line]
-    from gossipd.ctl.wrapping import wrap
-
-    return wrap(text, width, indent, first)
 
 
 def fill_lines(items: list[str], width: int, first: str, separator: str = " ") -> list[str]:

@@ -7,8 +7,8 @@ import sys
 from gossipd.client.blocking import SettingInfo
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, printable, show
-from gossipd.ctl.tables import KEEP, PATH, TEXT, table, table_width, wrapped
+from gossipd.ctl.output import Exit, printable, show, wrap_prose
+from gossipd.ctl.tables import KEEP, PATH, TEXT, table, table_width
 from gossipd.ctl.terminal import terminal_size
 
 SETTINGS_HEADING = ["SETTING", "VALUE", "FROM"]
@@ -64,7 +64,7 @@ def _settings_table(arguments: Arguments, settings: list[SettingInfo]) -> str:
         return table(SETTINGS_HEADING, complete)
     notes = [f"{one.name} needs a restart" for one in settings if one.needs_restart]
     notes += [f"{one.name} is set, but {printable(one.changed)}" for one in settings if one.changed]
-    footer = "".join(f"{line}\n" for note in notes for line in wrapped(note, size[0], "  ", ""))
+    footer = "".join(wrap_prose(note, size[0]) for note in notes)
     return table(SETTINGS_HEADING, rows, roles=(KEEP, TEXT, PATH), arguments=arguments, footer=footer)
 
 

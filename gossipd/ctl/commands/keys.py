@@ -10,21 +10,15 @@ from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
+from gossipd.ctl.name_lists import name_lines, names_by_reason
 from gossipd.ctl.output import INDENT, Exit, pluralize, printable, show, warn, wrap_prose
 from gossipd.ctl.payload import read_payload
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import (
-    KEEP,
-    WHOLE,
-    is_taller_than_screen,
-    table,
-    table_width,
-)
+from gossipd.ctl.tables import KEEP, WHOLE, is_taller_than_screen, table, table_width
 from gossipd.ctl.terminal import terminal_size
 from gossipd.errors import ConfigError
 
 KEY_BYTES = 32  # the default length of a new key, which selects AES-256
-SEPARATE_MESSAGES_MAX = 3  # on a terminal, the messages of more members than this are combined
 RANGE_LINES_MAX = 10  # on a terminal, the lines that the members with one result may take
 
 
@@ -54,21 +48,10 @@ def run(arguments: Arguments) -> int:
     if not result.error:
         return Exit.OK
     if action == "list" or result.done is None:
-        _warn_about_members(result.messages)
+        for names, _, message in names_by_reason(dict(sorted(result.messages.items()))):
+            warn(f"{names}: {message}")
     warn(result.error)
     return Exit.PARTIAL if result.responses > result.errors else Exit.ERROR
-
-
-def _warn_about_members(messages: dict[str, str]) -> None:
-    """Report each member's message. On a terminal, many members with the same message share a line."""
-    if len(messages) <= SEPARATE_MESSAGES_MAX or not terminal_size(sys.stderr):
-        for node in sorted(messages):
-            warn(f"{printable(node)}: {messages[node]}")
-        return
-    from gossipd.ctl.name_lists import describe_names
-
-    for message, names in _names_by_text(messages).items():
-        warn(f"{describe_names(names)}: {message}")
 
 
 def _names_by_text(texts: dict[str, str]) -> dict[str, list[str]]:
@@ -156,8 +139,6 @@ def _format_change_result(result: KeyResult) -> str:
 
 def _summarize_outcomes(outcomes: dict[str, str], width: int) -> str:
     """Format each result once, with its members as ranges. A table would cut results that cannot be shown again."""
-    from gossipd.ctl.name_lists import name_lines
-
     text = ""
     for outcome, names in _names_by_text(outcomes).items():
         text += wrap_prose(f"{len(names)} of {pluralize(len(outcomes), 'member')}: {printable(outcome)}", width)
