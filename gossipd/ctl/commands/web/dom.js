@@ -6,6 +6,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 const descriptions = new WeakMap();     // the description from which each element was last drawn
+let selectedNode = null;                // where the selected text begins; asking during an update would force a layout
 
 // Describes an element. `key` identifies it among its siblings, `style` is an object, and `on...` are event handlers.
 // Attributes and children that are null, undefined or false are omitted.
@@ -16,6 +17,13 @@ function h(tag, attributes, ...children) {
 // Describes an element whose description is built only if `version` has changed since it was last drawn.
 function memo(tag, key, version, build) {
   return {tag, key, version, build};
+}
+
+// Makes the children of `root` match their descriptions.
+function patch(root, children) {
+  const selection = getSelection();
+  selectedNode = selection.type === "Range" ? selection.anchorNode : null;
+  patchChildren(root, children);
 }
 
 function patchChildren(parent, children) {
@@ -92,8 +100,7 @@ function setAttribute(element, name, value, old) {
 function arrange(parent, nodes) {
   let kept = nodes.filter(node => node.patchPlace >= 0);
   if (kept.some((node, i) => i > 0 && node.patchPlace < kept[i - 1].patchPlace)) {
-    const selection = getSelection();
-    const inUse = selection.type === "Range" && parent.contains(selection.anchorNode) ? selection.anchorNode : document.activeElement;
+    const inUse = parent.contains(selectedNode) ? selectedNode : document.activeElement;
     const fixed = kept.findIndex(node => node.contains(inUse));
     if (fixed >= 0) {
       const place = kept[fixed].patchPlace;

@@ -39,7 +39,8 @@ function updateTab({level, title}) {
 
 // Has screen readers read the headline, but only when it changes.
 function announce({headline}) {
-  patchChildren(document.getElementById("announcement"), [headline]);
+  const region = document.getElementById("announcement");
+  if (region.textContent !== headline) region.textContent = headline;
 }
 
 function headerView(cluster, doubt, {level, headline}) {

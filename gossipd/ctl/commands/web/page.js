@@ -12,11 +12,9 @@ function draw() {
   const cluster = latest?.cluster, doubt = currentDoubt(cluster), summary = summarize(cluster, doubt);
   const {selected} = view, focused = document.activeElement;
   if (selected) selected.member = cluster.byName.get(selected.name) ?? selected.member;
-  updateTab(summary);
-  announce(summary);
   keepingScrollPosition(() => {
     document.body.className = `level-${summary.level}${doubt ? " in-doubt" : ""}`;
-    patchChildren(document.getElementById("page"), [
+    patch(document.getElementById("page"), [
       headerView(cluster, doubt, summary),
       h("main", {},
         noticeView(cluster, doubt),
@@ -25,8 +23,10 @@ function draw() {
       selected && !selected.inTable && h("div", {id: "popover"}, detailsView(latest, doubt)),
     ]);
   });
-  ensureTabStops();
   placePopover();
+  ensureTabStops();
+  updateTab(summary);
+  announce(summary);
   if (document.activeElement !== focused) restoreFocus(focused);
 }
 
