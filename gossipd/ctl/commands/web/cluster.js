@@ -7,6 +7,8 @@ const STATES = ["failed", "suspect", "trouble", "leaving", "left", "alive"];
 const MARKS = {failed: "✕", suspect: "▲", trouble: "▲", leaving: "○", left: "○", alive: "●", joined: "+"};
 const TAG_VALUES_MAX = 100;     // a tag with more values than this is not offered as a filter, but can be searched
 
+let lastVersion = 0;
+
 // Returns the cluster for `data`. Problems keep the identity that they had in the `previous` cluster, if there is one.
 function readCluster(data, previous) {
   const problems = readProblems(data.status.groups, previous?.problems ?? []);
@@ -26,18 +28,12 @@ function readCluster(data, previous) {
 }
 
 function readMember(record, problems, previous) {
-  const serviceTags = record.services.map(service => `service:${service.name}`);
   const known = previous?.byName.get(record.name);
-  const source = JSON.stringify([record.short_name, record.address, record.tags, record.services]);
-  const fixed = known?.source === source ? known.fixed : {
-    label: printable(record.short_name),
-    nameKey: naturalKey(record.name),
-    tags: new Map(Object.entries(record.tags).filter(([key]) => !serviceTags.includes(key))),
-    searchText: printable([record.name, record.address, ...Object.entries(record.tags).map(tag => tag.join("=")),
-      ...record.services.map(service => `${service.state} ${service.reason ?? ""}`)].join(" ")).toLowerCase(),
-  };
+  const isUnchanged = known && known.record.short_name === record.short_name && known.record.address === record.address
+    && hasSameTags(known.record.tags, record.tags);
+  const fixed = isUnchanged ? known.fixed : readFixedParts(record);
   return {
-    record, problems, source, fixed,
+    record, problems, fixed,
     name: record.name,
     label: fixed.label,
     nameKey: fixed.nameKey,
@@ -48,6 +44,23 @@ function readMember(record, problems, previous) {
     since: record.since ? Date.parse(record.since) : null,
     rtt: record.status === "alive" ? record.rtt_ms : null,
   };
+}
+
+// Returns the parts of a member that rarely change. The views also cache in this object what they derive from them.
+function readFixedParts(record) {
+  const serviceTags = record.services.map(service => `service:${service.name}`), tags = Object.entries(record.tags);
+  return {
+    version: ++lastVersion,
+    label: printable(record.short_name),
+    nameKey: naturalKey(record.name),
+    tags: new Map(tags.filter(([key]) => !serviceTags.includes(key))),
+    searchText: printable([record.name, record.address, ...tags.map(tag => tag.join("="))].join(" ")).toLowerCase(),
+  };
+}
+
+function hasSameTags(a, b) {
+  const keys = Object.keys(a);
+  return keys.length === Object.keys(b).length && keys.every(key => a[key] === b[key]);
 }
 
 function memberState(record, problems) {

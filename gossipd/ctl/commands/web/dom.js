@@ -14,7 +14,7 @@ function h(tag, attributes, ...children) {
   return {tag, key: attributes.key, attributes, children: children.flat(2)};
 }
 
-// Describes an element whose description is built only if `version` has changed since it was last drawn.
+// Describes an element whose description is built only if a value in the array `version` has changed since it was last drawn.
 function memo(tag, key, version, build) {
   return {tag, key, version, build};
 }
@@ -70,7 +70,7 @@ function patchNode(node, description) {
   }
   const before = descriptions.get(node);
   const {version} = description;
-  if (version !== undefined && version === before?.version) return;
+  if (version && before?.version?.every((value, i) => value === version[i])) return;
   const {attributes, children} = description.build?.() ?? description;
   const old = before?.attributes ?? {};
   for (const name in old) if (!(name in attributes)) setAttribute(node, name, null, old[name]);

@@ -71,7 +71,7 @@ function laneView(cluster, {label, members, failed}, isMeasured, position, ticks
     h("svg", {}, ticks.map(ms => h("line", {key: ms, x1: position(ms), x2: position(ms), y1: 0, y2: "100%"})),
       measured.map(member => dotView(member, position(member.rtt), measured.length > 1))),
     h("span", {class: "unmeasured"},
-      marked.map(member => memo("button", member.name, `${member.state} ${isSelected(member.name)}`, () =>
+      marked.map(member => memo("button", member.name, [member.state, isSelected(member.name)], () =>
         h("button", {...markAttributes(member), title: printable(member.name)}, MARKS[member.state]))),
       waiting > 0 && h("span", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`)));
 }
@@ -87,7 +87,7 @@ function markAttributes({name, state}) {
 
 function dotView(member, x, isSpread) {
   const {name, state} = member, tag = state === "alive" ? "circle" : "text";
-  return memo(tag, name, `${x} ${state} ${isSpread} ${isSelected(name)}`, () => {
+  return memo(tag, name, [x, state, isSpread, isSelected(name)], () => {
     // The height means nothing. It comes from the name, so that equal times do not hide each other and dots do not jump.
     member.fixed.height ??= 20 + [...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37 % 61;
     const y = `${isSpread ? member.fixed.height : 50}%`, title = h("title", {}, printable(name));

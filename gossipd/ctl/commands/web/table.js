@@ -10,9 +10,9 @@ const SERVICE_LEVELS = {up: "alive", down: "trouble", failed: "failed", drained:
 const COLUMNS = new Map([
   ["name", member => member.nameKey],
   ["state", member => STATES.indexOf(member.state) * 1e14 - stateSortTime(member)],
-  ["address", member => naturalKey(member.record.address)],
+  ["address", member => (member.fixed.addressKey ??= naturalKey(member.record.address))],
   ["services", member => member.services.map(service => `${service.name} ${service.state}`).join(" ") || "\uffff"],
-  ["tags", (member, tagKeys) => naturalKey(orderedTags(member, tagKeys).join(" ")) || "\uffff"],
+  ["tags", (member, order) => (tagCell(member, order).sortKey ??= naturalKey(tagCell(member, order).text) || "\uffff")],
 ]);
 
 // The latest problems come first, but the members of one problem stay in the order of their names.
@@ -23,16 +23,16 @@ function stateSortTime({state, problems, since}) {
 
 function tableView(past, members, doubt) {
   const {cluster} = past;
-  const {keys, marked} = tagOrder(cluster);
+  const order = tagOrder(cluster);
   const column = COLUMNS.has(view.sort) ? view.sort : VIEW_DEFAULTS.sort, sign = view.order === "descending" ? -1 : 1;
   // The member whose details are open stays, even if an update has made it fail the filters or has removed it.
   const selected = view.selected?.inTable ? view.selected.member : null;
   const sorted = (selected && !members.includes(selected) ? [...members, selected] : members)
-    .map(member => ({member, key: COLUMNS.get(column)(member, keys)}))
+    .map(member => ({member, key: COLUMNS.get(column)(member, order)}))
     .sort((a, b) => sign * (compare(a.key, b.key) || compare(a.member.nameKey, b.member.nameKey)));
   const rows = [];
   for (const {member} of sorted) {
-    rows.push(rowView(cluster, member, keys, marked, member === selected));
+    rows.push(rowView(cluster, member, order, member === selected));
     if (member === selected) {
       rows.push(h("tr", {key: "details", class: "details-row", role: "row", "data-anchor": "details"},
         h("td", {role: "gridcell", colspan: COLUMNS.size}, detailsView(past, doubt))));
@@ -55,34 +55,36 @@ function columnHeader(name, label, isSorted, sign) {
     h("button", {onclick}, label));
 }
 
-// Returns the keys of the tags in the order of the table, and the tags to emphasize: those that the user has asked for,
-// and those that the members of a problem share.
+// Returns {keys, version, leading}: the order of the tags in a row, and the tags that move to its front. Those are the
+// ones that the user has asked for, and the ones that the members of a problem share.
 function tagOrder(cluster) {
-  const terms = searchTerms().filter(term => term.includes("="));
-  const shared = cluster.problems.flatMap(problem => problem.shared_tags.slice(0, 1).map(({tag}) => tag));
-  const marked = [...view.tags, ...terms, ...shared];
-  const keys = new Set([...marked.map(tag => tag.split("=")[0]), ...cluster.tags.keys()]);
-  return {keys: new Map([...keys].map((key, rank) => [key, rank])), marked: new Set(marked.map(printable))};
+  const shared = cluster.problems.flatMap(({shared_tags: [first], names}) => (first?.affected > names.size / 2 ? [first.tag] : []));
+  const keys = [...cluster.tags.keys()];
+  return {keys, version: JSON.stringify(keys), leading: [...view.tags, ...searchTerms(), ...shared].map(printable)};
 }
 
-// Returns the texts of a member's tags. `keys` has the rank of each key.
-function orderedTags(member, keys) {
-  member.fixed.tagTexts ??= Array.from(member.tags, ([key, value]) => ({key, text: tagText(key, value)}));
-  return member.fixed.tagTexts.sort((a, b) => keys.get(a.key) - keys.get(b.key)).map(tag => tag.text);
+// Returns {texts, text}: a member's tags in their order, separately and joined.
+function tagCell({tags, fixed}, {keys, version}) {
+  if (fixed.tagCell?.version !== version) {
+    const texts = [...tags].sort(([a], [b]) => keys.indexOf(a) - keys.indexOf(b)).map(([key, value]) => tagText(key, value));
+    fixed.tagCell = {version, texts, text: texts.join("  ")};
+  }
+  return fixed.tagCell;
 }
 
-function rowView(cluster, member, keys, marked, isSelected) {
+function rowView(cluster, member, order, isSelected) {
   const {name, state} = member;
   const since = state === "trouble" ? member.problems[0].since : member.since;
   const age = state !== "alive" && since !== null ? formatDuration(cluster.now - since) : "";
-  const tags = orderedTags(member, keys), lead = marked.has(tags[0]) ? tags.shift() : "", rest = tags.join("  ");
-  return memo("tr", `member ${name}`, [member.source, state, age, lead, rest, isSelected].join("\n"), () =>
+  const {texts, text} = tagCell(member, order), lead = order.leading.find(tag => texts.includes(tag));
+  return memo("tr", `member ${name}`, [member.fixed.version, state, age, lead, text, isSelected], () =>
     h("tr", {role: "row", "data-name": name, "data-anchor": "item", ...ITEM, "aria-selected": String(isSelected), onclick: onRowClick},
       h("td", {role: "gridcell", class: "name", title: printable(name)}, member.label),
       h("td", {role: "gridcell", class: "state"}, mark(state), h("span", {class: state}, state), age && h("span", {class: "dim"}, ` ${age}`)),
       h("td", {role: "gridcell", class: "address"}, member.record.address),
       h("td", {role: "gridcell", class: "services"}, [...member.services].sort((a, b) => (a.state === "up") - (b.state === "up")).map(serviceView)),
-      h("td", {role: "gridcell", class: "tags", title: `${lead}  ${rest}`.trim()}, lead && h("b", {}, `${lead}  `), rest)));
+      h("td", {role: "gridcell", class: "tags", title: text},
+        lead && h("b", {}, `${lead}  `), texts.filter(tag => tag !== lead).join("  "))));
 }
 
 function serviceView({name, state}) {
