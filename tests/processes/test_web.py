@@ -260,6 +260,7 @@ def test_the_keyboard_reaches_every_member_with_few_tab_stops(page):
             break
     page.type(END, ENTER)
     assert page.texts("#details h3") == page.rows()[-1:] and page.is_in_window("#details")
+    assert page.is_in_window(f"{row(page.rows()[-5])} .address"), "the rows in the window are complete"
     page.type(ESCAPE, HOME, DOWN)
     assert page.texts("#details") == [] and page.has_focus(row(page.rows()[1]))
 
@@ -293,7 +294,7 @@ def test_the_map_shows_a_slow_rack_and_keeps_its_menu(page, data):
     page.update(data)
     lanes = page.texts("#map .lane .what")
     assert lanes[0] == "rack=r7 25 of 25 failed"
-    assert [lane.split()[0] for lane in lanes if "40 ms" in lane] == ["rack=r3"]
+    assert lanes[1].startswith("rack=r3") and [lane for lane in lanes if "40 ms" in lane] == lanes[1:2]
     assert page.box('[aria-label="rack=r3"] circle')["left"] > page.box('[aria-label="rack=r2"] circle')["right"] + 100
     assert page.run("return document.activeElement === menu && menu.value") == "tag rack"
 

@@ -5,6 +5,8 @@
 const LANES_MAX = 60;
 const OWN_LANES_DEFAULT_MAX = 30;     // up to this many members, each has its own lane at first
 const SLOWEST_SHOWN = 5;
+const SLOW_FACTOR = 5;                // a lane that is so much slower than the cluster comes first
+const CROWDED_MEMBERS = 60;           // a lane with more members is higher
 const RTT_MIN_MS = 0.01;
 const RTT_TICKS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000, 3000, 10000, 30000];
 
@@ -17,8 +19,12 @@ function mapView(cluster, members) {
   const high = RTT_TICKS_MS.find(ms => ms > times.reduce((a, b) => Math.max(a, b), low)) ?? RTT_TICKS_MS.at(-1);
   const position = ms => `${(5 + 90 * Math.log(Math.min(high, Math.max(low, ms)) / low) / Math.log(high / low || 1)).toFixed(1)}%`;
   const ticks = RTT_TICKS_MS.filter(ms => low <= ms && ms <= high);
-  const lanes = [...groupBy(members, laneOf)].map(([label, members]) => ({label, members, failed: countFailed(members)}));
-  lanes.sort((a, b) => b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)));
+  const usual = medianOf(times);
+  const lanes = [...groupBy(members, laneOf)].map(([label, members]) => {
+    const failed = countFailed(members), median = medianOf(members.filter(isMeasured).map(member => member.rtt));
+    return {label, members, failed, median, standsOut: 2 * failed > members.length || median > SLOW_FACTOR * usual};
+  });
+  lanes.sort((a, b) => b.standsOut - a.standsOut || b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)));
   const slowest = members.filter(isMeasured).sort((a, b) => b.rtt - a.rtt).slice(0, SLOWEST_SHOWN);
   return h("div", {id: "map"},
     h("div", {class: "options"},
@@ -33,6 +39,8 @@ function mapView(cluster, members) {
       h("span", {}, "No measurement")),
     h("div", {"data-list": true, onclick: onMarkClick}, lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks))));
 }
+
+const medianOf = numbers => Float64Array.from(numbers).sort()[numbers.length >> 1];
 
 // Returns the label of each way to form lanes, by its value in the view.
 function laneChoices(cluster) {
@@ -57,10 +65,11 @@ function laneOf(member) {
   return member.tags.has(key) ? tagText(key, member.tags.get(key)) : `no ${printable(key)}`;
 }
 
-function laneView(cluster, {label, members, failed}, isMeasured, position, ticks) {
-  const measured = members.filter(isMeasured), times = measured.map(member => member.rtt).sort((a, b) => a - b);
-  const median = times.length ? formatRtt(times[times.length >> 1]) : "";
-  const isOwn = view.lanes === "member", isCrowded = measured.length > 60;
+function laneView(cluster, lane, isMeasured, position, ticks) {
+  const {label, members, failed} = lane, median = lane.median ? formatRtt(lane.median) : "";
+  // The unhealthy members are drawn last, so that no dot covers them.
+  const measured = members.filter(isMeasured).sort((a, b) => (a.state !== "alive") - (b.state !== "alive"));
+  const isOwn = view.lanes === "member", isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
   const waiting = members.length - measured.length - marked.length;
   let summary = `${pluralize(members.length, "member")}${median && ` · ${median}`}`;

@@ -24,6 +24,7 @@ function draw() {
     ]);
   });
   placePopover();
+  markNearRows();
   ensureTabStops();
   updateTab(summary);
   announce(summary);
@@ -67,14 +68,16 @@ function start() {
   document.addEventListener("focusin", moveTabStop);
   document.addEventListener("pointerdown", closePopoverOnClickOutside);
   addEventListener("resize", placePopover);
+  addEventListener("resize", markNearRows);
+  addEventListener("scroll", markNearRows);
   addEventListener("hashchange", () => {
     loadView();
     draw();
   });
   draw();
   // The header stays at the top of the window, and whatever scrolls into view must stay below it.
-  new ResizeObserver(([{target}]) => document.documentElement.style.setProperty("scroll-padding-top", `${target.offsetHeight + 8}px`))
-    .observe(document.querySelector("header"));
+  const header = document.querySelector("header");
+  new ResizeObserver(() => document.documentElement.style.setProperty("--header", `${header.offsetHeight}px`)).observe(header);
 }
 
 start();

@@ -1,8 +1,9 @@
-// The table of members. Every member has a row, so that the browser's own search finds it. In a long table, the style
-// sheet lets the browser skip the layout of rows outside the window.
+// The table of members. Every member has a row, so that scrolling and the keyboard need no special care. In a long
+// table, the rows far from the window show only their names, which saves most of the layout and painting.
 "use strict";
 
-const LONG_TABLE_ROWS = 60;
+const LONG_TABLE_ROWS = 100;
+const NEAR_PIXELS = 250;        // rows within this distance of the window are complete
 const NAME_COLUMN_MAX = 34;     // in characters; a longer name wraps, and is never cut
 const SERVICE_LEVELS = {up: "alive", down: "trouble", failed: "failed", drained: "left"};
 
@@ -90,6 +91,28 @@ function rowView(cluster, member, order, isSelected) {
 function serviceView({name, state}) {
   const isNews = state === "down" || state === "drained";     // the row says already that the member has failed
   return h("span", {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"}, isNews ? `${name} ${state} ` : `${name} `);
+}
+
+// Marks the rows that are in or near the window. The style sheet hides most cells of the others.
+function markNearRows() {
+  const rows = document.querySelector("table.long tbody")?.children ?? [];
+  const firstBelow = y => {
+    let low = 0, high = rows.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (rows[middle].getBoundingClientRect().bottom < y) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  };
+  const near = new Set(Array.prototype.slice.call(rows, firstBelow(-NEAR_PIXELS), firstBelow(innerHeight + NEAR_PIXELS) + 1));
+  const anchor = rows[firstBelow(0)], top = anchor?.getBoundingClientRect().top, selection = getSelection();
+  const far = [...document.querySelectorAll("[data-near]")].filter(row => !near.has(row) && !selection.containsNode(row, true));
+  for (const row of far) row.removeAttribute("data-near");
+  for (const row of near) row.toggleAttribute("data-near", true);
+  // A row above the window changes its height if a long address wraps.
+  const shift = anchor ? Math.round(anchor.getBoundingClientRect().top - top) : 0;
+  if (shift) scrollBy(0, shift);
 }
 
 function onRowClick(event) {
