@@ -83,11 +83,12 @@ def data(saved) -> Data:
 
 @pytest.fixture
 def blank(browser) -> Iterator[Page]:
-    """Yield the browser without a page. Afterwards, only failed requests may have been logged."""
+    """Yield the browser, in which the test opens a page. Afterwards, only failed requests may have been logged."""
     browser.resize(1280, 800)
     browser.dark(False)
     yield browser
-    browser.open("about:blank")
+    if browser.run("return connection.timer"):
+        browser.open("about:blank")  # the page would go on polling
     assert [message for message in browser.complaints() if "Failed to load resource" not in message] == []
 
 
@@ -130,6 +131,14 @@ def row(name: str) -> str:
     return f'tr[data-name="{name}"]'
 
 
+def assert_legible(page: Page) -> None:
+    """Check the width of the page, and its contrast in the light and the dark color scheme."""
+    for dark in (False, True):
+        page.dark(dark)
+        assert (page.run("return getComputedStyle(document.body).backgroundColor") == "rgb(15, 18, 22)") == dark
+        assert page.run(FITS) and page.run(LOWEST_CONTRAST) >= 4.5
+
+
 def assert_unknown(page: Page, reason: str) -> None:
     page.wait_for("#notice", reason)
     title, icon = page.tab()
@@ -148,20 +157,27 @@ def assert_recovers(page: Page) -> None:
 # What is broken, since when, and what it has in common
 
 
-@pytest.mark.parametrize("dark", [False, True], ids=["light", "dark"])
 @pytest.mark.parametrize("width", [400, 1280])
-def test_the_failed_rack_is_on_the_first_screen_and_everything_is_legible(page, width, dark):
+def test_the_failed_rack_is_on_the_first_screen_and_everything_is_legible(page, width):
     page.resize(width, 700)
-    page.dark(dark)
     first = page.texts(".problem")[0]
     assert "25 members" in first and "rack=r7" in first and "2 min" in first
     assert page.is_in_window(".problem .shared .tag") and page.is_in_window(".problem .when")
-    assert (page.run("return getComputedStyle(document.body).backgroundColor") == "rgb(15, 18, 22)") == dark
     page.click("tr[data-name]")
-    assert page.run(FITS) and page.run(LOWEST_CONTRAST) >= 4.5
+    assert_legible(page)
     page.run("location.hash = 'mode=map'")
     page.wait_for("#map", "rack=r7")
-    assert page.run(FITS) and page.run(LOWEST_CONTRAST) >= 4.5
+    assert_legible(page)
+
+
+def test_outages_of_services_neither_hide_nor_split_the_rack_that_caused_them(page, data):
+    rack = data["status"]["groups"][0]
+    outage = rack | {"cause": "outage", "reason": "no instance is up", "shared_tags": [], "advice": []}
+    data["status"]["groups"][:0] = [outage | {"members": [name]} for name in rack["members"][:10]]
+    page.resize(400, 700)
+    page.update(data)
+    assert "25 members with rack=r7 failed" in page.text_of("#hint") and page.is_in_window("#hint")
+    assert "rack=r7" in page.text_of("#problems") and "25 membersrack=r7" in page.texts("#timeline .row")[0]
 
 
 def test_a_shared_tag_or_a_problem_filters_the_table(page, fleet):
@@ -302,12 +318,12 @@ def test_the_map_shows_a_slow_rack_and_keeps_its_menu(page, data):
 def test_short_names_are_distinct_and_never_cut_off(blank, data, tmp_path):
     data["members"][5] |= {"name": "x" * 255, "short_name": "x" * 255}
     data["members"][6] |= {"name": "東京" * 40, "short_name": "東京" * 40}
+    data["members"][7] |= {"address": "[2001:db8:1234:5678:9abc:def0:1234:5678]:7946"}
     show(blank, data, tmp_path)
     names = blank.texts("td.name")
     assert len(set(names)) == 300 and not any("compute.internal" in name for name in names)
-    blank.run("document.querySelector('table').classList.remove('long')")
     is_cut = "return [...document.querySelectorAll('.name')].some(one => one.scrollWidth > one.clientWidth)"
-    for width in (400, 1280):
+    for width in (400, 770, 1060):
         blank.resize(width, 800)
         assert blank.run(FITS) and not blank.run(is_cut)
 
@@ -391,6 +407,7 @@ def test_an_update_keeps_details_focus_selection_and_scroll_position(live, fleet
     top = live.box(row(name))["top"]
     failed = fleet.fail_rack("r11", crash=True)
     try:
+        live.run("poll()")
         live.wait_for("#problems", "rack=r11")
         assert live.box(row(name))["top"] == pytest.approx(top, abs=1) and live.has_focus(row(name))
         assert live.run("return [String(getSelection()).trim(), search.value]") == [name, "prod"]
@@ -400,6 +417,7 @@ def test_an_update_keeps_details_focus_selection_and_scroll_position(live, fleet
         top = live.box(row(name))["top"]
     finally:
         fleet.bring_back(failed)
+    live.run("poll()")
     live.wait_for("h1", "32 failed")
     assert live.box(row(name))["top"] == pytest.approx(top, abs=1) and live.has_focus(row(name))
     assert "over after" in live.text_of("#timeline") and live.hosts() <= {"127.0.0.1"}
@@ -418,7 +436,7 @@ def test_a_row_that_moves_keeps_its_focus_and_a_removed_member_its_details(page,
 
 
 def test_screen_readers_hear_only_changes_of_the_headline(page, data):
-    assert page.texts("[role=status], [role=alert], [aria-live]") == ["300 members, 32 failed"]
+    assert page.texts("[role=status], [role=alert], [aria-live]") == [data["headline"]]
     page.run("(window.observer = new MutationObserver(() => window.heard = true))")
     page.run("observer.observe(announcement, {subtree: true, childList: true, characterData: true})")
     page.update(data | {"now": shifted(data["now"], 90)})
@@ -430,9 +448,8 @@ def test_screen_readers_hear_only_changes_of_the_headline(page, data):
 # Stale data
 
 
-@pytest.mark.parametrize("cause", ["isolated", "starting"])
-def test_a_node_that_cannot_see_the_cluster_says_that_its_state_is_unknown(blank, tmp_path, cause):
-    show_troubles(blank, tmp_path, (cause, [], "no member responds"))
+def test_a_node_that_cannot_see_the_cluster_says_that_its_state_is_unknown(blank, tmp_path):
+    show_troubles(blank, tmp_path, ("isolated", [], "no member responds"))
     assert_unknown(blank, "This node cannot see the cluster: no member responds.")
     assert "This machine" in blank.text_of(".problem") and "Nov" in blank.text_of("h1")
 
@@ -448,17 +465,18 @@ def test_the_clock_of_the_browser_does_not_matter(blank, server):
     assert blank.texts(".problem .when b")[0].endswith(" min")
 
 
-@pytest.mark.parametrize("clock", ["Date", "performance"], ids=["after sleep", "after a stall"])
-def test_data_expires_while_a_request_hangs(live, server, clock):
+def test_data_expires_by_either_clock_while_a_request_hangs(live, server):
     server[0].send_signal(signal.SIGSTOP)
     try:
-        live.run(f"const real = {clock}.now.bind({clock}); {clock}.now = () => real() + 600e3")
+        live.run("const real = performance.now.bind(performance); performance.now = () => real() + 600e3")
         assert_unknown(live, "last known state, from 10 min ago")
-        for dark in (False, True):
-            live.dark(dark)
-            assert live.run(LOWEST_CONTRAST) >= 4.5 and live.run(COUNT_GREEN) == 0
+        live.run("const real = Date.now; Date.now = () => real() + 3 * 3600e3; draw()")  # as after sleep
+        assert_unknown(live, "last known state, from 3 h ago")
+        assert_legible(live)
+        assert live.run(COUNT_GREEN) == 0
     finally:
         server[0].send_signal(signal.SIGCONT)
+    live.run("poll()")
     assert_recovers(live)
 
 

@@ -19,6 +19,7 @@ FLAGS = [
     "--headless",
     "--hide-scrollbars",
     "--disable-gpu",
+    "--disable-lcd-text",
     "--disable-quic",
     "--no-first-run",
     "--disable-background-networking",

@@ -56,7 +56,7 @@ def test_the_start_of_the_period_is_known_without_journalctl(since, start):
 
 @pytest.mark.parametrize(
     ("cause", "members", "is_unknown"),
-    [("isolated", [], True), ("seeds", [], True), ("disk", [], False), ("unreachable", ["beta"], False)],
+    [("isolated", [], True), ("starting", [], True), ("disk", [], False), ("unreachable", ["beta"], False)],
 )
 def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster(ctl, daemon, cause, members, is_unknown):
     daemon.backend.troubles = [{"Cause": cause, "Members": members, "Since": 1.7e9, "Reason": "why", "Advice": ""}]

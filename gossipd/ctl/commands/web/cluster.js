@@ -9,11 +9,16 @@ const TAG_VALUES_MAX = 100;     // a tag with more values than this is not offer
 
 let lastVersion = 0;
 
+const isAboutService = problem => ["service", "outage", "drained", "check"].includes(problem.cause);
+
 // Returns the cluster for `data`. Problems keep the identity that they had in the `previous` cluster, if there is one.
 function readCluster(data, previous) {
   const problems = readProblems(data.status.groups, previous?.problems ?? []);
   const problemsOf = new Map();
-  for (const problem of problems) for (const name of problem.names) addTo(problemsOf, name, problem);
+  // A member's first problem explains its state. The outage of a service is only a consequence of its failure.
+  for (const problem of [...problems].sort((a, b) => isAboutService(a) - isAboutService(b))) {
+    for (const name of problem.names) addTo(problemsOf, name, problem);
+  }
   const members = data.members.map(record => readMember(record, problemsOf.get(record.name) ?? [], previous));
   members.sort((a, b) => compare(a.nameKey, b.nameKey) || compare(a.name, b.name));
   const byName = new Map(members.map(member => [member.name, member]));
@@ -131,6 +136,9 @@ function indexTags(members) {
   ranked.sort((a, b) => a.rank - b.rank || a.length - b.length || compare(a.key, b.key));
   return new Map(ranked.map(({key, values}) => [key, values]));
 }
+
+// Returns the most urgent problem that explains why members have failed, if there is one.
+const mainFailure = cluster => cluster.problems.find(problem => problem.level === "failed" && !isAboutService(problem));
 
 const labelOf = (cluster, name) => cluster.byName.get(name)?.label ?? printable(name);
 const tagText = (key, value) => printable(`${key}=${value}`);

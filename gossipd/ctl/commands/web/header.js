@@ -49,8 +49,16 @@ function headerView(cluster, doubt, {level, headline}) {
   else if (cluster) source = `${doubt?.isStale ? "last update" : "updated"} ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
   return h("header", {},
     h("h1", {}, h("img", {src: iconUrl(level), alt: ""}), h("span", {id: "headline"}, headline)),
+    cluster && !doubt && failureHint(cluster),
     cluster && h("p", {id: "source"},
       h("span", {class: "node", title: printable(cluster.node)}, `Seen from ${labelOf(cluster, cluster.node)} · `), source));
+}
+
+// Outages of services are listed before the failure that has caused them, and must not push it out of sight.
+function failureHint(cluster) {
+  const failure = mainFailure(cluster), tag = failure?.shared_tags.find(tag => tag.affected === failure.names.size);
+  return tag && failure !== cluster.problems[0] && cluster.now - failure.latest < HOUR && h("p", {id: "hint"},
+    `${pluralize(failure.names.size, "member")} with `, h("b", {}, printable(tag.tag)), ` failed at ${formatMoment(failure.since, cluster.now)}`);
 }
 
 function noticeView(cluster, doubt) {

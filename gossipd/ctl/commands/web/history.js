@@ -19,7 +19,7 @@ function readHistory(cluster, previous) {
 function presentEpisodes(cluster) {
   const episodes = [];
   for (const {name, state, since, record, problems} of cluster.members) {
-    const problem = problems.find(problem => problem.level === "failed");
+    const problem = problems.find(problem => problem.level === "failed" && !isAboutService(problem));
     const from = since ?? problem?.since ?? cluster.now, reason = record.reason;
     if (state === "failed") episodes.push({name, state, from, to: Infinity, reason, problem});
     else if (state === "suspect") episodes.push({name, state, from, to: Infinity, reason});
@@ -151,6 +151,7 @@ function timelineRows({bursts}, start, end) {
   const rowKey = burst => {
     if (!isBad(burst)) return burst.state;
     if (burst.problem && (burst.from < start || burst.names.size < 3)) return `${burst.state} problem ${burst.problem.id}`;
+    if (burst.state === "failed" && burst.to === Infinity && burst.from < start && burst.names.size < 3) return "failed earlier";
     return `${burst.state} members ${[...burst.names].sort().join("\n")}`;      // a member that flaps has one row
   };
   const rows = [...groupBy(bursts.filter(burst => burst.to >= start && burst.from <= end), rowKey)].map(([key, parts]) => ({

@@ -59,7 +59,7 @@ function defaultLanes(cluster, choices) {
 }
 
 function laneOf(member) {
-  if (view.lanes === "member") return member.label;
+  if (view.lanes === "member") return member.state === "failed" ? "no response" : member.label;
   if (view.lanes === "state") return member.state;
   const key = view.lanes.slice("tag ".length);
   return member.tags.has(key) ? tagText(key, member.tags.get(key)) : `no ${printable(key)}`;
@@ -69,7 +69,7 @@ function laneView(cluster, lane, isMeasured, position, ticks) {
   const {label, members, failed} = lane, median = lane.median ? formatRtt(lane.median) : "";
   // The unhealthy members are drawn last, so that no dot covers them.
   const measured = members.filter(isMeasured).sort((a, b) => (a.state !== "alive") - (b.state !== "alive"));
-  const isOwn = view.lanes === "member", isCrowded = measured.length > CROWDED_MEMBERS;
+  const isOwn = view.lanes === "member" && members.length === 1, isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
   const waiting = members.length - measured.length - marked.length;
   let summary = `${pluralize(members.length, "member")}${median && ` · ${median}`}`;

@@ -8,11 +8,13 @@ function problemsView(cluster, doubt) {
   const {problems} = cluster;
   // The most urgent problem opens by itself. None closes by itself, because the user may be reading it.
   if (problems.length && !view.expanded.has(problems[0].id)) view.expanded.set(problems[0].id, true);
-  const shown = problems.filter((problem, i) => i < PROBLEMS_SHOWN || isExpanded("problems") || isExpanded(problem.id));
+  const shown = problems.filter((problem, i) => i < PROBLEMS_SHOWN || isExpanded("problems") || isExpanded(problem.id)
+    || problem === mainFailure(cluster));
   const hidden = problems.length - shown.length;
   return h("section", {id: "problems", "aria-labelledby": "problems-title", "data-anchor": "section"},
     h("div", {class: "bar"}, h("h2", {id: "problems-title"}, "Problems"),
-      problems.length > 0 && h("span", {class: "dim"}, formatCount(problems.length)), lastKnown(doubt?.isStale),
+      problems.length > 0 && h("span", {class: "dim"}, formatCount(problems.length)),
+      lastKnown(doubt && (doubt.isStale || problems.some(problem => problem.members.length))),
       h("button", {class: "link skip", onclick: goToMembers}, "Go to members")),
     !problems.length && h("p", {class: "empty"}, noProblemsText(cluster, doubt)),
     !problems.length && !doubt && cluster.data.live && adviceView([
