@@ -19,7 +19,6 @@ FLAGS = [
     "--headless",
     "--hide-scrollbars",
     "--disable-gpu",
-    "--disable-lcd-text",
     "--disable-quic",
     "--no-first-run",
     "--disable-background-networking",

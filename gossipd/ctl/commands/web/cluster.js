@@ -5,7 +5,7 @@
 // The states in which a member is shown, the most urgent first. Each has a shape as well as a color.
 const STATES = ["failed", "suspect", "trouble", "leaving", "left", "alive"];
 const MARKS = {failed: "✕", suspect: "▲", trouble: "▲", leaving: "○", left: "○", alive: "●", joined: "+"};
-const TAG_VALUES_MAX = 100;     // a tag with more values than this is not offered as a filter, but can be searched
+const TAG_VALUES_MAX = 100; // a tag with more values than this is not offered as a filter, but can be searched
 
 let lastVersion = 0;
 
@@ -24,7 +24,10 @@ function readCluster(data, previous) {
   const byName = new Map(members.map(member => [member.name, member]));
   for (const problem of problems) problem.level = problemLevel(problem, byName);
   return {
-    data, members, byName, problems,
+    data,
+    members,
+    byName,
+    problems,
     now: Date.parse(data.now),
     node: data.status.node,
     services: countServices(members),
@@ -34,11 +37,16 @@ function readCluster(data, previous) {
 
 function readMember(record, problems, previous) {
   const known = previous?.byName.get(record.name);
-  const isUnchanged = known && known.record.short_name === record.short_name && known.record.address === record.address
-    && hasSameTags(known.record.tags, record.tags);
+  const isUnchanged =
+    known &&
+    known.record.short_name === record.short_name &&
+    known.record.address === record.address &&
+    hasSameTags(known.record.tags, record.tags);
   const fixed = isUnchanged ? known.fixed : readFixedParts(record);
   return {
-    record, problems, fixed,
+    record,
+    problems,
+    fixed,
     name: record.name,
     label: fixed.label,
     nameKey: fixed.nameKey,
@@ -53,7 +61,8 @@ function readMember(record, problems, previous) {
 
 // Returns the parts of a member that rarely change. The views also cache in this object what they derive from them.
 function readFixedParts(record) {
-  const serviceTags = record.services.map(service => `service:${service.name}`), tags = Object.entries(record.tags);
+  const serviceTags = record.services.map(service => `service:${service.name}`),
+    tags = Object.entries(record.tags);
   return {
     version: ++lastVersion,
     label: printable(record.short_name),
@@ -78,14 +87,23 @@ function memberState(record, problems) {
 // so a group continues the earlier problem with which it has the most members in common.
 function readProblems(groups, earlier) {
   const problems = groups.map(group => ({
-    ...group, id: null, names: new Set(group.members), since: Date.parse(group.since), latest: Date.parse(group.latest),
+    ...group,
+    id: null,
+    names: new Set(group.members),
+    since: Date.parse(group.since),
+    latest: Date.parse(group.latest),
   }));
   const family = problem => (problem.cause === "split" ? "down" : problem.cause);
   const ids = new Set();
-  const pairs = problems.flatMap(problem => earlier.filter(old => family(old) === family(problem)).map(old => {
-    const common = old.names.size + problem.names.size ? problem.members.filter(name => old.names.has(name)).length : 1;
-    return {problem, old, likeness: common && common + (old.reason === problem.reason ? 0.5 : 0)};
-  }));
+  const pairs = problems.flatMap(problem =>
+    earlier
+      .filter(old => family(old) === family(problem))
+      .map(old => {
+        const common =
+          old.names.size + problem.names.size ? problem.members.filter(name => old.names.has(name)).length : 1;
+        return {problem, old, likeness: common && common + (old.reason === problem.reason ? 0.5 : 0)};
+      }),
+  );
   for (const {problem, old, likeness} of pairs.sort((a, b) => b.likeness - a.likeness)) {
     if (!likeness || problem.id || ids.has(old.id)) continue;
     problem.id = old.id;

@@ -6,16 +6,16 @@
 "use strict";
 
 const POLL_MS = 2 * SECOND;
-const POLL_HIDDEN_MS = 4 * SECOND;      // a hidden tab still shows the state in its title and icon
+const POLL_HIDDEN_MS = 4 * SECOND; // a hidden tab still shows the state in its title and icon
 const CURRENT_MS = 8 * SECOND;
-const REQUEST_MS = 12 * SECOND;         // longer than the server waits for the daemon, so that its error arrives
+const REQUEST_MS = 12 * SECOND; // longer than the server waits for the daemon, so that its error arrives
 const ERROR_LENGTH_MAX = 300;
 
 const connection = {
-  serverTime: 0,      // the time of the latest data, on the server's clock
+  serverTime: 0, // the time of the latest data, on the server's clock
   // When that data was requested. The first data came with the page.
   requested: {monotonic: 0, wall: Date.now() - performance.now()},
-  failure: null,      // {reason, advice} if the latest request failed
+  failure: null, // {reason, advice} if the latest request failed
   isPolling: false,
   timer: 0,
 };
@@ -28,17 +28,24 @@ function dataAge() {
 // Returns null if the state of the cluster is known, and otherwise {reason, advice, since, now, isStale}. `isStale` is
 // false if the data is current, but the daemon itself does not know the state.
 function currentDoubt(cluster) {
-  const {serverTime, failure} = connection, age = dataAge();
-  const own = cluster?.data.doubt, since = own ? Date.parse(own.since) : serverTime;
+  const {serverTime, failure} = connection,
+    age = dataAge();
+  const own = cluster?.data.doubt,
+    since = own ? Date.parse(own.since) : serverTime;
   if (!cluster || (cluster.data.live && (failure || age > CURRENT_MS))) {
-    const silence = {reason: "No update has arrived. The daemon, the tunnel or this computer is stalled, or was asleep."};
-    return {...failure ?? silence, since, now: serverTime + age, isStale: true};
+    const silence = {
+      reason: "No update has arrived. The daemon, the tunnel or this computer is stalled, or was asleep.",
+    };
+    return {...(failure ?? silence), since, now: serverTime + age, isStale: true};
   }
-  return own ? {reason: `This node cannot see the cluster: ${printable(own.reason)}.`, since, now: cluster.now, isStale: false} : null;
+  return own
+    ? {reason: `This node cannot see the cluster: ${printable(own.reason)}.`, since, now: cluster.now, isStale: false}
+    : null;
 }
 
 function daemonFailure(error) {
-  return {reason: `There is no data from the daemon: ${printable(error.trim().slice(0, ERROR_LENGTH_MAX)).replace(/\.?$/, ".")}`};
+  const text = printable(error.trim().slice(0, ERROR_LENGTH_MAX)).replace(/\.$/, "");
+  return {reason: `There is no data from the daemon: ${text}.`};
 }
 
 // Returns {data} or {failure}.
@@ -53,7 +60,10 @@ async function requestData() {
       return {failure: {reason: "The server does not respond. The daemon, the server or the tunnel is stalled."}};
     }
     if (!response) {
-      const advice = [{text: "If it has exited, open the URL that this command prints:"}, {text: "gossipctl web", command: true}];
+      const advice = [
+        {text: "If it has exited, open the URL that this command prints:"},
+        {text: "gossipctl web", command: true},
+      ];
       return {failure: {reason: "The server cannot be reached. It has exited, or the tunnel is closed.", advice}};
     }
   }

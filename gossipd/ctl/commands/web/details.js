@@ -2,12 +2,13 @@
 "use strict";
 
 const DETAILS_EPISODES_MAX = 8;
-const POPOVER_MARGIN = 8;     // in pixels
+const POPOVER_MARGIN = 8; // in pixels
 
 // Returns the attributes of a button that opens the details of the member `name`.
 function opensDetails(name) {
   return {
-    "data-name": name, "aria-haspopup": "dialog",
+    "data-name": name,
+    "aria-haspopup": "dialog",
     onclick: event => toggleDetails(name, event.currentTarget, false),
   };
 }
@@ -17,7 +18,7 @@ function toggleDetails(name, opener, inTable) {
   const {top} = opener.getBoundingClientRect();
   view.selected = {name, opener, inTable, member: null};
   draw();
-  scrollBy(0, opener.getBoundingClientRect().top - top);      // other details may have closed above it
+  scrollBy(0, opener.getBoundingClientRect().top - top); // other details may have closed above it
   const details = document.getElementById("details");
   (inTable ? opener : details).focus({preventScroll: true});
   details.scrollIntoView({block: "nearest"});
@@ -40,45 +41,132 @@ function closePopoverOnClickOutside({target}) {
 
 // Moves the box below its opener, or above it if only there is room. If the opener has gone, the box stays where it is.
 function placePopover() {
-  const box = document.getElementById("popover"), {selected} = view;
+  const box = document.getElementById("popover"),
+    {selected} = view;
   if (!box || !selected.opener.isConnected) return;
-  const opener = selected.opener.getBoundingClientRect(), {offsetWidth: width, offsetHeight: height} = box;
+  const opener = selected.opener.getBoundingClientRect(),
+    {offsetWidth: width, offsetHeight: height} = box;
   const headerHeight = document.querySelector("header").offsetHeight;
-  selected.isAbove ??= opener.bottom + height + POPOVER_MARGIN > innerHeight && opener.top - height - POPOVER_MARGIN > headerHeight;
+  selected.isAbove ??=
+    opener.bottom + height + POPOVER_MARGIN > innerHeight && opener.top - height - POPOVER_MARGIN > headerHeight;
   const left = Math.min(opener.left, document.documentElement.clientWidth - width - POPOVER_MARGIN);
   box.style.left = `${Math.max(POPOVER_MARGIN, left)}px`;
   box.style.top = `${scrollY + (selected.isAbove ? opener.top - height - 4 : opener.bottom + 4)}px`;
 }
 
 function detailsView({cluster, episodes}, doubt) {
-  const {member, inTable} = view.selected, {name, state, record, since} = member, {now} = cluster;
+  const {member, inTable} = view.selected,
+    {name, state, record, since} = member,
+    {now} = cluster;
   const field = (label, ...content) => h("div", {key: label}, h("dt", {}, label), h("dd", {}, ...content));
-  const past = episodes.filter(episode => episode.name === name && episode.to !== Infinity).slice(-DETAILS_EPISODES_MAX).reverse();
-  return h("div", {key: name, id: "details", role: inTable ? "region" : "dialog", "aria-label": `Details of ${printable(name)}`, tabindex: -1},
-    h("div", {class: "title"}, h("h3", {}, printable(name)), lastKnown(doubt), copyButton(name, "the name"),
-      h("button", {class: "close", "aria-label": "Close the details", title: "Close (Escape)", onclick: closeDetails}, "×")),
-    !cluster.byName.has(name) && h("p", {}, h("b", {}, "This member is no longer listed."), " This is what was last known about it."),
-    h("dl", {},
-      field("State", mark(state), h("b", {class: state}, state === "trouble" ? "alive" : state),
-        since !== null && ` since ${formatMoment(since, now)}`, since !== null && h("span", {class: "dim"}, ` · ${formatDuration(now - since)}`),
-        record.reason && h("div", {class: "dim"}, printable(record.reason))),
-      member.problems.length > 0 && field("Problems", member.problems.map(problem => memberProblemView(cluster, name, problem))),
-      field("Address", h("code", {}, record.address),
-        name === cluster.node ? " · this node" : member.rtt !== null && h("span", {class: "dim"}, ` · round trip ${formatRtt(member.rtt)}`)),
-      member.services.length > 0 && field("Services", member.services.map(({name, port, state, reason}) =>
-        h("div", {key: name}, `${name}, port ${port}: `, h("span", {class: SERVICE_LEVELS[state]}, state), reason && ` (${printable(reason)})`))),
-      member.tags.size > 0 && field("Tags", h("div", {class: "names", "data-list": true}, Array.from(member.tags, ([key, value]) =>
-        h("button", {key, class: "tag", ...ITEM, onclick: () => showMembers({tags: [`${key}=${value}`]})}, tagText(key, value))))),
-      past.length > 0 && field("Earlier", past.map(({state, from, to, reason}) =>
-        h("div", {}, h("span", {class: "dim"}, `${formatMoment(from, now)} `), state, to - from >= SECOND && ` for ${formatDuration(to - from)}`,
-          reason && `: ${printable(reason)}`)))));
+  const past = episodes
+    .filter(episode => episode.name === name && episode.to !== Infinity)
+    .slice(-DETAILS_EPISODES_MAX)
+    .reverse();
+  return h(
+    "div",
+    {
+      key: name,
+      id: "details",
+      role: inTable ? "region" : "dialog",
+      "aria-label": `Details of ${printable(name)}`,
+      tabindex: -1,
+    },
+    h(
+      "div",
+      {class: "title"},
+      h("h3", {}, printable(name)),
+      lastKnown(doubt),
+      copyButton(name, "the name"),
+      h(
+        "button",
+        {class: "close", "aria-label": "Close the details", title: "Close (Escape)", onclick: closeDetails},
+        "×",
+      ),
+    ),
+    !cluster.byName.has(name) &&
+      h("p", {}, h("b", {}, "This member is no longer listed."), " This is what was last known about it."),
+    h(
+      "dl",
+      {},
+      field(
+        "State",
+        mark(state),
+        h("b", {class: state}, state === "trouble" ? "alive" : state),
+        since !== null && ` since ${formatMoment(since, now)}`,
+        since !== null && h("span", {class: "dim"}, ` · ${formatDuration(now - since)}`),
+        record.reason && h("div", {class: "dim"}, printable(record.reason)),
+      ),
+      member.problems.length > 0 &&
+        field(
+          "Problems",
+          member.problems.map(problem => memberProblemView(cluster, name, problem)),
+        ),
+      field(
+        "Address",
+        h("code", {}, record.address),
+        name === cluster.node
+          ? " · this node"
+          : member.rtt !== null && h("span", {class: "dim"}, ` · round trip ${formatRtt(member.rtt)}`),
+      ),
+      member.services.length > 0 &&
+        field(
+          "Services",
+          member.services.map(({name, port, state, reason}) =>
+            h(
+              "div",
+              {key: name},
+              `${name}, port ${port}: `,
+              h("span", {class: SERVICE_LEVELS[state]}, state),
+              reason && ` (${printable(reason)})`,
+            ),
+          ),
+        ),
+      member.tags.size > 0 &&
+        field(
+          "Tags",
+          h(
+            "div",
+            {class: "names", "data-list": true},
+            Array.from(member.tags, ([key, value]) =>
+              h(
+                "button",
+                {key, class: "tag", ...ITEM, onclick: () => showMembers({tags: [`${key}=${value}`]})},
+                tagText(key, value),
+              ),
+            ),
+          ),
+        ),
+      past.length > 0 &&
+        field(
+          "Earlier",
+          past.map(({state, from, to, reason}) =>
+            h(
+              "div",
+              {},
+              h("span", {class: "dim"}, `${formatMoment(from, now)} `),
+              state,
+              to - from >= SECOND && ` for ${formatDuration(to - from)}`,
+              reason && `: ${printable(reason)}`,
+            ),
+          ),
+        ),
+    ),
+  );
 }
 
 // Describes a problem with the member's own reason and advice, because those of a group may name another member.
 function memberProblemView(cluster, name, problem) {
   const own = cluster.data.status.troubles.filter(trouble => trouble.members.includes(name));
-  const trouble = own.find(trouble => trouble.cause === problem.cause && trouble.reason === problem.reason)
-    ?? own.find(trouble => trouble.cause === problem.cause) ?? own[0];
-  return h("div", {key: problem.id}, printable((trouble ?? problem).reason),
-    problem.names.size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(problem.names.size, "member")}`), adviceView(trouble?.advice_parts ?? []));
+  const trouble =
+    own.find(trouble => trouble.cause === problem.cause && trouble.reason === problem.reason) ??
+    own.find(trouble => trouble.cause === problem.cause) ??
+    own[0];
+  return h(
+    "div",
+    {key: problem.id},
+    printable((trouble ?? problem).reason),
+    problem.names.size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(problem.names.size, "member")}`),
+    adviceView(trouble?.advice_parts ?? []),
+  );
 }

@@ -5,8 +5,8 @@
 "use strict";
 
 const SVG = "http://www.w3.org/2000/svg";
-const descriptions = new WeakMap();     // the description from which each element was last drawn
-let selectedNode = null;                // where the selected text begins; asking during an update would force a layout
+const descriptions = new WeakMap(); // the description from which each element was last drawn
+let selectedNode = null; // where the selected text begins; asking during an update would force a layout
 
 // Describes an element. `key` identifies it among its siblings, `style` is an object, and `on...` are event handlers.
 // Attributes and children that are null, undefined or false are omitted.
@@ -14,7 +14,7 @@ function h(tag, attributes, ...children) {
   return {tag, key: attributes.key, attributes, children: children.flat(2)};
 }
 
-// Describes an element whose description is built only if a value in the array `version` has changed since it was last drawn.
+// Describes an element that is rebuilt only if a value in the array `version` has changed since it was last drawn.
 function memo(tag, key, version, build) {
   return {tag, key, version, build};
 }
@@ -74,7 +74,8 @@ function patchNode(node, description) {
   const {attributes, children} = description.build?.() ?? description;
   const old = before?.attributes ?? {};
   for (const name in old) if (!(name in attributes)) setAttribute(node, name, null, old[name]);
-  for (const name in attributes) if (attributes[name] !== old[name]) setAttribute(node, name, attributes[name], old[name]);
+  for (const name in attributes)
+    if (attributes[name] !== old[name]) setAttribute(node, name, attributes[name], old[name]);
   descriptions.set(node, {version, attributes});
   patchChildren(node, children);
 }
@@ -117,9 +118,10 @@ function arrange(parent, nodes) {
 
 // Returns the longest subsequence of `nodes` that is in the document's order already, by patience sorting.
 function longestOrderedRun(nodes) {
-  const ends = [];      // ends[n] is the last link of the best subsequence of length n + 1
+  const ends = []; // ends[n] is the last link of the best subsequence of length n + 1
   for (const node of nodes) {
-    let low = 0, high = ends.length;
+    let low = 0,
+      high = ends.length;
     while (low < high) {
       const middle = (low + high) >> 1;
       if (ends[middle].node.patchPlace < node.patchPlace) low = middle + 1;
@@ -135,7 +137,7 @@ function longestOrderedRun(nodes) {
 // Calls `change`, and scrolls so that what was in the window stays there. Elements with the attribute data-anchor serve
 // as landmarks. The browser's own anchoring would follow a single row, even one that a failure has moved to the top.
 function keepingScrollPosition(change) {
-  if (scrollY === 0) return change();     // at the top, new problems are meant to appear
+  if (scrollY === 0) return change(); // at the top, new problems are meant to appear
   const visible = [];
   for (const element of document.querySelectorAll("[data-anchor]")) {
     const {top, bottom} = element.getBoundingClientRect();
@@ -144,11 +146,16 @@ function keepingScrollPosition(change) {
   }
   const scrollBefore = scrollY;
   change();
-  const shifts = visible.filter(({element}) => element.isConnected)
-    .map(({element, top}) => ({kind: element.dataset.anchor, by: Math.round(element.getBoundingClientRect().top + scrollY - top)}));
+  const shifts = visible
+    .filter(({element}) => element.isConnected)
+    .map(({element, top}) => ({
+      kind: element.dataset.anchor,
+      by: Math.round(element.getBoundingClientRect().top + scrollY - top),
+    }));
   const items = shifts.filter(shift => shift.kind === "item");
   const [common = []] = [...groupBy(items, shift => shift.by).values()].sort((a, b) => b.length - a.length);
-  const shift = shifts.find(shift => shift.kind === "details")
-    ?? (3 * common.length > items.length ? common[0] : shifts.findLast(shift => shift.kind === "section"));
+  const shift =
+    shifts.find(shift => shift.kind === "details") ??
+    (3 * common.length > items.length ? common[0] : shifts.findLast(shift => shift.kind === "section"));
   if (shift && scrollY !== scrollBefore + shift.by) scrollTo(scrollX, scrollBefore + shift.by);
 }

@@ -1,7 +1,10 @@
 // Formats text, counts and times. Times are in milliseconds since 1970, and are shown in the browser's time zone.
 "use strict";
 
-const SECOND = 1000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE, DAY = 24 * HOUR;
+const SECOND = 1000,
+  MINUTE = 60 * SECOND,
+  HOUR = 60 * MINUTE,
+  DAY = 24 * HOUR;
 const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 // Replaces invisible characters with escapes, so that a name can neither hide nor reverse the text around it.
@@ -19,7 +22,8 @@ const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1);
 const twoDigits = number => String(number).padStart(2, "0");
 
 // Returns a key that sorts web9 before web10. Comparing such keys is much faster than Intl.Collator.
-const naturalKey = text => text.toLowerCase().replace(/\d+/g, digits => `0${String(digits.length).padStart(3, "0")}${digits}`);
+const naturalKey = text =>
+  text.toLowerCase().replace(/\d+/g, digits => `0${String(digits.length).padStart(3, "0")}${digits}`);
 const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
 
 // Formats a duration in one unit, rounded down.
@@ -49,12 +53,14 @@ function formatMoment(time, now) {
 
 // Returns the time zone as an offset, such as "UTC+05:30", because abbreviations are ambiguous.
 function formatZone(time) {
-  const minutes = -new Date(time).getTimezoneOffset(), size = Math.abs(minutes);
+  const minutes = -new Date(time).getTimezoneOffset(),
+    size = Math.abs(minutes);
   return minutes ? `UTC${minutes > 0 ? "+" : "-"}${twoDigits(Math.floor(size / 60))}:${twoDigits(size % 60)}` : "UTC";
 }
 
 function formatFullTime(time) {
-  const date = new Date(time), day = [date.getFullYear(), date.getMonth() + 1, date.getDate()].map(twoDigits).join("-");
+  const date = new Date(time),
+    day = [date.getFullYear(), date.getMonth() + 1, date.getDate()].map(twoDigits).join("-");
   return `${day} ${formatClock(time)} ${formatZone(time)}`;
 }
 

@@ -5,14 +5,17 @@ const ICONS = {
   well: '<circle cx="8" cy="8" r="8" fill="#1a7f4b" stroke="none"/><path d="M4.5 8.3l2.4 2.4 4.6-5"/>',
   trouble: '<path d="M8 0l8 15.5H0z" fill="#b36b00" stroke="none"/><path d="M8 6v3.5M8 12.6v.1"/>',
   failed: '<rect width="16" height="16" rx="3" fill="#cf2e25" stroke="none"/><path d="M5 5l6 6M11 5l-6 6"/>',
-  unknown: '<circle cx="8" cy="8" r="8" fill="#636b76" stroke="none"/><path d="M5.7 6a2.3 2.3 0 1 1 3.4 2Q8 8.6 8 9.5M8 12.4v.1"/>',
+  unknown:
+    '<circle cx="8" cy="8" r="8" fill="#636b76" stroke="none"/>' +
+    '<path d="M5.7 6a2.3 2.3 0 1 1 3.4 2Q8 8.6 8 9.5M8 12.4v.1"/>',
   snapshot: '<path d="M1 0h10l4 4v12H1z" fill="#2b62c9" stroke="none"/><path d="M5 7h6M5 11h6"/>',
 };
 const TITLE_MARKS = {well: "✓ ", trouble: "▲ ", failed: "✕ ", unknown: "? ", snapshot: ""};
 
 function iconUrl(level) {
   const pen = 'fill="none" stroke="#fff" stroke-width="1.9" stroke-linecap="round" stroke-linejoin="round"';
-  return `data:image/svg+xml,${encodeURIComponent(`<svg xmlns="${SVG}" viewBox="0 0 16 16" ${pen}>${ICONS[level]}</svg>`)}`;
+  const picture = `<svg xmlns="${SVG}" viewBox="0 0 16 16" ${pen}>${ICONS[level]}</svg>`;
+  return `data:image/svg+xml,${encodeURIComponent(picture)}`;
 }
 
 // Returns {level, headline, title}. `doubt` is as `currentDoubt` returns it.
@@ -32,7 +35,8 @@ function summarize(cluster, doubt) {
 }
 
 function updateTab({level, title}) {
-  const fullTitle = TITLE_MARKS[level] + title, icon = document.querySelector("link[rel=icon]");
+  const fullTitle = TITLE_MARKS[level] + title,
+    icon = document.querySelector("link[rel=icon]");
   if (document.title !== fullTitle) document.title = fullTitle;
   if (icon.getAttribute("href") !== iconUrl(level)) icon.setAttribute("href", iconUrl(level));
 }
@@ -46,30 +50,63 @@ function announce({headline}) {
 function headerView(cluster, doubt, {level, headline}) {
   let source = null;
   if (cluster && !cluster.data.live) source = h("b", {}, `Snapshot of ${formatFullTime(cluster.now)}`);
-  else if (cluster) source = `${doubt?.isStale ? "last update" : "updated"} ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
-  return h("header", {},
+  else if (cluster)
+    source = `${doubt?.isStale ? "last update" : "updated"} ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
+  return h(
+    "header",
+    {},
     h("h1", {}, h("img", {src: iconUrl(level), alt: ""}), h("span", {id: "headline"}, headline)),
     cluster && !doubt && failureHint(cluster),
-    cluster && h("p", {id: "source"},
-      h("span", {class: "node", title: printable(cluster.node)}, `Seen from ${labelOf(cluster, cluster.node)} · `), source));
+    cluster &&
+      h(
+        "p",
+        {id: "source"},
+        h("span", {class: "node", title: printable(cluster.node)}, `Seen from ${labelOf(cluster, cluster.node)} · `),
+        source,
+      ),
+  );
 }
 
 // Outages of services are listed before the failure that has caused them, and must not push it out of sight.
 function failureHint(cluster) {
-  const failure = mainFailure(cluster), tag = failure?.shared_tags.find(tag => tag.affected === failure.names.size);
-  return tag && failure !== cluster.problems[0] && cluster.now - failure.latest < HOUR && h("p", {id: "hint"},
-    `${pluralize(failure.names.size, "member")} with `, h("b", {}, printable(tag.tag)), ` failed at ${formatMoment(failure.since, cluster.now)}`);
+  const failure = mainFailure(cluster),
+    tag = failure?.shared_tags.find(tag => tag.affected === failure.names.size);
+  return (
+    tag &&
+    failure !== cluster.problems[0] &&
+    cluster.now - failure.latest < HOUR &&
+    h(
+      "p",
+      {id: "hint"},
+      `${pluralize(failure.names.size, "member")} with `,
+      h("b", {}, printable(tag.tag)),
+      ` failed at ${formatMoment(failure.since, cluster.now)}`,
+    )
+  );
 }
 
 function noticeView(cluster, doubt) {
-  const snapshot = cluster && !cluster.data.live && h("p", {}, h("b", {}, "This is a snapshot, which does not update. "),
-    `It shows the cluster at ${formatFullTime(cluster.now)}, and all ages are counted from then.`);
+  const snapshot =
+    cluster &&
+    !cluster.data.live &&
+    h(
+      "p",
+      {},
+      h("b", {}, "This is a snapshot, which does not update. "),
+      `It shows the cluster at ${formatFullTime(cluster.now)}, and all ages are counted from then.`,
+    );
   if (!doubt) return snapshot && h("div", {id: "notice"}, snapshot);
   let consequence = "The page keeps trying, and recovers by itself.";
   if (!doubt.isStale) consequence = "What this node last knew about the other members may be out of date.";
-  else if (cluster) consequence = `Below is the last known state, from ${formatDuration(doubt.now - cluster.now)} ago. ${consequence}`;
-  return h("div", {id: "notice"}, snapshot,
-    h("p", {}, h("b", {}, doubt.reason), " ", h("span", {}, consequence)), adviceView(doubt.advice ?? []));
+  else if (cluster)
+    consequence = `Below is the last known state, from ${formatDuration(doubt.now - cluster.now)} ago. ${consequence}`;
+  return h(
+    "div",
+    {id: "notice"},
+    snapshot,
+    h("p", {}, h("b", {}, doubt.reason), " ", h("span", {}, consequence)),
+    adviceView(doubt.advice ?? []),
+  );
 }
 
 // Describes the label that marks a section as out of date.

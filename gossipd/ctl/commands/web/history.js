@@ -1,33 +1,44 @@
 // Works out when members were failed or in trouble, and arranges that in the rows of the timeline.
 //
-// An episode is {name, state, from, to, reason, problem}, where `to` is Infinity while it lasts. There are three sources:
-// the present state, the journal, and what the page has seen. Only the present can say that an episode still lasts.
+// An episode is {name, state, from, to, reason, problem}, where `to` is Infinity while it lasts. There are three
+// sources: the present state, the journal, and what the page has seen. Only the present says that an episode lasts.
 "use strict";
 
-const TOGETHER_MS = 30 * SECOND;    // episodes that begin within this time of each other share a row
-const SEEN_MAX = 5000;              // how many past episodes the page remembers
-const THIS_MACHINE = "this machine";    // the journal's name for the subject of a trouble without members
+const TOGETHER_MS = 30 * SECOND; // episodes that begin within this time of each other share a row
+const SEEN_MAX = 5000; // how many past episodes the page remembers
+const THIS_MACHINE = "this machine"; // the journal's name for the subject of a trouble without members
 
 // Returns the history for `cluster`, which continues the `previous` history, if there is one.
 function readHistory(cluster, previous) {
   const present = presentEpisodes(cluster);
   const seen = previous ? [...previous.seen, ...endedEpisodes(previous, present, cluster)].slice(-SEEN_MAX) : [];
   const episodes = mergeEpisodes([...journalEpisodes(cluster), ...seen, ...present]);
-  return {cluster, present, seen, episodes, bursts: findBursts(episodes), watchedSince: previous?.watchedSince ?? cluster.now};
+  return {
+    cluster,
+    present,
+    seen,
+    episodes,
+    bursts: findBursts(episodes),
+    watchedSince: previous?.watchedSince ?? cluster.now,
+  };
 }
 
 function presentEpisodes(cluster) {
   const episodes = [];
   for (const {name, state, since, record, problems} of cluster.members) {
     const problem = problems.find(problem => problem.level === "failed" && !isAboutService(problem));
-    const from = since ?? problem?.since ?? cluster.now, reason = record.reason;
+    const from = since ?? problem?.since ?? cluster.now,
+      reason = record.reason;
     if (state === "failed") episodes.push({name, state, from, to: Infinity, reason, problem});
     else if (state === "suspect") episodes.push({name, state, from, to: Infinity, reason});
     else if (state === "left" && since !== null) episodes.push({name, state, from, to: from, reason});
   }
   // A group has only the first and the last start, so each member's own comes from its trouble.
-  const starts = new Map(cluster.data.status.troubles.flatMap(({cause, members, since}) =>
-    members.map(name => [`${cause} ${name}`, Date.parse(since)])));
+  const starts = new Map(
+    cluster.data.status.troubles.flatMap(({cause, members, since}) =>
+      members.map(name => [`${cause} ${name}`, Date.parse(since)]),
+    ),
+  );
   for (const problem of cluster.problems.filter(problem => !problem.harmless)) {
     for (const name of problem.members.length ? problem.members : [THIS_MACHINE]) {
       if (cluster.byName.get(name)?.state === "failed") continue;
@@ -48,7 +59,7 @@ function endedEpisodes(previous, present, cluster) {
     const successor = current.get(key(episode));
     if (successor && successor.from <= previous.cluster.now) continue;
     const member = cluster.byName.get(episode.name);
-    if (episode.state === "suspect" && member?.state === "failed") continue;    // the failure stands for both
+    if (episode.state === "suspect" && member?.state === "failed") continue; // the failure stands for both
     const changed = !successor && member?.since > previous.cluster.now ? member.since : previous.cluster.now;
     ended.push({...episode, problem: undefined, to: Math.max(episode.from, Math.min(episode.to, changed))});
   }
@@ -61,7 +72,8 @@ function endedEpisodes(previous, present, cluster) {
 
 function journalEpisodes(cluster) {
   const episodes = [];
-  const failures = new Map(), troubles = new Map();     // the episodes that have not ended yet
+  const failures = new Map(),
+    troubles = new Map(); // the episodes that have not ended yet
   for (const {time: text, event, names, reason} of cluster.data.changes) {
     const time = Date.parse(text);
     const begin = (name, state) => {
@@ -69,10 +81,17 @@ function journalEpisodes(cluster) {
       return episodes.at(-1);
     };
     if (event === "trouble" || event === "isolated") {
-      addTo(troubles, names.join("\n"), names.map(name => begin(name, "trouble")));
+      addTo(
+        troubles,
+        names.join("\n"),
+        names.map(name => begin(name, "trouble")),
+      );
     } else if (event === "trouble-over" || event === "reconnected") {
       const open = troubles.get(names.join("\n")) ?? [];
-      const [ended = []] = open.splice(open.findLastIndex(([episode]) => episode?.reason === reason), 1);
+      const [ended = []] = open.splice(
+        open.findLastIndex(([episode]) => episode?.reason === reason),
+        1,
+      );
       for (const episode of ended) episode.to = time;
     } else if (event !== "member-update") {
       for (const name of names) {
@@ -91,9 +110,11 @@ function journalEpisodes(cluster) {
 
 // Combines the episodes that several sources report, and returns them sorted by their start.
 function mergeEpisodes(episodes) {
-  const merged = [], latest = new Map();
+  const merged = [],
+    latest = new Map();
   for (const episode of episodes.sort((a, b) => a.from - b.from)) {
-    const key = `${episode.state} ${episode.name}`, last = latest.get(key);
+    const key = `${episode.state} ${episode.name}`,
+      last = latest.get(key);
     if (last && episode.from <= last.to + SECOND && !(last.problem && episode.problem)) {
       last.to = Math.max(last.to, episode.to);
       last.problem ??= episode.problem;
@@ -107,7 +128,8 @@ function mergeEpisodes(episodes) {
 
 // Returns the bursts: {state, problem, from, to, names, episodes} for similar episodes that began together.
 function findBursts(episodes) {
-  const bursts = [], latest = new Map();
+  const bursts = [],
+    latest = new Map();
   for (const episode of episodes) {
     const {state, problem, from, to} = episode;
     const key = `${state} ${to === Infinity} ${problem?.id ?? (state === "trouble" ? episode.reason : "")}`;
@@ -134,13 +156,18 @@ function periodStart({data, now}) {
 
 // Returns [start, end] around the incident, which is the largest recent burst of failures, or else of troubles.
 function incidentRange({bursts, cluster}) {
-  const {now} = cluster, start = periodStart(cluster);
-  const bad = bursts.filter(isBad), recent = bad.filter(burst => burst.from >= start);
+  const {now} = cluster,
+    start = periodStart(cluster);
+  const bad = bursts.filter(isBad),
+    recent = bad.filter(burst => burst.from >= start);
   const weight = burst => burst.names.size / (1 + Math.max(0, now - burst.from) / HOUR);
   const candidates = [recent.filter(burst => burst.state === "failed"), recent, bad].find(list => list.length);
   if (!candidates) return [start, now];
   const incident = candidates.reduce((best, burst) => (weight(burst) >= weight(best) ? burst : best));
-  const last = Math.min(now, bad.reduce((last, burst) => (burst.from >= incident.from ? Math.max(last, burst.to) : last), 0));
+  const last = Math.min(
+    now,
+    bad.reduce((last, burst) => (burst.from >= incident.from ? Math.max(last, burst.to) : last), 0),
+  );
   const margin = Math.max(30 * SECOND, (last - incident.from) / 3);
   return [Math.min(incident.from, now) - margin, Math.min(now, last + margin)];
 }
@@ -150,22 +177,37 @@ function timelineRows({bursts}, start, end) {
   const ORDER = ["failed", "suspect", "trouble", "left", "joined"];
   const rowKey = burst => {
     if (!isBad(burst)) return burst.state;
-    if (burst.problem && (burst.from < start || burst.names.size < 3)) return `${burst.state} problem ${burst.problem.id}`;
-    if (burst.state === "failed" && burst.to === Infinity && burst.from < start && burst.names.size < 3) return "failed earlier";
-    return `${burst.state} members ${[...burst.names].sort().join("\n")}`;      // a member that flaps has one row
+    if (burst.problem && (burst.from < start || burst.names.size < 3))
+      return `${burst.state} problem ${burst.problem.id}`;
+    if (burst.state === "failed" && burst.to === Infinity && burst.from < start && burst.names.size < 3)
+      return "failed earlier";
+    return `${burst.state} members ${[...burst.names].sort().join("\n")}`; // a member that flaps has one row
   };
-  const rows = [...groupBy(bursts.filter(burst => burst.to >= start && burst.from <= end), rowKey)].map(([key, parts]) => ({
+  const rows = [
+    ...groupBy(
+      bursts.filter(burst => burst.to >= start && burst.from <= end),
+      rowKey,
+    ),
+  ].map(([key, parts]) => ({
     state: parts[0].state,
-    key: parts[0].problem && parts.length === 1 && parts[0].names.size === parts[0].problem.names.size
-      ? `${parts[0].state} problem ${parts[0].problem.id}` : key,
+    key:
+      parts[0].problem && parts.length === 1 && parts[0].names.size === parts[0].problem.names.size
+        ? `${parts[0].state} problem ${parts[0].problem.id}`
+        : key,
     names: [...new Set(parts.flatMap(burst => [...burst.names]))],
     bursts: parts,
     from: parts[0].from,
     isOld: parts.at(-1).from < start,
     lasts: parts.some(burst => burst.to === Infinity),
   }));
-  return rows.sort((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state) || a.isOld - b.isOld
-    || b.names.length - a.names.length || b.lasts - a.lasts || b.from - a.from);
+  return rows.sort(
+    (a, b) =>
+      ORDER.indexOf(a.state) - ORDER.indexOf(b.state) ||
+      a.isOld - b.isOld ||
+      b.names.length - a.names.length ||
+      b.lasts - a.lasts ||
+      b.from - a.from,
+  );
 }
 
 // Returns the text of the tag that sets the members of a row apart from the others, or "".
@@ -177,7 +219,8 @@ function rowTag(row, cluster) {
   if (row.names.length < 3) return "";
   const members = row.names.map(name => cluster.byName.get(name));
   const size = ([key, value]) => cluster.tags.get(key).get(value).length;
-  const [best] = [...members[0]?.tags ?? []]
-    .filter(([key, value]) => members.every(member => member?.tags.get(key) === value)).sort((a, b) => size(a) - size(b));
+  const [best] = [...(members[0]?.tags ?? [])]
+    .filter(([key, value]) => members.every(member => member?.tags.get(key) === value))
+    .sort((a, b) => size(a) - size(b));
   return best && size(best) <= 2 * members.length && size(best) < cluster.members.length ? tagText(...best) : "";
 }

@@ -3,10 +3,16 @@
 // A list has the attribute data-list. Its items have data-item and tabindex="-1", except for the current one.
 "use strict";
 
-const PAGE_ITEMS = 20;      // how far Page Up and Page Down move
+const PAGE_ITEMS = 20; // how far Page Up and Page Down move
 const KEY_STEPS = new Map([
-  ["ArrowDown", 1], ["ArrowRight", 1], ["ArrowUp", -1], ["ArrowLeft", -1],
-  ["PageDown", PAGE_ITEMS], ["PageUp", -PAGE_ITEMS], ["End", Infinity], ["Home", -Infinity],
+  ["ArrowDown", 1],
+  ["ArrowRight", 1],
+  ["ArrowUp", -1],
+  ["ArrowLeft", -1],
+  ["PageDown", PAGE_ITEMS],
+  ["PageUp", -PAGE_ITEMS],
+  ["End", Infinity],
+  ["Home", -Infinity],
 ]);
 const ITEM = {"data-item": true, tabindex: -1};
 const CURRENT_ITEM = '[data-item][tabindex="0"]';

@@ -3,10 +3,10 @@
 "use strict";
 
 const LANES_MAX = 60;
-const OWN_LANES_DEFAULT_MAX = 30;     // up to this many members, each has its own lane at first
+const OWN_LANES_DEFAULT_MAX = 30; // up to this many members, each has its own lane at first
 const SLOWEST_SHOWN = 5;
-const SLOW_FACTOR = 5;                // a lane that is so much slower than the cluster comes first
-const CROWDED_MEMBERS = 60;           // a lane with more members is higher
+const SLOW_FACTOR = 5; // a lane that is so much slower than the cluster comes first
+const CROWDED_MEMBERS = 60; // a lane with more members is higher
 const RTT_MIN_MS = 0.01;
 const RTT_TICKS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000, 3000, 10000, 30000];
 
@@ -17,27 +17,65 @@ function mapView(cluster, members) {
   const times = cluster.members.filter(isMeasured).map(member => Math.max(RTT_MIN_MS, member.rtt));
   const low = RTT_TICKS_MS.findLast(ms => ms <= times.reduce((a, b) => Math.min(a, b), times[0] ?? 1));
   const high = RTT_TICKS_MS.find(ms => ms > times.reduce((a, b) => Math.max(a, b), low)) ?? RTT_TICKS_MS.at(-1);
-  const position = ms => `${(5 + 90 * Math.log(Math.min(high, Math.max(low, ms)) / low) / Math.log(high / low || 1)).toFixed(1)}%`;
+  const position = ms =>
+    `${(5 + (90 * Math.log(Math.min(high, Math.max(low, ms)) / low)) / Math.log(high / low || 1)).toFixed(1)}%`;
   const ticks = RTT_TICKS_MS.filter(ms => low <= ms && ms <= high);
   const usual = medianOf(times);
   const lanes = [...groupBy(members, laneOf)].map(([label, members]) => {
-    const failed = countFailed(members), median = medianOf(members.filter(isMeasured).map(member => member.rtt));
+    const failed = countFailed(members),
+      median = medianOf(members.filter(isMeasured).map(member => member.rtt));
     return {label, members, failed, median, standsOut: 2 * failed > members.length || median > SLOW_FACTOR * usual};
   });
-  lanes.sort((a, b) => b.standsOut - a.standsOut || b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)));
-  const slowest = members.filter(isMeasured).sort((a, b) => b.rtt - a.rtt).slice(0, SLOWEST_SHOWN);
-  return h("div", {id: "map"},
-    h("div", {class: "options"},
-      h("label", {}, "One lane for each ", h("select", {onchange: event => changeView({lanes: event.target.value})},
-        [...choices].map(([value, label]) => h("option", {key: value, value, selected: value === view.lanes}, label)))),
-      slowest.length > 0 && h("div", {class: "names", "data-list": true}, h("span", {class: "dim"}, "Slowest: "),
-        slowest.map(({name, rtt}) => nameButton(cluster, name, h("span", {class: "dim"}, ` ${formatRtt(rtt)}`))))),
-    cluster.members.some(member => member.state === "alive" && member.name !== cluster.node && !isMeasured(member))
-      && h("p", {class: "note"}, "Some members have no measurement yet, because this node probes only one at a time."),
-    h("div", {class: "lane scale"}, h("span", {}, "Median, and each round trip in ms"),
-      h("div", {class: "axis"}, ticks.map(ms => h("span", {key: ms, style: {left: position(ms)}}, String(ms)))),
-      h("span", {}, "No measurement")),
-    h("div", {"data-list": true, onclick: onMarkClick}, lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks))));
+  lanes.sort(
+    (a, b) => b.standsOut - a.standsOut || b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)),
+  );
+  const slowest = members
+    .filter(isMeasured)
+    .sort((a, b) => b.rtt - a.rtt)
+    .slice(0, SLOWEST_SHOWN);
+  return h(
+    "div",
+    {id: "map"},
+    h(
+      "div",
+      {class: "options"},
+      h(
+        "label",
+        {},
+        "One lane for each ",
+        h(
+          "select",
+          {onchange: event => changeView({lanes: event.target.value})},
+          [...choices].map(([value, label]) => h("option", {key: value, value, selected: value === view.lanes}, label)),
+        ),
+      ),
+      slowest.length > 0 &&
+        h(
+          "div",
+          {class: "names", "data-list": true},
+          h("span", {class: "dim"}, "Slowest: "),
+          slowest.map(({name, rtt}) => nameButton(cluster, name, h("span", {class: "dim"}, ` ${formatRtt(rtt)}`))),
+        ),
+    ),
+    cluster.members.some(member => member.state === "alive" && member.name !== cluster.node && !isMeasured(member)) &&
+      h("p", {class: "note"}, "Some members have no measurement yet, because this node probes only one at a time."),
+    h(
+      "div",
+      {class: "lane scale"},
+      h("span", {}, "Median, and each round trip in ms"),
+      h(
+        "div",
+        {class: "axis"},
+        ticks.map(ms => h("span", {key: ms, style: {left: position(ms)}}, String(ms))),
+      ),
+      h("span", {}, "No measurement"),
+    ),
+    h(
+      "div",
+      {"data-list": true, onclick: onMarkClick},
+      lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks)),
+    ),
+  );
 }
 
 const medianOf = numbers => Float64Array.from(numbers).sort()[numbers.length >> 1];
@@ -53,8 +91,10 @@ function laneChoices(cluster) {
 function defaultLanes(cluster, choices) {
   if (cluster.members.length <= OWN_LANES_DEFAULT_MAX) return "member";
   const shared = cluster.problems.flatMap(problem => problem.shared_tags.map(tag => tag.key));
-  const finest = [...cluster.tags].filter(([, values]) => values.size > 1 && values.size <= cluster.members.length / 4)
-    .sort(([, a], [, b]) => b.size - a.size).map(([key]) => key);
+  const finest = [...cluster.tags]
+    .filter(([, values]) => values.size > 1 && values.size <= cluster.members.length / 4)
+    .sort(([, a], [, b]) => b.size - a.size)
+    .map(([key]) => key);
   return [...shared, ...finest].map(key => `tag ${key}`).find(choice => choices.has(choice)) ?? "state";
 }
 
@@ -66,40 +106,69 @@ function laneOf(member) {
 }
 
 function laneView(cluster, lane, isMeasured, position, ticks) {
-  const {label, members, failed} = lane, median = lane.median ? formatRtt(lane.median) : "";
+  const {label, members, failed} = lane,
+    median = lane.median ? formatRtt(lane.median) : "";
   // The unhealthy members are drawn last, so that no dot covers them.
   const measured = members.filter(isMeasured).sort((a, b) => (a.state !== "alive") - (b.state !== "alive"));
-  const isOwn = view.lanes === "member" && members.length === 1, isCrowded = measured.length > CROWDED_MEMBERS;
+  const isOwn = view.lanes === "member" && members.length === 1,
+    isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
   const waiting = members.length - measured.length - marked.length;
   let summary = `${pluralize(members.length, "member")}${median && ` · ${median}`}`;
   if (isOwn) summary = median || (members[0].name === cluster.node ? "this node" : members[0].state);
-  else if (failed) summary = `${formatCount(failed)} of ${formatCount(members.length)} failed${median && ` · ${median}`}`;
-  return h("div", {key: label, class: `lane${isCrowded ? " crowded" : ""}`, role: "group", "aria-label": label, "data-anchor": "item"},
+  else if (failed)
+    summary = `${formatCount(failed)} of ${formatCount(members.length)} failed${median && ` · ${median}`}`;
+  return h(
+    "div",
+    {
+      key: label,
+      class: `lane${isCrowded ? " crowded" : ""}`,
+      role: "group",
+      "aria-label": label,
+      "data-anchor": "item",
+    },
     h("span", {class: "what"}, h("b", {}, label), " ", h("span", {class: failed ? "failed" : "dim"}, summary)),
-    h("svg", {}, ticks.map(ms => h("line", {key: ms, x1: position(ms), x2: position(ms), y1: 0, y2: "100%"})),
-      measured.map(member => dotView(member, position(member.rtt), measured.length > 1))),
-    h("span", {class: "unmeasured"},
-      marked.map(member => memo("button", member.name, [member.state, isSelected(member.name)], () =>
-        h("button", {...markAttributes(member), title: printable(member.name)}, MARKS[member.state]))),
-      waiting > 0 && h("span", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`)));
+    h(
+      "svg",
+      {},
+      ticks.map(ms => h("line", {key: ms, x1: position(ms), x2: position(ms), y1: 0, y2: "100%"})),
+      measured.map(member => dotView(member, position(member.rtt), measured.length > 1)),
+    ),
+    h(
+      "span",
+      {class: "unmeasured"},
+      marked.map(member =>
+        memo("button", member.name, [member.state, isSelected(member.name)], () =>
+          h("button", {...markAttributes(member), title: printable(member.name)}, MARKS[member.state]),
+        ),
+      ),
+      waiting > 0 && h("span", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`),
+    ),
+  );
 }
 
 const isSelected = name => view.selected?.name === name;
 
 function markAttributes({name, state}) {
   return {
-    class: state, role: "button", "data-name": name, "aria-label": `${printable(name)}, ${state}`,
-    "aria-expanded": String(isSelected(name)), ...ITEM,
+    class: state,
+    role: "button",
+    "data-name": name,
+    "aria-label": `${printable(name)}, ${state}`,
+    "aria-expanded": String(isSelected(name)),
+    ...ITEM,
   };
 }
 
 function dotView(member, x, isSpread) {
-  const {name, state} = member, tag = state === "alive" ? "circle" : "text";
+  const {name, state} = member,
+    tag = state === "alive" ? "circle" : "text";
   return memo(tag, name, [x, state, isSpread, isSelected(name)], () => {
-    // The height means nothing. It comes from the name, so that equal times do not hide each other and dots do not jump.
-    member.fixed.height ??= 20 + [...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37 % 61;
-    const y = `${isSpread ? member.fixed.height : 50}%`, title = h("title", {}, printable(name));
+    // The height means nothing. It comes from the name, so that dots neither hide each other nor jump.
+    member.fixed.height ??=
+      20 + (([...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37) % 61);
+    const y = `${isSpread ? member.fixed.height : 50}%`,
+      title = h("title", {}, printable(name));
     if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4}, title);
     return h(tag, {...markAttributes(member), x, y}, title, MARKS[state]);
   });

@@ -1,7 +1,7 @@
 // Starts the page, and draws it. Each section is a function from the data and the view to a description (see dom.js).
 "use strict";
 
-let latest = null;      // the history of the latest data, which includes the cluster; null until there is any
+let latest = null; // the history of the latest data, which includes the cluster; null until there is any
 
 function accept(data) {
   latest = readHistory(readCluster(data, latest?.cluster), latest);
@@ -9,17 +9,23 @@ function accept(data) {
 }
 
 function draw() {
-  const cluster = latest?.cluster, doubt = currentDoubt(cluster), summary = summarize(cluster, doubt);
-  const {selected} = view, focused = document.activeElement;
+  const cluster = latest?.cluster,
+    doubt = currentDoubt(cluster),
+    summary = summarize(cluster, doubt);
+  const {selected} = view,
+    focused = document.activeElement;
   if (selected) selected.member = cluster.byName.get(selected.name) ?? selected.member;
   keepingScrollPosition(() => {
     document.body.className = `level-${summary.level}${doubt ? " in-doubt" : ""}`;
     patch(document.getElementById("page"), [
       headerView(cluster, doubt, summary),
-      h("main", {},
+      h(
+        "main",
+        {},
         noticeView(cluster, doubt),
         cluster && h("div", {id: "overview"}, problemsView(cluster, doubt), timelineView(latest, doubt)),
-        cluster && membersView(latest, doubt)),
+        cluster && membersView(latest, doubt),
+      ),
       selected && !selected.inTable && h("div", {id: "popover"}, detailsView(latest, doubt)),
     ]);
   });
@@ -34,7 +40,8 @@ function draw() {
 // Gives the focus back to an element that was moved, or to its successor, as when a dot on the map becomes a cross.
 function restoreFocus(element) {
   const name = element?.dataset?.name;
-  const successor = () => [...document.querySelectorAll("#members [data-name]")].find(other => other.dataset.name === name);
+  const successor = () =>
+    [...document.querySelectorAll("#members [data-name]")].find(other => other.dataset.name === name);
   (element?.isConnected ? element : element?.matches("[role=button]") && successor())?.focus?.({preventScroll: true});
 }
 
@@ -46,7 +53,13 @@ function handleKey(event) {
   if (event.key === "Escape" && view.selected) {
     event.preventDefault();
     closeDetails();
-  } else if (event.key === "/" && latest && !event.target.matches("input, select") && !event.ctrlKey && !event.metaKey) {
+  } else if (
+    event.key === "/" &&
+    latest &&
+    !event.target.matches("input, select") &&
+    !event.ctrlKey &&
+    !event.metaKey
+  ) {
     event.preventDefault();
     document.getElementById("search").focus();
   } else {
@@ -77,7 +90,9 @@ function start() {
   draw();
   // The header stays at the top of the window, and whatever scrolls into view must stay below it.
   const header = document.querySelector("header");
-  new ResizeObserver(() => document.documentElement.style.setProperty("--header", `${header.offsetHeight}px`)).observe(header);
+  new ResizeObserver(() => document.documentElement.style.setProperty("--header", `${header.offsetHeight}px`)).observe(
+    header,
+  );
 }
 
 start();

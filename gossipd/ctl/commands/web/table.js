@@ -3,8 +3,8 @@
 "use strict";
 
 const LONG_TABLE_ROWS = 100;
-const NEAR_PIXELS = 250;        // rows within this distance of the window are complete
-const NAME_COLUMN_MAX = 34;     // in characters; a longer name wraps, and is never cut
+const NEAR_PIXELS = 250; // rows within this distance of the window are complete
+const NAME_COLUMN_MAX = 34; // in characters; a longer name wraps, and is never cut
 const SERVICE_LEVELS = {up: "alive", down: "trouble", failed: "failed", drained: "left"};
 
 // The sort key of each column. Ties are sorted by name.
@@ -25,7 +25,8 @@ function stateSortTime({state, problems, since}) {
 function tableView(past, members, doubt) {
   const {cluster} = past;
   const order = tagOrder(cluster);
-  const column = COLUMNS.has(view.sort) ? view.sort : VIEW_DEFAULTS.sort, sign = view.order === "descending" ? -1 : 1;
+  const column = COLUMNS.has(view.sort) ? view.sort : VIEW_DEFAULTS.sort,
+    sign = view.order === "descending" ? -1 : 1;
   // The member whose details are open stays, even if an update has made it fail the filters or has removed it.
   const selected = view.selected?.inTable ? view.selected.member : null;
   const sorted = (selected && !members.includes(selected) ? [...members, selected] : members)
@@ -35,31 +36,70 @@ function tableView(past, members, doubt) {
   for (const {member} of sorted) {
     rows.push(rowView(cluster, member, order, member === selected));
     if (member === selected) {
-      rows.push(h("tr", {key: "details", class: "details-row", role: "row", "data-anchor": "details"},
-        h("td", {role: "gridcell", colspan: COLUMNS.size}, detailsView(past, doubt))));
+      rows.push(
+        h(
+          "tr",
+          {key: "details", class: "details-row", role: "row", "data-anchor": "details"},
+          h("td", {role: "gridcell", colspan: COLUMNS.size}, detailsView(past, doubt)),
+        ),
+      );
     }
   }
   const widest = text => cluster.members.reduce((width, member) => Math.max(width, text(member).length), 0);
   const style = {
-    "--name": `${Math.max(8, Math.min(NAME_COLUMN_MAX, widest(member => member.label)))}`,
-    "--address": `${Math.max(9, Math.min(26, widest(member => member.record.address)))}`,
+    "--name": `${Math.max(
+      8,
+      Math.min(
+        NAME_COLUMN_MAX,
+        widest(member => member.label),
+      ),
+    )}`,
+    "--address": `${Math.max(
+      9,
+      Math.min(
+        26,
+        widest(member => member.record.address),
+      ),
+    )}`,
   };
-  return h("table", {role: "grid", "aria-labelledby": "members-title", class: cluster.members.length > LONG_TABLE_ROWS && "long", style},
-    h("thead", {role: "rowgroup"}, h("tr", {role: "row"}, [...COLUMNS.keys()].map(name =>
-      columnHeader(name, name === "state" && doubt ? "Last known" : capitalize(name), name === column, sign)))),
-    h("tbody", {role: "rowgroup", "data-list": true}, rows));
+  return h(
+    "table",
+    {
+      role: "grid",
+      "aria-labelledby": "members-title",
+      class: cluster.members.length > LONG_TABLE_ROWS && "long",
+      style,
+    },
+    h(
+      "thead",
+      {role: "rowgroup"},
+      h(
+        "tr",
+        {role: "row"},
+        [...COLUMNS.keys()].map(name =>
+          columnHeader(name, name === "state" && doubt ? "Last known" : capitalize(name), name === column, sign),
+        ),
+      ),
+    ),
+    h("tbody", {role: "rowgroup", "data-list": true}, rows),
+  );
 }
 
 function columnHeader(name, label, isSorted, sign) {
   const onclick = () => changeView({sort: name, order: isSorted && sign > 0 ? "descending" : "ascending"});
-  return h("th", {role: "columnheader", "aria-sort": isSorted && (sign > 0 ? "ascending" : "descending")},
-    h("button", {onclick}, label));
+  return h(
+    "th",
+    {role: "columnheader", "aria-sort": isSorted && (sign > 0 ? "ascending" : "descending")},
+    h("button", {onclick}, label),
+  );
 }
 
 // Returns {keys, version, leading}: the order of the tags in a row, and the tags that move to its front. Those are the
 // ones that the user has asked for, and the ones that the members of a problem share.
 function tagOrder(cluster) {
-  const shared = cluster.problems.flatMap(({shared_tags: [first], names}) => (first?.affected > names.size / 2 ? [first.tag] : []));
+  const shared = cluster.problems.flatMap(({shared_tags: [first], names}) =>
+    first?.affected > names.size / 2 ? [first.tag] : [],
+  );
   const keys = [...cluster.tags.keys()];
   return {keys, version: JSON.stringify(keys), leading: [...view.tags, ...searchTerms(), ...shared].map(printable)};
 }
@@ -67,7 +107,9 @@ function tagOrder(cluster) {
 // Returns {texts, text}: a member's tags in their order, separately and joined.
 function tagCell({tags, fixed}, {keys, version}) {
   if (fixed.tagCell?.version !== version) {
-    const texts = [...tags].sort(([a], [b]) => keys.indexOf(a) - keys.indexOf(b)).map(([key, value]) => tagText(key, value));
+    const texts = [...tags]
+      .sort(([a], [b]) => keys.indexOf(a) - keys.indexOf(b))
+      .map(([key, value]) => tagText(key, value));
     fixed.tagCell = {version, texts, text: texts.join("  ")};
   }
   return fixed.tagCell;
@@ -77,27 +119,58 @@ function rowView(cluster, member, order, isSelected) {
   const {name, state} = member;
   const since = state === "trouble" ? member.problems[0].since : member.since;
   const age = state !== "alive" && since !== null ? formatDuration(cluster.now - since) : "";
-  const {texts, text} = tagCell(member, order), lead = order.leading.find(tag => texts.includes(tag));
+  const {texts, text} = tagCell(member, order),
+    lead = order.leading.find(tag => texts.includes(tag));
   return memo("tr", `member ${name}`, [member.fixed.version, state, age, lead, text, isSelected], () =>
-    h("tr", {role: "row", "data-name": name, "data-anchor": "item", ...ITEM, "aria-selected": String(isSelected), onclick: onRowClick},
+    h(
+      "tr",
+      {
+        role: "row",
+        "data-name": name,
+        "data-anchor": "item",
+        ...ITEM,
+        "aria-selected": String(isSelected),
+        onclick: onRowClick,
+      },
       h("td", {role: "gridcell", class: "name", title: printable(name)}, member.label),
-      h("td", {role: "gridcell", class: "state"}, mark(state), h("span", {class: state}, state), age && h("span", {class: "dim"}, ` ${age}`)),
+      h(
+        "td",
+        {role: "gridcell", class: "state"},
+        mark(state),
+        h("span", {class: state}, state),
+        age && h("span", {class: "dim"}, ` ${age}`),
+      ),
       h("td", {role: "gridcell", class: "address"}, member.record.address),
-      h("td", {role: "gridcell", class: "services"}, [...member.services].sort((a, b) => (a.state === "up") - (b.state === "up")).map(serviceView)),
-      h("td", {role: "gridcell", class: "tags", title: text},
-        lead && h("b", {}, `${lead}  `), texts.filter(tag => tag !== lead).join("  "))));
+      h(
+        "td",
+        {role: "gridcell", class: "services"},
+        [...member.services].sort((a, b) => (a.state === "up") - (b.state === "up")).map(serviceView),
+      ),
+      h(
+        "td",
+        {role: "gridcell", class: "tags", title: text},
+        lead && h("b", {}, `${lead}  `),
+        texts.filter(tag => tag !== lead).join("  "),
+      ),
+    ),
+  );
 }
 
 function serviceView({name, state}) {
-  const isNews = state === "down" || state === "drained";     // the row says already that the member has failed
-  return h("span", {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"}, isNews ? `${name} ${state} ` : `${name} `);
+  const isNews = state === "down" || state === "drained"; // the row says already that the member has failed
+  return h(
+    "span",
+    {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"},
+    isNews ? `${name} ${state} ` : `${name} `,
+  );
 }
 
 // Marks the rows that are in or near the window. The style sheet hides most cells of the others.
 function markNearRows() {
   const rows = document.querySelector("table.long tbody")?.children ?? [];
   const firstBelow = y => {
-    let low = 0, high = rows.length;
+    let low = 0,
+      high = rows.length;
     while (low < high) {
       const middle = (low + high) >> 1;
       if (rows[middle].getBoundingClientRect().bottom < y) low = middle + 1;
@@ -105,9 +178,15 @@ function markNearRows() {
     }
     return low;
   };
-  const near = new Set(Array.prototype.slice.call(rows, firstBelow(-NEAR_PIXELS), firstBelow(innerHeight + NEAR_PIXELS) + 1));
-  const anchor = rows[firstBelow(0)], top = anchor?.getBoundingClientRect().top, selection = getSelection();
-  const far = [...document.querySelectorAll("[data-near]")].filter(row => !near.has(row) && !selection.containsNode(row, true));
+  const near = new Set(
+    Array.prototype.slice.call(rows, firstBelow(-NEAR_PIXELS), firstBelow(innerHeight + NEAR_PIXELS) + 1),
+  );
+  const anchor = rows[firstBelow(0)],
+    top = anchor?.getBoundingClientRect().top,
+    selection = getSelection();
+  const far = [...document.querySelectorAll("[data-near]")].filter(
+    row => !near.has(row) && !selection.containsNode(row, true),
+  );
   for (const row of far) row.removeAttribute("data-near");
   for (const row of near) row.toggleAttribute("data-near", true);
   // A row above the window changes its height if a long address wraps.
@@ -116,7 +195,8 @@ function markNearRows() {
 }
 
 function onRowClick(event) {
-  const row = event.currentTarget, selection = getSelection();
+  const row = event.currentTarget,
+    selection = getSelection();
   const hasSelectedText = event.detail > 0 && selection.type === "Range" && row.contains(selection.anchorNode);
   if (!hasSelectedText) toggleDetails(row.dataset.name, row, true);
 }

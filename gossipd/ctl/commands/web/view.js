@@ -6,9 +6,9 @@ const VIEW_DEFAULTS = {...NO_FILTERS, mode: "table", sort: "state", order: "asce
 
 const view = {
   ...VIEW_DEFAULTS,
-  selected: null,           // {member or name, opener, inTable} while details are open
-  expanded: new Map(),      // whether each part that can be opened is open, by an ID
-  copied: null,             // {text, succeeded} for a moment after a copy
+  selected: null, // {member or name, opener, inTable} while details are open
+  expanded: new Map(), // whether each part that can be opened is open, by an ID
+  copied: null, // {text, succeeded} for a moment after a copy
 };
 
 function loadView() {
@@ -70,7 +70,10 @@ function toggles(id) {
 
 // Returns the attributes of a button that sets a field of the view to `value`. With `off`, a second click sets that.
 function chooses(field, value, off = value) {
-  return {"aria-pressed": String(view[field] === value), onclick: () => changeView({[field]: view[field] === value ? off : value})};
+  return {
+    "aria-pressed": String(view[field] === value),
+    onclick: () => changeView({[field]: view[field] === value ? off : value}),
+  };
 }
 
 const hasFilters = () => Boolean(view.search || view.state || view.service || view.problem || view.tags.length);

@@ -1,7 +1,7 @@
 // The small parts that several sections use.
 "use strict";
 
-const COPIED_MS = 2000;     // how long a copy button shows its result
+const COPIED_MS = 2000; // how long a copy button shows its result
 
 const mark = state => h("span", {class: `mark ${state}`, "aria-hidden": "true"}, MARKS[state]);
 
@@ -9,31 +9,56 @@ const mark = state => h("span", {class: `mark ${state}`, "aria-hidden": "true"},
 function nameButton(cluster, name, ...after) {
   const member = cluster.byName.get(name);
   if (!member) return h("span", {key: name, class: "name"}, printable(name));
-  return h("button", {key: name, class: "name", title: printable(name), ...ITEM, ...opensDetails(name)}, member.label, ...after);
+  return h(
+    "button",
+    {key: name, class: "name", title: printable(name), ...ITEM, ...opensDetails(name)},
+    member.label,
+    ...after,
+  );
 }
 
 // Describes the buttons for `names`. Only `limit` are shown until the user asks for all.
 function nameList(cluster, names, id, limit) {
   const isLong = names.length > limit + 1;
   const shown = isLong && !isExpanded(id) ? names.slice(0, limit) : names;
-  return h("div", {class: "names"},
-    h("span", {"data-list": true, role: "group", "aria-label": "Members"}, shown.map(name => nameButton(cluster, name))),
-    isLong && h("button", {class: "link", ...toggles(id)}, isExpanded(id) ? "Show fewer" : `Show all ${formatCount(names.length)}`));
+  return h(
+    "div",
+    {class: "names"},
+    h(
+      "span",
+      {"data-list": true, role: "group", "aria-label": "Members"},
+      shown.map(name => nameButton(cluster, name)),
+    ),
+    isLong &&
+      h(
+        "button",
+        {class: "link", ...toggles(id)},
+        isExpanded(id) ? "Show fewer" : `Show all ${formatCount(names.length)}`,
+      ),
+  );
 }
 
 // Describes advice, which consists of prose and commands. Each command has an element and a copy button of its own.
 function adviceView(parts) {
   if (!parts.length) return null;
-  return h("div", {class: "advice"}, parts.map(({text, command}, i) => {
-    if (command) return h("div", {class: "command"}, h("code", {}, text), copyButton(text, "the command"));
-    const prose = text.replace(/^[\s,;.]+|\s+$/g, "");
-    return prose && h("p", {}, i === 0 || !parts[i - 1].command ? capitalize(prose) : prose);
-  }));
+  return h(
+    "div",
+    {class: "advice"},
+    parts.map(({text, command}, i) => {
+      if (command) return h("div", {class: "command"}, h("code", {}, text), copyButton(text, "the command"));
+      const prose = text.replace(/^[\s,;.]+|\s+$/g, "");
+      return prose && h("p", {}, i === 0 || !parts[i - 1].command ? capitalize(prose) : prose);
+    }),
+  );
 }
 
 function copyButton(text, what) {
   const result = view.copied?.text === text && (view.copied.succeeded ? "Copied" : "Not copied");
-  return h("button", {class: "copy", "aria-label": result || `Copy ${what}`, onclick: () => copy(text)}, result || "Copy");
+  return h(
+    "button",
+    {class: "copy", "aria-label": result || `Copy ${what}`, onclick: () => copy(text)},
+    result || "Copy",
+  );
 }
 
 async function copy(text) {
