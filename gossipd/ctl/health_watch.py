@@ -9,6 +9,7 @@ counts as healthy only if the tests have finished in the same attempt.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from errno import EACCES
 from time import monotonic, sleep
 
@@ -28,7 +29,7 @@ class Report:
     """The result of one attempt.
 
     `members_needed` is how many more live members --members requires. `is_tested` is False if the daemon could have
-    tested the paths to other members, but has not. `members` is the member list, or empty if it is not needed.
+    tested the paths to other members, but has not. `members` is the member list, or empty if it was not fetched.
     """
 
     def __init__(
@@ -88,6 +89,16 @@ class HealthWatch:
                 return
             sleep(min(POLL_INTERVAL_S, time_left_s))
 
+    def add_members(self) -> None:
+        """Add the member list to the final report, if its troubles concern several members that could share a tag.
+
+        The list is large, so the attempts do without it. The report is still useful if it cannot be fetched.
+        """
+        report = self.report
+        if report and self.error is None and sum(len(trouble.members) for trouble in report.health.troubles) > 1:
+            with suppress(ClientError), connect(self._arguments, min(self._timeout_s, OVERTIME_S)) as client:
+                report.members = client.members()
+
     def waiting_for(self) -> str:
         """Return the words that complete "waiting for"."""
         report = self.report
@@ -116,8 +127,7 @@ class HealthWatch:
         """Connect to the daemon and update `report`. Raises ClientError."""
         with connect(self._arguments, self._request_timeout_s()) as client:
             health = client.health()
-            members = self._fetch_members(client, health)
-            self.report = Report(health, self._members_needed(members), not health.can_check, members)
+            self.report = Report(health, self._members_needed(client), is_tested=not health.can_check)
             self.error = None
             if self.report.is_tested or (self.report.has_problem and monotonic() < self._next_test_at):
                 return
@@ -127,19 +137,14 @@ class HealthWatch:
             except TimedOut:
                 return
             self._next_test_at = monotonic() + RETEST_INTERVAL_S
-            members = self._fetch_members(client, checked)
-            self.report = Report(checked, self._members_needed(members), members=members)
+            self.report = Report(checked, self._members_needed(client))
 
-    def _fetch_members(self, client: Client, health: Health) -> list[Member]:
-        """Return the member list if --members or the search for shared tags needs it, and otherwise an empty list."""
-        if not self._members_min and sum(len(trouble.members) for trouble in health.troubles) < 2:
-            return []
-        client.timeout_s = self._request_timeout_s()
-        return client.members()
-
-    def _members_needed(self, members: list[Member]) -> int:
+    def _members_needed(self, client: Client) -> int:
         """Return how many more live members --members requires. `Health.members` would include those that leave."""
-        return max(self._members_min - sum(member.status == "alive" for member in members), 0)
+        if not self._members_min:
+            return 0
+        client.timeout_s = self._request_timeout_s()
+        return max(self._members_min - len(client.members(status="alive")), 0)
 
     def _request_timeout_s(self) -> float:
         """Return the time limit for the next request. It is rounded, because it appears in error messages."""
