@@ -35,7 +35,8 @@ class ServiceTroubles:
         self._inputs: tuple[Catalog[Member], Mapping[str, Explanation], bool] | None = None
         self._troubles: list[Trouble] = []
         self._since: dict[_Key, float] = {}
-        self._event_times: dict[str, float] = {}  # By member, for the events since the last computation.
+        self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
+        self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
         engine.add_listener(self._note_event)
 
     def troubles(self) -> list[Trouble]:
@@ -44,15 +45,18 @@ class ServiceTroubles:
         if catalog.is_empty:
             self._inputs = None
             self._since = {}
+            self._outage_since = {}
             self._event_times = {}
             return []
         explanations = self._explanations()
         sees_cluster = not self._readiness.not_ready_reason()
         if self._inputs != (catalog, explanations, sees_cluster):
             self._inputs = catalog, explanations, sees_cluster
-            self._update_start_times(catalog)
+            self._update_start_times(catalog, sees_cluster)
             name = self._engine.node.name
             self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
+        # An event may arrive after its change has been seen here, and must not date the member's next change.
+        self._event_times = {}
         return self._troubles
 
     def _note_event(self, event: Event) -> None:
@@ -62,15 +66,23 @@ class ServiceTroubles:
                 if services_of(member):
                     self._event_times[member.name] = self._engine.clock()
 
-    def _update_start_times(self, catalog: Catalog[Member]) -> None:
-        """Keep the start of each instance that is not up, and add it for those whose state is new."""
+    def _update_start_times(self, catalog: Catalog[Member], sees_cluster: bool) -> None:
+        """Keep the start of each outage and of each instance that is not up, and add it for those that are new."""
         now = self._engine.clock()
         instances = (instance for name in catalog.names_not_all_up() for instance in catalog.instances(name))
         keys = [_key(instance) for instance in instances if instance.state is not ServiceState.UP]
         self._since = {key: self._since.get(key, self._event_times.get(key[1], now)) for key in keys}
-        self._event_times = {}
+        latest_event = max(self._event_times.values(), default=now)
+        self._outage_since = {
+            name: self._outage_since.get(name, latest_event)
+            for name in catalog.names_not_all_up()
+            if sees_cluster and all(instance.state is not ServiceState.UP for instance in catalog.instances(name))
+        }
 
     def _start_of(self, instance: Instance[Member]) -> float:
+        """Return when the trouble with an instance began. An outage began only when the last instance was lost."""
+        if instance.state is not ServiceState.DRAINED and instance.service in self._outage_since:
+            return self._outage_since[instance.service]
         return self._since[_key(instance)]
 
 

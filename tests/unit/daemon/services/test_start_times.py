@@ -1,0 +1,71 @@
+"""Since when the troubles of services are said to last."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from gossipd.core.events import MEMBER_JOIN, MEMBER_UPDATE, MemberEvent
+from gossipd.core.services.catalog import Catalog
+from gossipd.daemon.services.catalog import services_of
+from gossipd.daemon.services.troubles import ServiceTroubles
+from tests.support.subsystems import AlwaysReady
+from tests.unit.daemon.rpc.fakes import a_member
+
+UP = "5432"
+DOWN = "5432:down:refused"
+
+
+class Cluster:
+    """Stands in for the engine and the catalog, with the service db on the members a and b."""
+
+    def __init__(self):
+        self.now = 0.0
+        self.node = SimpleNamespace(name="me")
+        self.members = {}
+        self.change("a", UP)
+        self.change("b", UP)
+        self.service_troubles = ServiceTroubles(self, self, AlwaysReady(), dict)
+
+    def clock(self):
+        return self.now
+
+    def add_listener(self, listener):
+        self.listener = listener
+
+    def get(self):
+        return self.catalog
+
+    def change(self, name, tag, status="alive"):
+        self.members[name] = a_member(name, 1, status, tags={"service:db": tag})
+        self.catalog = Catalog(self.members.values(), services_of)
+
+    def announce(self, kind, name, at):
+        self.now = at
+        self.listener(MemberEvent(kind, [self.members[name]]))
+
+    def starts(self, at):
+        self.now = at
+        return [(trouble.cause, trouble.since) for trouble in self.service_troubles.troubles()]
+
+
+def test_a_late_event_does_not_date_the_next_change_of_its_member():
+    cluster = Cluster()
+    assert cluster.starts(at=1) == []
+    cluster.announce(MEMBER_JOIN, "a", at=2)
+    assert cluster.starts(at=6) == []
+    cluster.change("a", DOWN)
+    assert cluster.starts(at=40) == [("service", 40)]
+
+
+def test_an_outage_begins_when_the_last_instance_is_lost_and_lasts_until_one_is_up():
+    cluster = Cluster()
+    cluster.change("a", DOWN)
+    cluster.announce(MEMBER_UPDATE, "a", at=10)
+    assert cluster.starts(at=11) == [("service", 10)]
+    cluster.change("b", DOWN)
+    cluster.announce(MEMBER_UPDATE, "b", at=60)
+    assert cluster.starts(at=62) == [("outage", 60)]
+    cluster.change("b", DOWN, "failed")
+    assert cluster.starts(at=90) == [("outage", 60)]
+    cluster.change("b", UP)
+    assert cluster.starts(at=99) == [("service", 10)]
