@@ -508,7 +508,7 @@ class MemberStates:
     def _explain_suspicion(self, member: Member, suspicion: Suspicion, now: float) -> tuple[Cause, str]:
         """Return the cause of death that this node's evidence shows, and the text for `Dead.why`."""
         if suspicion.refused_by:
-            return Cause.PORT_REFUSED, describe_refusal(suspicion.refused_by)[:WHY_MAX]
+            return Cause.PORT_REFUSED, _join_evidence(describe_refusal(suspicion.refused_by))
         accusers = ", ".join(suspicion.accusers)
         silence = f"{CAUSE_TEXT[Cause.NO_RESPONSE]} for {now - suspicion.started:.1f} s, suspected by {accusers}"
         observed = self._observed_cause(member)
@@ -597,8 +597,9 @@ def describe_refusal(witnesses: tuple[str, ...]) -> str:
 
 
 def _join_evidence(*parts: str) -> str:
-    """Join the non-empty `parts` with semicolons, and cut the result to `WHY_MAX` characters."""
-    return "; ".join(part for part in parts if part)[:WHY_MAX]
+    """Join the non-empty `parts` with semicolons. A result beyond `WHY_MAX` characters is cut after a word."""
+    text = "; ".join(part for part in parts if part)
+    return text if len(text) <= WHY_MAX else f"{text[: WHY_MAX - 3].rpartition(' ')[0]} ..."
 
 
 def _next_incarnation(incarnation: int) -> int:

@@ -154,7 +154,7 @@ def test_the_longest_names_still_fit_a_packet() -> None:
     assert sum(len(n) for n in names[1:4]) > WITNESS_NAMES_MAX
     assert {m.refused for m in bench.sent(Suspect)} == {()}  # type: ignore[union-attr]
     why = bench.sent(Dead)[0].why  # type: ignore[union-attr]
-    assert why.startswith("port refused, seen by") and len(why) == WHY_MAX
+    assert why.startswith("port refused, seen by") and why.endswith(" ...") and len(why) <= WHY_MAX
 
 
 def test_only_six_version_numbers_are_kept_and_passed_on() -> None:
