@@ -8,14 +8,16 @@ the largest burst stay separate, and the rest is divided into recent and old tro
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
+from math import inf
 from shlex import quote
 from typing import NamedTuple
 
 from gossipd.client.blocking import Member, Trouble
 from gossipd.core.services.tags import SERVICE_PREFIX
-from gossipd.ctl.output import printable, rfc3339
+from gossipd.ctl.output import pluralize, printable, rfc3339
 from gossipd.ctl.ranges import name_order
 from gossipd.ctl.shared_tags import SharedTag, find_shared_tags
 from gossipd.ctl.troubles import HARMLESS_CAUSES, OUTAGE
@@ -91,7 +93,11 @@ def group_troubles(troubles: Sequence[Trouble], members: Sequence[Member], now: 
         # The troubles of this machine are never combined.
         key = _common_reason(trouble) if trouble.members else str(len(similar))
         similar.setdefault((cause, key), []).append(dated)
-    groups = [_combine(part, by_name, now) for alike in similar.values() for part in _split_by_time(alike, now)]
+    # Missing members are no longer listed, and count as having failed before all others.
+    failed_s = {name: inf for trouble in troubles if trouble.cause == "missing" for name in trouble.members}
+    failed_s |= {one.name: now - one.since for one in members if one.status == "failed" and one.since is not None}
+    parts = (part for alike in similar.values() for part in _split_by_time(alike, now))
+    groups = [_combine(part, by_name, failed_s, now) for part in parts]
     return sorted(groups, key=lambda group: _urgency(group, now))
 
 
@@ -106,13 +112,16 @@ def _common_reason(trouble: Trouble) -> str:
     """Return the reason of a trouble without its details. Troubles with equal causes and such reasons are similar."""
     if trouble.cause == SPLIT:
         return COMMON_REASONS[DOWN]
-    if trouble.cause in (SERVICE, OUTAGE):
-        # The daemon reports a trouble for each service and reason, which begins with the name of the service.
-        service, is_down, _ = trouble.reason.partition(" is down")
-        if is_down:
-            return f"{service} is down; no instance is up" if trouble.cause == OUTAGE else f"{service} is down"
+    if service := service_of(trouble):
+        return f"{service} is down; no instance is up" if trouble.cause == OUTAGE else f"{service} is down"
     # A trouble that names several members for one of these causes describes the path between them.
     return COMMON_REASONS.get(trouble.cause, trouble.reason) if len(trouble.members) == 1 else trouble.reason
+
+
+def service_of(trouble: Trouble) -> str:
+    """Return the name of the service if a trouble says that one is down, and otherwise ""."""
+    service, is_down, _ = trouble.reason.partition(" is down")
+    return service if is_down and trouble.cause in (SERVICE, OUTAGE) else ""
 
 
 def _urgency(group: TroubleGroup, now: float) -> tuple[object, ...]:
@@ -165,32 +174,34 @@ def _size(troubles: list[_Dated]) -> int:
     return sum(len(dated.trouble.members) for dated in troubles)
 
 
-def _combine(similar: list[_Dated], by_name: Mapping[str, Member], now: float) -> TroubleGroup:
-    """Return the group for similar troubles, which are sorted by their start."""
+def _combine(
+    similar: list[_Dated], by_name: Mapping[str, Member], failed_s: Mapping[str, float], now: float
+) -> TroubleGroup:
+    """Return the group for similar, sorted troubles. `failed_s` says how long ago each failed member has failed."""
     troubles = [dated.trouble for dated in similar]
     names = sorted({name for trouble in troubles for name in trouble.members}, key=name_order)
     since = similar[0].first
     latest = max(dated.last for dated in similar)
     cause, reason, advice = _describe(troubles, is_burst=latest - since <= BURST_LENGTH_MAX_S)
-    sentences = [advice, _forget_advice(cause, names, now - latest, by_name, now)]
+    sentences = [advice, _forget_advice(cause, names, now - latest, failed_s)]
     sentences = [sentence for sentence in sentences if sentence.strip()]
     return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
 
 
 def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
     """Return a cause, a reason and advice for all of the similar `troubles`."""
-    example = troubles[-1]
+    counts = Counter(trouble.reason for trouble in troubles)
+    example = max(reversed(troubles), key=lambda trouble: counts[trouble.reason])  # the latest typical one
     if len(troubles) == 1:
         return example.cause, example.reason, example.advice
     if example.cause in (DOWN, SPLIT):
         return (SPLIT, SPLIT_REASON, SPLIT_ADVICE) if is_burst else (DOWN, COMMON_REASONS[DOWN], DOWN_ADVICE)
-    has_one_reason = all(trouble.reason == example.reason for trouble in troubles)
-    reason = example.reason if has_one_reason else _common_reason(example)
+    reason = example.reason if len(counts) == 1 else _common_reason(example)
     names_example = any(quote(name) in example.advice for name in example.members)
     return example.cause, reason, f"for example, {example.advice}" if names_example else example.advice
 
 
-def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[str, Member], now: float) -> str:
+def _forget_advice(cause: str, names: list[str], age_s: float, failed_s: Mapping[str, float]) -> str:
     """Return advice on forgetting members that have been gone for `age_s`, or "" if that would be premature.
 
     The command selects no recent failure outside this group. It may select old ones, and the advice says so.
@@ -198,16 +209,15 @@ def _forget_advice(cause: str, names: list[str], age_s: float, by_name: Mapping[
     is_turnover = cause == DOWN and len(names) >= FORGET_MEMBERS_MIN
     if len(names) < 2 or cause not in MAY_BE_GONE or not (age_s > RECENT_S or is_turnover):
         return ""
-    failed_for_s = {
-        name: now - member.since
-        for name, member in by_name.items()
-        if member.status == "failed" and member.since is not None
-    }
     text, limit_s = _round_down(age_s)
-    selected = {name for name, duration_s in failed_for_s.items() if duration_s >= limit_s}
-    if selected.isdisjoint(names) or any(failed_for_s[name] <= RECENT_S for name in selected.difference(names)):
+    selected = {name for name, duration_s in failed_s.items() if duration_s >= limit_s}
+    others = selected.difference(names)
+    if selected == others or any(failed_s[name] <= RECENT_S for name in others):
         return ""
-    return f"to forget all members that failed at least {text} ago, run: gossipctl forget --failed-for {text}"
+    purpose = "if they are gone for good"
+    if others:
+        purpose = f"to forget them and {pluralize(len(others), 'other failed member')}"
+    return f"{purpose}, run: gossipctl forget --failed-for {text}"
 
 
 def _round_down(duration_s: float) -> tuple[str, int]:

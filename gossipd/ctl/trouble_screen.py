@@ -49,6 +49,7 @@ class _Block(NamedTuple):
     title: list[str]
     body: list[str]
     is_complete: bool
+    is_brief: bool  # It has only a title, which names its members. After "7 members", a name would seem to be theirs.
 
 
 def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int | None, see_all: str = "") -> str:
@@ -93,10 +94,10 @@ def _join(blocks: list[_Block]) -> str:
 
 
 def _lines(blocks: list[_Block], bold: bool) -> list[str]:
-    """Return the lines of the blocks, each after an empty line unless it and the one before have only a title."""
+    """Return the lines of the blocks, each after an empty line unless it and the one before are brief."""
     lines = []
     for index, block in enumerate(blocks):
-        if index == 0 or block.body or blocks[index - 1].body:
+        if index == 0 or not (block.is_brief and blocks[index - 1].is_brief):
             lines.append("")
         lines += [colored(line, BOLD) if bold else line for line in block.title]
         lines += block.body
@@ -133,7 +134,8 @@ def _block(group: TroubleGroup, detail: Detail, now: float, columns: int) -> _Bl
     if detail >= Detail.ADVICE:
         body += [line for sentence in group.advice for line in _indented(printable(sentence), columns)]
     is_complete = is_complete and (shows_reasons or not _reasons_differ(group))
-    return _Block(title, body, is_complete and (detail >= Detail.ADVICE or not group.advice))
+    is_complete = is_complete and (detail >= Detail.ADVICE or not group.advice)
+    return _Block(title, body, is_complete, is_brief=names_in_title and not body)
 
 
 def _indented(text: str, columns: int) -> list[str]:

@@ -237,3 +237,12 @@ def test_a_shared_tag_follows_the_usual_lines_in_a_pipe_and_is_in_the_json(ctl, 
     assert f"\n    {sentence}\n" in ctl("status", "--all")[1]
     (group,) = json.loads(ctl("status", "-o", "json")[1])["groups"]
     assert [tag["tag"] for tag in group["shared_tags"]] == ["rack=r7"]
+
+
+def test_the_headline_of_a_screen_counts_the_services_without_an_instance(ctl, daemon):
+    outage = CRASHED | {"Cause": "outage"}
+    reasons = ("db is down: refused", "db is down: timeout", "web is down")
+    daemon.backend.troubles = [outage | {"Reason": f"{reason}; no instance is up"} for reason in reasons]
+    daemon.backend.member_list.append(FAILED)
+    assert ctl("status", "--all")[1].startswith("4 members, 1 failed, 2 services down\n")
+    assert ctl("status")[1].startswith("4 members, 1 failed\n")

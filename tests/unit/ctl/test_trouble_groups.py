@@ -179,7 +179,7 @@ def test_forgetting_is_advised_for_old_failures_but_not_for_a_fresh_incident():
     rack, crashes, _ = map(group_json, cluster.groups())
     assert "forget" not in str(rack)
     assert crashes["advice"][-2:] == [
-        {"text": "to forget all members that failed at least 2h ago, run:", "command": False},
+        {"text": "to forget them and 1 other failed member, run:", "command": False},
         {"text": "gossipctl forget --failed-for 2h", "command": True},
     ]
 
@@ -189,6 +189,13 @@ def test_forgetting_recent_failures_is_advised_only_if_there_are_many(count):
     cluster = Cluster()
     cluster.fail("down", {number: 310 + 100 * number for number in range(count)})
     assert ("--failed-for 5m" in cluster.text()) == (count >= limits.FORGET_MEMBERS_MIN)
+
+
+def test_the_advice_of_a_group_is_that_for_its_most_common_reason():
+    cluster = Cluster()
+    cluster.fail("crash", dict.fromkeys(range(5), 20))
+    cluster.add("crash", [host(9)], 10, "gossipd was stopped", "start it")
+    assert cluster.groups()[0].advice == [f"for example, on {host(4)}, run: systemctl start gossipd"]
 
 
 def test_the_advice_to_forget_spares_a_fresh_incident():

@@ -12,7 +12,7 @@ from gossipd.client.blocking import Client, ClientError, Health, Member
 from gossipd.client.services import list_instances
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
-from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, status_json
+from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, outages_suffix, status_json
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.health_watch import Report
 from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, read_events, since_option
@@ -72,7 +72,7 @@ def _headline(report: Report, members: list[Member]) -> str:
     """Return the headline of `gossipctl status`, but claim less than that command, which also tests the paths."""
     suspects = sum(member.status == "alive" and member.state == "suspect" for member in members)
     if report.has_problem or report.health.failed:
-        return f"{headline(report)}, {suspects} suspect" if suspects else headline(report)
+        return headline(report) + outages_suffix(report) + (f", {suspects} suspect" if suspects else "")
     if not suspects:
         return f"{headline(report)} as far as this node knows"
     cluster = f"{printable(report.health.cluster)} cluster: " if report.health.cluster else ""
