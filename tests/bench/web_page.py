@@ -1,9 +1,9 @@
 """Measures how long the page of `gossipctl web` takes to draw an update: `python -m tests.bench.web_page`.
 
-The data comes from a real daemon, before and after a rack fails. A measurement includes parsing the JSON, updating the
-document, and the browser's next frame with its layout and painting, but not the idle time before that frame. The CPU
-time is the mean of the page's main thread, and depends less on the machine's load. The exit status is 1 if a median
-misses the target.
+The data comes from a real daemon, before and after a rack and then half the fleet fail. A measurement includes parsing
+the JSON, updating the document, and the browser's next frame with its layout and painting, but not the idle time before
+that frame. The CPU time is the mean of the page's main thread, and depends less on the machine's load. The exit status
+is 1 if a median misses the target.
 """
 
 from __future__ import annotations
@@ -17,19 +17,20 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.support.fleet import Fleet
+from tests.support.fleet import Condition, Fleet
 from tests.support.web_page import Page, write_snapshot
 
 TARGET_MS = 100.0
 RUNS = 20
+POLL = "window.update = run => { accept(JSON.parse(arguments[run % arguments.length])); draw(); }"
+REVERSE = "window.update = () => document.querySelector('th[aria-sort] button').click()"
 # The update runs at the start of a frame, and a message is delivered only after that frame has been painted.
 MEASURE = """
 const [runs] = arguments, times = [];
 for (let run = 0; run <= runs; run++) {
   times.push(await new Promise(resolve => requestAnimationFrame(() => {
     const start = performance.now(), channel = new MessageChannel();
-    accept(JSON.parse(texts[run % texts.length]));
-    draw();
+    update(run);
     channel.port1.onmessage = () => resolve(performance.now() - start);
     channel.port2.postMessage(null);
   })));
@@ -62,19 +63,23 @@ def main() -> int:
             before = with_round_trips(write_snapshot(fleet, path), 1)
             fleet.fail_rack()
             after = with_round_trips(write_snapshot(fleet, path), 1)
-        cases = {
-            "nothing changes": [after],
-            "a rack fails or returns": [before, after],
-            "all round-trip times change": [after, with_round_trips(after, 2)],
+            fleet.fail([name for name, machine in fleet.machines.items() if machine.condition is Condition.UP][::2])
+            half = with_round_trips(write_snapshot(fleet, Path(directory) / "half.html"), 1)
+        polls = {
+            "nothing changes": (POLL, [after]),
+            "a rack fails or returns": (POLL, [before, after]),
+            "half the fleet fails or returns": (POLL, [after, half]),
+            "all round-trip times change": (POLL, [after, with_round_trips(after, 2)]),
         }
+        views = {"table": polls | {"the order is reversed": (REVERSE, [])}, "map": polls}
         page.resize(1280, 800)
         page.devtools("Performance.enable")
         print("| View | Update | Median | Slowest | CPU time |\n|---|---|---|---|---|")
-        for mode in ("table", "map"):
+        for mode, cases in views.items():
             page.open(f"{path.as_uri()}#mode={mode}")
-            page.run("scrollTo(0, 200)")  # below the top, the page also has to keep the scroll position
-            for case, versions in cases.items():
-                page.run("window.texts = arguments[0]", [json.dumps(data) for data in versions])
+            for case, (script, versions) in cases.items():
+                page.run("scrollTo(0, 200)")  # below the top, the page also has to keep the scroll position
+                page.run(script, *map(json.dumps, versions))
                 cpu_before_ms = cpu_ms(page)
                 times = page.run(MEASURE, RUNS)
                 figures = median(times), max(times), (cpu_ms(page) - cpu_before_ms) / (RUNS + 1)

@@ -17,7 +17,7 @@ import pytest
 
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.ranges import name_order
-from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, TAB
+from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
 from tests.support.fleet import MARKUP_NAMES, Fleet
 from tests.support.processes import GOSSIPCTL, ROOT, wait_until
 from tests.support.web_page import Page, read_snapshot, serving, write_snapshot
@@ -282,6 +282,20 @@ def test_the_keyboard_reaches_every_member_with_few_tab_stops(page):
 
 
 @pytest.mark.parametrize("width", [400, 1280])
+def test_a_long_table_draws_few_rows_but_keeps_its_height_and_those_in_use(page, width):
+    page.resize(width, 800)
+    names, height = page.rows(), page.box("tbody")["height"]
+    page.run("document.querySelector(arguments[0]).focus()", page.scroll_to_row(names[100]))
+    page.run("getSelection().selectAllChildren(document.querySelector(arguments[0]))", f"{row(names[102])} .address")
+    selected = page.run("return String(getSelection())")
+    assert page.is_in_window(f"{page.scroll_to_row(names[250])} .address") and len(page.texts("tr[data-name]")) < 50
+    assert page.rows() == names and page.box("tbody")["height"] == height
+    assert page.has_focus(row(names[100])) and page.run("return String(getSelection())") == selected != ""
+    page.type(PAGE_DOWN, DOWN)
+    assert page.has_focus(f'{row(names[121])}[aria-rowindex="123"]') and page.is_in_window(row(names[121]))
+
+
+@pytest.mark.parametrize("width", [400, 1280])
 def test_details_open_where_the_user_is_looking(page, width):
     page.resize(width, 800)
 
@@ -297,7 +311,7 @@ def test_details_open_where_the_user_is_looking(page, width):
     check(".problem .name")
     page.click("#timeline .row")
     check("#timeline .name")
-    check(row(page.rows()[150]))
+    check(page.scroll_to_row(page.rows()[150]))
     page.click("#members .segments button:last-child")
     check("#map .lane [data-name]")
 
@@ -320,6 +334,7 @@ def test_short_names_are_distinct_and_never_cut_off(blank, data, tmp_path):
     data["members"][6] |= {"name": "東京" * 40, "short_name": "東京" * 40}
     data["members"][7] |= {"address": "[2001:db8:1234:5678:9abc:def0:1234:5678]:7946"}
     show(blank, data, tmp_path)
+    blank.run("dispatchEvent(new Event('beforeprint'))")  # on paper, every member has a row
     names = blank.texts("td.name")
     assert len(set(names)) == 300 and not any("compute.internal" in name for name in names)
     is_cut = "return [...document.querySelectorAll('.name')].some(one => one.scrollWidth > one.clientWidth)"
@@ -333,10 +348,10 @@ def test_markup_and_the_names_of_javascript_properties_stay_text(blank, data, tm
     for member, name in zip(data["members"][10:], odd, strict=False):
         member |= {"name": name, "short_name": name, "tags": {"__proto__": "toString", "constructor": name}}
     show(blank, data, tmp_path)
-    assert {*MARKUP_NAMES, *odd} <= set(blank.rows()) and "a\\u202eb" in blank.texts("td.name")
-    blank.click(row("__proto__"))
+    assert {*MARKUP_NAMES, *odd} <= set(blank.rows()) and "a\\u202eb" in blank.text_of("td.name")
+    blank.click(blank.scroll_to_row("__proto__"))
     assert blank.texts("#details .tag") == ["__proto__=toString", "constructor=__proto__"]
-    blank.click(row(HOSTILE))
+    blank.click(blank.scroll_to_row(HOSTILE))
     assert "<i>note</i>=<script>alert(2)</script>" in blank.texts("#details .tag")
     assert "down (<b>x</b>)" in blank.text_of("#details") and "<b>x</b>" in blank.text_of("#problems")
     blank.click("#members .segments button:last-child")
@@ -402,7 +417,7 @@ def test_an_update_keeps_details_focus_selection_and_scroll_position(live, fleet
     live.click("#search")
     live.type(*"prod")
     name = fleet.rack("r9")[10]
-    live.click(row(name))
+    live.click(live.scroll_to_row(name))
     live.run("getSelection().selectAllChildren(document.querySelector('#details h3'))")
     top = live.box(row(name))["top"]
     failed = fleet.fail_rack("r11", crash=True)
@@ -425,7 +440,7 @@ def test_an_update_keeps_details_focus_selection_and_scroll_position(live, fleet
 
 def test_a_row_that_moves_keeps_its_focus_and_a_removed_member_its_details(page, data):
     name = page.rows()[200]
-    page.click(row(name))
+    page.click(page.scroll_to_row(name))
     page.run("getSelection().selectAllChildren(document.querySelector('#details h3'))")
     next(member for member in data["members"] if member["name"] == name)["status"] = "failed"
     page.update(data)

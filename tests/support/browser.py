@@ -29,7 +29,7 @@ FLAGS = [
 # The deadline for one WebDriver request. The first one starts Chromium.
 REPLY_S = 120.0
 # WebDriver's codes for keys without a character.
-TAB, ENTER, ESCAPE, END, HOME, DOWN = "\ue004", "\ue007", "\ue00c", "\ue010", "\ue011", "\ue015"
+TAB, ENTER, ESCAPE, PAGE_DOWN, END, HOME, DOWN = "\ue004", "\ue007", "\ue00c", "\ue00f", "\ue010", "\ue011", "\ue015"
 _POINT_OF = """
 const element = document.querySelector(arguments[0]);
 element.scrollIntoView({block: "nearest"});

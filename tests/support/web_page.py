@@ -15,6 +15,20 @@ from tests.support.browser import Browser
 from tests.support.fleet import Fleet
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, die_with_parent, wait_until
 
+# In a long table, the members far from the window are lines in a gap. See rows.js.
+_ROWS = """
+const names = new Map(latest?.cluster.members.map(member => [member.label, member.name]));
+return [...document.querySelectorAll("tr[data-name], tr.gap")]
+  .flatMap(row => row.dataset.name ?? row.textContent.split("\\n").map(label => names.get(label)));
+"""
+_SCROLL_TO_NAME = """
+const {label} = latest.cluster.byName.get(arguments[0]), lines = cell => cell.textContent.split("\\n");
+const cell = [...document.querySelectorAll("td.name")].find(cell => lines(cell).includes(label));
+const {top, height} = cell.parentElement.getBoundingClientRect();
+scrollBy(0, top + height * lines(cell).indexOf(label) / lines(cell).length - innerHeight / 2);
+await new Promise(requestAnimationFrame);
+"""
+
 
 @contextmanager
 def serving(fleet: Fleet) -> Iterator[tuple[subprocess.Popen[str], str]]:
@@ -62,7 +76,12 @@ class Page(Browser):
 
     def rows(self) -> list[str]:
         """Return the full names of the members in the table, in its order."""
-        return list(self.run("return [...document.querySelectorAll('tr[data-name]')].map(row => row.dataset.name)"))
+        return list(self.run(_ROWS))
+
+    def scroll_to_row(self, name: str) -> str:
+        """Scroll to a member as the browser's search would, wait for its row, and return the row's selector."""
+        self.run(_SCROLL_TO_NAME, name)
+        return f'tr[data-name="{name}"]'
 
     def box(self, selector: str) -> dict[str, float]:
         """Return the position of an element in the window."""

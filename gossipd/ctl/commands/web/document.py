@@ -26,6 +26,7 @@ SCRIPTS = (
     "header.js",
     "problems.js",
     "timeline.js",
+    "rows.js",
     "table.js",
     "map.js",
     "members.js",

@@ -30,13 +30,16 @@ function moveTabStop({target}) {
   target.setAttribute("tabindex", 0);
 }
 
+const itemAfter = (items, index, step) => items[Math.max(0, Math.min(items.length - 1, index + step))];
+
 function handleListKey(event) {
   const item = event.target;
   if (!item.matches("[data-item]") || event.altKey || event.ctrlKey || event.metaKey) return;
   if (KEY_STEPS.has(event.key)) {
     event.preventDefault();
-    const items = [...item.closest("[data-list]").querySelectorAll("[data-item]")];
-    const next = items[Math.max(0, Math.min(items.length - 1, items.indexOf(item) + KEY_STEPS.get(event.key)))];
+    const items = [...item.closest("[data-list]").querySelectorAll("[data-item]")],
+      step = KEY_STEPS.get(event.key);
+    const next = item.matches("tr") ? rowAfter(item, step) : itemAfter(items, items.indexOf(item), step);
     next.focus({preventScroll: true});
     next.scrollIntoView({block: "nearest"});
   } else if ((event.key === "Enter" || event.key === " ") && item.tagName !== "BUTTON") {

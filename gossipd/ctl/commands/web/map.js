@@ -72,7 +72,7 @@ function mapView(cluster, members) {
     ),
     h(
       "div",
-      {"data-list": true, onclick: onMarkClick},
+      {"data-list": true, onclick: onMarkClick, onpointerover: showMarkName},
       lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks)),
     ),
   );
@@ -138,11 +138,11 @@ function laneView(cluster, lane, isMeasured, position, ticks) {
       "span",
       {class: "unmeasured"},
       marked.map(member =>
-        memo("button", member.name, [member.state, isSelected(member.name)], () =>
-          h("button", {...markAttributes(member), title: printable(member.name)}, MARKS[member.state]),
+        memo("span", member.name, [member.state, isSelected(member.name)], () =>
+          h("span", markAttributes(member), MARKS[member.state]),
         ),
       ),
-      waiting > 0 && h("span", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`),
+      waiting > 0 && h("small", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`),
     ),
   );
 }
@@ -167,11 +167,15 @@ function dotView(member, x, isSpread) {
     // The height means nothing. It comes from the name, so that dots neither hide each other nor jump.
     member.fixed.height ??=
       20 + (([...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37) % 61);
-    const y = `${isSpread ? member.fixed.height : 50}%`,
-      title = h("title", {}, printable(name));
-    if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4}, title);
-    return h(tag, {...markAttributes(member), x, y}, title, MARKS[state]);
+    const y = `${isSpread ? member.fixed.height : 50}%`;
+    if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4});
+    return h(tag, {...markAttributes(member), x, y}, MARKS[state]);
   });
+}
+
+// The marks share one tooltip, because a title element in each would double the size of the map.
+function showMarkName({target, currentTarget}) {
+  currentTarget.title = printable(target.dataset.name ?? "");
 }
 
 function onMarkClick({target}) {

@@ -30,7 +30,7 @@ function draw() {
     ]);
   });
   placePopover();
-  markNearRows();
+  drawNearRows();
   ensureTabStops();
   updateTab(summary);
   announce(summary);
@@ -81,8 +81,10 @@ function start() {
   document.addEventListener("focusin", moveTabStop);
   document.addEventListener("pointerdown", closePopoverOnClickOutside);
   addEventListener("resize", placePopover);
-  addEventListener("resize", markNearRows);
-  addEventListener("scroll", markNearRows);
+  addEventListener("resize", drawNearRows);
+  addEventListener("scroll", drawNearRows);
+  addEventListener("beforeprint", () => drawForPrinting(true));
+  addEventListener("afterprint", () => drawForPrinting(false));
   addEventListener("hashchange", () => {
     loadView();
     draw();

@@ -1,10 +1,9 @@
-// The table of members. Every member has a row, so that scrolling and the keyboard need no special care. In a long
-// table, the rows far from the window show only their names, which saves most of the layout and painting.
+// The table of members: its columns, its order and the content of a row. rows.js decides which rows are drawn.
 "use strict";
 
 const LONG_TABLE_ROWS = 100;
-const NEAR_PIXELS = 250; // rows within this distance of the window are complete
 const NAME_COLUMN_MAX = 34; // in characters; a longer name wraps, and is never cut
+const ADDRESS_COLUMN_MAX = 26;
 const SERVICE_LEVELS = {up: "alive", down: "trouble", failed: "failed", drained: "left"};
 
 // The sort key of each column. Ties are sorted by name.
@@ -32,50 +31,33 @@ function tableView(past, members, doubt) {
   const sorted = (selected && !members.includes(selected) ? [...members, selected] : members)
     .map(member => ({member, key: COLUMNS.get(column)(member, order)}))
     .sort((a, b) => sign * (compare(a.key, b.key) || compare(a.member.nameKey, b.member.nameKey)));
-  const rows = [];
-  for (const {member} of sorted) {
-    rows.push(rowView(cluster, member, order, member === selected));
-    if (member === selected) {
-      rows.push(
+  const isLong = cluster.members.length > LONG_TABLE_ROWS;
+  const rows = listRows(
+    sorted.map(({member}) => member),
+    isLong,
+    (member, index) => [
+      rowView(cluster, member, index, order, member === selected),
+      member === selected &&
         h(
           "tr",
           {key: "details", class: "details-row", role: "row", "data-anchor": "details"},
           h("td", {role: "gridcell", colspan: COLUMNS.size}, detailsView(past, doubt)),
         ),
-      );
-    }
-  }
-  const widest = text => cluster.members.reduce((width, member) => Math.max(width, text(member).length), 0);
-  const style = {
-    "--name": `${Math.max(
-      8,
-      Math.min(
-        NAME_COLUMN_MAX,
-        widest(member => member.label),
-      ),
-    )}`,
-    "--address": `${Math.max(
-      9,
-      Math.min(
-        26,
-        widest(member => member.record.address),
-      ),
-    )}`,
-  };
+    ],
+  );
+  const widest = (text, min) => cluster.members.reduce((width, member) => Math.max(width, text(member).length), min);
+  const name = widest(member => member.label, 8),
+    address = widest(member => member.record.address, 9);
+  const style = {"--name": Math.min(NAME_COLUMN_MAX, name), "--address": Math.min(ADDRESS_COLUMN_MAX, address)};
   return h(
     "table",
-    {
-      role: "grid",
-      "aria-labelledby": "members-title",
-      class: cluster.members.length > LONG_TABLE_ROWS && "long",
-      style,
-    },
+    {role: "grid", "aria-labelledby": "members-title", "aria-rowcount": sorted.length + 1, style},
     h(
       "thead",
       {role: "rowgroup"},
       h(
         "tr",
-        {role: "row"},
+        {role: "row", "aria-rowindex": 1},
         [...COLUMNS.keys()].map(name =>
           columnHeader(name, name === "state" && doubt ? "Last known" : capitalize(name), name === column, sign),
         ),
@@ -115,13 +97,13 @@ function tagCell({tags, fixed}, {keys, version}) {
   return fixed.tagCell;
 }
 
-function rowView(cluster, member, order, isSelected) {
+function rowView(cluster, member, index, order, isSelected) {
   const {name, state} = member;
   const since = state === "trouble" ? member.problems[0].since : member.since;
   const age = state !== "alive" && since !== null ? formatDuration(cluster.now - since) : "";
   const {texts, text} = tagCell(member, order),
     lead = order.leading.find(tag => texts.includes(tag));
-  return memo("tr", `member ${name}`, [member.fixed.version, state, age, lead, text, isSelected], () =>
+  return memo("tr", `member ${name}`, [member.fixed.version, index, state, age, lead, text, isSelected], () =>
     h(
       "tr",
       {
@@ -129,6 +111,7 @@ function rowView(cluster, member, order, isSelected) {
         "data-name": name,
         "data-anchor": "item",
         ...ITEM,
+        "aria-rowindex": index + 2,
         "aria-selected": String(isSelected),
         onclick: onRowClick,
       },
@@ -163,35 +146,6 @@ function serviceView({name, state}) {
     {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"},
     isNews ? `${name} ${state} ` : `${name} `,
   );
-}
-
-// Marks the rows that are in or near the window. The style sheet hides most cells of the others.
-function markNearRows() {
-  const rows = document.querySelector("table.long tbody")?.children ?? [];
-  const firstBelow = y => {
-    let low = 0,
-      high = rows.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (rows[middle].getBoundingClientRect().bottom < y) low = middle + 1;
-      else high = middle;
-    }
-    return low;
-  };
-  const near = new Set(
-    Array.prototype.slice.call(rows, firstBelow(-NEAR_PIXELS), firstBelow(innerHeight + NEAR_PIXELS) + 1),
-  );
-  const anchor = rows[firstBelow(0)],
-    top = anchor?.getBoundingClientRect().top,
-    selection = getSelection();
-  const far = [...document.querySelectorAll("[data-near]")].filter(
-    row => !near.has(row) && !selection.containsNode(row, true),
-  );
-  for (const row of far) row.removeAttribute("data-near");
-  for (const row of near) row.toggleAttribute("data-near", true);
-  // A row above the window changes its height if a long address wraps.
-  const shift = anchor ? Math.round(anchor.getBoundingClientRect().top - top) : 0;
-  if (shift) scrollBy(0, shift);
 }
 
 function onRowClick(event) {
