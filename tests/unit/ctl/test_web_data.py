@@ -63,3 +63,18 @@ def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster(ctl, daem
     data = fetch_data(parse(["web"]))
     assert data["doubt"] == ({"reason": "why", "since": "2023-11-14T22:13:20.000Z"} if is_unknown else None)
     assert data["headline"] == ("State unknown: why" if is_unknown else "3 members, 1 trouble")
+
+
+@pytest.mark.parametrize(
+    ("members", "advice", "shown"),
+    [
+        (["a b", "beta"], "on 'a b', run: gossipctl status", "on this member, run:"),
+        (["beta"], "on beta, run: gossipctl status", "on beta, run:"),
+        (["alpha", "beta"], "on alpha, run: gossipctl reachability beta", "on alpha, run:"),
+        (["alpha", "beta"], "on beta, run: gossipctl reachability alpha", "on beta, run:"),
+    ],
+)
+def test_the_advice_in_the_details_of_a_member_names_no_other_as_an_example(ctl, daemon, members, advice, shown):
+    daemon.backend.troubles = [{"Cause": "disk", "Members": members, "Since": 1.7e9, "Reason": "", "Advice": advice}]
+    prose, command = fetch_data(parse(["web"]))["status"]["troubles"][0]["advice_parts"]
+    assert prose["text"].strip() == shown and advice.endswith(f"run: {command['text']}")

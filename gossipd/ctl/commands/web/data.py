@@ -10,6 +10,7 @@ from typing import Any
 
 from gossipd.client.blocking import Client, ClientError, Health, Member
 from gossipd.client.services import list_instances
+from gossipd.core.diagnosis.advice import for_pair, shell_word
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
 from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, outages_suffix, status_json
@@ -52,7 +53,7 @@ def fetch_data(arguments: Arguments) -> dict[str, Any]:
     report = Report(health, members=members)
     status: dict[str, Any] = status_json(report)
     for trouble in status["troubles"]:
-        parts = split_commands(printable(trouble["advice"]))
+        parts = split_commands(printable(_advice_for_each(trouble["advice"], trouble["members"])))
         trouble["advice_parts"] = [{"text": part.text, "command": part.is_command} for part in parts]
     start = period_start(since or DEFAULT_SINCE, now)
     return {
@@ -66,6 +67,14 @@ def fetch_data(arguments: Arguments) -> dict[str, Any]:
         "status": status,
         "members": _members_json(members),
     }
+
+
+def _advice_for_each(advice: str, names: list[str]) -> str:
+    """Return a trouble's advice for the details of any of its members. The daemon names the first as an example."""
+    if len(names) < 2 or advice == for_pair(*names[:2]):  # only the member that has reported a bad path can test it
+        return advice
+    place = f"on {shell_word(names[0])}, "
+    return f"on this member, {advice.removeprefix(place)}" if advice.startswith(place) else advice
 
 
 def _headline(report: Report, members: list[Member]) -> str:
