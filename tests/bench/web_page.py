@@ -46,6 +46,16 @@ def with_round_trips(data: dict[str, Any], seed: int) -> dict[str, Any]:
     return data | {"members": [one | {"rtt_ms": round(rng.lognormvariate(0, 0.7), 3)} for one in data["members"]]}
 
 
+def with_problems(data: dict[str, Any], count: int) -> dict[str, Any]:
+    """Return `data` with further problems, which cannot be grouped because each has a reason of its own."""
+    groups = data["status"]["groups"]
+    added = [
+        groups[0] | {"cause": "handler", "members": [one["name"]], "reason": f"handler {n} fails", "shared_tags": []}
+        for n, one in enumerate(data["members"][:count])
+    ]
+    return data | {"status": data["status"] | {"groups": groups + added}}
+
+
 def cpu_ms(page: Page) -> float:
     """Return the CPU time that the page's main thread has used."""
     metrics = page.devtools("Performance.getMetrics")["metrics"]
@@ -69,6 +79,7 @@ def main() -> int:
             "nothing changes": (POLL, [after]),
             "a rack fails or returns": (POLL, [before, after]),
             "half the fleet fails or returns": (POLL, [after, half]),
+            "nothing changes, with 500 problems": (POLL, [with_problems(after, 500)]),
             "all round-trip times change": (POLL, [after, with_round_trips(after, 2)]),
         }
         views = {"table": polls | {"the order is reversed": (REVERSE, [])}, "map": polls}

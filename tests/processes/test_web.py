@@ -204,6 +204,16 @@ def test_every_problem_and_every_name_can_be_opened(blank, tmp_path):
     assert f"300 members: {HOSTILE}" in blank.text_of("#problems")
 
 
+def test_a_problem_stays_open_and_filtered_while_it_develops(page, data):
+    rack = data["status"]["groups"][0]
+    page.click(".problem .body > .link")
+    other = rack | {"members": rack["members"][:1], "since": shifted(rack["since"], -60)}
+    rack |= {"cause": "down", "members": rack["members"][1:], "since": shifted(rack["since"], 5), "reason": "are down"}
+    data["status"]["groups"].insert(0, other)
+    page.update(data)
+    assert page.rows() == rack["members"] and "are down" in page.text_of(".summary[aria-expanded=true]")
+
+
 def test_a_command_is_copied_without_the_words_around_it(page):
     page.run("[...document.querySelectorAll('.summary')].find(one => /not running/.test(one.textContent)).click()")
     command = page.texts(".problem .command code")[0]

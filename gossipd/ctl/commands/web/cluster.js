@@ -94,24 +94,27 @@ function readProblems(groups, earlier) {
     latest: Date.parse(group.latest),
   }));
   const family = problem => (problem.cause === "split" ? "down" : problem.cause);
+  const subjects = problem =>
+    (problem.members.length ? problem.members : [""]).map(name => `${family(problem)} ${name}`);
+  const earlierOf = new Map();
+  for (const old of earlier) for (const subject of subjects(old)) addTo(earlierOf, subject, old);
   const ids = new Set();
-  const pairs = problems.flatMap(problem =>
-    earlier
-      .filter(old => family(old) === family(problem))
-      .map(old => {
-        const common =
-          old.names.size + problem.names.size ? problem.members.filter(name => old.names.has(name)).length : 1;
-        return {problem, old, likeness: common && common + (old.reason === problem.reason ? 0.5 : 0)};
-      }),
-  );
-  for (const {problem, old, likeness} of pairs.sort((a, b) => b.likeness - a.likeness)) {
-    if (!likeness || problem.id || ids.has(old.id)) continue;
+  const pairs = problems.flatMap(problem => {
+    const candidates = subjects(problem).flatMap(subject => earlierOf.get(subject) ?? []);
+    return Array.from(
+      groupBy(candidates, old => old),
+      ([old, common]) => ({problem, old, likeness: common.length + (old.reason === problem.reason ? 0.5 : 0)}),
+    );
+  });
+  for (const {problem, old} of pairs.sort((a, b) => b.likeness - a.likeness)) {
+    if (problem.id || ids.has(old.id)) continue;
     problem.id = old.id;
     ids.add(old.id);
   }
   for (const problem of problems.filter(problem => !problem.id)) {
-    problem.id = `${problem.cause}-${Math.floor(problem.since / SECOND)}`;
-    while (ids.has(problem.id)) problem.id += "+";
+    const id = `${family(problem)}-${Math.floor(problem.since / SECOND)}`;
+    problem.id = id;
+    for (let n = ids.size; ids.has(problem.id); n++) problem.id = `${id}-${n}`;
     ids.add(problem.id);
   }
   return problems;

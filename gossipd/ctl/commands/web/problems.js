@@ -8,9 +8,9 @@ function problemsView(cluster, doubt) {
   const {problems} = cluster;
   // The most urgent problem opens by itself. None closes by itself, because the user may be reading it.
   if (problems.length && !view.expanded.has(problems[0].id)) view.expanded.set(problems[0].id, true);
+  const failure = mainFailure(cluster);
   const shown = problems.filter(
-    (problem, i) =>
-      i < PROBLEMS_SHOWN || isExpanded("problems") || isExpanded(problem.id) || problem === mainFailure(cluster),
+    (problem, i) => i < PROBLEMS_SHOWN || isExpanded("problems") || isExpanded(problem.id) || problem === failure,
   );
   const hidden = problems.length - shown.length;
   return h(
