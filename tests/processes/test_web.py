@@ -212,6 +212,8 @@ def test_a_problem_stays_open_and_filtered_while_it_develops(page, data):
     data["status"]["groups"].insert(0, other)
     page.update(data)
     assert page.rows() == rack["members"] and "are down" in page.text_of(".summary[aria-expanded=true]")
+    page.run("location.hash = 'problem=down-1'; location.reload()")
+    assert len(page.rows()) == 300 and page.text_of("#active") == "", "an unknown problem is not said to be over"
 
 
 def test_a_command_is_copied_without_the_words_around_it(page):

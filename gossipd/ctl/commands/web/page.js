@@ -69,13 +69,13 @@ function handleKey(event) {
 
 function start() {
   const data = JSON.parse(document.getElementById("data").textContent);
-  loadView();
   if (data.error === undefined) {
     accept(data);
   } else {
     connection.serverTime = Date.parse(data.now);
     connection.failure = daemonFailure(data.error);
   }
+  loadView(latest?.cluster);
   if (data.live) startPolling();
   document.addEventListener("keydown", handleKey);
   document.addEventListener("focusin", moveTabStop);
@@ -86,7 +86,7 @@ function start() {
   addEventListener("beforeprint", () => drawForPrinting(true));
   addEventListener("afterprint", () => drawForPrinting(false));
   addEventListener("hashchange", () => {
-    loadView();
+    loadView(latest?.cluster);
     draw();
   });
   draw();

@@ -11,10 +11,12 @@ const view = {
   copied: null, // {text, succeeded} for a moment after a copy
 };
 
-function loadView() {
+function loadView(cluster) {
   const parameters = new URLSearchParams(location.hash.slice(1));
   for (const [name, value] of Object.entries(VIEW_DEFAULTS)) view[name] = parameters.get(name) ?? value;
   view.tags = [...new Set(parameters.getAll("tag"))];
+  // An unknown ID does not show that the problem is over, because the ID depends on when the page first saw it.
+  if (!cluster?.problems.some(problem => problem.id === view.problem)) view.problem = "";
 }
 
 function saveView() {
