@@ -462,6 +462,21 @@ def test_a_row_that_moves_keeps_its_focus_and_a_removed_member_its_details(page,
     assert "no longer listed" in page.text_of("#details")
 
 
+def test_the_focus_stays_in_a_list_that_its_member_leaves(page, data):
+    page.click("#states button")
+    first, second, third, *_ = page.rows()
+    page.run("document.querySelector(arguments[0]).focus()", row(first))
+    members = {member["name"]: member for member in data["members"]}
+    members[first] |= {"status": "alive", "state": "alive"}
+    page.update(data)
+    assert first not in page.rows() and page.has_focus(row(second))
+    page.type(ENTER)
+    members[second] |= {"status": "alive", "state": "alive"}
+    page.update(data)
+    page.type(ESCAPE)
+    assert second not in page.rows() and page.has_focus("tr") and third in page.rows()
+
+
 def test_screen_readers_hear_only_changes_of_the_headline(page, data):
     assert page.texts("[role=status], [role=alert], [aria-live]") == [data["headline"]]
     page.run("(window.observer = new MutationObserver(() => window.heard = true))")

@@ -27,9 +27,10 @@ function toggleDetails(name, opener, inTable) {
 
 function closeDetails() {
   const {opener} = view.selected;
+  const neighbors = opener.isConnected ? neighborsOf(opener) : [];
   view.selected = null;
   draw();
-  opener.focus({preventScroll: true});
+  restoreFocus(opener, neighbors);
 }
 
 function closePopoverOnClickOutside({target}) {

@@ -30,6 +30,15 @@ function moveTabStop({target}) {
   target.setAttribute("tabindex", 0);
 }
 
+// Returns the other items in the list of `item`: the following ones, and then the preceding ones backward.
+function neighborsOf(item) {
+  if (!item?.matches("[data-item]")) return [];
+  const items = itemsOf(item),
+    index = items.indexOf(item);
+  return [...items.slice(index + 1), ...items.slice(0, index).reverse()];
+}
+
+const itemsOf = item => [...item.closest("[data-list]").querySelectorAll("[data-item]")];
 const itemAfter = (items, index, step) => items[Math.max(0, Math.min(items.length - 1, index + step))];
 
 function handleListKey(event) {
@@ -37,7 +46,7 @@ function handleListKey(event) {
   if (!item.matches("[data-item]") || event.altKey || event.ctrlKey || event.metaKey) return;
   if (KEY_STEPS.has(event.key)) {
     event.preventDefault();
-    const items = [...item.closest("[data-list]").querySelectorAll("[data-item]")],
+    const items = itemsOf(item),
       step = KEY_STEPS.get(event.key);
     const next = item.matches("tr") ? rowAfter(item, step) : itemAfter(items, items.indexOf(item), step);
     next.focus({preventScroll: true});

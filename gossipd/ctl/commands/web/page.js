@@ -13,7 +13,8 @@ function draw() {
     doubt = currentDoubt(cluster),
     summary = summarize(cluster, doubt);
   const {selected} = view,
-    focused = document.activeElement;
+    focused = document.activeElement,
+    neighbors = neighborsOf(focused);
   if (selected) selected.member = cluster.byName.get(selected.name) ?? selected.member;
   keepingScrollPosition(() => {
     document.body.className = `level-${summary.level}${doubt ? " in-doubt" : ""}`;
@@ -34,15 +35,16 @@ function draw() {
   ensureTabStops();
   updateTab(summary);
   announce(summary);
-  if (document.activeElement !== focused) restoreFocus(focused);
+  if (document.activeElement !== focused) restoreFocus(focused, neighbors);
 }
 
 // Gives the focus back to an element that was moved, or to its successor, as when a dot on the map becomes a cross.
-function restoreFocus(element) {
-  const name = element?.dataset?.name;
-  const successor = () =>
-    [...document.querySelectorAll("#members [data-name]")].find(other => other.dataset.name === name);
-  (element?.isConnected ? element : element?.matches("[role=button]") && successor())?.focus?.({preventScroll: true});
+// If the element has left its list, the first of its `neighbors` that remains gets the focus.
+function restoreFocus(element, neighbors) {
+  const successors = element?.matches("[role=button]")
+    ? [...document.querySelectorAll("#map .lane [data-name]")].filter(one => one.dataset.name === element.dataset.name)
+    : [];
+  [element, ...successors, ...neighbors].find(one => one?.isConnected)?.focus({preventScroll: true});
 }
 
 function drawIfInDoubt() {
