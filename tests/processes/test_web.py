@@ -5,6 +5,7 @@ The tests share the browser and the fleet. Those that need no polling use a snap
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -341,6 +342,16 @@ def test_the_map_shows_a_slow_rack_and_keeps_its_menu(page, data):
     assert page.run("return document.activeElement === menu && menu.value") == "tag rack"
 
 
+def test_the_map_puts_a_lost_rack_before_a_larger_one_with_more_failures(page, data):
+    for member in data["members"]:
+        if member["tags"]["rack"] in ("r2", "r3"):
+            member["status"] = "failed" if member["tags"]["rack"] == "r2" else member["status"]
+            member["tags"]["rack"] = "r2"
+    page.update(data)
+    page.click("#members .segments button:last-child")
+    assert [lane.split()[0] for lane in page.texts("#map .lane .what")[:2]] == ["rack=r7", "rack=r2"]
+
+
 def test_short_names_are_distinct_and_never_cut_off(blank, data, tmp_path):
     data["members"][5] |= {"name": "x" * 255, "short_name": "x" * 255}
     data["members"][6] |= {"name": "東京" * 40, "short_name": "東京" * 40}
@@ -381,6 +392,7 @@ def test_the_timeline_begins_with_the_rack_and_fits_the_incident(page):
     assert page.box(".track i")["width"] / page.box(".track")["width"] < 0.2
     page.click("#timeline .segments button:nth-child(3)")
     assert any(label[-1].isalpha() or " " in label for label in page.texts("#timeline .axis span")), "it has a date"
+    assert re.match(r"\d+ \w{3} \d\d:\d\d to \d+ \w{3} \d\d:\d\d ", page.text_of("#timeline .note"))
 
 
 def test_since_selects_the_range_of_the_timeline(blank, fleet, tmp_path):

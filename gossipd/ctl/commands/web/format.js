@@ -46,9 +46,15 @@ function formatDay(time) {
 
 const isSameDay = (a, b) => new Date(a).toDateString() === new Date(b).toDateString();
 
+const formatDayAndTime = time => `${formatDay(time)} ${formatClock(time).slice(0, 5)}`;
+
 // Formats a time, with its date unless that is the date of `now`.
-function formatMoment(time, now) {
-  return isSameDay(time, now) ? formatClock(time) : `${formatDay(time)} ${formatClock(time).slice(0, 5)}`;
+const formatMoment = (time, now) => (isSameDay(time, now) ? formatClock(time) : formatDayAndTime(time));
+
+// Formats the two ends of a period. If one needs its date, both get it, so that the end does not seem to come first.
+function formatPeriod(from, word, to, now) {
+  const format = isSameDay(from, now) ? formatClock : formatDayAndTime;
+  return `${format(from)} ${word} ${format(to)}`;
 }
 
 // Returns the time zone as an offset, such as "UTC+05:30", because abbreviations are ambiguous.

@@ -26,8 +26,9 @@ function mapView(cluster, members) {
       median = medianOf(members.filter(isMeasured).map(member => member.rtt));
     return {label, members, failed, median, standsOut: 2 * failed > members.length || median > SLOW_FACTOR * usual};
   });
+  const lost = lane => lane.failed / lane.members.length;
   lanes.sort(
-    (a, b) => b.standsOut - a.standsOut || b.failed - a.failed || compare(naturalKey(a.label), naturalKey(b.label)),
+    (a, b) => b.standsOut - a.standsOut || lost(b) - lost(a) || compare(naturalKey(a.label), naturalKey(b.label)),
   );
   const slowest = members
     .filter(isMeasured)

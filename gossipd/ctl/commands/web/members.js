@@ -59,7 +59,7 @@ function stateFilters(members) {
         "button",
         {key: state, class: "chip", ...chooses("state", state, "")},
         mark(state),
-        `${formatCount(byState.get(state)?.length ?? 0)} ${state}`,
+        `${formatCount(byState.get(state)?.length ?? 0)} ${state === "trouble" ? "in trouble" : state}`,
       ),
     ),
   );

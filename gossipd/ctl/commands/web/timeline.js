@@ -70,7 +70,7 @@ function timelineView(past, doubt) {
     h(
       "p",
       {class: "note"},
-      `${formatMoment(start, now)} to ${formatMoment(end, now)} ${formatZone(end)}. `,
+      `${formatPeriod(start, "to", end, now)} ${formatZone(end)}. `,
       sourceNote(past),
     ),
   );
@@ -142,7 +142,7 @@ function rowText({state, names, bursts, from, lasts}, now) {
     return `${verb} ${bursts.length} times, ${lasts ? "now since" : "last at"} ${formatMoment(last.from, now)}`;
   }
   const latest = last.episodes.at(-1).from;
-  if (latest - from > 2 * MINUTE) return `${verb} between ${formatMoment(from, now)} and ${formatMoment(latest, now)}`;
+  if (latest - from > 2 * MINUTE) return `${verb} between ${formatPeriod(from, "and", latest, now)}`;
   if (lasts) return `${verb} since ${formatMoment(from, now)}`;
   const ending = last.to > from && isBad(last) ? `, over after ${formatDuration(last.to - from)}` : "";
   return `${verb} at ${formatMoment(from, now)}${ending}`;
