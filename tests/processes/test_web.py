@@ -340,6 +340,14 @@ def test_the_map_shows_a_slow_rack_and_keeps_its_menu(page, data):
     assert lanes[1].startswith("rack=r3") and [lane for lane in lanes if "40 ms" in lane] == lanes[1:2]
     assert page.box('[aria-label="rack=r3"] circle')["left"] > page.box('[aria-label="rack=r2"] circle')["right"] + 100
     assert page.run("return document.activeElement === menu && menu.value") == "tag rack"
+    assert len(page.texts('[aria-label="rack=r7"] [data-name]')) == 5
+    page.click('[aria-label="rack=r7"] .link')
+    assert len(page.texts('[aria-label="rack=r7"] [data-name]')) == 25
+    for slowest_ms, end in ((29.0, "100"), (9.0, "10"), (11.0, "30")):
+        for member in data["members"]:
+            member["rtt_ms"] = slowest_ms if member["tags"]["rack"] == "r3" else 0.5
+        page.update(data)
+        assert page.texts(".scale .axis span")[-1] == end, "the axis shrinks only if it is much too long"
 
 
 def test_the_map_puts_a_lost_rack_before_a_larger_one_with_more_failures(page, data):
@@ -350,6 +358,13 @@ def test_the_map_puts_a_lost_rack_before_a_larger_one_with_more_failures(page, d
     page.update(data)
     page.click("#members .segments button:last-child")
     assert [lane.split()[0] for lane in page.texts("#map .lane .what")[:2]] == ["rack=r7", "rack=r2"]
+
+
+def test_the_map_of_a_small_cluster_names_a_failed_member(blank, data, tmp_path):
+    failed = next(member for member in data["members"] if member["status"] == "failed")
+    show(blank, data | {"members": [failed]}, tmp_path)
+    blank.click("#members .segments button:last-child")
+    assert blank.texts("#map .lane .what") == [f"{failed['short_name']} failed"]
 
 
 def test_short_names_are_distinct_and_never_cut_off(blank, data, tmp_path):

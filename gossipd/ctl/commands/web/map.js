@@ -7,16 +7,19 @@ const OWN_LANES_DEFAULT_MAX = 30; // up to this many members, each has its own l
 const SLOWEST_SHOWN = 5;
 const SLOW_FACTOR = 5; // a lane that is so much slower than the cluster comes first
 const CROWDED_MEMBERS = 60; // a lane with more members is higher
+const MARKS_SHOWN = 5; // in a lane, further members without a measurement are behind a button
+const SCALE_SLACK = 4; // a little more than the ratio between two ticks
 const RTT_MIN_MS = 0.01;
 const RTT_TICKS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000, 3000, 10000, 30000];
+
+let scale = {low: Infinity, high: 0}; // the ends of the axis that was last drawn
 
 function mapView(cluster, members) {
   const choices = laneChoices(cluster);
   if (!choices.has(view.lanes)) view.lanes = defaultLanes(cluster, choices);
   const isMeasured = member => member.rtt > 0 && member.name !== cluster.node;
   const times = cluster.members.filter(isMeasured).map(member => Math.max(RTT_MIN_MS, member.rtt));
-  const low = RTT_TICKS_MS.findLast(ms => ms <= times.reduce((a, b) => Math.min(a, b), times[0] ?? 1));
-  const high = RTT_TICKS_MS.find(ms => ms > times.reduce((a, b) => Math.max(a, b), low)) ?? RTT_TICKS_MS.at(-1);
+  const {low, high} = fitScale(times);
   const position = ms =>
     `${(5 + (90 * Math.log(Math.min(high, Math.max(low, ms)) / low)) / Math.log(high / low || 1)).toFixed(1)}%`;
   const ticks = RTT_TICKS_MS.filter(ms => low <= ms && ms <= high);
@@ -36,7 +39,7 @@ function mapView(cluster, members) {
     .slice(0, SLOWEST_SHOWN);
   return h(
     "div",
-    {id: "map"},
+    {id: "map", style: {"--grid": ticks.map(ms => `var(--grid-line) ${position(ms)} 0 / 1px 100% no-repeat`).join()}},
     h(
       "div",
       {class: "options"},
@@ -74,9 +77,19 @@ function mapView(cluster, members) {
     h(
       "div",
       {"data-list": true, onclick: onMarkClick, onpointerover: showMarkName},
-      lanes.map(lane => laneView(cluster, lane, isMeasured, position, ticks)),
+      lanes.map(lane => laneView(cluster, lane, isMeasured, position)),
     ),
   );
+}
+
+// Returns the ends of the axis. They stay while it is only a little too long, or else one member that hovers around a
+// tick would make all dots jump.
+function fitScale(times) {
+  const low = RTT_TICKS_MS.findLast(ms => ms <= times.reduce((a, b) => Math.min(a, b), times[0] ?? 1));
+  const high = RTT_TICKS_MS.find(ms => ms > times.reduce((a, b) => Math.max(a, b), low)) ?? RTT_TICKS_MS.at(-1);
+  const isClose = (outer, inner) => inner <= outer && outer <= SCALE_SLACK * inner;
+  scale = {low: isClose(low, scale.low) ? scale.low : low, high: isClose(scale.high, high) ? scale.high : high};
+  return scale;
 }
 
 const medianOf = numbers => Float64Array.from(numbers).sort()[numbers.length >> 1];
@@ -100,13 +113,13 @@ function defaultLanes(cluster, choices) {
 }
 
 function laneOf(member) {
-  if (view.lanes === "member") return member.state === "failed" ? "no response" : member.label;
+  if (view.lanes === "member") return member.label;
   if (view.lanes === "state") return member.state;
   const key = view.lanes.slice("tag ".length);
   return member.tags.has(key) ? tagText(key, member.tags.get(key)) : `no ${printable(key)}`;
 }
 
-function laneView(cluster, lane, isMeasured, position, ticks) {
+function laneView(cluster, lane, isMeasured, position) {
   const {label, members, failed} = lane,
     median = lane.median ? formatRtt(lane.median) : "";
   // The unhealthy members are drawn last, so that no dot covers them.
@@ -115,6 +128,8 @@ function laneView(cluster, lane, isMeasured, position, ticks) {
     isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
   const waiting = members.length - measured.length - marked.length;
+  const id = `lane ${label}`,
+    isLong = marked.length > 2 * MARKS_SHOWN;
   let summary = `${pluralize(members.length, "member")}${median && ` · ${median}`}`;
   if (isOwn) summary = median || (members[0].name === cluster.node ? "this node" : members[0].state);
   else if (failed)
@@ -132,17 +147,22 @@ function laneView(cluster, lane, isMeasured, position, ticks) {
     h(
       "svg",
       {},
-      ticks.map(ms => h("line", {key: ms, x1: position(ms), x2: position(ms), y1: 0, y2: "100%"})),
       measured.map(member => dotView(member, position(member.rtt), measured.length > 1)),
     ),
     h(
       "span",
       {class: "unmeasured"},
-      marked.map(member =>
+      (isLong && !isExpanded(id) ? marked.slice(0, MARKS_SHOWN) : marked).map(member =>
         memo("span", member.name, [member.state, isSelected(member.name)], () =>
           h("span", markAttributes(member), MARKS[member.state]),
         ),
       ),
+      isLong &&
+        h(
+          "button",
+          {key: "more", class: "link", ...ITEM, ...toggles(id)},
+          isExpanded(id) ? "Show fewer" : `${formatCount(marked.length - MARKS_SHOWN)} more`,
+        ),
       waiting > 0 && h("small", {key: "waiting", class: "dim"}, `${formatCount(waiting)} alive`),
     ),
   );

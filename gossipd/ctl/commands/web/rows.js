@@ -82,7 +82,8 @@ function drawNearRows() {
 function rowAfter(row, step) {
   const {members} = listing,
     body = row.parentElement;
-  const {name} = itemAfter(members, members.findIndex(member => member.name === row.dataset.name), step);
+  const index = members.findIndex(member => member.name === row.dataset.name),
+    {name} = itemAfter(members, index, step);
   listing.drawn.add(name);
   patch(body, rowsAndGaps());
   return [...body.children].find(other => other.dataset.name === name);
