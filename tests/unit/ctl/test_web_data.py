@@ -69,6 +69,7 @@ def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster(ctl, daem
     ("members", "advice", "shown"),
     [
         (["a b", "beta"], "on 'a b', run: gossipctl status", "on this member, run:"),
+        (["-a", "beta"], "on -- -a, run: gossipctl status", "on this member, run:"),
         (["beta"], "on beta, run: gossipctl status", "on beta, run:"),
         (["alpha", "beta"], "on alpha, run: gossipctl reachability beta", "on alpha, run:"),
         (["alpha", "beta"], "on beta, run: gossipctl reachability alpha", "on beta, run:"),

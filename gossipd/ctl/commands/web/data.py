@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from datetime import datetime, timedelta
 from functools import lru_cache
+from shlex import quote
 from time import time
 from typing import Any
 
 from gossipd.client.blocking import Client, ClientError, Health, Member
 from gossipd.client.services import list_instances
-from gossipd.core.diagnosis.advice import for_pair, shell_word
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.members import member_json
 from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, outages_suffix, status_json
@@ -71,10 +71,9 @@ def fetch_data(arguments: Arguments) -> dict[str, Any]:
 
 def _advice_for_each(advice: str, names: list[str]) -> str:
     """Return a trouble's advice for the details of any of its members. The daemon names the first as an example."""
-    if len(names) < 2 or advice == for_pair(*names[:2]):  # only the member that has reported a bad path can test it
+    if len(names) < 2 or "gossipctl reachability" in advice:  # a path is tested from the member that has reported it
         return advice
-    place = f"on {shell_word(names[0])}, "
-    return f"on this member, {advice.removeprefix(place)}" if advice.startswith(place) else advice
+    return re.sub(f"^on (-- )?{re.escape(quote(names[0]))}, ", "on this member, ", advice)
 
 
 def _headline(report: Report, members: list[Member]) -> str:
