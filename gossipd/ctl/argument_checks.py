@@ -28,6 +28,8 @@ _SELECTOR = re.compile(
 _LOOSE_SELECTOR = re.compile(r"(?:\s-|--)\s*(node|batch|tag)", re.IGNORECASE)
 # A list in brackets or braces: [web, db] or {web,db}.
 _BRACKETED_LIST = re.compile(r"\[(\s*\w{2,}\s*(?:,\s*\w{2,}\s*)+)\]|\{(.*,.*)\}")
+# A range such as web[1,3], which must not be split at its comma.
+_COMMA_IN_BRACKETS = re.compile(rf"\[[0-9 /-]*[{COMMAS}]")
 # The parts of a regular expression in which a comma is intentional: quotations, escapes, classes and repeat counts.
 _REGEX_SYNTAX = re.compile(r"\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^]])*\]|\{\d+,\d*\}", re.DOTALL)
 
@@ -83,7 +85,7 @@ def _split_list(text: str) -> list[str]:
 
 def list_advice(text: str, option: str = "") -> str:
     """Return a warning if `text`, an argument or the value of `option`, looks like a list of names; otherwise ""."""
-    if not any(comma in text for comma in COMMAS):
+    if not any(comma in text for comma in COMMAS) or _COMMA_IN_BRACKETS.search(text):
         return ""
     several = " ".join(f"{option} {quote(item)}".lstrip() for item in _split_list(text))
     return f"{text!r} is treated as one name; for several, write: {several}"

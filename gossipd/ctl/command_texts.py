@@ -68,6 +68,7 @@ TEXTS = {
     ),
     "members": CommandText(
         description=(
+            "NAME may be a range or list, such as web[1-3],db1, unless a member has that very name. "
             "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
             "The status alive also matches members that are suspect. With a single NAME, the command also shows "
             "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
@@ -314,7 +315,8 @@ TEXTS = {
             "match an empty tag. If PAYLOAD is -, it is read from standard input. It may have up to 1000000 bytes. "
             "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign.\n"
             f"{_ROLLING_RUNS}\nExit status 1: the query could not be signed. "
-            "Exit status 3: no live member matches, or none has a handler. "
+            "Exit status 3: no live member matches, or none has a handler. A member in the row unknown may have one, "
+            "so it makes the status 0 instead, or 4 with --batch or --require-handler. "
             "Exit status 4: a member is in the row failed, no result, unsupported or no ack; or gossipctl cannot "
             "tell which members should have responded; or, with --node or --batch, a member is not alive; or --wait "
             "has stopped the run. See "

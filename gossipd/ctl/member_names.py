@@ -9,7 +9,8 @@ import sys
 
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.name_lists import MESSAGE_MARGIN, fold_names
-from gossipd.ctl.output import CommandFailed, Exit, warn
+from gossipd.ctl.output import CommandFailed, Exit
+from gossipd.ctl.ranges import RangeError, names_for
 from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 
 TYPE_CHECKING = False
@@ -26,9 +27,22 @@ def require_member(name: str, known: Collection[str], arguments: Arguments) -> N
     """Raise CommandFailed, with suggestions if there are any, unless `name` is among the `known` names."""
     if name in known:
         return
-    if "," in name:
-        warn(f"warning: {arguments.name} takes one name, not a list: repeat it for each member")
+    reject_range(name, known, arguments)
     raise CommandFailed(Exit.NO_MATCH, f"no member is named {name!r}{suggest_members([name], known)}")
+
+
+def reject_range(word: str, known: Collection[str], arguments: Arguments) -> None:
+    """Raise CommandFailed if `word`, where a command takes exactly one name, is a range or list."""
+    members = set(known)
+    try:
+        names = names_for(word, members)
+    except RangeError:
+        return
+    if names == [word]:
+        return
+    example = next((name for name in names if name in members), None)
+    advice = f"; run it for one member at a time, such as {example!r}" if example else ", and it matches no member"
+    raise CommandFailed(Exit.NO_MATCH, f"{arguments.name} needs one name, but {word!r} is a range or list{advice}")
 
 
 def suggest_members(unknown: Iterable[str], known: Collection[str]) -> str:

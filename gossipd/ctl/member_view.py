@@ -10,6 +10,7 @@ from gossipd.ctl.tables import (
     KEEP,
     MINOR,
     PROMPT_ROWS,
+    REASON,
     WHOLE,
     align,
     column_for,
@@ -118,6 +119,8 @@ class MemberView:
             keys = [text.partition("=")[0] for text in filters]
             return TagColumn(heading, cells, members, self._cluster, keys, _incident_key(self._cluster))
         if heading == "REASON":
+            if all(member.shown_status in ("failed", "suspect") for member in members):
+                return column_for(REASON, heading, cells)
             return TextColumn(heading, cells, [gist_of(cell) for cell in cells])
         return column_for(_ROLES[heading], heading, cells)
 

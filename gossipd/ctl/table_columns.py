@@ -22,7 +22,9 @@ SHARED_WIDTH_MIN = 4  # random identifiers share less than this by chance; if th
 CUT_WIDTH_MIN = 8  # nothing is cut to less than this
 TEXT_WIDTHS = (96, 80, 64, 48, 40, 32)  # several columns of text give way in turns, so that they share the room
 READABLE_TEXT_WIDTH = 24
-TEXT_WIDTH_MIN = 12
+TEXT_WIDTH_MIN = 12  # without the mark; the gist of each known cause of a failure fits
+SHORT_REASON_WIDTH = 32  # a reason that is no wider stays whole until names are down to the next width
+READABLE_NAME_WIDTH = 20
 
 _ADDRESS_CHARACTERS = frozenset("0123456789abcdefABCDEF.:[]")
 
@@ -93,7 +95,7 @@ class TextColumn(Column):
             (Stage.NOISE, self.width_of(self._gists)),
             *((Stage.LENGTH, width) for width in TEXT_WIDTHS),
             (Stage.EXCEPTIONS, READABLE_TEXT_WIDTH),
-            (Stage.REMAINDERS, TEXT_WIDTH_MIN),
+            (Stage.REMAINDERS, TEXT_WIDTH_MIN + len(self.mark)),
             (Stage.TEXTS, HIDDEN),
         ]
 
@@ -102,6 +104,19 @@ class TextColumn(Column):
         return [
             cell if display_width(cell) <= width else cut(gist, width, self.mark)
             for cell, gist in zip(self.cells, self._gists, strict=True)
+        ]
+
+
+class ReasonColumn(TextColumn):
+    """What is wrong with each row. It gives way last, or first if it is empty."""
+
+    def offers(self) -> list[tuple[int, int]]:
+        if not any(self.cells):
+            return [(Stage.NOISE, HIDDEN)]
+        return [
+            (Stage.NOISE, self.width_of(self.within(SHORT_REASON_WIDTH))),
+            (Stage.LAST_RESORT, TEXT_WIDTH_MIN + len(self.mark)),
+            (Stage.LAST_RESORT, HIDDEN),
         ]
 
 
@@ -126,6 +141,7 @@ class NameColumn(Column):
             (Stage.EXCEPTIONS, usual_width),
             (Stage.LONG_HOSTS, max(shortest_width, SHORT_NAME_WIDTH)),
             (Stage.REMAINDERS, shortest_width),
+            (Stage.LAST_RESORT, READABLE_NAME_WIDTH),
             *super().offers(),
         ]
 

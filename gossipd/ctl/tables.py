@@ -20,6 +20,7 @@ PROMPT_ROWS = 1  # the rows of a screen that the shell's next prompt takes
 KEEP = "keep"  # is cut only if nothing else helps
 NAMES = "names"  # the names of members, which lose what they share
 TEXT = "text"  # loses its end
+REASON = "reason"  # says what is wrong, so names and addresses give way first
 PATH = "path"  # loses its start
 WHOLE = "whole"  # is shown whole or not at all, like an address
 MINOR = "minor"  # the same, but is hidden sooner
@@ -84,12 +85,16 @@ def align(heading: list[str], rows: list[list[str]], color_column: int | None = 
 
 def column_for(role: str, heading: str, cells: list[str], member_names: Iterable[str] = ()) -> Column:
     """Return the column for a role."""
-    from gossipd.ctl.table_columns import Column, NameColumn, Stage, TextColumn, WholeColumn
+    from gossipd.ctl.table_columns import Column, NameColumn, ReasonColumn, Stage, TextColumn, WholeColumn
 
     if role == KEEP:
         return Column(heading, cells)
     if role == NAMES:
         return NameColumn(heading, cells, member_names)
+    if role == REASON:
+        from gossipd.ctl.reasons import gist_of
+
+        return ReasonColumn(heading, cells, [gist_of(cell) for cell in cells])
     if role in (TEXT, PATH):
         return TextColumn(heading, cells, keep_end=role == PATH)
     return WholeColumn(heading, cells, Stage.MINOR_COLUMNS if role == MINOR else Stage.WHOLE_COLUMNS)
@@ -122,7 +127,7 @@ def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: 
     """
     if not losses:
         return ""
-    command = _command_line(arguments, without) if arguments else ""
+    command = command_line(arguments, without) if arguments else ""
     if command and display_width(f"{command} | cat") <= width:
         advice = f"run: {command} | cat"
     else:
@@ -142,7 +147,7 @@ def fill_lines(items: list[str], width: int, first: str, separator: str = " ") -
     return lines
 
 
-def _command_line(arguments: Arguments, without: Sequence[str]) -> str:
+def command_line(arguments: Arguments, without: Sequence[str] = ()) -> str:
     """Return the command line for a shell, or "" if it has a secret or cannot be shown as it is."""
     if arguments.text("rpc_auth"):
         return ""

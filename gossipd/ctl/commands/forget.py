@@ -14,11 +14,11 @@ from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.member_names import require_member, suggest_members
+from gossipd.ctl.member_names import suggest_members
 from gossipd.ctl.name_lists import MESSAGE_LINES_MAX, MESSAGE_MARGIN, describe_names, fold_names, name_lines
 from gossipd.ctl.output import CommandFailed, Exit, format_duration, pluralize, printable, show, warn
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.ranges import RangeError, expand, fold, name_order
+from gossipd.ctl.ranges import RangeError, fold, name_order, names_for
 from gossipd.ctl.reasons import shows_daemon_ended
 from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.wrapping import wrap
@@ -80,7 +80,7 @@ def run(arguments: Arguments) -> int:
     if is_single and words[0] in members:  # an earlier daemon would log an error for the requests of `_read_view`
         return _forget_one(words[0], arguments)
     view = _read_view(members, arguments)
-    names = _named_members(words, view.names, arguments)
+    names = _named_members(words, view.names)
     doubtful: set[str] = set()
     if failed_for_s is not None:
         names = _failed_for(failed_for_s, names, view)
@@ -146,14 +146,13 @@ def _troubles(client: Client) -> list[Trouble]:
         return []
 
 
-def _named_members(words: list[str], known: list[str], arguments: Arguments) -> list[str]:
+def _named_members(words: list[str], known: list[str]) -> list[str]:
     """Return the names that the arguments stand for, each once. Raises CommandFailed unless all are `known`."""
     known_set = set(known)
     names: dict[str, None] = {}
     for word in words:
         try:
-            is_name = word in known_set or not any(character in word for character in "[],\\")
-            names |= dict.fromkeys([word] if is_name else expand(word))
+            names |= dict.fromkeys(names_for(word, known_set))
         except RangeError as error:
             text = f"no member is named {word!r}, and it is not a range like 'web[1-3],db1': {error}"
             raise CommandFailed(Exit.NO_MATCH, text) from None
@@ -163,11 +162,9 @@ def _named_members(words: list[str], known: list[str], arguments: Arguments) -> 
     if len(unknown) > 1:
         suggestion = suggest_members(unknown, known_set.difference(names))
         raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: no members are named {_brief(unknown)}{suggestion}")
-    for name in unknown:
-        try:
-            require_member(name, known, arguments)
-        except CommandFailed as error:
-            raise CommandFailed(error.code, f"nothing was forgotten: {error}") if len(names) > 1 else error from None
+    if unknown:
+        text = f"no member is named {unknown[0]!r}{suggest_members(unknown, known)}"
+        raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: {text}" if len(names) > 1 else text)
     return list(names)
 
 

@@ -21,7 +21,7 @@ def run(arguments: Arguments) -> int:
             coordinate = client.coordinate(name)
             if coordinate is None:
                 problem = f"no coordinate for {name!r}: unknown member, or not measured yet"
-                raise CommandFailed(Exit.NO_MATCH, problem + _suggest_member(client, name))
+                raise CommandFailed(Exit.NO_MATCH, problem + _suggest_member(client, name, arguments))
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
     show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)}, _format_estimate(names, rtt_ms))
@@ -35,9 +35,10 @@ def _format_estimate(names: list[str], rtt_ms: float) -> str:
     return "".join(f"{line}\n" for line in (fill_lines(parts, size[0], "") if size else [" ".join(parts)]))
 
 
-def _suggest_member(client: Client, name: str) -> str:
-    """Return the suggestion for `name` if no member has it, or ""."""
-    from gossipd.ctl.member_names import suggest_members
+def _suggest_member(client: Client, name: str, arguments: Arguments) -> str:
+    """Return the suggestion for `name` if no member has it, or "". Raises CommandFailed if it is a range."""
+    from gossipd.ctl.member_names import reject_range, suggest_members
 
     known = [member.name for member in client.members()]
+    reject_range(name, known, arguments)
     return "" if name in known else suggest_members([name], known)

@@ -14,7 +14,7 @@ from gossipd.ctl.services import instance_json, suggest_service
 from gossipd.ctl.tables import (
     KEEP,
     NAMES,
-    TEXT,
+    REASON,
     WHOLE,
     count_states,
     is_taller_than_screen,
@@ -99,7 +99,7 @@ def _format_table(instances: list[ServiceInstance], members: list[Member], argum
         for one in instances
     ]
     heading = ["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"]
-    roles = [KEEP, NAMES, WHOLE, KEEP, TEXT]
+    roles = [KEEP, NAMES, WHOLE, KEEP, REASON]
     names = [printable(member.name) for member in members]
     return table(heading, rows, 3, roles=roles, arguments=arguments, footer=footer, member_names=names)
 

@@ -100,11 +100,10 @@ def test_other_text_and_anything_after_two_hyphens_is_a_payload(ctl, daemon, wor
         ("members --tag 'role={web,db}'", "--tag 'role=web|db'"),
         ("query x --node alpha --node beta --tag role=web", "does not match: beta"),
         ("members --status alive,failed", "--status 'alive|failed'"),
-        ("members alpha,beta", "write: alpha beta"),
+        ("members alpha\uff0cbeta", "write: alpha beta"),
         ("query x --node alpha\uff0cbeta", "--node alpha --node beta"),
         ("tags unset a,b", "write: a b"),
         ("tags set a=1,b=2", "tags set a=1 b=2"),
-        ("force-leave a,b", "one name"),
         ("query x --tag role=", "'role=^$'"),
     ],
 )

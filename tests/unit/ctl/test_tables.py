@@ -8,10 +8,11 @@ from random import Random
 
 import pytest
 
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands.keys import _summarize_outcomes
 from gossipd.ctl.output import display_width
-from gossipd.ctl.reasons import gist_of
+from gossipd.ctl.reasons import gist_of, shows_daemon_ended
 from gossipd.ctl.table_columns import NameColumn, cut_end
 from gossipd.ctl.tables import KEEP, MINOR, NAMES, PATH, TEXT, WHOLE, natural_order, note_on_cuts, table
 from tests.unit.daemon.rpc.fakes import a_member
@@ -237,10 +238,7 @@ def test_numbers_in_names_are_sorted_by_value():
     [
         (SILENT, "no response"),
         ("declared dead by a: port refused, seen by a, b", "port refused"),
-        (
-            "declared dead by a: has another encryption key, or none; no response for 1 s",
-            "has another encryption key, or none",
-        ),
+        ("declared dead by a: has another encryption key, or none; no response for 1 s", "key mismatch"),
         ("declared dead by a", "declared dead"),
         ("suspected by a", "suspected"),
         ("something new, and more", "something new, and more"),
@@ -283,3 +281,43 @@ def test_the_name_of_an_instance_cannot_be_taken_for_a_member_without_the_servic
 def test_identifiers_that_share_a_character_by_chance_keep_their_start():
     names = ["c4b2883df2770147995db67cbebb36fa", "caa69d87fa24c9f5a1b42672315b8afa", "350cd2f9b330047d3c5cacb3456fa655"]
     assert NameColumn("NAME", names).within(14) == ["c4b2883…bb36fa", "caa69d8…5b8afa", "350cd2f…6fa655"]
+
+
+MIXED_NAMES = [
+    "pg-replica-01.db.fra1.prod.example.com",
+    "web-01.fra1.prod.example.com",
+    f"ip-10-0-12-142{DOMAIN}",
+    "gke-prod-europe-west3-default-pool-5f8c2a1b-x7kq-canary",
+    "lb1",
+]
+
+
+@pytest.mark.parametrize(("columns", "reason"), [(50, "exit 1…"), (80, "the check exited with status 1")])
+def test_names_and_addresses_give_way_to_the_reason_of_an_instance(ctl, daemon, terminal, columns, reason):
+    daemon.backend.member_list = [
+        a_member(name, host, tags={"service:postgres": "5432:down:exit-1" if host == 1 else "5432"})
+        for host, name in enumerate(MIXED_NAMES, start=1)
+    ]
+    terminal(columns, 24)
+    out = ctl("services")[1]
+    assert f"down   {reason}\n" in out and max(map(display_width, out.splitlines())) <= columns
+
+
+def test_an_empty_column_of_reasons_is_the_first_to_give_way(ctl, daemon, terminal):
+    daemon.backend.member_list = a_fleet(3)
+    terminal(76, 24)
+    out = ctl("services")[1]
+    assert "REASON" not in out and "…" not in out and "ADDRESS" in out
+
+
+@pytest.mark.parametrize("cause", CAUSE_TEXT)
+def test_each_cause_of_a_failure_is_readable_at_80_columns(ctl, daemon, terminal, cause):
+    reason = f"declared dead by lb2: {CAUSE_TEXT[cause]}; no response for 4.1 s, suspected by lb2"
+    daemon.backend.member_list = [
+        a_member(name, host, "failed", state="dead", reason=reason, tags={"role": "database"})
+        for host, name in enumerate(MIXED_NAMES, start=1)
+    ]
+    terminal(80, 24)
+    assert ctl("members", "--failed", "-o", "wide")[1].count(f"  {gist_of(reason)}…\n") == len(MIXED_NAMES)
+    assert len({gist_of(text).split()[0] for text in CAUSE_TEXT.values()}) == len(CAUSE_TEXT)
+    assert shows_daemon_ended(reason) == (cause in (Cause.PORT_REFUSED, Cause.STOPPED))

@@ -126,7 +126,36 @@ def test_one_output_that_cannot_fit_does_not_make_the_others_wrap(terminal, ctl,
     for number, name in enumerate(fleet_names(15)):
         cluster.add(name, f"{number:076}".encode() if number == 0 else f"{number:068}".encode())
     terminal()
-    assert sum(len(line) > 80 for line in ctl("query", "x", "-o", "fold")[1].splitlines()) == 1
+    answers = ctl("query", "x", "-o", "fold")[1].partition("\n\n")[0]
+    assert widest(answers) <= 80 and len(answers.splitlines()) == 16 and f"\n  {0:076}\n" in answers
+
+
+@pytest.mark.parametrize("columns", [60, 80, 160])
+def test_a_failure_among_mixed_names_does_not_wrap(terminal, ctl, cluster, columns):
+    names = ["lb1", *fleet_names(3), "gke-prod-europe-west3-default-pool-5f8c2a1b-x7kq.c.shop.internal"]
+    for name in names:
+        cluster.add(name, b"6.1.0-18-amd64\n")
+    for name in ("db1", "gke-test-us-east1-highmem-nodes-77aa01bc-m2zp.c.shop.internal"):
+        cluster.add(name, b"oops\n", Status=1)
+    terminal(columns)
+    answers = ctl("query", "kernel")[1].partition("\n\n")[0]
+    assert widest(answers) <= columns and answers.count("[failed, status 1 after 0.1 s]") == 2
+    assert all(name in answers for name in names) == (columns == 160)
+
+
+@pytest.mark.parametrize("words", [[], ["-o", "fold"]])
+def test_a_member_that_runs_serf_does_not_hide_that_no_other_has_a_handler(ctl, cluster, words):
+    cluster.steps += [{"Type": "ack", "From": "web1", "Declined": True}, {"Type": "ack", "From": "serf1"}]
+    code, _, err = ctl("query", "kernle", *words)
+    assert code == 0 and err.startswith("gossipctl: no gossipd member has a handler for this query; ")
+
+
+@pytest.mark.parametrize("words", [[], ["-o", "fold"]])
+def test_names_of_no_member_are_not_left_to_the_member_list(terminal, ctl, cluster, words):
+    cluster.add("web1", b"ok")
+    terminal()
+    out = ctl("query", "x", "--node", ",".join(["web1", *fleet_names(100)]), *words)[1]
+    assert "not in the member list:" in out and "gossipctl members" not in out
 
 
 def test_outputs_are_never_cut_and_failures_are_marked(terminal, ctl, cluster):
@@ -181,8 +210,9 @@ def test_the_summary_is_a_few_lines_and_says_how_to_see_the_rest(columns):
     names = fleet_names(1000)
     rows = {"answered": names[:400], "no handler": names[400:800], "no ack": [], "not alive": names[800:]}
     text = format_summary(rows, columns, shown=[])
-    assert widest(text) <= columns and len(text.splitlines()) <= 2 + 2 * (ROW_LINES_MAX + 2) + 4
-    assert "gossipctl members --status 'failed|left'" in text and "-o json" in text
+    command = "gossipctl members --status 'failed|left|leaving'"  # it stays whole, even if it does not fit
+    assert widest(text.replace(command, "")) <= columns and len(text.splitlines()) <= 2 + 2 * (ROW_LINES_MAX + 2) + 4
+    assert command in text and "-o json" in text
 
 
 def test_members_that_did_not_acknowledge_are_all_listed_before_the_summary():

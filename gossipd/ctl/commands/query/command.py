@@ -45,7 +45,7 @@ def run_query(arguments: Arguments, options: QueryOptions) -> int:
             interruption = _run_signed(runner, signer, bool(nodes), options, targets, summary)
         else:
             interruption = _run_unsigned(runner, nodes, arguments, options, targets, summary)
-    summary.add_not_alive(targets.not_alive)
+    summary.add_not_alive(targets.not_alive, targets.unlisted)
     # A member that is not alive counts as a failure only if it was named, or if a batched run should include it.
     if nodes:
         missed = summary.not_alive

@@ -78,7 +78,7 @@ class DirectoryView(View):
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         rows = summary.range_rows(self._acks_requested)
-        write_pieces([fit_summary(summary.to_ranges(self._acks_requested), rows, shown=[])])
+        write_pieces([fit_summary(summary.to_ranges(self._acks_requested), rows, shown=[], unlisted=summary.unlisted)])
         explain_unknown(summary)
         for error, members in self._unwritten.items():
             warn_verbatim(printable(f"cannot write the output of {list_ranges(members)} to {self._path}: {error}"))

@@ -86,9 +86,9 @@ class FoldView(View):
             write_pieces(self._format(group))
         rows = summary.range_rows(self._acks_requested)
         if self._lines:
-            text = format_summary(rows, self._lines.columns, ["failed"], self._has_cut_names)
+            text = format_summary(rows, self._lines.columns, ["failed"], self._has_cut_names, summary.unlisted)
         else:
-            text = fit_summary(summary.to_ranges(self._acks_requested), rows, ["failed"])
+            text = fit_summary(summary.to_ranges(self._acks_requested), rows, ["failed"], summary.unlisted)
         write_pieces(["\n" + text if groups else text])
         explain_unknown(summary)
 

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
 
 FEW_MEMBERS_MAX = 5  # up to so many members with short names, a terminal shows what a pipe gets
-NAME_SHARE = 3  # a name that takes more than a third of the width loses its domain
+NAME_SHARE = 3  # a name that takes more than a third of the width loses its domain,
+AMPLE_OUTPUT_WIDTH = 64  # unless it leaves so many columns for the output
 GAP = "  "  # between a name and its output, and before each line of a longer output
 SPARE_COLUMNS = 4  # later outputs may be a little longer than the first, which decides how short the names are
 MEASURED_CHARACTERS_MAX = 1000  # a longer output does not fit on a line of any terminal
@@ -63,7 +64,8 @@ class TerminalTextView(TextView):
             return
         rows = summary.text_rows(self._acks_requested, self._fetched)
         rows.pop("acked", None)  # the other rows say what has become of those members
-        write_pieces(["\n" if self._shown else "", format_summary(rows, self._lines.columns, ["failed"])])
+        text = format_summary(rows, self._lines.columns, ["failed"], unlisted=summary.unlisted)
+        write_pieces(["\n" if self._shown else "", text])
         explain_unknown(summary)
 
 
@@ -97,7 +99,8 @@ class MemberLines:
         lines = [text for text in outputs if len(text) <= MEASURED_CHARACTERS_MAX and "\n" not in text]
         rooms = [self.columns - len(GAP) - display_width(printable(text.expandtabs())) for text in lines]
         room = min((room for room in rooms if room > 0), default=self.columns) - spare
-        width = min(self.columns // NAME_SHARE, room)
+        share = max(self.columns // NAME_SHARE, self.columns - len(GAP) - AMPLE_OUTPUT_WIDTH)
+        width = min(share, room)
         short_names = {name: name for name in self._selected}
         if self._column_width(short_names, width) > width:
             shortener = NameShortener(map(printable, self._member_names))
@@ -109,6 +112,9 @@ class MemberLines:
                 short_names = shorter
         self._short_names = short_names
         self._name_width = self._column_width(short_names, width)
+        narrow = [one for name in self._selected if (one := display_width(short_names.get(name, name))) <= share]
+        if 2 * len(narrow) >= len(self._selected):  # the others stick out, rather than take the room of all lines
+            self._name_width = min(self._name_width, max(narrow, default=0))
         if room < self._name_width:  # one more column may keep lines from wrapping
             self._gap = " "
 
@@ -122,14 +128,28 @@ class MemberLines:
         """Yield a member's name, the `notes` in brackets, and its whole output: beside them, or else below them."""
         assert self._short_names is not None
         name = self._short_names.get(printable(member), printable(member))
-        padding = " " * (self._name_width - display_width(name))
-        heading = "".join(f"[{note}] " for note in notes or ([] if output else ["no output"]))
+        heading = " ".join(f"[{note}]" for note in notes or ([] if output else ["no output"]))
+        room = self.columns - display_width(name) - len(self._gap)
         is_below = "\n" in output
+        if not is_below:
+            output_width = display_width(printable(output[:MEASURED_CHARACTERS_MAX].expandtabs()))
+            needed = len(heading) + bool(heading and output) + output_width
+            # An output that would wrap beside the name takes no more rows below it, where it stays in one piece.
+            is_below = bool(output) and needed > room and len(GAP) + output_width <= self.columns
+        if is_below:
+            needed = len(heading)
+        padding = " " * min(self._name_width - display_width(name), room - needed if needed <= room else room)
         if colors_wanted() and (has_failed or is_below):
             name = colored(name, RED if has_failed else BOLD)
-        if is_below:
-            yield f"{name}{padding}{self._gap}{heading}".rstrip() + "\n" + GAP
+        if not heading:
+            yield name if is_below else f"{name}{padding}{self._gap}"
+        elif len(heading) > room:
+            yield f"{name}\n{GAP}{heading}"
         else:
-            yield f"{name}{padding}{self._gap}{heading if output else heading.rstrip()}"
+            yield f"{name}{padding if needed <= room else ''}{self._gap}{heading}"
+        if is_below:
+            yield "\n" + GAP
+        elif heading and output:
+            yield " "
         yield from printable_pieces(output, GAP)
         yield "\n"

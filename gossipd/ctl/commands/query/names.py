@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Client
 from gossipd.ctl.arguments import UsageError
-from gossipd.ctl.ranges import RangeError, expand, fold
+from gossipd.ctl.ranges import RangeError, fold, is_range, names_for
 
 PLAIN_NAMES_MAX = 10  # a longer list of names is always written as ranges
 WORD_LENGTH_MAX = 30_000  # Linux limits one argument to 128 KiB, and a character may have four bytes
@@ -15,11 +15,11 @@ def expand_nodes(texts: list[str], client: Client) -> list[str]:
 
     A value that is the name of a member stands for that member, even if it looks like a range.
     """
-    known = _member_names(client) if any(map(_is_range, texts)) else set()
+    known = _member_names(client) if any(map(is_range, texts)) else set()
     names: list[str] = []
     for text in texts:
         try:
-            names += expand(text) if _is_range(text) and text not in known else [text]
+            names += names_for(text, known)
         except RangeError as error:
             raise UsageError(
                 f"option --node: {text!r} is neither a member nor a range like 'web[1-3],db1': {error}"
@@ -29,7 +29,7 @@ def expand_nodes(texts: list[str], client: Client) -> list[str]:
 
 def unmatched_nodes(texts: list[str], known: set[str]) -> list[str]:
     """Return the names in those values of --node that stand for no `known` name. `expand_nodes` must accept them."""
-    values = [expand(text) if _is_range(text) else [text] for text in texts if text not in known]
+    values = [names_for(text, known) for text in texts]
     return [name for names in values if known.isdisjoint(names) for name in names]
 
 
@@ -63,7 +63,3 @@ def clause(names: list[str], singular: str, plural: str) -> str:
 
 def _member_names(client: Client) -> set[str]:
     return {member.name for member in client.members(unlisted=True)}
-
-
-def _is_range(text: str) -> bool:
-    return any(character in text for character in "[],\\")

@@ -9,6 +9,10 @@ from gossipd.client.filters import anchored
 from gossipd.ctl.output import printable
 from gossipd.ctl.ranges import fold
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
 LABEL_WIDTH_MIN = 8  # the minimum width of the first column of the summary
 RANGES_LABEL_WIDTH = len("unsupported")  # the width of that column if the names are folded
@@ -31,6 +35,7 @@ class QuerySummary:
         self.unknown: list[str] = []  # acknowledged and reported nothing else, as members that run Serf do
         self.no_ack: list[str] | None = []  # None if it is unknown which members should have acknowledged
         self.not_alive: list[str] = []
+        self.unlisted: list[str] = []  # those of `not_alive` that `gossipctl members` does not show
         self.not_asked: list[str] = []  # belongs to a batch that was not sent
         # With --wait, what kept the run from going on. These members are in one of the lists above as well.
         self.not_back: list[dict[str, object]] = []
@@ -60,10 +65,11 @@ class QuerySummary:
         else:
             self.no_ack = (self.no_ack or []) + [name for name in expected if name not in assigned]
 
-    def add_not_alive(self, names: list[str]) -> None:
+    def add_not_alive(self, names: list[str], unlisted: Iterable[str] = ()) -> None:
         """Record the members that were not alive when the query started, except those that responded after all."""
         reached = {*self.acked, *self.answered, *self.done, *self.failed, *self.no_result}
         self.not_alive += [name for name in names if name not in reached]
+        self.unlisted += [name for name in unlisted if name not in reached]
 
     def add_not_asked(self, names: list[str]) -> None:
         """Record the members that were not queried, because the run stopped before their batch."""
@@ -163,6 +169,7 @@ class Targets:
 
     * `alive`: the selected members that are alive.
     * `not_alive`: the other selected members, and the `unknown_names`.
+    * `unlisted`: those of `not_alive` that are unknown, or have not been seen since the daemon started.
     * `expected_back`: the selected members that are not alive, except those that left long ago.
     * `unknown_names`: the values of --node that name no member.
     * `filtered_out`: the values of --node that --tag excludes.
@@ -184,6 +191,7 @@ class Targets:
         self.alive = sorted(member.name for member in members if member.status == "alive")
         absent = [member for member in members if member.status != "alive"]
         self.not_alive = [member.name for member in absent] + self.unknown_names
+        self.unlisted = [member.name for member in absent if member.incarnation == 0] + self.unknown_names
         self.expected_back = [member.name for member in absent if not _left_long_ago(member)]
 
 

@@ -19,17 +19,22 @@ NEVER_LOST = ("failed", "no result", "no ack", "no reply", "not back")  # the ro
 NOT_ALIVE = "not alive"
 NOT_ASKED = "not asked"  # the command that resumes the run names these
 
-ADVICE_FOR_NOT_ALIVE = "For all that are not alive, run: gossipctl members --status 'failed|left'"
+ADVICE_FOR_NOT_ALIVE = "For those that are not alive, run: gossipctl members --status 'failed|left|leaving'"
+UNLISTED = "not in the member list:"
 ADVICE_FOR_OTHERS = "For all names, run the query again with -o json, or with '| cat'."
 
 
 def format_summary(
-    rows: Mapping[str, list[str] | None], columns: int, shown: Collection[str], has_cut_names: bool = False
+    rows: Mapping[str, list[str] | None],
+    columns: int,
+    shown: Collection[str],
+    has_cut_names: bool = False,
+    unlisted: Collection[str] = (),
 ) -> str:
     """Format the rows, which map a label to names, or to None if those are unknown.
 
     `shown` has the labels of the rows whose members the view has already printed. `has_cut_names` is True if the view
-    has left out names itself.
+    has left out names itself. `unlisted` has the names that are not alive, and that `gossipctl members` does not show.
     """
     counts = {label: "?" if names is None else str(len(names)) for label, names in rows.items()}
     label_width = max(map(len, rows), default=0)
@@ -51,6 +56,13 @@ def format_summary(
             continue
         if label in NEVER_LOST:
             lists += [f"{label}:", *(f"  {line}" for line in name_lines(names, columns - 2, None)[0]), ""]
+        elif label == NOT_ALIVE:
+            if len(unlisted) < len(names):
+                advice[ADVICE_FOR_NOT_ALIVE] = None
+            if unlisted:
+                row, omitted = labelled_names(UNLISTED, unlisted, columns, ROW_LINES_MAX)
+                lists += [*row, ""]
+                advice |= dict.fromkeys([ADVICE_FOR_OTHERS] if omitted else [])
         else:
-            advice[ADVICE_FOR_NOT_ALIVE if label == NOT_ALIVE else ADVICE_FOR_OTHERS] = None
+            advice[ADVICE_FOR_OTHERS] = None
     return "".join(f"{line}\n" for line in lists + lines) + "".join(wrap_prose(text, columns) for text in advice)

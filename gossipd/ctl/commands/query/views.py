@@ -75,18 +75,21 @@ class TextView(View):
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         text = summary.to_text(self._acks_requested, self._fetched)
-        write_pieces(["\n", fit_summary(text, summary.text_rows(self._acks_requested, self._fetched), ["failed"])])
+        rows = summary.text_rows(self._acks_requested, self._fetched)
+        write_pieces(["\n", fit_summary(text, rows, ["failed"], summary.unlisted)])
         explain_unknown(summary)
 
 
-def fit_summary(text: str, rows: Mapping[str, list[str] | None], shown: Collection[str]) -> str:
+def fit_summary(
+    text: str, rows: Mapping[str, list[str] | None], shown: Collection[str], unlisted: Collection[str]
+) -> str:
     """Return the summary `text`, or on a terminal that it does not fit, the result of `format_summary`."""
     size = terminal_size()
     if size is None or all(display_width(line) <= size[0] for line in text.splitlines()):
         return text
     from gossipd.ctl.commands.query.terminal_summary import format_summary
 
-    return format_summary(rows, size[0], shown)
+    return format_summary(rows, size[0], shown, unlisted=unlisted)
 
 
 def write_pieces(pieces: Iterable[str]) -> None:
@@ -110,7 +113,15 @@ def printable_pieces(text: str, margin: str) -> Iterator[str]:
 
 def explain_unknown(summary: QuerySummary) -> None:
     """Warn if no member is known to have succeeded, and some do not report their results."""
-    if summary.unknown and not (summary.answered or summary.done):
+    if not summary.unknown or summary.answered or summary.done:
+        return
+    if summary.no_handler and not (summary.failed or summary.no_result):
+        replied = " that replied" if summary.no_ack or summary.unsupported or summary.not_asked else ""
+        warn(
+            f"no gossipd member{replied} has a handler for this query; "
+            "the members listed as unknown run Serf, which does not report whether it has one"
+        )
+    else:
         warn("no answer: the members listed as unknown have no handler for this query, or it failed (see their logs)")
 
 
