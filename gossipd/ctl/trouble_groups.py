@@ -192,12 +192,13 @@ def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:
     """Return a cause, a reason and advice for all of the similar `troubles`."""
     counts = Counter(trouble.reason for trouble in troubles)
     example = max(reversed(troubles), key=lambda trouble: counts[trouble.reason])  # the latest typical one
-    if len(troubles) == 1:
+    # The advice for a trouble with two members may be about the path between them, and is then no example.
+    if len(troubles) == 1 and len(example.members) <= 2:
         return example.cause, example.reason, example.advice
-    if example.cause in (DOWN, SPLIT):
+    if len(troubles) > 1 and example.cause in (DOWN, SPLIT):
         return (SPLIT, SPLIT_REASON, SPLIT_ADVICE) if is_burst else (DOWN, COMMON_REASONS[DOWN], DOWN_ADVICE)
     reason = example.reason if len(counts) == 1 else _common_reason(example)
-    names_example = any(quote(name) in example.advice for name in example.members)
+    names_example = any(f" {quote(name)}{end}" in example.advice for name in example.members for end in " ,")
     return example.cause, reason, f"for example, {example.advice}" if names_example else example.advice
 
 

@@ -198,6 +198,12 @@ def test_the_advice_of_a_group_is_that_for_its_most_common_reason():
     assert cluster.groups()[0].advice == [f"for example, on {host(4)}, run: systemctl start gossipd"]
 
 
+def test_advice_that_names_one_of_several_members_is_marked_as_an_example():
+    cluster = Cluster()
+    cluster.add("drained", ["a", "b", "c"], 10, "web is drained", "on a, run: gossipctl undrain")
+    assert cluster.groups()[0].advice == ["for example, on a, run: gossipctl undrain"]
+
+
 def test_the_advice_to_forget_spares_a_fresh_incident():
     cluster = Cluster()
     cluster.fail("down", {number: 70 + 100 * number for number in range(20)})
