@@ -185,7 +185,7 @@ def test_a_shared_tag_or_a_problem_filters_the_table(page, fleet):
     rack = sorted(fleet.rack(), key=name_order)
     page.click(".problem .shared .tag")
     assert page.rows() == rack and page.is_in_window("tr[data-name]")
-    page.run("location.reload()")
+    page.reload()
     assert page.rows() == rack, "the URL keeps the filter"
     page.click("#active .chip")
     assert len(page.rows()) == 300
@@ -213,7 +213,8 @@ def test_a_problem_stays_open_and_filtered_while_it_develops(page, data):
     data["status"]["groups"].insert(0, other)
     page.update(data)
     assert page.rows() == rack["members"] and "are down" in page.text_of(".summary[aria-expanded=true]")
-    page.run("location.hash = 'problem=down-1'; location.reload()")
+    page.run("location.hash = 'problem=down-1'")
+    page.reload()
     assert len(page.rows()) == 300 and page.text_of("#active") == "", "an unknown problem is not said to be over"
 
 

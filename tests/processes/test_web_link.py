@@ -65,14 +65,14 @@ def follow_link(printed: str) -> None:
         Browser() as browser,
     ):
 
-        def go(script: str, text: str) -> None:
-            """Run a script that navigates, and wait for a new document with `text`."""
-            browser.run(f"document.body.replaceChildren(); {script}")
-            wait_until(lambda: text in browser.run("return document.body?.innerText ?? ''"), browser.text)
+        def shown() -> str:
+            return browser.run("return `${location.href}: ${document.body?.innerText}`")
 
         browser.open(f"http://127.0.0.1:{chat}/")
         browser.type("\ue004", "\ue007")  # Tab and Enter
-        wait_until(lambda: "alpha" in browser.run("return document.body?.innerText ?? ''"), browser.text)
+        wait_until(lambda: "alpha" in shown(), shown)
         assert url.query not in browser.run("return location.href + document.referrer + document.cookie")
-        go("location.reload()", "alpha")
-        go("history.back()", "chat")
+        browser.reload()
+        wait_until(lambda: "alpha" in shown(), shown)
+        browser.back()
+        wait_until(lambda: "chat" in shown(), shown)

@@ -99,6 +99,12 @@ class Browser:
     def open(self, address: str) -> None:
         self._command("url", url=address)
 
+    def reload(self) -> None:
+        self._command("refresh")
+
+    def back(self) -> None:
+        self._command("back")
+
     def run(self, script: str, *arguments: object) -> Any:
         """Run JavaScript in the page, where it has `arguments`, and return its result. A promise is awaited."""
         return self._command("execute/sync", script=script, args=arguments)
