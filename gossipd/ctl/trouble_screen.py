@@ -13,6 +13,7 @@ from typing import NamedTuple
 from gossipd.ctl.name_lists import name_lines
 from gossipd.ctl.output import BOLD, colored, colors_wanted, display_width, format_duration, pluralize, printable
 from gossipd.ctl.trouble_groups import DOWN, SPLIT, TroubleGroup
+from gossipd.ctl.troubles import describe_duration
 from gossipd.ctl.wrapping import rows_needed, wrap
 
 INDENT = "    "
@@ -161,13 +162,10 @@ def _title(group: TroubleGroup, now: float, columns: int) -> tuple[list[str], bo
 
 
 def _duration(group: TroubleGroup, now: float) -> str:
-    """Return how long the troubles have lasted, as in "(for 25s)", or "" if they were detected only just now."""
-    longest = format_duration(now - group.since)
-    if group.cause == "own overload":  # the overload is over, and its reason already says how long it lasted
-        return f"({longest} ago)"
+    """Return how long the troubles have lasted: as for a single one, or as a span if they began far apart."""
     if group.latest - group.since > SPAN_MIN_S:
-        return f"(for {format_duration(now - group.latest)} to {longest})"
-    return f"(for {longest})" if now - group.since >= 1 else ""
+        return f"(for {format_duration(now - group.latest)} to {format_duration(now - group.since)})"
+    return describe_duration(group.cause, now - group.since)
 
 
 def _reasons_differ(group: TroubleGroup) -> bool:

@@ -44,7 +44,9 @@ def troubles_text(troubles: list[Trouble], now: float) -> str:
         similar.append(trouble)
         if len(similar) <= SAME_CAUSE_MAX:
             advice = f"    {printable(trouble.advice)}\n" if trouble.advice.strip() else ""
-            paragraphs.append(f"\n{describe_trouble(trouble)}{_duration_suffix(trouble, now)}\n{advice}")
+            duration = describe_duration(trouble.cause, now - trouble.since)
+            title = f"{describe_trouble(trouble)} {duration}" if duration else describe_trouble(trouble)
+            paragraphs.append(f"\n{title}\n{advice}")
     for cause, similar in by_cause.items():
         if omitted := similar[SAME_CAUSE_MAX:]:
             names = dict.fromkeys(name for trouble in omitted for name in trouble.members or ["this machine"])
@@ -60,9 +62,8 @@ def describe_trouble(trouble: Trouble, names_width: int = NAMES_WIDTH_MAX) -> st
     return f"{list_names(trouble.members, names_width) or 'this machine'}: {printable(trouble.reason)}"
 
 
-def _duration_suffix(trouble: Trouble, now: float) -> str:
-    """Return how long a trouble has lasted, as in " (for 25s)", or "" if it was detected only just now."""
-    seconds = now - trouble.since
-    if trouble.cause == "own overload":  # the overload is over, and its reason already says how long it lasted
-        return f" ({format_duration(seconds)} ago)"
-    return f" (for {format_duration(seconds)})" if seconds >= 1 else ""
+def describe_duration(cause: str, age_s: float) -> str:
+    """Return how long a trouble has lasted, as in "(for 25s)", or "" if it was detected only just now."""
+    if cause == "own overload":  # the overload is over, and its reason already says how long it lasted
+        return f"({format_duration(age_s)} ago)"
+    return f"(for {format_duration(age_s)})" if age_s >= 1 else ""
