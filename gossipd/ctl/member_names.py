@@ -8,10 +8,9 @@ from __future__ import annotations
 import sys
 
 from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.name_lists import MESSAGE_MARGIN, fold_names
+from gossipd.ctl.name_lists import brief_names
 from gossipd.ctl.output import CommandFailed, Exit
 from gossipd.ctl.ranges import RangeError, names_for
-from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -76,10 +75,7 @@ def suggest_members(unknown: Iterable[str], known: Collection[str]) -> str:
 
 def _describe(names: set[str], lines_max: int) -> str:
     """Return one name in quotes, or several as ranges."""
-    if len(names) == 1:
-        return repr(min(names))
-    columns, _ = terminal_size(sys.stderr) or (COLUMNS_DEFAULT, 0)
-    return fold_names(names, columns - MESSAGE_MARGIN, lines_max)
+    return repr(min(names)) if len(names) == 1 else brief_names(names, lines_max)
 
 
 class _Members:

@@ -12,7 +12,7 @@ import sys
 from gossipd.ctl.output import INDENT, display_width, printable
 from gossipd.ctl.ranges import expand, fold_within
 from gossipd.ctl.short_names import ellipsis
-from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,6 +48,12 @@ def describe_names(
     if size is None or display_width(plain) <= PLAIN_WIDTH_MAX:
         return plain
     return fold_names(names, size[0] - MESSAGE_MARGIN, lines_max)
+
+
+def brief_names(names: Collection[str], lines_max: int = MESSAGE_LINES_MAX) -> str:
+    """Return the names as ranges of at most `lines_max` lines for standard error, even if that is not a terminal."""
+    columns, _ = terminal_size(sys.stderr) or (COLUMNS_DEFAULT, 0)
+    return fold_names(names, columns - MESSAGE_MARGIN, lines_max)
 
 
 def names_by_reason(reasons: Mapping[str, str]) -> list[tuple[str, int, str]]:

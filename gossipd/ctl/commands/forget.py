@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import re
-import sys
 import time
-from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
@@ -15,12 +13,16 @@ from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.ctl.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import suggest_members
-from gossipd.ctl.name_lists import MESSAGE_LINES_MAX, MESSAGE_MARGIN, describe_names, fold_names, name_lines
+from gossipd.ctl.name_lists import (
+    brief_names,
+    describe_names,
+    name_lines,
+)
 from gossipd.ctl.output import CommandFailed, Exit, format_duration, pluralize, printable, show, warn
 from gossipd.ctl.progress import Progress
 from gossipd.ctl.ranges import RangeError, fold, name_order, names_for
 from gossipd.ctl.reasons import shows_daemon_ended
-from gossipd.ctl.terminal import COLUMNS_DEFAULT, terminal_size
+from gossipd.ctl.terminal import terminal_size
 from gossipd.ctl.wrapping import wrap
 from gossipd.text import to_bytes
 
@@ -88,7 +90,7 @@ def run(arguments: Arguments) -> int:
             doubtful = _maybe_only_cut_off(names, view, arguments)
             names = [name for name in names if name not in doubtful]
         if doubtful and not names:
-            raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {CUT_OFF}: {_brief(doubtful)}")
+            raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {CUT_OFF}: {brief_names(doubtful)}")
     elif is_single and names == words:  # a missing member
         return _forget_one(names[0], arguments)
     else:
@@ -100,7 +102,7 @@ def run(arguments: Arguments) -> int:
     show(arguments, _outcome_json(outcome, arguments), _outcome_text(outcome, failed_for_s, arguments))
     status = _warn_of_gaps(outcome, view, is_by_age=failed_for_s is not None)
     if doubtful:
-        warn(f"{CUT_OFF}: {_brief(doubtful)}")
+        warn(f"{CUT_OFF}: {brief_names(doubtful)}")
     return Exit.PARTIAL if doubtful else status
 
 
@@ -161,7 +163,9 @@ def _named_members(words: list[str], known: list[str]) -> list[str]:
     unknown = [name for name in names if name not in known_set]
     if len(unknown) > 1:
         suggestion = suggest_members(unknown, known_set.difference(names))
-        raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: no members are named {_brief(unknown)}{suggestion}")
+        raise CommandFailed(
+            Exit.NO_MATCH, f"nothing was forgotten: no members are named {brief_names(unknown)}{suggestion}"
+        )
     if unknown:
         text = f"no member is named {unknown[0]!r}{suggest_members(unknown, known)}"
         raise CommandFailed(Exit.NO_MATCH, f"nothing was forgotten: {text}" if len(names) > 1 else text)
@@ -172,7 +176,7 @@ def _require_departed(names: list[str], view: View) -> None:
     """Raise CommandFailed if one of the members is still up."""
     if up := [name for name in names if name in view.members and view.members[name].status not in DEPARTED]:
         advice = "is alive: stop it first" if len(up) == 1 else "are alive: stop them first"
-        raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {_brief(up)} {advice}")
+        raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {brief_names(up)} {advice}")
 
 
 def _failed_for(failed_for_s: float, named: list[str], view: View) -> list[str]:
@@ -183,7 +187,7 @@ def _failed_for(failed_for_s: float, named: list[str], view: View) -> list[str]:
         )
     ages = {name: view.failed_s[name] for name in named or view.failed_s if name in view.failed_s}
     if undated := [name for name, age_s in ages.items() if age_s is None]:
-        warn(f"this daemon does not say since when these members are missing, so name them: {_brief(undated)}")
+        warn(f"this daemon does not say since when these members are missing, so name them: {brief_names(undated)}")
     return [name for name, age_s in ages.items() if age_s is not None and age_s >= failed_for_s]
 
 
@@ -334,21 +338,15 @@ def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
     A member that has returned no longer matches --failed-for, so keeping it is no failure there.
     """
     if outcome.alive:
-        warn(f"these members have returned or are alive at another node, and were kept: {_brief(outcome.alive)}")
+        warn(f"these members have returned or are alive at another node, and were kept: {brief_names(outcome.alive)}")
     if outcome.unconfirmed and view.forgets_many:
         warn(
             "these members may still list them; to check, run gossipctl members or serf members there: "
-            + _brief(outcome.unconfirmed)
+            + brief_names(outcome.unconfirmed)
         )
     elif outcome.unconfirmed:
-        warn(f"these members run Serf, which sends no confirmation: {_brief(outcome.unconfirmed)}")
+        warn(f"these members run Serf, which sends no confirmation: {brief_names(outcome.unconfirmed)}")
     if outcome.silent:
-        warn(f"these members did not respond, and will forget them when they are back: {_brief(outcome.silent)}")
+        warn(f"these members did not respond, and will forget them when they are back: {brief_names(outcome.silent)}")
     is_unverified = outcome.silent or (outcome.unconfirmed and view.forgets_many)
     return Exit.PARTIAL if is_unverified or (outcome.alive and not is_by_age) else Exit.OK
-
-
-def _brief(names: Collection[str]) -> str:
-    """Return the names for a message, as ranges that fill a few lines at most."""
-    columns, _ = terminal_size(sys.stderr) or (COLUMNS_DEFAULT, 0)
-    return fold_names(names, columns - MESSAGE_MARGIN, MESSAGE_LINES_MAX)
