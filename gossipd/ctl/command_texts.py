@@ -232,6 +232,8 @@ TEXTS = {
             "It is no error if no member matches. While no member responds to this node, those that fell silent "
             "at about that time are kept unless you name them, because this node may be the one that is cut off. "
             "Members that run Serf send no confirmation for a single NAME; otherwise their lists are read. "
+            "If an error or Ctrl-C stops the command midway, it says which members were forgotten, which may have "
+            "been, and which were not. "
             "Exit status 3: no member has one of the names. Exit status 4: some live members did not respond or "
             "could not be verified, one of several named members has returned, or some members were kept."
         ),

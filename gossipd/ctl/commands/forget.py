@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from gossipd.client.blocking import Client, ClientError
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.ctl.arguments import Arguments, UsageError
@@ -32,6 +33,7 @@ SINGLE_REQUESTS_AT_ONCE = 32  # for an earlier daemon, which forgets one member 
 NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
 INDENT = "    "
 DEPARTED = ("failed", "left")
+NO_REPLY = (ConnectionLost, TimedOut, KeyboardInterrupt)  # after these, the daemon may still carry out the request
 CUT_OFF_MARGIN_S = 120.0  # a member that failed this shortly before contact with all was lost may still be running
 CUT_OFF = (
     "no member responds, so this machine may be the one that is cut off; "
@@ -48,13 +50,25 @@ class Outcome:
     confirmed: set[str] = field(default_factory=set)
     unconfirmed: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
+    error: BaseException | None = None  # what has stopped the command early
+    uncertain: set[str] = field(default_factory=set)  # the members in requests that were sent, but have no reply
+    remaining: set[str] = field(default_factory=set)  # those in requests that were rejected, or never sent
 
     def add(self, names: list[str], nodes: Forgotten) -> None:
         """Add the result of one request for `names`."""
+        is_first = not (self.confirmed or self.unconfirmed or self.silent)
         self.forgotten.update(name for name in names if name not in self.alive)
         self.silent.update(nodes.silent)
         self.unconfirmed = self.unconfirmed.union(nodes.unconfirmed) - self.silent
-        self.confirmed = self.confirmed.union(nodes.confirmed) - self.unconfirmed - self.silent
+        # A node that fails or joins between two requests has not confirmed both.
+        self.confirmed = set(nodes.confirmed) if is_first else self.confirmed.intersection(nodes.confirmed)
+
+    def stop(self, error: BaseException, names: list[str], unanswered: list[str]) -> None:
+        """Record that `error` has ended the work on `names`. The daemon may still forget the `unanswered` ones."""
+        self.error = error
+        undone = set(names) - self.forgotten - self.alive
+        self.uncertain = undone.intersection(unanswered)
+        self.remaining = undone - self.uncertain
 
 
 @dataclass
@@ -99,10 +113,16 @@ def run(arguments: Arguments) -> int:
         outcome = Outcome(forgotten=set(names))
     else:
         outcome = (_forget_in_batches if view.forgets_many else _forget_singly)(names, arguments)
-    show(arguments, _outcome_json(outcome, arguments), _outcome_text(outcome, failed_for_s, arguments))
+    if outcome.error is None or outcome.forgotten or outcome.alive:
+        show(arguments, _outcome_json(outcome, arguments), _outcome_text(outcome, failed_for_s, arguments))
+        sys.stdout.flush()  # so that the warnings follow it in a log that has both streams
+    elif not outcome.uncertain:
+        raise outcome.error
     status = _warn_of_gaps(outcome, view, is_by_age=failed_for_s is not None)
     if doubtful:
         warn(f"{CUT_OFF}: {brief_names(doubtful)}")
+    if outcome.error is not None:
+        raise outcome.error
     return Exit.PARTIAL if doubtful else status
 
 
@@ -255,11 +275,15 @@ def _progress(names: list[str], outcome: Outcome) -> Progress:
 
 def _forget_in_batches(names: list[str], arguments: Arguments) -> Outcome:
     outcome = Outcome()
-    with connect(arguments) as client, _progress(names, outcome):
-        for batch in split_into_batches(names):
-            result = client.forget_many(batch)
-            outcome.alive.update(result.alive)
-            outcome.add(batch, result)
+    batch: list[str] = []
+    try:
+        with connect(arguments) as client, _progress(names, outcome):
+            for batch in split_into_batches(names):
+                result = client.forget_many(batch)
+                outcome.alive.update(result.alive)
+                outcome.add(batch, result)
+    except (ClientError, KeyboardInterrupt) as error:
+        outcome.stop(error, names, batch if isinstance(error, NO_REPLY) else [])
     return outcome
 
 
@@ -278,14 +302,32 @@ def _forget_singly(names: list[str], arguments: Arguments) -> Outcome:
                 raise
 
     outcome = Outcome()
+    requests: dict[str, Future[Forgotten | None]] = {}
+
+    def collect(name: str) -> None:
+        result = requests[name].result()
+        if result is None:
+            outcome.alive.add(name)
+        elif result.confirmed or result.unconfirmed or result.silent:
+            outcome.add([name], result)
+        else:
+            outcome.forgotten.add(name)
+
     pool = ThreadPoolExecutor(SINGLE_REQUESTS_AT_ONCE)
     try:
         with _progress(names, outcome):
-            for name, result in zip(names, pool.map(forget, names), strict=True):
-                if result is None:
-                    outcome.alive.add(name)
-                else:
-                    outcome.add([name], result)
+            for name in names:
+                requests[name] = pool.submit(forget, name)
+            for name in names:
+                collect(name)
+    except (ClientError, KeyboardInterrupt) as error:
+        unanswered = []
+        for name in [name for name, request in requests.items() if not request.cancel()]:
+            if not requests[name].done() or isinstance(requests[name].exception(), NO_REPLY):
+                unanswered.append(name)
+            elif requests[name].exception() is None:
+                collect(name)
+        outcome.stop(error, names, unanswered)
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
     return outcome
@@ -298,6 +340,8 @@ def _outcome_json(outcome: Outcome, arguments: Arguments) -> dict[str, object]:
     return {
         "names": sorted(outcome.forgotten, key=name_order),
         "alive": sorted(outcome.alive, key=name_order),
+        "uncertain": sorted(outcome.uncertain, key=name_order),
+        "remaining": sorted(outcome.remaining, key=name_order),
         "dry_run": arguments.flag("dry_run"),
         "confirmed": sorted(outcome.confirmed),
         "unconfirmed": sorted(outcome.unconfirmed),
@@ -333,7 +377,7 @@ def _outcome_text(outcome: Outcome, failed_for_s: float | None, arguments: Argum
 
 
 def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
-    """Report the members that were kept and the nodes that did not confirm, and return the exit status.
+    """Report the members that may not be forgotten and the nodes that did not confirm, and return the exit status.
 
     A member that has returned no longer matches --failed-for, so keeping it is no failure there.
     """
@@ -348,5 +392,8 @@ def _warn_of_gaps(outcome: Outcome, view: View, *, is_by_age: bool) -> int:
         warn(f"these members run Serf, which sends no confirmation: {brief_names(outcome.unconfirmed)}")
     if outcome.silent:
         warn(f"these members did not respond, and will forget them when they are back: {brief_names(outcome.silent)}")
+    for names, fate in ((outcome.uncertain, "may or may not have been"), (outcome.remaining, "were not")):
+        if names:
+            warn(f"these members {fate} forgotten: {describe_names(names, fold(names))}")
     is_unverified = outcome.silent or (outcome.unconfirmed and view.forgets_many)
     return Exit.PARTIAL if is_unverified or (outcome.alive and not is_by_age) else Exit.OK

@@ -8,7 +8,9 @@ import time
 
 import pytest
 
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut
 from gossipd.client.calls import FORGET_NAMES_MAX
+from gossipd.client.records import ForgottenMany
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
 from gossipd.ctl.arguments import UsageError
 from gossipd.ctl.commands.forget import BATCH_BYTES_MAX, CUT_OFF_MARGIN_S, NAME_LINES_MAX, parse_age, split_into_batches
@@ -16,6 +18,8 @@ from gossipd.daemon.rpc import session
 from tests.unit.daemon.rpc.fakes import a_member
 
 AGES_S = {"web1": 7200.0, "web2": 3600.0, "web3": 60.0, "web[4-5]": 60.0}
+UNCERTAIN = "these members may or may not have been forgotten"
+NOT_FORGOTTEN = "these members were not forgotten"
 
 
 def trouble(cause: str, *members: str) -> dict[str, object]:
@@ -181,3 +185,71 @@ def test_a_long_list_of_names_fits_the_terminal_and_counts_the_rest(ctl, backend
 
 def test_completion_offers_no_live_member(ctl, backend):
     assert ctl("__complete", "fish", "gossipctl", "forget", "web1", "")[1].split() == ["db1", *AGES_S]
+
+
+def fail_second_batch(monkeypatch, error: BaseException) -> None:
+    """Make gossipctl send batches of one name, of which that with web2 raises `error`."""
+    forget_many = Client.forget_many
+
+    def failing(client, names):
+        if names == ["web2"]:
+            raise error
+        return forget_many(client, names)
+
+    monkeypatch.setattr("gossipd.ctl.commands.forget.FORGET_NAMES_MAX", 1)
+    monkeypatch.setattr(Client, "forget_many", failing)
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "warnings"),
+    [
+        (ClientError("busy"), 1, [f"{NOT_FORGOTTEN}: web[2-3]", "busy"]),
+        (TimedOut("slow"), 5, [f"{UNCERTAIN}: web2", f"{NOT_FORGOTTEN}: web3", "slow"]),
+        (ConnectionLost("gone"), 1, [f"{UNCERTAIN}: web2", f"{NOT_FORGOTTEN}: web3", "gone"]),
+        (KeyboardInterrupt(), 130, [f"{UNCERTAIN}: web2", f"{NOT_FORGOTTEN}: web3"]),
+    ],
+)
+def test_after_a_failed_batch_the_fate_of_each_name_is_reported(ctl, backend, monkeypatch, error, status, warnings):
+    fail_second_batch(monkeypatch, error)
+    assert ctl("forget", "web[1-3]") == (
+        status,
+        "forgot 1 member, confirmed by 2 of 2 live members:\n    web1\n",
+        "".join(f"gossipctl: {warning}\n" for warning in warnings),
+    )
+    found, out, _ = ctl("forget", "web[1-3]", "--json")
+    result = json.loads(out)
+    assert (found, result["names"], result["uncertain"] + result["remaining"]) == (status, ["web1"], ["web2", "web3"])
+
+
+def test_a_failure_of_the_first_batch_has_no_result(ctl, backend, monkeypatch):
+    fail_second_batch(monkeypatch, TimedOut("slow"))
+    status, out, err = ctl("forget", "web[2-3]")
+    assert (status, out) == (5, "") and f"{UNCERTAIN}: web2\n" in err and f"{NOT_FORGOTTEN}: web3\n" in err
+    backend.refuse = "permission denied"
+    assert ctl("forget", "web1", "web3") == (1, "", "gossipctl: permission denied\n")
+
+
+def test_a_failure_with_an_earlier_daemon_reports_what_was_forgotten(ctl, backend, monkeypatch):
+    forget = Client.forget
+
+    def failing(client, name):
+        if name != "web1":
+            raise ConnectionLost("gone")
+        return forget(client, name)
+
+    monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    monkeypatch.setattr("gossipd.ctl.commands.forget.SINGLE_REQUESTS_AT_ONCE", 1)
+    monkeypatch.setattr(Client, "forget", failing)
+    status, out, err = ctl("forget", "web[1-2]")
+    assert (status, out) == (1, "forgot 1 member, confirmed by 1 of 2 live members:\n    web1\n")
+    assert err.endswith(f"{UNCERTAIN}: web2\ngossipctl: gone\n")
+
+
+def test_a_node_that_has_confirmed_only_some_batches_is_not_confirmed(ctl, backend, monkeypatch):
+    def forget_many(client, names):
+        confirmed = ["alpha", "beta"] if names == ["web1"] else ["alpha"]  # beta fails in between
+        return ForgottenMany({"Alive": [], "Confirmed": confirmed, "Unconfirmed": [], "Silent": []})
+
+    monkeypatch.setattr("gossipd.ctl.commands.forget.FORGET_NAMES_MAX", 1)
+    monkeypatch.setattr(Client, "forget_many", forget_many)
+    assert json.loads(ctl("forget", "web[1-2]", "--json")[1])["confirmed"] == ["alpha"]
