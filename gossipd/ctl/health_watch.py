@@ -8,7 +8,7 @@ counts as healthy only if the tests have finished in the same attempt.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from errno import EACCES
 from time import monotonic, sleep
@@ -60,16 +60,24 @@ class HealthWatch:
     """Fetches reports until one is final.
 
     `wait_s` is the value of --wait, or None, and `members_min` that of --members, or 0. The tests may exceed
-    --timeout by `test_extra_s`. Afterwards `report` is the latest report, if there was one, and `error` is the reason
-    why the latest attempt failed.
+    --timeout by `test_extra_s`. --wait ends with the first tested report that `is_acceptable`. Afterwards `report` is
+    the latest report, if there was one, and `error` is the reason why the latest attempt failed.
     """
 
-    def __init__(self, arguments: Arguments, wait_s: float | None, members_min: int, test_extra_s: float) -> None:
+    def __init__(
+        self,
+        arguments: Arguments,
+        wait_s: float | None,
+        members_min: int,
+        test_extra_s: float,
+        is_acceptable: Callable[[Report], bool],
+    ) -> None:
         self.report: Report | None = None
         self.error: ClientError | None = None
         self._arguments = arguments
         self._members_min = members_min
         self._test_extra_s = test_extra_s
+        self._is_acceptable = is_acceptable
         self._waits_until_well = bool(wait_s)
         self._timeout_s = arguments.seconds("timeout", TIMEOUT_S)
         now = monotonic()
@@ -104,7 +112,7 @@ class HealthWatch:
         report = self.report
         if report is None or self.error is not None:
             return "gossipd to respond"
-        if not report.has_problem:
+        if self._is_acceptable(report):
             return "the tests of the other members"
         goals = []
         if report.members_needed:
@@ -121,7 +129,9 @@ class HealthWatch:
         if self.error is not None:
             return self._waits_until_well and may_be_temporary(self.error)
         assert self.report is not None
-        return not self.report.is_well if self._waits_until_well else self.report.is_starting
+        if not self._waits_until_well:
+            return self.report.is_starting
+        return not (self.report.is_tested and self._is_acceptable(self.report))
 
     def _attempt(self) -> None:
         """Connect to the daemon and update `report`. Raises ClientError."""
@@ -129,7 +139,7 @@ class HealthWatch:
             health = client.health()
             self.report = Report(health, self._members_needed(client), is_tested=not health.can_check)
             self.error = None
-            if self.report.is_tested or (self.report.has_problem and monotonic() < self._next_test_at):
+            if self.report.is_tested or (not self._is_acceptable(self.report) and monotonic() < self._next_test_at):
                 return
             client.timeout_s = self._request_timeout_s() + self._test_extra_s
             try:

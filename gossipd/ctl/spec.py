@@ -83,7 +83,7 @@ COMMANDS = {
             "report whether the cluster is healthy, and how to fix it if not",
             module="status",
             options=(
-                Option("--wait", "TIME", "wait up to TIME, such as 30s or 5m, until all is well"),
+                Option("--wait", "TIME", "wait up to TIME, such as 30s or 5m, until all is well, or OK with --nagios"),
                 Option("--members", "N", "also require at least N live members, including this node"),
                 Option("--all", "", "show all troubles and names, even if they do not fit on the screen", FLAG),
                 Option(

@@ -12,7 +12,7 @@ from gossipd.core.commands import CheckPaths
 from gossipd.ctl import health_watch
 from gossipd.ctl.health_watch import OVERTIME_S, POLL_INTERVAL_S, RETEST_INTERVAL_S, STARTING_WAIT_S
 from gossipd.daemon.rpc.session import COMMANDS
-from tests.unit.ctl.test_status import CRASHED, OVERLOADED
+from tests.unit.ctl.test_status import CRASHED, FAILED, OVERLOADED
 from tests.unit.daemon.rpc.fakes import a_member
 
 STARTING = CRASHED | {"Cause": "starting", "Members": [], "Reason": "no member lists this node yet", "Advice": ""}
@@ -115,6 +115,29 @@ def test_the_wait_ends_as_soon_as_all_is_well_and_tests_are_rare_until_then(ctl,
     clock.actions[10.1] = daemon.backend.troubles.clear
     assert ctl("status", "--wait", "1m") == WELL and clock.now < 10.1 + POLL_INTERVAL_S
     assert 5 < len(daemon.backend.commands) <= 10 / RETEST_INTERVAL_S + 2
+
+
+def test_a_plug_in_waits_only_until_its_state_is_ok(ctl, daemon, clock):
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED, OVERLOADED]
+    clock.actions[10.1] = daemon.backend.troubles.pop
+    code, out, _ = ctl("status", "--wait=1m", "--nagios", "--warn-failed=2")
+    assert code == 0 and out.startswith("OK: 4 members, 1 failed") and 10.1 < clock.now < 10.1 + POLL_INTERVAL_S
+
+
+@pytest.mark.parametrize("options", [["--warn-failed=1"], ["--crit-failed=2"], ["--warn-failed=2", "--members=4"]])
+def test_a_plug_in_keeps_waiting_while_its_state_is_a_warning(ctl, daemon, clock, options):
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED]
+    assert ctl("status", "--wait=2s", "--nagios", *options)[0] == 1 and clock.now == pytest.approx(2)
+
+
+def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, clock, monkeypatch):
+    let_tests_time_out(monkeypatch, clock)
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED]
+    code, out, _ = ctl("status", "--nagios", "--warn-failed=2")
+    assert code == 3 and "did not finish in time" in out
 
 
 def test_only_live_members_count_towards_the_required_number(ctl, daemon, clock):
