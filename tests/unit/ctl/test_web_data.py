@@ -11,7 +11,7 @@ import pytest
 from gossipd.ctl.arguments import parse
 from gossipd.ctl.commands.web.data import fetch_data, period_start
 from gossipd.ctl.journal import NO_ACCESS
-from gossipd.ctl.output import encode_json, json_line
+from gossipd.ctl.output import encode_json, json_line, rfc3339
 
 
 def test_the_page_gets_bytes_that_are_not_utf_8_as_gossipctl_prints_them():
@@ -79,3 +79,29 @@ def test_the_advice_in_the_details_of_a_member_names_no_other_as_an_example(ctl,
     daemon.backend.troubles = [{"Cause": "disk", "Members": members, "Since": 1.7e9, "Reason": "", "Advice": advice}]
     prose, command = fetch_data(parse(["web"]))["status"]["troubles"][0]["advice_parts"]
     assert prose["text"].strip() == shown and advice.endswith(f"run: {command['text']}")
+
+
+@pytest.mark.parametrize(
+    ("since", "start"), [("22:00", "2026-06-10 22:00"), ("today", "2026-06-10"), ("yesterday", "2026-06-09")]
+)
+def test_the_period_does_not_move_at_midnight(ctl, machine, monkeypatch, tmp_path, since, start):
+    machine.journal()
+    started = datetime(2026, 6, 10, 23, 59).timestamp()
+    monkeypatch.setattr("gossipd.ctl.commands.web.command.time", lambda: started)
+    monkeypatch.setattr("gossipd.ctl.commands.web.data.time", lambda: started + 120)
+    assert ctl("web", f"--write={tmp_path}/page", f"--since={since}") == (0, "", "")
+    data = loads((tmp_path / "page").read_text("utf-8").partition('id="data">')[2].partition("</script>")[0])
+    moment = datetime.fromisoformat(start).timestamp()
+    assert (data["since"], data["period_start"]) == (start, rfc3339(moment))
+    assert f"--since=@{moment:.6f}" in machine.calls("journalctl")[-1]
+
+
+@pytest.mark.parametrize(("command", "module", "status"), [("web", "web.command", 0), ("events", "events", 3)])
+def test_a_time_in_the_future_is_pointed_out(ctl, machine, monkeypatch, tmp_path, command, module, status):
+    machine.journal()
+    now = datetime(2026, 6, 11, 0, 5).timestamp()
+    monkeypatch.setattr(f"gossipd.ctl.commands.{module}.time", lambda: now)
+    options = [f"--write={tmp_path}/page"] if command == "web" else []
+    found, _, err = ctl(command, "--since=23:50", *options)
+    assert found == status and "2026-06-11 23:50 is in the future" in err
+    assert "future" not in ctl(command, "--since=0:01", *options)[2]

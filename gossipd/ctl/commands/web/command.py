@@ -9,7 +9,7 @@ import sys
 from contextlib import suppress
 from pwd import getpwuid
 from socket import gethostname
-from time import monotonic, strftime
+from time import monotonic, strftime, time
 
 from gossipd.ctl.arguments import Arguments
 from gossipd.ctl.commands.web.data import fetch_data, read_changes
@@ -17,6 +17,7 @@ from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed
 from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
+from gossipd.ctl.journal import future_warning, with_date
 from gossipd.ctl.output import CommandFailed, Exit, warn
 
 # Silence does not mean that the page is closed: the tunnel may not be up yet, and browsers freeze hidden tabs. The
@@ -32,6 +33,10 @@ STOP_REASONS = {
 
 def run(arguments: Arguments) -> int:
     """Write the page to the --write file, or serve it until it is stopped, and return the exit status."""
+    if since := arguments.text("since"):
+        arguments.values["since"] = with_date(since, time())  # the server may run past midnight
+        if warning := future_warning(since, time()):
+            warn(warning)
     # The server needs this too, so that a missing daemon or permission is reported on the terminal.
     data = fetch_data(arguments)
     changes = read_changes(arguments)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import lru_cache
 from shlex import quote
 from time import time
@@ -16,7 +16,15 @@ from gossipd.ctl.commands.members import member_json
 from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, outages_suffix, status_json
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.health_watch import Report
-from gossipd.ctl.journal import NO_ACCESS, change_json, daemon_match, lacks_journal_access, read_events, since_option
+from gossipd.ctl.journal import (
+    NO_ACCESS,
+    change_json,
+    daemon_match,
+    lacks_journal_access,
+    read_events,
+    since_option,
+    with_date,
+)
 from gossipd.ctl.output import pluralize, printable, rfc3339, warn
 from gossipd.ctl.short_names import ELLIPSIS, shorten_names
 from gossipd.ctl.wrapping import split_commands
@@ -124,15 +132,10 @@ def period_start(since: str, now: float) -> float | None:
 
     The timeline needs the time itself, and must also work on a machine without journalctl.
     """
-    text = since.strip().removeprefix("-").removesuffix(" ago")
-    midnight = datetime.fromtimestamp(now).replace(hour=0, minute=0, second=0, microsecond=0)
+    text = with_date(since.strip().removeprefix("-").removesuffix(" ago"), now)
     try:
         if re.fullmatch(r"([0-9]+ *[a-z]+ *)+", text):
             return max(now - sum(int(n) * _unit_s(unit) for n, unit in re.findall(r"([0-9]+) *([a-z]+)", text)), 0.0)
-        if text in ("today", "yesterday"):
-            return (midnight - timedelta(days=1 if text == "yesterday" else 0)).timestamp()
-        if re.fullmatch(r"[0-9]{1,2}(:[0-9]{2}){1,2}", text):
-            text = f"{midnight:%Y-%m-%d} {text.zfill(3 * text.count(':') + 2)}"
         return max(datetime.fromisoformat(text.upper()).timestamp(), 0.0)
     except (ValueError, OverflowError):
         return None
@@ -158,9 +161,12 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[dict[str, o
             warn(f"the page shows no past events, because {NO_ACCESS}")
         return []
     since = arguments.text("since")
+    # When daylight saving time ends, journalctl and the timeline could read a local time as two different moments.
+    start = period_start(since, time()) if re.match(r"[0-9]{4}-", since) else None
+    since_text = (since or DEFAULT_SINCE) if start is None else f"@{start:.6f}"
     try:
         # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
-        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since or DEFAULT_SINCE))
+        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since_text))
         newest_first = [
             change_json(*change) for change in read_events(*options, daemon_match(arguments), silent=silent)
         ]
