@@ -5,12 +5,13 @@ The tests share the browser and the fleet. Those that need no polling use a snap
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 import subprocess
 from collections.abc import Iterator
 from copy import deepcopy
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -84,7 +85,11 @@ def data(saved) -> Data:
 
 @pytest.fixture
 def blank(browser) -> Iterator[Page]:
-    """Yield the browser, in which the test opens a page. Afterwards, only failed requests may have been logged."""
+    """Yield the browser, in which the test opens a page. Afterwards, only failed requests may have been logged.
+
+    The page omits the date of today's times. So that it shows the same at every hour, it is noon in the browser's zone.
+    """
+    browser.time_zone(f"Etc/GMT{datetime.now(UTC).hour - 12:+d}")  # in these names, + means west of Greenwich
     browser.resize(1280, 800)
     browser.dark(False)
     yield browser
@@ -126,6 +131,13 @@ def show_troubles(page: Page, directory: Path, *troubles: tuple[str, list[str], 
 
 def shifted(moment: str, seconds: float) -> str:
     return (datetime.fromisoformat(moment) + timedelta(seconds=seconds)).isoformat()
+
+
+def moved_to(data: Data, now: str) -> Data:
+    """Return `data` with all its times shifted, as if the server had sent it at `now`."""
+    seconds = (datetime.fromisoformat(now) - datetime.fromisoformat(data["now"])).total_seconds()
+    moved = re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z", lambda moment: shifted(moment[0], seconds), json.dumps(data))
+    return json.loads(moved)
 
 
 def row(name: str) -> str:
@@ -406,9 +418,34 @@ def test_the_timeline_begins_with_the_rack_and_fits_the_incident(page):
     assert 0.6 < page.box(".track i")["width"] / page.box(".track")["width"] < 0.9
     page.click("#timeline .segments button:nth-child(2)")
     assert page.box(".track i")["width"] / page.box(".track")["width"] < 0.2
-    page.click("#timeline .segments button:nth-child(3)")
-    assert any(label[-1].isalpha() or " " in label for label in page.texts("#timeline .axis span")), "it has a date"
-    assert re.match(r"\d+ \w{3} \d\d:\d\d to \d+ \w{3} \d\d:\d\d ", page.text_of("#timeline .note"))
+
+
+# The rack failed about two minutes before `now`. The range "All" begins 23 h 37.5 min before it.
+@pytest.mark.parametrize(
+    ("zone", "now", "rack", "axis", "period"),
+    [
+        ("UTC", "2026-06-10T12:00Z", "11:5", "9 Jun 18:00|10 Jun 00:00|06:00", r"9 Jun 12:2\d to 10 Jun 12:00 UTC\."),
+        ("UTC", "2026-06-10T23:50Z", "23:4", "06:00|12:00|18:00", r"00:\d\d:\d\d to 23:50:00 UTC\."),
+        ("UTC", "2027-01-01T00:01Z", "31 Dec 23:5", "31 Dec 06:00|12:00|18:00", r"31 Dec 00:2\d to 1 Jan 00:01 UTC\."),
+        ("Asia/Kolkata", "2026-06-10T18:20Z", "23:4", "06:00|12:00|18:00", r"00:\d\d:\d\d to 23:50:00 UTC\+05:30\."),
+        (
+            "Europe/Berlin",
+            "2026-03-29T10:00Z",
+            "11:5",
+            "28 Mar 17:00|23:00|29 Mar 06:00",
+            r"28 Mar 11:2\d to 29 Mar 12:00 UTC\+02:00\.",
+        ),
+    ],
+    ids=["noon", "before midnight", "after midnight", "another zone", "daylight saving time begins"],
+)
+def test_times_have_a_date_unless_they_are_from_today(blank, data, tmp_path, zone, now, rack, axis, period):
+    blank.time_zone(zone)
+    show(blank, moved_to(data, now), tmp_path)
+    assert blank.texts(".problem .when")[0].startswith(f"since {rack}")
+    assert blank.texts("#timeline .when")[0].startswith(f"failed since {rack}")
+    blank.click("#timeline .segments button:nth-child(3)")
+    assert blank.texts("#timeline .axis span") == axis.split("|")
+    assert re.match(period, blank.text_of("#timeline .note"))
 
 
 def test_since_selects_the_range_of_the_timeline(blank, fleet, tmp_path):
@@ -438,15 +475,12 @@ def test_without_a_journal_the_timeline_shows_what_the_page_has_seen(blank, data
 
 def test_a_snapshot_says_so_with_its_date_and_time_zone(blank, data, saved):
     moment = datetime.fromisoformat(data["now"]) + timedelta(hours=5, minutes=30)
-    blank.devtools("Emulation.setTimezoneOverride", timezoneId="Asia/Kolkata")
-    try:
-        blank.open(saved[0].as_uri())
-        blank.run("const now = Date.now(); Date.now = () => now + 864e5; draw()")
-        expected = f"Snapshot of {moment:%Y-%m-%d %H:%M:%S} UTC+05:30"
-        assert blank.tab()[0].startswith(expected) and expected in blank.text_of("header")
-        assert blank.is_in_window("#notice") and "2 min" in blank.text_of(".problem .when")
-    finally:
-        blank.devtools("Emulation.setTimezoneOverride", timezoneId="")
+    blank.time_zone("Asia/Kolkata")
+    blank.open(saved[0].as_uri())
+    blank.run("const now = Date.now(); Date.now = () => now + 864e5; draw()")
+    expected = f"Snapshot of {moment:%Y-%m-%d %H:%M:%S} UTC+05:30"
+    assert blank.tab()[0].startswith(expected) and expected in blank.text_of("header")
+    assert blank.is_in_window("#notice") and "2 min" in blank.text_of(".problem .when")
     assert "This is a snapshot from" in blank.text_of("noscript") and HOSTILE not in saved[0].read_text("utf-8")
 
 

@@ -149,6 +149,10 @@ class Browser:
         features = [{"name": "prefers-color-scheme", "value": "dark" if on else "light"}]
         self.devtools("Emulation.setEmulatedMedia", features=features)
 
+    def time_zone(self, name: str) -> None:
+        """Put the browser into a time zone, such as Europe/Berlin."""
+        self.devtools("Emulation.setTimezoneOverride", timezoneId=name)
+
     def picture(self, path: Path) -> None:
         """Save a screenshot as a PNG file."""
         path.write_bytes(b64decode(self._request("GET", f"/session/{self._session}/screenshot")))
