@@ -584,6 +584,16 @@ def test_data_expires_by_either_clock_while_a_request_hangs(live, server):
     assert_recovers(live)
 
 
+def test_data_from_another_day_has_its_date(blank, data, tmp_path):
+    data["status"] |= {"groups": [], "troubles": []}
+    blank.time_zone("UTC")
+    show(blank, moved_to(data, "2026-06-10T17:30Z") | {"live": True}, tmp_path)
+    blank.run("clearTimeout(connection.timer); dataAge = () => 2 * DAY; draw()")
+    assert blank.text_of("h1") == "State unknown since 10 Jun 17:30"
+    assert "last update 10 Jun 17:30 UTC" in blank.text_of("#source")
+    assert "None was known at 10 Jun 17:30." in blank.text_of("#problems")
+
+
 def test_a_frozen_tab_and_a_rejected_key_make_the_state_unknown(live):
     assert live.run("document.dispatchEvent(new Event('freeze')); return document.title").startswith("? State unknown")
     live.devtools("Network.clearBrowserCookies")

@@ -50,8 +50,9 @@ function announce({headline}) {
 function headerView(cluster, doubt, {level, headline}) {
   let source = null;
   if (cluster && !cluster.data.live) source = h("b", {}, `Snapshot of ${formatFullTime(cluster.now)}`);
-  else if (cluster)
-    source = `${doubt?.isStale ? "last update" : "updated"} ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
+  else if (doubt?.isStale && cluster)
+    source = `last update ${formatMoment(cluster.now, doubt.now)} ${formatZone(cluster.now)}`;
+  else if (cluster) source = `updated ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
   return h(
     "header",
     {},

@@ -47,7 +47,7 @@ function problemsView(cluster, doubt) {
 }
 
 function noProblemsText(cluster, doubt) {
-  if (doubt) return `None was known at ${formatClock(cluster.now)}. There may be some now.`;
+  if (doubt) return `None was known at ${formatMoment(cluster.now, doubt.now)}. There may be some now.`;
   const suspects = cluster.members.filter(member => member.state === "suspect").length;
   return suspects
     ? `None is confirmed yet, but ${pluralize(suspects, "member")} did not respond to a probe.`
