@@ -16,7 +16,7 @@ function readCluster(data, previous) {
   const problems = readProblems(data.status.groups, previous?.problems ?? []);
   const problemsOf = new Map();
   // A member's first problem explains its state. The outage of a service is only a consequence of its failure.
-  for (const problem of [...problems].sort((a, b) => isAboutService(a) - isAboutService(b))) {
+  for (const problem of [...problems].sort((a, b) => compare(isAboutService(a), isAboutService(b)))) {
     for (const name of problem.names) addTo(problemsOf, name, problem);
   }
   const members = data.members.map(record => readMember(record, problemsOf.get(record.name) ?? [], previous));

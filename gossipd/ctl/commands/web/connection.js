@@ -52,6 +52,7 @@ function daemonFailure(error) {
 async function requestData() {
   let response;
   try {
+    // @ts-ignore: Debian 12's TypeScript does not know AbortSignal.timeout.
     response = await fetch("/data", {cache: "no-store", signal: AbortSignal.timeout(REQUEST_MS)});
     if (response.ok) return {data: await response.json()};
     if (response.status === 503) return {failure: daemonFailure(await response.text())};

@@ -149,7 +149,7 @@ function keepingScrollPosition(change) {
   const shifts = visible
     .filter(({element}) => element.isConnected)
     .map(({element, top}) => ({
-      kind: element.dataset.anchor,
+      kind: element.getAttribute("data-anchor"),
       by: Math.round(element.getBoundingClientRect().top + scrollY - top),
     }));
   const items = shifts.filter(shift => shift.kind === "item");

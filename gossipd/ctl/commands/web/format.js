@@ -24,7 +24,7 @@ const twoDigits = number => String(number).padStart(2, "0");
 // Returns a key that sorts web9 before web10. Comparing such keys is much faster than Intl.Collator.
 const naturalKey = text =>
   text.toLowerCase().replace(/\d+/g, digits => `0${String(digits.length).padStart(3, "0")}${digits}`);
-const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
+const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0); // false sorts before true
 
 // Formats a duration in one unit, rounded down.
 function formatDuration(duration) {

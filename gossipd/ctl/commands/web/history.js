@@ -203,9 +203,9 @@ function timelineRows({bursts}, start, end) {
   return rows.sort(
     (a, b) =>
       ORDER.indexOf(a.state) - ORDER.indexOf(b.state) ||
-      a.isOld - b.isOld ||
+      compare(a.isOld, b.isOld) ||
       b.names.length - a.names.length ||
-      b.lasts - a.lasts ||
+      compare(b.lasts, a.lasts) ||
       b.from - a.from,
   );
 }

@@ -20,14 +20,14 @@ const CURRENT_ITEM = '[data-item][tabindex="0"]';
 // Gives a tab stop to each list that is new or has lost its current item.
 function ensureTabStops() {
   for (const list of document.querySelectorAll("[data-list]")) {
-    if (!list.querySelector(CURRENT_ITEM)) list.querySelector("[data-item]")?.setAttribute("tabindex", 0);
+    if (!list.querySelector(CURRENT_ITEM)) list.querySelector("[data-item]")?.setAttribute("tabindex", "0");
   }
 }
 
 function moveTabStop({target}) {
   if (!target.matches?.("[data-item]")) return;
-  target.closest("[data-list]").querySelector(CURRENT_ITEM)?.setAttribute("tabindex", -1);
-  target.setAttribute("tabindex", 0);
+  target.closest("[data-list]").querySelector(CURRENT_ITEM)?.setAttribute("tabindex", "-1");
+  target.setAttribute("tabindex", "0");
 }
 
 // Returns the other items in the list of `item`: the following ones, and then the preceding ones backward.

@@ -31,7 +31,8 @@ function mapView(cluster, members) {
   });
   const lost = lane => lane.failed / lane.members.length;
   lanes.sort(
-    (a, b) => b.standsOut - a.standsOut || lost(b) - lost(a) || compare(naturalKey(a.label), naturalKey(b.label)),
+    (a, b) =>
+      compare(b.standsOut, a.standsOut) || lost(b) - lost(a) || compare(naturalKey(a.label), naturalKey(b.label)),
   );
   const slowest = members
     .filter(isMeasured)
@@ -123,7 +124,7 @@ function laneView(cluster, lane, isMeasured, position) {
   const {label, members, failed} = lane,
     median = lane.median ? formatRtt(lane.median) : "";
   // The unhealthy members are drawn last, so that no dot covers them.
-  const measured = members.filter(isMeasured).sort((a, b) => (a.state !== "alive") - (b.state !== "alive"));
+  const measured = members.filter(isMeasured).sort((a, b) => compare(a.state !== "alive", b.state !== "alive"));
   const isOwn = view.lanes === "member" && members.length === 1,
     isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));

@@ -41,8 +41,9 @@ function draw() {
 // Gives the focus back to an element that was moved, or to its successor, as when a dot on the map becomes a cross.
 // If the element has left its list, the first of its `neighbors` that remains gets the focus.
 function restoreFocus(element, neighbors) {
+  const isSameMember = other => other.dataset.name === element.dataset.name;
   const successors = element?.matches("[role=button]")
-    ? [...document.querySelectorAll("#map .lane [data-name]")].filter(one => one.dataset.name === element.dataset.name)
+    ? [...document.querySelectorAll("#map .lane [data-name]")].filter(isSameMember)
     : [];
   [element, ...successors, ...neighbors].find(one => one?.isConnected)?.focus({preventScroll: true});
 }

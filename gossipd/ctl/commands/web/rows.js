@@ -50,12 +50,12 @@ function gapView(start, end) {
 
 // Gives rows to the members that are near the window, and takes them from the others unless they are in use.
 function drawNearRows() {
-  const body = document.querySelector("#members tbody");
+  const body = document.getElementById("members")?.querySelector("tbody");
   if (!body || !listing.isLong || listing.isPrinting) return;
   const names = new Set(),
     selection = getSelection();
   let anchor = null;
-  for (const row of body.children) {
+  for (const row of body.rows) {
     const {top, bottom, height} = row.getBoundingClientRect(),
       {name, start} = row.dataset;
     const isNear = bottom > -NEAR_PIXELS && top < innerHeight + NEAR_PIXELS;

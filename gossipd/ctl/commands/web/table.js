@@ -127,7 +127,7 @@ function rowView(cluster, member, index, order, isSelected) {
       h(
         "td",
         {role: "gridcell", class: "services"},
-        [...member.services].sort((a, b) => (a.state === "up") - (b.state === "up")).map(serviceView),
+        [...member.services].sort((a, b) => compare(a.state === "up", b.state === "up")).map(serviceView),
       ),
       h(
         "td",
