@@ -20,7 +20,18 @@ STATES = {
     "systemctl enable gossipd": ("enabled", "inactive"),
     "systemctl mask gossipd": ("masked", "inactive"),
 }
-SIZE_MAX = 750_000  # The two packages have about 600 kB. The limit catches files that are shipped by accident.
+# The files that belong in the packages, as patterns for their paths.
+SHIPPED = (
+    r"etc/gossipd/gossipd\.toml",
+    r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket)",
+    r"usr/(bin|libexec)/gossip[\w-]+",
+    r"usr/lib/sysusers\.d/gossipd\.conf",
+    r"usr/lib/python3/dist-packages/gossipd/(\w+/)*(\w+\.(py|html|css|js)|completion\.(bash|fish|zsh))",
+    r"usr/share/(bash-completion|fish|zsh|lintian)/[\w.-]+/_?gossip\w+(\.fish)?",
+    r"usr/share/doc/(python3-)?gossipd/([\w-]+\.md|changelog\.gz|copyright)",
+    r"usr/share/(doc/)?(python3-)?gossipd/examples/(render/)?[\w-]+\.(toml|j2|cfg|py)",
+    r"usr/share/man/man\d/gossip[\w.-]+\.\d\.gz",
+)
 
 
 def state(machine: Machine) -> tuple[str, ...]:
@@ -152,8 +163,11 @@ def test_gossipd_serf_starts_without_settings_and_returns_after_a_leave(boot):
     assert machine.output("find /etc/systemd -name 'serf*'") == ""
 
 
-def test_the_packages_are_small(packages):
-    assert sum(package.stat().st_size for package in packages) <= SIZE_MAX
+def test_the_packages_ship_nothing_by_accident(packages):
+    listing = "".join(subprocess.check_output(["dpkg-deb", "--contents", package], text=True) for package in packages)
+    paths = re.findall(r"^[^d].*? \./(.+?)(?: -> .*)?$", listing, re.MULTILINE)
+    assert "usr/bin/gossipd" in paths
+    assert [path for path in paths if not re.fullmatch("|".join(SHIPPED), path)] == []
 
 
 def test_the_build_is_reproducible(packages: list[Path], tmp_path):
