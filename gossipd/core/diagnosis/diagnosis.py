@@ -31,6 +31,7 @@ from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Signs
 from gossipd.core.diagnosis.tester import NEW_MEMBER_S, Tester
 from gossipd.core.effects import Effect
 from gossipd.core.serf.queries.name_conflict import NameConflict
+from gossipd.core.serf.rejoin import KnownMember
 from gossipd.core.serf.roster import Roster
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.probe import Probe
@@ -218,7 +219,7 @@ class Diagnosis:
     def troubles(
         self,
         key_mismatches: Mapping[str, tuple[float, bool]],
-        missing: Mapping[str, Address],
+        missing: Mapping[str, KnownMember],
         isolated_since: float | None,
         now: float,
     ) -> list[Trouble]:
@@ -241,9 +242,9 @@ class Diagnosis:
             },
             twin=self._findings.twin(),
             name_conflicts=self._reported_namesakes(now) | self._name_conflicts(now),
-            missing=list(missing),
+            missing={name: known.failed_at for name, known in missing.items()},
             missing_with_life={
-                name for name, address in missing.items() if self.signs.latest(name, address).at > now - SIGN_KEPT_S
+                name for name, known in missing.items() if self.signs.latest(name, known.address).at > now - SIGN_KEPT_S
             },
             isolated_since=isolated_since,
             is_confirmed=self.is_confirmed and not self._is_omitted(now),

@@ -67,7 +67,8 @@ class Evidence:
     key_mismatches: Mapping[str, tuple[float, bool]] = field(default_factory=dict)
     # For each host that claims a member's name: that name, and when it was first claimed.
     name_conflicts: Mapping[str, tuple[str, float]] = field(default_factory=dict)
-    missing: Sequence[str] = ()  # The members that failed so long ago that they are no longer listed.
+    # For each member that failed so long ago that it is no longer listed: when it failed.
+    missing: Mapping[str, float] = field(default_factory=dict)
     missing_with_life: Collection[str] = ()  # Those of them from which something has recently arrived.
     isolated_since: float | None = None  # The time since which no member has responded.
     twin: str = ""  # Another node that has advertised this node's address.
@@ -101,7 +102,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
         return [*troubles, isolation]
 
     evidence = replace(evidence, failed=[member for member in evidence.failed if member.name not in blame.excused])
-    troubles += _missing_troubles(evidence, now)
+    troubles += _missing_troubles(evidence)
     troubles += _member_troubles(evidence, blame.of_members, now)
     if not blame.of_this_machine:
         troubles += _own_flapping(evidence, now)
@@ -138,18 +139,24 @@ def _isolation_trouble(evidence: Evidence, now: float) -> Trouble | None:
     return Trouble(TroubleCause.ISOLATED, (), evidence.isolated_since or now, reason, advice.CHECK_NETWORK)
 
 
-def _missing_troubles(evidence: Evidence, now: float) -> list[Trouble]:
-    """Return the troubles of members that failed so long ago that they are no longer listed."""
+def _missing_troubles(evidence: Evidence) -> list[Trouble]:
+    """Return the troubles of members that failed so long ago that they are no longer listed.
+
+    A trouble dates from the last failure of its members, so that its age is a valid `forget --failed-for` for all.
+    """
     newcomers = {suspect.name for suspect in evidence.newcomers}
     running = tuple(name for name in evidence.missing if name in evidence.missing_with_life and name not in newcomers)
     silent = tuple(name for name in evidence.missing if name not in evidence.missing_with_life)
     troubles = []
     if silent:
+        since = max(evidence.missing[name] for name in silent)
         text = advice.fill(advice.FORGET, silent[0])
-        troubles.append(Trouble(TroubleCause.MISSING, silent, now, "failed long ago and has not returned", text))
+        troubles.append(Trouble(TroubleCause.MISSING, silent, since, "failed long ago and has not returned", text))
     if running:
         reason = "failed long ago and has not rejoined, although packets arrive from its address"
-        troubles.append(Trouble(TroubleCause.MISSING, running, now, reason, advice.fill(advice.ASK_MEMBER, running[0])))
+        since = max(evidence.missing[name] for name in running)
+        text = advice.fill(advice.ASK_MEMBER, running[0])
+        troubles.append(Trouble(TroubleCause.MISSING, running, since, reason, text))
     return troubles
 
 

@@ -202,8 +202,8 @@ def test_every_known_cause_has_an_explanation():
             [("name", "cal"), ("down", "cal")],
         ),
         # members that are gone
-        ({"missing": ["cal", "dan"]}, [("missing", "cal dan")]),
-        ({"missing": ["cal"], "up": []}, [("isolated", "")]),
+        ({"missing": {"cal": 1.0, "dan": 1.0}}, [("missing", "cal dan")]),
+        ({"missing": {"cal": 1.0}, "up": []}, [("isolated", "")]),
         ({"isolated_since": 990.0, "failed": [member("cal", SILENT)]}, [("isolated", "")]),
         # this process
         ({"stalls": [NOW - STALL_WINDOW_S + 1, NOW]}, [("own overload", "")]),
@@ -277,7 +277,7 @@ def test_the_failure_of_half_a_large_cluster_does_not_stop_this_node():
 @pytest.mark.parametrize("name", ["web 2", "$(reboot)", "{0}", "a;b", "it's", "--rpc-addr=x"])
 @pytest.mark.parametrize(
     "trouble_for",
-    [lambda name: explain(member(name), Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing=[name])[0]],
+    [lambda name: explain(member(name), Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing={name: 1.0})[0]],
 )
 def test_a_name_is_quoted_in_commands(name, trouble_for):
     trouble = trouble_for(name)
@@ -303,9 +303,14 @@ def test_without_a_control_the_advice_admits_that_either_end_may_be_at_fault():
 
 
 def test_a_long_missing_member_that_shows_life_is_not_to_be_forgotten():
-    silent, running = troubles(missing=["cal", "dan"], missing_with_life={"dan"})
+    silent, running = troubles(missing={"cal": 1.0, "dan": 1.0}, missing_with_life={"dan"})
     assert (silent.members, running.members) == (("cal",), ("dan",))
     assert "forget cal" in silent.advice and "forget" not in running.advice
+
+
+def test_missing_members_have_been_gone_since_the_last_of_them_failed():
+    silent, running = troubles(missing={"cal": 3.0, "dan": 7.0, "eve": 5.0}, missing_with_life={"dan"})
+    assert (silent.since, running.since) == (5.0, 7.0)
 
 
 def test_equal_troubles_of_several_members_are_combined_and_get_local_advice():
