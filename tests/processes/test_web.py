@@ -191,6 +191,9 @@ def test_outages_of_services_neither_hide_nor_split_the_rack_that_caused_them(pa
     page.update(data)
     assert "25 members with rack=r7 failed" in page.text_of("#hint") and page.is_in_window("#hint")
     assert "rack=r7" in page.text_of("#problems") and "25 membersrack=r7" in page.texts("#timeline .row")[0]
+    rack["since"] = shifted(rack["since"], -600)
+    page.update(data)
+    assert "with rack=r7 failed between" in page.text_of("#hint")
 
 
 def test_a_shared_tag_or_a_problem_filters_the_table(page, fleet):
@@ -468,6 +471,69 @@ def test_without_a_journal_the_timeline_shows_what_the_page_has_seen(blank, data
     blank.update(data)
     first = blank.texts("#timeline .row")[0]
     assert "25 membersrack=r7failed at" in first and "over after" in first
+
+
+def victim_row(page: Page) -> str:
+    """Return the one row of the timeline for a failure of the member "victim", with T in the place of each time."""
+    page.click("#timeline .segments button:nth-child(3)")
+    (text,) = [text for text in page.texts("#timeline .is-failed .row") if "victim" in text]
+    return re.sub(r"\d\d:\d\d:\d\d", "T", text.partition("victim")[2])
+
+
+def with_victim(data: Data, state: str, since_s: float, incarnation: int = 5) -> Data:
+    """Return `data` with the member "victim" alone, which is "missing" or "unlisted" or has a status."""
+    since = shifted(data["now"], since_s)
+    record = {"name": "victim", "short_name": "victim", "status": state, "since": since, "incarnation": incarnation}
+    group = data["status"]["groups"][0] | {"cause": "missing", "members": ["victim"], "since": since, "latest": since}
+    status = data["status"] | {"troubles": [], "groups": [group | {"shared_tags": []}] if state == "missing" else []}
+    members = [] if state in ("missing", "unlisted") else [data["members"][0] | record]
+    return data | {"status": status, "members": members, "changes": []}
+
+
+@pytest.mark.parametrize(
+    ("later_events", "state", "expected"),
+    [
+        (["join"], "alive", "failed at T, over after 5 min"),
+        ([], "alive", "failed at T, over after 9 min"),
+        (["join", "failed"], "failed", "failed 2 times, now since T"),
+        (["reap", "join", "failed"], "failed", "failed 2 times, now since T"),
+        (["reap"], "unlisted", "failed at T, removed after 5 min"),
+        (["leave"], "left", "failed at T, removed after 5 min"),
+        (["reap"], "missing", "failed since T"),
+        ([], "failed", "failed since T"),  # in the last three cases, the daemon has restarted
+        (["failed"], "failed", "failed since T"),
+        ([], "unlisted", "failed at T, no longer listed"),
+    ],
+)
+def test_a_failure_in_the_journal_is_over_only_if_the_member_has_returned(page, data, later_events, state, expected):
+    events = zip((-600, -300, -200, -60), ["failed", *later_events], strict=False)
+    changes = [
+        {"time": shifted(data["now"], offset_s), "event": f"member-{event}", "names": ["victim"], "reason": None}
+        for offset_s, event in events
+    ]
+    page.run("latest = null")
+    page.update(with_victim(data, state, -60) | {"changes": changes})
+    assert victim_row(page) == expected
+
+
+@pytest.mark.parametrize(
+    ("state", "incarnation", "expected"),
+    [
+        ("alive", 6, "failed at T, over after 11 min"),
+        ("failed", 6, "failed 2 times, now since T"),
+        ("failed", 0, "failed since T"),  # the daemon has restarted
+        ("missing", 0, "failed since T"),
+        ("left", 5, "failed at T, removed after 11 min"),
+        ("unlisted", 0, "failed at T, no longer listed"),
+    ],
+)
+def test_a_failure_that_the_page_has_seen_is_over_only_if_the_member_has_returned(
+    page, data, state, incarnation, expected
+):
+    page.run("latest = null")
+    page.update(with_victim(data, "failed", -600))
+    page.update(with_victim(data | {"now": shifted(data["now"], 120)}, state, -60, incarnation))
+    assert victim_row(page) == expected
 
 
 # Snapshots

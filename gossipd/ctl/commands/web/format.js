@@ -57,6 +57,13 @@ function formatPeriod(from, word, to, now) {
   return `${format(from)} ${word} ${format(to)}`;
 }
 
+const isSpread = (first, last) => last - first > 2 * MINUTE;
+
+// Says when several things began: "at 10:30:00", or "between 10:30:00 and 10:45:00" if one time would mislead.
+function formatOnset(first, last, now) {
+  return isSpread(first, last) ? `between ${formatPeriod(first, "and", last, now)}` : `at ${formatMoment(first, now)}`;
+}
+
 // Returns the time zone as an offset, such as "UTC+05:30", because abbreviations are ambiguous.
 function formatZone(time) {
   const minutes = -new Date(time).getTimezoneOffset(),

@@ -81,7 +81,7 @@ function failureHint(cluster) {
       {id: "hint"},
       `${pluralize(failure.names.size, "member")} with `,
       h("b", {}, printable(tag.tag)),
-      ` failed at ${formatMoment(failure.since, cluster.now)}`,
+      ` failed ${formatOnset(failure.since, failure.latest, cluster.now)}`,
     )
   );
 }

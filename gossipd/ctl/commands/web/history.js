@@ -1,11 +1,19 @@
 // Works out when members were failed or in trouble, and arranges that in the rows of the timeline.
 //
-// An episode is {name, state, from, to, reason, problem}, where `to` is Infinity while it lasts. There are three
-// sources: the present state, the journal, and what the page has seen. Only the present says that an episode lasts.
+// An episode is {name, state, from, to, reason, problem, ending}, where `to` is Infinity while it lasts. The sources
+// are the present state, the journal, and what the page has seen. Only the present says that an episode lasts.
+//
+// A member also stops being listed as failed if it is forgotten or reaped, or if the daemon restarts. A failure is
+// therefore over only if its `ending` is "returned". Otherwise the ending is "removed", or undefined if it is unknown.
 "use strict";
 
 const TOGETHER_MS = 30 * SECOND; // episodes that begin within this time of each other share a row
 const SEEN_MAX = 5000; // how many past episodes the page remembers
+const ENDINGS = new Map([
+  ["member-join", "returned"],
+  ["member-leave", "removed"],
+  ["member-reap", "removed"],
+]);
 const THIS_MACHINE = "this machine"; // the journal's name for the subject of a trouble without members
 
 // Returns the history for `cluster`, which continues the `previous` history, if there is one.
@@ -61,13 +69,23 @@ function endedEpisodes(previous, present, cluster) {
     const member = cluster.byName.get(episode.name);
     if (episode.state === "suspect" && member?.state === "failed") continue; // the failure stands for both
     const changed = !successor && member?.since > previous.cluster.now ? member.since : previous.cluster.now;
-    ended.push({...episode, problem: undefined, to: Math.max(episode.from, Math.min(episode.to, changed))});
+    const to = Math.max(episode.from, Math.min(episode.to, changed));
+    // A member that has returned and failed again between two updates has a higher incarnation.
+    const incarnation = previous.cluster.byName.get(episode.name)?.record.incarnation;
+    const hasRefuted = incarnation > 0 && member?.record.incarnation > incarnation;
+    ended.push({...episode, problem: undefined, to, ending: hasRefuted ? "returned" : failureEnding(member)});
   }
   for (const {name, state, since} of cluster.members) {
     const from = since ?? cluster.now;
     if (state === "alive" && !previous.cluster.byName.has(name)) ended.push({name, state: "joined", from, to: from});
   }
   return ended;
+}
+
+// Returns how an earlier failure of `member` has ended, as far as its present state shows that.
+function failureEnding(member) {
+  if (!member || member.state === "failed") return undefined;
+  return member.state === "left" ? "removed" : "returned";
 }
 
 function journalEpisodes(cluster) {
@@ -96,7 +114,7 @@ function journalEpisodes(cluster) {
     } else if (event !== "member-update") {
       for (const name of names) {
         const failure = failures.get(name);
-        if (failure) failure.to = time;
+        if (failure) Object.assign(failure, {to: time, ending: ENDINGS.get(event)});
         failures.delete(name);
         if (event === "member-failed") failures.set(name, begin(name, "failed"));
         else if (event === "member-leave") begin(name, "left");
@@ -104,7 +122,10 @@ function journalEpisodes(cluster) {
       }
     }
   }
-  for (const [name, failure] of failures) failure.to = Math.max(failure.from, cluster.byName.get(name)?.since ?? 0);
+  for (const [name, failure] of failures) {
+    const member = cluster.byName.get(name);
+    Object.assign(failure, {to: Math.max(failure.from, member?.since ?? 0), ending: failureEnding(member)});
+  }
   return episodes;
 }
 
@@ -115,7 +136,10 @@ function mergeEpisodes(episodes) {
   for (const episode of episodes.sort((a, b) => a.from - b.from)) {
     const key = `${episode.state} ${episode.name}`,
       last = latest.get(key);
-    if (last && episode.from <= last.to + SECOND && !(last.problem && episode.problem)) {
+    if (episode.state === "joined") latest.delete(`failed ${episode.name}`);
+    const isStillFailed = last?.state === "failed" && last.ending !== "returned";
+    if (last && (isStillFailed || episode.from <= last.to + SECOND) && !(last.problem && episode.problem)) {
+      last.ending = episode.to > last.to + SECOND ? episode.ending : (last.ending ?? episode.ending);
       last.to = Math.max(last.to, episode.to);
       last.problem ??= episode.problem;
     } else {
@@ -126,16 +150,17 @@ function mergeEpisodes(episodes) {
   return merged;
 }
 
-// Returns the bursts: {state, problem, from, to, names, episodes} for similar episodes that began together.
+// Returns the bursts: {state, problem, from, to, ending, names, episodes} for similar episodes that began together.
 function findBursts(episodes) {
   const bursts = [],
     latest = new Map();
   for (const episode of episodes) {
     const {state, problem, from, to} = episode;
-    const key = `${state} ${to === Infinity} ${problem?.id ?? (state === "trouble" ? episode.reason : "")}`;
+    const ending = state === "failed" && to !== Infinity ? episode.ending : undefined;
+    const key = `${state} ${to === Infinity} ${ending} ${problem?.id ?? (state === "trouble" ? episode.reason : "")}`;
     let burst = latest.get(key);
     if (!burst || from - burst.episodes.at(-1).from > TOGETHER_MS) {
-      burst = {state, problem, from, to, names: new Set(), episodes: []};
+      burst = {state, problem, from, to, ending, names: new Set(), episodes: []};
       bursts.push(burst);
       latest.set(key, burst);
     }

@@ -182,14 +182,14 @@ function markAttributes({name, state}) {
   };
 }
 
-function dotView(member, x, isSpread) {
+function dotView(member, x, hasOthers) {
   const {name, state} = member,
     tag = state === "alive" ? "circle" : "text";
-  return memo(tag, name, [x, state, isSpread, isSelected(name)], () => {
+  return memo(tag, name, [x, state, hasOthers, isSelected(name)], () => {
     // The height means nothing. It comes from the name, so that dots neither hide each other nor jump.
     member.fixed.height ??=
       20 + (([...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37) % 61);
-    const y = `${isSpread ? member.fixed.height : 50}%`;
+    const y = `${hasOthers ? member.fixed.height : 50}%`;
     if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4});
     return h(tag, {...markAttributes(member), x, y}, MARKS[state]);
   });

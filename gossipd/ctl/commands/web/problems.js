@@ -85,13 +85,12 @@ function problemView(cluster, problem) {
 }
 
 function problemTime({since, latest, harmless}, now) {
-  const isSpread = latest - since > 2 * MINUTE;
   return [
     harmless && h("span", {}, "harmless · "),
     h("span", {title: formatFullTime(since)}, `since ${formatMoment(since, now)}`),
     " · ",
     h("b", {}, formatDuration(now - since)),
-    isSpread && h("span", {}, `, latest ${formatDuration(now - latest)} ago`),
+    isSpread(since, latest) && h("span", {}, `, latest ${formatDuration(now - latest)} ago`),
   ];
 }
 

@@ -142,8 +142,13 @@ function rowText({state, names, bursts, from, lasts}, now) {
     return `${verb} ${bursts.length} times, ${lasts ? "now since" : "last at"} ${formatMoment(last.from, now)}`;
   }
   const latest = last.episodes.at(-1).from;
-  if (latest - from > 2 * MINUTE) return `${verb} between ${formatPeriod(from, "and", latest, now)}`;
+  if (isSpread(from, latest)) return `${verb} ${formatOnset(from, latest, now)}`;
   if (lasts) return `${verb} since ${formatMoment(from, now)}`;
-  const ending = last.to > from && isBad(last) ? `, over after ${formatDuration(last.to - from)}` : "";
-  return `${verb} at ${formatMoment(from, now)}${ending}`;
+  return `${verb} at ${formatMoment(from, now)}${endingText(last, last.to - from)}`;
+}
+
+function endingText(burst, duration) {
+  if (burst.state === "failed" && burst.ending === undefined) return ", no longer listed";
+  if (duration <= 0 || !isBad(burst)) return "";
+  return `, ${burst.ending === "removed" ? "removed" : "over"} after ${formatDuration(duration)}`;
 }
