@@ -266,6 +266,29 @@ def test_a_lost_ping_is_repeated_and_silence_is_reported_in_the_end() -> None:
     assert bench.member("bea").state == ALIVE
 
 
+def test_the_ack_of_the_first_ping_counts_until_the_last_one_has_timed_out() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"), 1.0)
+    late = 1.0 + (NEW_MEMBER_PINGS - 0.5) * bench.config.probe_timeout_s
+    bench.run(late)
+    acknowledge(bench, pings(bench)[0], late)
+    assert bench.member("bea").state == ALIVE
+
+
+def test_a_member_that_left_keeps_its_name_if_its_old_address_is_slow_to_acknowledge() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    bench.states.on_dead(Dead(1, "bea", "bea"), NON_MEMBER, 1.0, bench.out)
+    receive_alive(bench, alive("bea", 2, addr=ELSEWHERE), 1.0)
+    acknowledge(bench, pings(bench)[-1], 1.0)
+    first_to_old_address = pings(bench)[-1]
+    late = 1.0 + 0.9 * bench.config.probe_timeout_s
+    bench.run(late)
+    acknowledge(bench, first_to_old_address, late)
+    bench.run(5.0)
+    assert bea.addr == addr_for("bea")
+
+
 def test_a_forged_port_refusal_does_not_keep_a_new_member_out() -> None:
     bench = quiet_bench()
     receive_alive(bench, alive("bea"))

@@ -130,6 +130,19 @@ def test_a_node_is_adding_members_for_as_long_as_it_has_a_part_of_the_list():
     assert not bench.node.is_adding_members
 
 
+@pytest.mark.parametrize("delay_s", [0.6, 2.9])
+def test_no_member_of_a_long_list_is_lost_if_the_acks_are_read_late(delay_s):
+    """On a busy machine, the acks wait in the socket for longer than a probe timeout."""
+    bench = CrowdBench(rtt_s=delay_s)
+    bench.be_dialled(MANY)
+    bench.step()
+    for _ in range(100 * len(MANY)):
+        if not bench.node.is_adding_members:
+            break
+        bench.step()
+    assert bench.node.member_count() == 1 + len(MANY)
+
+
 def test_push_pulls_that_start_together_share_one_encoding_of_the_list():
     bench = first_join()
     effects = bench.node.command(Join([address(entry) for entry in MANY[:5]]), 9, bench.now)
