@@ -1,58 +1,90 @@
-"""Agents of both kinds receive user events in the order in which one client sent them back to back."""
+"""gossipd keeps a burst of user events in order, as far as that depends on gossipd.
+
+Serf's agent reads packets in one goroutine and puts their parts on a stack, from which another goroutine takes them.
+Its order therefore depends on the scheduler, unless a burst is one packet and is read before any of it is handled.
+Each cluster here has two members, because Serf may send the first part of a burst to only some of several members.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import socket
+from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 
-from tests.support.processes import Agent, Lab, Watch, wait_until
+from gossipd.core.serf.messages import UserEventMessage, encode_user_event
+from gossipd.core.wire.messages import USER
+from gossipd.core.wire.packet import compound
+from tests.support.processes import GOSSIP_PORT, Agent, Lab, Watch, wait_until
 from tests.support.require import ROUNDS
 
-EVENT_S = 60.0
 BURSTS = 5 * ROUNDS
-MISSED_MAX = 1 * ROUNDS
-"""Bursts that may arrive in another order: now and then a Serf agent handles the first part of a packet before it has
-read the rest, or sends part of a burst to some members only."""
+PREEMPTED_MAX = 1 * ROUNDS
+"""Bursts that Serf may handle in another order: even on one thread, Go can preempt the reader within a packet."""
 LENGTHS = {"equal": (10, 10, 10), "falling": (200, 50, 3), "rising": (3, 50, 200)}
+
+Pairs = dict[tuple[str, str], tuple[Agent, Watch]]
+"""For the kinds of a sender and a receiver: the sender, and the user events of the receiver."""
 
 
 @pytest.fixture(scope="module")
-def watches() -> Iterator[list[Watch]]:
-    """Start two gossipd and two Serf agents, and watch the user events of each."""
+def pairs() -> Iterator[Pairs]:
+    """Start a cluster of two gossipd agents, and one of gossipd and a Serf agent that runs on a single thread."""
     with Lab() as lab:
-        agents: list[Agent] = [lab.gossipd("g1"), lab.gossipd("g2"), lab.serf("s1"), lab.serf("s2")]
-        lab.start_cluster(*agents)
-        yield [agent.watch("user") for agent in agents]
+        g1, g2, g3, s1 = lab.gossipd("g1"), lab.gossipd("g2"), lab.gossipd("g3"), lab.serf("s1")
+        lab.start_cluster(g1, g2)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("GOMAXPROCS", "1")
+            lab.start_cluster(g3, s1)
+        yield {
+            (sender.kind, receiver.kind): (sender, receiver.watch("user"))
+            for sender, receiver in ((g1, g2), (s1, g3), (g3, s1))
+        }
 
 
-def heard(watches: list[Watch], sender: Agent, payloads: list[bytes]) -> dict[Agent, list[bytes]]:
-    """Send the events through one client of `sender`, and return the payloads in each agent's order of arrival."""
-    starts = [len(watch.events) for watch in watches]
-    with sender.client() as client:
+def send_by_rpc(agent: Agent, name: str, payloads: list[bytes]) -> None:
+    """Send the events back to back through one client."""
+    with agent.client() as client:
         for payload in payloads:
-            client.send_event("burst", payload, coalesce=False)
-    found: dict[Agent, list[bytes]] = {}
-    for watch, start in zip(watches, starts, strict=True):
-        wait_until(
-            lambda watch=watch, start=start: len(watch.events) >= start + len(payloads),
-            f"{watch} has all events of {sender}",
-            EVENT_S,
-        )
-        found[watch.agent] = [event.payload or b"" for _, event in watch.events[start:]]
-        assert sorted(found[watch.agent]) == sorted(payloads)
-    return found
+            client.send_event(name, payload, coalesce=False)
+
+
+def send_in_one_packet(agent: Agent, name: str, payloads: list[bytes]) -> None:
+    """Pass the events to `agent` in one packet, so that it forwards them together however busy it is."""
+    first_ltime = int(agent.stats()["serf"]["event_time"])
+    events = [UserEventMessage(ltime, name, payload, False) for ltime, payload in enumerate(payloads, first_ltime)]
+    with socket.socket(type=socket.SOCK_DGRAM) as sock:
+        sock.sendto(compound([bytes([USER]) + encode_user_event(event) for event in events]), (agent.host, GOSSIP_PORT))
+
+
+def misordered_bursts(send: Callable[[str, list[bytes]], None], watch: Watch, name: str, lengths: str) -> list[str]:
+    """Send BURSTS bursts of events called `name`, and return the order of each that arrives out of order, as "021"."""
+    payloads = [b"%d" % number * length for number, length in enumerate(LENGTHS[lengths])]
+
+    def received(count: int) -> list[bytes]:
+        found = [event.payload or b"" for _, event in list(watch.events) if event.name == f"{name}-{lengths}"]
+        return found if len(found) >= count else []
+
+    misordered = []
+    for start in range(0, BURSTS * len(payloads), len(payloads)):
+        send(f"{name}-{lengths}", payloads)
+        burst = wait_until(partial(received, start + len(payloads)), f"{watch} has the whole burst")[start:]
+        assert sorted(burst) == payloads
+        if burst != payloads:
+            misordered.append("".join(payload[:1].decode() for payload in burst))
+    return misordered
 
 
 @pytest.mark.parametrize("lengths", LENGTHS)
-@pytest.mark.parametrize("sender", ["gossipd", "serf"])
-def test_events_sent_back_to_back_arrive_in_order_at_both_kinds(watches, sender, lengths):
-    """Events between two Serf agents are exempt if their lengths differ, because Serf reorders them by length."""
-    agents = [watch.agent for watch in watches]
-    senders = [agent for agent in agents if agent.kind == sender]
-    payloads = [b"%d" % number * length for number, length in enumerate(LENGTHS[lengths])]
-    bursts = [heard(watches, senders[number % 2], payloads) for number in range(BURSTS)]
-    for agent in agents:
-        if agent.kind == "gossipd" or sender == "gossipd" or lengths == "equal":
-            missed = [burst[agent] for burst in bursts if burst[agent] != payloads]
-            assert len(missed) <= MISSED_MAX, f"{sender} to {agent}: {missed}"
+@pytest.mark.parametrize("kind", ["gossipd", "serf"])
+def test_gossipd_receives_events_in_the_order_in_which_a_client_sent_them(pairs, kind, lengths):
+    sender, watch = pairs[kind, "gossipd"]
+    assert misordered_bursts(partial(send_by_rpc, sender), watch, "sent", lengths) == []
+
+
+@pytest.mark.parametrize("lengths", LENGTHS)
+def test_serf_handles_the_events_of_one_packet_from_gossipd_in_order(pairs, lengths):
+    sender, watch = pairs["gossipd", "serf"]
+    misordered = misordered_bursts(partial(send_in_one_packet, sender), watch, "forwarded", lengths)
+    assert len(misordered) <= PREEMPTED_MAX, misordered
