@@ -18,8 +18,8 @@ MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update"
 
 
 @contextmanager
-def unnoticed(cluster: Booted, name: str) -> Iterator[None]:
-    """Check that the block causes no member event on the other machines, and that no ping to `name` is lost."""
+def unnoticed(cluster: Booted, name: str, pings_lost_max: int = 0) -> Iterator[None]:
+    """Check that the block causes no member event on the other machines, and that `name` acknowledges its pings."""
     others = [machine for machine in cluster.machines.values() if machine.name != name]
     watches = [Watch(machine, MEMBER_EVENTS) for machine in others]
     with Pings(cluster[name].host, others[0].host.inside) as pings:
@@ -27,7 +27,7 @@ def unnoticed(cluster: Booted, name: str) -> Iterator[None]:
         time.sleep(1.0)  # keeps pinging briefly, to catch late refusals
     wait_until_whole(cluster)
     assert [watch.told() for watch in watches] == [[], []]
-    assert (pings.lost, pings.refused) == (0, []), pings.summary()
+    assert pings.lost <= pings_lost_max and not pings.refused, pings.summary()
 
 
 def test_the_members_and_events_of_the_cluster_are_seen_on_each_machine(cluster):
@@ -82,8 +82,9 @@ def test_an_upgrade_is_not_noticed_and_event_streams_resume(cluster, newer):
 
 
 def test_a_crash_is_not_noticed_if_the_daemon_is_soon_back(cluster):
+    """The daemon acknowledges each ping before it reads the next, so it can die with at most one that it has read."""
     web1 = cluster.machines["web1"]
-    with unnoticed(cluster, "web1"):
+    with unnoticed(cluster, "web1", pings_lost_max=1):
         web1.run("systemctl kill -s KILL gossipd")
         web1.wait("gossipctl members", 10)
 
