@@ -1,9 +1,9 @@
 """Shortens long member names by leaving out what they share, so that what tells them apart stays readable.
 
-A name has two parts: the words of its host, up to the first dot, and the labels of its domain. Names that begin or end
-alike form a family, so a `bastion` among 299 names from EC2 does not keep those from losing their domain. A word may be
-cut if the whole family has it. If that is not enough, it may be cut if all relatives of the same form have it, unless
-it is where they part from other relatives. The domain is cut before the host:
+A name has two parts: the words of its host, up to the first dot, and the labels of its domain. An IPv4 address is all
+host. Names that begin or end alike form a family, so a `bastion` among 299 names from EC2 does not keep those from
+losing their domain. A word may be cut if the whole family has it. If that is not enough, it may be cut if all relatives
+of the same form have it, unless it is where they part from other relatives. The domain is cut before the host:
 
     ip-10-0-12-142.eu-central-1.compute.internal
     ip-10-0-12-142.eu-central-1…                    as short as the domain gets in a fleet with two regions
@@ -31,6 +31,8 @@ ASCII_ELLIPSIS = "..."
 WORD_LENGTH_MAX = 20  # a longer label may be cut between its words, and a longer word between its characters
 MIDDLE_LENGTH_MIN = 3  # a shorter word in the middle of a name is not worth an ellipsis
 RELATED_WORDS = 3  # names that have so many words in a row in common are of one family
+LONG_HOST_LENGTH = 20  # only a longer host may be reduced to its end
+END_LENGTH_MIN = 4  # a shorter end, such as "01", does not identify a member to a reader
 
 _DIGITS = "0123456789"
 _AS_DASHES = str.maketrans("_:/@ ", "-----")
@@ -59,6 +61,12 @@ def shorten_names(names: Iterable[str], width: int, mark: str = "") -> dict[str,
     return NameShortener(short, mark).shorten(width)
 
 
+def whole_where_fitting(short: dict[str, str], width: int) -> dict[str, str]:
+    """Return the `short` forms of names, but each name itself if it fits a column that is `width` wide anyway."""
+    taken = set(short.values())
+    return {name: name if name not in taken and display_width(name) <= width else one for name, one in short.items()}
+
+
 class NameShortener:
     """Knows what a set of names shares, for a caller that tries several widths. See `shorten_names`."""
 
@@ -78,6 +86,22 @@ class NameShortener:
         """Return each name without all that its domain shares, and with its host cut if that is wider than `width`."""
         counts = {} if width is None else self._cuts_to_fit(width)
         return _distinct({name: max(counts.get(name, 0), name.domain_cuts) for name in self._names})
+
+    def ends(self, width: int) -> dict[str, str]:
+        """Return the last words of each long host that no other host ends with: as many as fit `width`, or the fewest.
+
+        This is a last resort, because words that differ are lost too. A name without such an end is left out.
+        """
+        ends = {name: name.host_ends() for name in self._names}
+        counts: dict[str, int] = {}
+        for end in (end for of_name in ends.values() for end in of_name):
+            counts[end] = counts.get(end, 0) + 1
+        result = {}
+        for name, (host, *shorter) in ends.items():
+            distinct = [name.with_marks(end) for end in shorter if counts[end] == 1 and len(end) >= END_LENGTH_MIN]
+            if distinct and len(host) > LONG_HOST_LENGTH:
+                result[name.text] = next((end for end in distinct if _width(end) <= width), distinct[-1])
+        return result
 
     def _cuts_to_fit(self, width: int) -> dict[_Name, int]:
         counts = dict.fromkeys(self._names, 0)
@@ -103,6 +127,10 @@ class _Name:
         self._shortened = {0: text}
         host, *labels = text.split(".")
         self._spans = _word_spans(host, 0)
+        if len(labels) == 3 and text.replace(".", "").isdigit():  # an address keeps at least two of its numbers
+            middle = len(f"{host}.{labels[0]}")
+            self._spans = [(0, middle), (middle + 1, len(text))]
+            labels = []
         host_words = len(self._spans)
         start = len(host) + 1
         for label in labels:
@@ -118,6 +146,15 @@ class _Name:
     def cuts_max(self) -> int:
         """How many of its cuts the name can take. It keeps at least one word."""
         return min(len(self.cuts), len(self._spans) - 1)
+
+    def host_ends(self) -> list[str]:
+        """Return the host from each of its words on, beginning with the whole host."""
+        spans = self._spans[: len(self.parts[_HOST])]
+        return [self.text[start : spans[-1][1]] for start, _ in spans]
+
+    def with_marks(self, end: str) -> str:
+        """Return an end of the host, with marks for its start and for the domain."""
+        return self._mark + end + (self._mark if self.parts[_DOMAIN] else "")
 
     def after(self, count: int) -> str:
         """Return the name after its first `count` cuts. The mark also replaces the separators next to a cut."""

@@ -8,7 +8,7 @@ as the room allows.
 from __future__ import annotations
 
 from gossipd.ctl.output import display_width
-from gossipd.ctl.short_names import NameShortener, ellipsis
+from gossipd.ctl.short_names import NameShortener, ellipsis, whole_where_fitting
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -148,15 +148,17 @@ class NameColumn(Column):
     def within(self, width: int) -> list[str]:
         if width >= self.width_of(self.cells):
             return self.cells
-        if width >= self._hosts_width:
-            return [self._hosts[cell] for cell in self.cells]
+        short = self._hosts if width >= self._hosts_width else self._cut_hosts(width)
+        short = whole_where_fitting(short, min(width, self.width_of(short[cell] for cell in self.cells)))
+        return [short[cell] for cell in self.cells]
+
+    def _cut_hosts(self, width: int) -> dict[str, str]:
         short = self._shortener.without_domains(width)
         for cell in self.cells:
             short_width = display_width(short[cell])
             if short_width > max(width, display_width(cell) - SHARED_WIDTH_MIN):
                 short[cell] = cell
-        short = cut_distinctly({cell: short[cell] for cell in self.cells}, width, self.mark)
-        return [short[cell] for cell in self.cells]
+        return cut_distinctly({cell: short[cell] for cell in self.cells}, width, self.mark)
 
 
 def _usual_width(names: list[str]) -> int:

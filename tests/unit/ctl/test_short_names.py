@@ -122,3 +122,25 @@ def test_short_names_are_distinct_parts_of_their_names_in_any_order(seed):
             assert short[name] == name or display_width(name) > max(width, display_width(short[name]))
             for word in set(re.split("[-._]", name)) - {"x" * 25}:
                 assert word in short[name] or any(word in other for other in names if other != name)
+
+
+def test_an_address_has_no_domain_to_lose():
+    names = ["10.1.2.3", "10.1.2.4"]
+    assert list(NameShortener(names, "…").without_domains().values()) == names
+    assert shorten(names, 0) == ["…2.3", "…2.4"]
+
+
+def test_only_a_long_host_with_a_distinct_end_is_reduced_to_that():
+    names = [
+        *GKE[:3],
+        "gke-shop-staging-pool-77aa01bc-m2zp.c.shop.internal",
+        "production-frontend-web-01",
+        "db-primary",
+    ]
+    assert NameShortener(names, "…").ends(5) == {
+        GKE[0]: "…default-pool-3f2a1b9c-x7k2",
+        GKE[1]: "…3f2a1b9c-q9",
+        GKE[2]: "…highmem-pool-3f2a1b9c-x7k2",
+        names[3]: "…m2zp…",
+        names[4]: "…web-01",
+    }

@@ -321,3 +321,11 @@ def test_each_cause_of_a_failure_is_readable_at_80_columns(ctl, daemon, terminal
     assert ctl("members", "--failed", "-o", "wide")[1].count(f"  {gist_of(reason)}…\n") == len(MIXED_NAMES)
     assert len({gist_of(text).split()[0] for text in CAUSE_TEXT.values()}) == len(CAUSE_TEXT)
     assert shows_daemon_ended(reason) == (cause in (Cause.PORT_REFUSED, Cause.STOPPED))
+
+
+@pytest.mark.parametrize("width", [28, 55])
+def test_a_name_that_fits_its_column_stays_whole(width):
+    short = ["10.1.2.3", "10.1.2.4", "db1.lon.corp", "app21.lon.corp"]
+    long = [f"gke-prod-europe-west3-default-pool-5f8c2a1b-{node}.c.shop.internal" for node in ("x7kq", "m2zp")]
+    cells = NameColumn("NAME", short + long).within(width)
+    assert cells[:4] == short and max(map(display_width, cells)) <= width

@@ -122,6 +122,26 @@ def test_each_member_has_one_line_and_is_named_once(terminal, ctl, cluster, word
     assert len(summary.splitlines()) <= 2 and " 15" in summary and "ip-" not in summary
 
 
+@pytest.mark.parametrize("words", [[], ["-o", "fold"]])
+@pytest.mark.parametrize("others", [[], ["10.1.2.3", "lb1"], ["elasticsearch", "prometheus", "loadbalancer"]])
+def test_long_names_that_share_too_little_keep_their_ends_to_stay_on_one_line(terminal, ctl, cluster, words, others):
+    pools = ("default-pool-standard-3f2a1b9c", "highmem-pool-n2d-77aa01bc", "spot-workers-batch-5f8c2a1b")
+    names = [f"gke-prod-europe-west4-main-{pools[number % 3]}-x{number:02}q" for number in range(12)]
+    for number, name in enumerate(names + others):
+        cluster.add(name, f"{number:071}".encode())
+    terminal()
+    lines = ctl("query", "x", *words)[1].splitlines()
+    assert {(f"…x{number:02}q", f"{number:071}") for number in range(12)} <= {tuple(line.split()) for line in lines}
+    assert max(map(display_width, lines)) <= 80
+
+
+def test_a_name_that_fits_beside_the_others_keeps_its_domain(terminal, ctl, cluster):
+    for name in ["db1.lon.corp", "db2.lon.corp", *fleet_names(6)]:
+        cluster.add(name, b"ok")
+    terminal()
+    assert "db1.lon.corp   ok" in ctl("query", "x")[1].splitlines()
+
+
 def test_one_output_that_cannot_fit_does_not_make_the_others_wrap(terminal, ctl, cluster):
     for number, name in enumerate(fleet_names(15)):
         cluster.add(name, f"{number:076}".encode() if number == 0 else f"{number:068}".encode())

@@ -15,7 +15,7 @@ from gossipd.ctl.commands.query.views import (
 from gossipd.ctl.name_lists import PLAIN_WIDTH_MAX
 from gossipd.ctl.output import BOLD, RED, colored, colors_wanted, display_width, printable
 from gossipd.ctl.progress import Progress
-from gossipd.ctl.short_names import NameShortener
+from gossipd.ctl.short_names import NameShortener, whole_where_fitting
 from gossipd.ctl.terminal import terminal_size
 from gossipd.text import to_text
 
@@ -105,18 +105,30 @@ class MemberLines:
         if self._column_width(short_names, width) > width:
             shortener = NameShortener(map(printable, self._member_names))
             short_names = shortener.without_domains()
-            host_width = self._column_width(short_names, width)
-            shorter = shortener.without_domains(width) if host_width > room else short_names
-            # Cutting the hosts as well is of no use if the lines wrap anyway.
-            if self._column_width(shorter, width) <= max(rooms, default=self.columns) + spare + 1:
-                short_names = shorter
-        self._short_names = short_names
+            if self._column_width(short_names, width) > room:
+                short_names = self._cut_hosts(shortener, width, max(rooms, default=self.columns) + spare + 1)
         self._name_width = self._column_width(short_names, width)
         narrow = [one for name in self._selected if (one := display_width(short_names.get(name, name))) <= share]
         if 2 * len(narrow) >= len(self._selected):  # the others stick out, rather than take the room of all lines
             self._name_width = min(self._name_width, max(narrow, default=0))
+        self._short_names = whole_where_fitting(short_names, min(self._name_width, room))
         if room < self._name_width:  # one more column may keep lines from wrapping
             self._gap = " "
+
+    def _cut_hosts(self, shortener: NameShortener, width: int, useful_width: int) -> dict[str, str]:
+        """Return names of about `width`. Lines wrap anyway beside more than `useful_width`, so such hosts are kept."""
+        shorter = shortener.without_domains(width)
+        taken = set(shorter.values())
+        for name, end in shortener.ends(width).items():
+            if end not in taken and display_width(shorter[name]) > max(width, display_width(end)):
+                shorter[name] = end
+        if self._column_width(shorter, width) <= useful_width:
+            return shorter
+        hosts = shortener.without_domains()
+        taken = set(hosts.values())
+        return hosts | {
+            name: one for name, one in shorter.items() if one not in taken and display_width(one) <= useful_width
+        }
 
     def _column_width(self, short_names: dict[str, str], width: int) -> int:
         """Return the width of the column of names. A few that are wider than `width` do not count, and stick out."""
