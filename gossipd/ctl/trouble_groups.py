@@ -52,6 +52,30 @@ COMMON_REASONS = {
     "tcp": "UDP works, but TCP does not",
     "unreachable": "cannot be reached at their addresses",
 }
+# The daemon words a reason for one member. After the names of several, these phrases are replaced, in this order.
+PLURAL_PHRASES = {
+    "has not returned": "have not returned",
+    "has not rejoined": "have not rejoined",
+    "has stopped responding": "have stopped responding",
+    "its member has failed": "these members have failed",
+    "its address now belongs": "their address now belongs",
+    "from its address": "from their addresses",
+    "its machine is reachable": "their machines are reachable",
+    "encryption key is missing or does not match": "encryption keys are missing or do not match",
+    "has no route to it": "has no route to them",
+    "runs and sends": "run and send",
+    "sends messages that": "send messages that",
+    "does not respond at its address": "do not respond at their address",
+    "does not respond at": "do not respond at",
+    "responds to other members": "respond to other members",
+    "responds by TCP": "respond by TCP",
+    "responds, but its own pings": "respond, but their own pings",
+    "receives this node's": "receive this node's",
+    "does not receive this node's": "do not receive this node's",
+    "but its UDP packets": "but their UDP packets",
+    "lists this node at": "list this node at",
+    "does not list this node": "do not list this node",
+}
 # The daemon uses the same words for members that it has combined itself.
 SPLIT_REASON = "stopped responding at about the same time"
 SPLIT_ADVICE = "check what they have in common, such as a switch, a router or a power supply"
@@ -68,6 +92,7 @@ class TroubleGroup(NamedTuple):
     reason: str
     shared_tags: list[SharedTag]
     advice: list[str]  # sentences that may contain commands
+    forget_advice: str  # the one of them that says how to forget the members, or ""
     troubles: list[Trouble]
 
     @property
@@ -183,9 +208,20 @@ def _combine(
     since = similar[0].first
     latest = max(dated.last for dated in similar)
     cause, reason, advice = _describe(troubles, is_burst=latest - since <= BURST_LENGTH_MAX_S)
-    sentences = [advice, _forget_advice(cause, names, now - latest, failed_s)]
-    sentences = [sentence for sentence in sentences if sentence.strip()]
-    return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
+    forget_advice = _forget_advice(cause, names, now - latest, failed_s)
+    sentences = [sentence for sentence in (advice, forget_advice) if sentence.strip()]
+    tags = _shared_tags(cause, names, by_name)
+    return TroubleGroup(
+        cause, names, since, latest, reason_for(names, reason), tags, sentences, forget_advice, troubles
+    )
+
+
+def reason_for(names: Sequence[str], reason: str) -> str:
+    """Return `reason` in the plural if there are several `names`. Wording that is not recognized stays as it is."""
+    if len(names) > 1:
+        for singular, plural in PLURAL_PHRASES.items():
+            reason = reason.replace(singular, plural)
+    return reason
 
 
 def _describe(troubles: list[Trouble], is_burst: bool) -> tuple[str, str, str]:

@@ -1,7 +1,8 @@
 """Lays out groups of troubles for a terminal, so that the most urgent one is never scrolled out of sight.
 
 The first group is shown with its names and advice. Each of the others gets its title and its best shared tag, as far as
-the rows last. The rows that remain are then spent on details, in the order of the groups.
+the rows last. The rows that remain are then spent on details, in the order of the groups. The empty lines between the
+groups are left out if the essentials do not fit otherwise.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import NamedTuple
 
 from gossipd.ctl.name_lists import name_lines
 from gossipd.ctl.output import BOLD, colored, colors_wanted, display_width, format_duration, pluralize, printable
-from gossipd.ctl.trouble_groups import DOWN, SPLIT, TroubleGroup
+from gossipd.ctl.trouble_groups import DOWN, SPLIT, TroubleGroup, reason_for
 from gossipd.ctl.troubles import describe_duration
 from gossipd.ctl.wrapping import rows_needed, wrap
 
@@ -28,15 +29,17 @@ class Detail(IntEnum):
 
     TITLE = 0
     TAG = 1  # the best shared tag
-    NAMES = 2  # one line of names
-    ADVICE = 3  # the advice, and all shared tags
-    MORE_NAMES = 4
-    EVERYTHING = 5
+    ESSENTIALS = 2  # the names of a small group, and for one group the advice on forgetting its members
+    NAMES = 3  # one line of names
+    ADVICE = 4  # the advice, and all shared tags
+    MORE_NAMES = 5
+    EVERYTHING = 6
 
 
-NAME_LINES = {Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
+NAME_LINES = {Detail.ESSENTIALS: 1, Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
 # The order in which spare rows are spent: on which detail, and for how many groups. None stands for all.
 UPGRADES = (
+    (Detail.ESSENTIALS, None),
     (Detail.MORE_NAMES, 1),
     (Detail.NAMES, None),
     (Detail.ADVICE, None),
@@ -61,11 +64,12 @@ def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int 
     if rows is None:
         return _join([_block(group, Detail.EVERYTHING, now, columns) for group in groups])
     cache: dict[tuple[int, Detail], _Block] = {}
+    to_forget = max(groups, key=lambda group: len(group.members) if group.forget_advice else 0, default=None)
 
     def blocks(details: list[Detail]) -> list[_Block]:
         for index, detail in enumerate(details):
             if (index, detail) not in cache:
-                cache[index, detail] = _block(groups[index], detail, now, columns)
+                cache[index, detail] = _block(groups[index], detail, now, columns, groups[index] is to_forget)
         return [cache[key] for key in enumerate(details)]
 
     def note(shown: list[_Block]) -> list[str]:
@@ -73,10 +77,12 @@ def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int 
 
     def fits(details: list[Detail]) -> bool:
         shown = blocks(details)
-        return rows_needed([*_lines(shown, bold=False), *note(shown)], columns) <= rows
+        return rows_needed([*_lines(shown, is_dense, bold=False), *note(shown)], columns) <= rows
 
+    is_dense = False
     details = [Detail.MORE_NAMES] * len(groups)
     if groups and (len(groups) > rows or not fits(details)):
+        is_dense = len(groups) > rows or not fits([Detail.ADVICE] + [Detail.ESSENTIALS] * (len(groups) - 1))
         first_choices = (Detail.ADVICE, Detail.NAMES, Detail.TAG)
         details = [next((detail for detail in first_choices if fits([detail])), Detail.TITLE)]
         while len(details) < len(groups) and fits([*details, Detail.TAG]):
@@ -87,18 +93,18 @@ def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int 
                 if fits(better):
                     details = better
     shown = blocks(details)
-    return _join(shown) + "".join(f"{line}\n" for line in note(shown))
+    return _join(shown, is_dense) + "".join(f"{line}\n" for line in note(shown))
 
 
-def _join(blocks: list[_Block]) -> str:
-    return "".join(f"{line}\n" for line in _lines(blocks, bold=colors_wanted()))
+def _join(blocks: list[_Block], is_dense: bool = False) -> str:
+    return "".join(f"{line}\n" for line in _lines(blocks, is_dense, bold=colors_wanted()))
 
 
-def _lines(blocks: list[_Block], bold: bool) -> list[str]:
-    """Return the lines of the blocks, each after an empty line unless it and the one before are brief."""
+def _lines(blocks: list[_Block], is_dense: bool, bold: bool) -> list[str]:
+    """Return the lines of the blocks. An empty line separates two, unless both are brief or the layout `is_dense`."""
     lines = []
     for index, block in enumerate(blocks):
-        if index == 0 or not (block.is_brief and blocks[index - 1].is_brief):
+        if index == 0 or not (is_dense or (block.is_brief and blocks[index - 1].is_brief)):
             lines.append("")
         lines += [colored(line, BOLD) if bold else line for line in block.title]
         lines += block.body
@@ -115,8 +121,8 @@ def _note(omitted: list[TroubleGroup], is_complete: bool, see_all: str, columns:
     return [] if is_complete else ["", *wrap(f"some details are left out; {see_all}", columns)]
 
 
-def _block(group: TroubleGroup, detail: Detail, now: float, columns: int) -> _Block:
-    """Return the lines of one group."""
+def _block(group: TroubleGroup, detail: Detail, now: float, columns: int, urges_forgetting: bool = False) -> _Block:
+    """Return the lines of one group. If it `urges_forgetting`, that advice is among its essentials."""
     title, names_in_title = _title(group, now, columns)
     tags = group.shared_tags
     if detail < Detail.ADVICE:
@@ -134,6 +140,8 @@ def _block(group: TroubleGroup, detail: Detail, now: float, columns: int) -> _Bl
         body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
     if detail >= Detail.ADVICE:
         body += [line for sentence in group.advice for line in _indented(printable(sentence), columns)]
+    elif detail >= Detail.ESSENTIALS and urges_forgetting and group.forget_advice:
+        body += _indented(group.forget_advice, columns)
     is_complete = is_complete and (shows_reasons or not _reasons_differ(group))
     is_complete = is_complete and (detail >= Detail.ADVICE or not group.advice)
     return _Block(title, body, is_complete, is_brief=names_in_title and not body)
@@ -178,15 +186,15 @@ def _own_reasons(group: TroubleGroup, detail: Detail) -> list[str]:
     troubles = group.troubles
     if not _reasons_differ(group) or (detail < Detail.EVERYTHING and len(troubles) > REASONS_MAX):
         return []
+    subjects = [one.members[0] if len(one.members) == 1 else f"{len(one.members)} members" for one in troubles]
     return [
-        printable(f"{one.members[0] if len(one.members) == 1 else f'{len(one.members)} members'}: {one.reason}")
-        for one in troubles
+        printable(f"{who}: {reason_for(one.members, one.reason)}") for who, one in zip(subjects, troubles, strict=True)
     ]
 
 
 def _names(members: list[str], detail: Detail, columns: int) -> tuple[list[str], bool]:
     """Return the lines with the names of a group, and whether they have all names."""
-    if detail < Detail.NAMES:
+    if detail < (Detail.ESSENTIALS if len(members) <= NAMES_IN_TITLE_MAX else Detail.NAMES):
         return [], False
     width = columns - len(INDENT)
     lines_max = NAME_LINES.get(detail)  # without a limit, no name is left out or abbreviated

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
+from gossipd import core
 from gossipd.client.blocking import Trouble
 from gossipd.ctl import trouble_groups as limits
 from gossipd.ctl.output import display_width
@@ -241,3 +243,41 @@ def test_any_troubles_fit_on_any_screen_and_the_first_is_shown(seed):
     assert rows_needed(lines, columns) <= rows and max(map(display_width, lines)) <= columns
     assert all(line.isprintable() for line in lines)
     assert lines[1] == cluster.text(columns, None).splitlines()[1]
+
+
+@pytest.mark.parametrize(
+    ("cause", "singular", "plural"),
+    [
+        ("missing", "failed long ago and has not returned", "failed long ago and have not returned"),
+        ("outage", "db is down: its member has failed", "db is down: these members have failed"),
+        ("flapping", "has stopped responding 3 times", "have stopped responding 3 times"),
+        ("udp here", "responds by TCP, but not by UDP", "respond by TCP, but not by UDP"),
+        ("unlisted", "cannot join: does not list this node", "cannot join: do not list this node"),
+        ("crash", "gossipd is not running", "gossipd is not running"),
+    ],
+)
+@pytest.mark.parametrize("troubles", [[["a"]], [["a", "b"]], [["a"], ["b"]]])
+def test_the_reason_of_a_group_agrees_with_the_number_of_its_members(cause, singular, plural, troubles):
+    cluster = Cluster(0)
+    for names in troubles:
+        cluster.add(cause, names, 9, singular)
+    assert [group.reason for group in cluster.groups()] == [singular if troubles == [["a"]] else plural]
+
+
+def test_each_phrase_that_has_a_plural_is_one_that_the_daemon_uses():
+    source = "".join(path.read_text() for path in Path(core.__file__).parent.rglob("*.py"))
+    assert [phrase for phrase in limits.PLURAL_PHRASES if phrase not in source] == []
+
+
+@pytest.mark.parametrize(("rows", "empty_lines"), [(21, 6), (16, 2)])
+def test_small_groups_are_named_and_forgetting_is_advised_before_other_details_and_empty_lines(rows, empty_lines):
+    cluster = Cluster(1000)
+    cluster.fail("split", dict.fromkeys(RACK, 120))
+    cluster.fail("down", {200 + number * 4: 2 * HOUR + number * 17 for number in range(200)})
+    cluster.fail("crash", OLD_CRASHES)
+    for service, numbers in (("web", (1, 27)), ("db", (53, 79))):
+        cluster.add("service", [host(number) for number in numbers], 9, f"{service} is down", "look at it")
+    text = cluster.text(rows=rows)
+    assert all(host(number).partition(".")[0] in text for number in (1, 27, 53, 79))
+    assert text.count("gossipctl forget --failed-for 2h") == 1 and "\n7 members: " in text
+    assert text.splitlines().count("") == empty_lines
