@@ -455,7 +455,7 @@ COMMANDS = {
                     "--since",
                     "TIME",
                     "show past member events instead, from this machine's journal: 2h, yesterday, "
-                    "10:30, '2026-12-22 10:30', or a time from the JSON output",
+                    "10:30, '2026-12-22 10:30', or a time from the text or JSON output",
                 ),
                 Option("--count", "N", "stop after N events"),
                 _output_option(TEXT, JSONL),

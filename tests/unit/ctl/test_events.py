@@ -237,3 +237,39 @@ def test_on_a_terminal_the_changes_of_one_member_stay_in_order(ctl, daemon, monk
     terminal(72, 24)
     changes = [line.rpartition("  ")[2] for line in ctl("events", "--count=3")[1].splitlines() if "(was" in line]
     assert changes == ["v=2 (was 1)", "v=1 (was 2)", "v=2 (was 1)"]
+
+
+def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    payload = "release 2.14.1 of the checkout service, built from main; run: deploy; then  wait"
+    daemon.events = [UserEvent("deploy", payload.encode(), 1, True)]
+    assert ctl("events", "--count=1")[1] == f"09:08:07  user           deploy  {payload}\n"
+    terminal(80, 24)
+    assert ctl("events", "--count=1")[1].splitlines() == [
+        "09:08:07  user           deploy  release 2.14.1 of the checkout service, built",
+        "                         from main; run: deploy; then  wait",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("typed", "dated"),
+    [
+        ("Nov 14 08:08:07", "2023-11-14 08:08:07"),
+        ("Nov 14 23:30", "2023-11-14 23:30"),
+        ("nov  3", "2023-11-03"),
+        ("Dec 26 23:30", "2022-12-26 23:30"),
+        ("Feb 29 00:00", "2020-02-29 00:00"),
+        ("Feb 30 00:00", "Feb 30 00:00"),
+        ("2h", "2h"),
+    ],
+)
+def test_a_time_without_a_year_is_on_the_latest_such_date(typed, dated):
+    assert journal.with_date(typed, LOCAL_MORNING) == dated
+
+
+def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatch):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    passed = []
+    monkeypatch.setattr(journal, "read_events", lambda since, *_, kinds: passed.append(since) or [])
+    ctl("events", "--since", journal.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
+    assert passed == ["--since=2023-11-14 09:08:07"]
