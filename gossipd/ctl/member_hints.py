@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from copy import copy
 
-from gossipd.client.blocking import Member
+from gossipd.client.blocking import ClientError, Member
 from gossipd.client.filters import anchored
 from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import suggest_members
 from gossipd.ctl.name_lists import describe_names
 from gossipd.ctl.output import printable, warn, warn_verbatim
@@ -39,7 +40,8 @@ def explain_mismatch(
     elif arguments.warnings or not cluster:
         warn(text)
     elif hint := (
-        _address_hint(arguments, unknown, cluster)
+        _missing_hint(arguments, unknown, cluster)
+        or _address_hint(arguments, unknown, cluster)
         or _pattern_hint(arguments, names, unknown, known)
         or (None if is_partial else _tag_hint(arguments, cluster))
     ):
@@ -52,6 +54,23 @@ def explain_mismatch(
 
 def _describe(names: list[str]) -> str:
     return describe_names(names, fold(names) if len(names) > PLAIN_NAMES_MAX else None)
+
+
+def _missing_hint(arguments: Arguments, unknown: list[str], cluster: list[Member]) -> Hint | None:
+    """Return the hint for names that are no longer listed, but that `gossipctl status` reports as missing."""
+    if not unknown or all(member.incarnation is None for member in cluster):  # Serf's agent would log an error
+        return None
+    try:
+        with connect(arguments) as client:
+            troubles = client.health().troubles
+    except ClientError:
+        return None
+    reasons = {name: trouble.reason for trouble in troubles if trouble.cause == "missing" for name in trouble.members}
+    missing = [name for name in unknown if name in reasons]
+    if not missing:
+        return None
+    state = f"is missing ({reasons[missing[0]]})" if len(missing) == 1 else "are missing"
+    return f"{_describe(missing)} {state}; for advice, run: gossipctl status", None
 
 
 def _address_hint(arguments: Arguments, unknown: list[str], cluster: list[Member]) -> Hint | None:

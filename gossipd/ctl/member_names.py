@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 SUGGESTION_LINES_MAX = 3
 GUESSED_NAMES_MAX = 3  # only so many unknown names are compared with every member, which is slow
 CLOSE_CANDIDATES_MAX = 100  # how many members difflib compares with a name; it would take seconds for 10,000
+CLOSEST_NAMES_MAX = 5  # how many of the most similar names are examined for a typing error
+TYPO_CHARACTERS_MAX = 3  # names that differ in more characters are different names, however much they share
+TYPO_SIMILARITY_MIN = 0.6  # difflib's ratio for the names without their common domain
 NAME_LENGTH_MAX = 1024  # a longer word is not close to any name
 
 
@@ -118,14 +121,30 @@ class _Members:
         return [other for folded, other in self._sorted if folded.startswith(first) and _has_parts(folded, rest)]
 
     def closest_to(self, name: str) -> list[str]:
-        """Return a list with the member whose name is most like `name`, or an empty one if none is similar."""
+        """Return a list with the member whose name is most like `name`, or an empty one unless it may be a typo."""
         from difflib import get_close_matches
 
         candidates = [other for _, other in self._sorted]
         if len(candidates) > CLOSE_CANDIDATES_MAX:
             pieces = {name[start : start + size] for size in (2, 4) for start in range(len(name))}
             candidates.sort(key=lambda other: (-sum(map(other.__contains__, pieces)), abs(len(other) - len(name))))
-        return get_close_matches(name, candidates[:CLOSE_CANDIDATES_MAX], n=1)
+        closest = get_close_matches(name, candidates[:CLOSE_CANDIDATES_MAX], n=CLOSEST_NAMES_MAX)
+        return [other for other in closest if _may_be_typo(name, other)][:1]
+
+
+def _may_be_typo(name: str, other: str) -> bool:
+    """Return True if two names differ little. Their common domain does not count, as it makes any two look alike."""
+    from difflib import SequenceMatcher
+
+    ours = name.casefold().split(".")
+    theirs = other.casefold().split(".")
+    while len(ours) > 1 and len(theirs) > 1 and ours[-1] == theirs[-1]:
+        del ours[-1], theirs[-1]
+    first = ".".join(ours)
+    second = ".".join(theirs)
+    matcher = SequenceMatcher(None, first, second, autojunk=False)
+    differing = max(len(first), len(second)) - sum(block.size for block in matcher.get_matching_blocks())
+    return differing <= TYPO_CHARACTERS_MAX and matcher.ratio() >= TYPO_SIMILARITY_MIN
 
 
 def _has_parts(name: str, parts: list[str]) -> bool:

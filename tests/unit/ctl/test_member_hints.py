@@ -87,3 +87,18 @@ def test_a_hint_has_no_command_if_none_would_help(ctl, word, hint):
 def test_an_unknown_kind_of_event_gets_a_suggestion(ctl, given, meant):
     code, _, err = ctl("events", "--type", given)
     assert code == 2 and f"; did you mean --type {meant}?" in err
+
+
+@pytest.mark.parametrize(
+    ("word", "hint"),
+    [
+        ("web-04.example.com", "web-04.example.com is missing (failed long ago)"),
+        ("web-[04-05].example.com", "web-04.example.com, web-05.example.com are missing"),
+    ],
+)
+def test_a_member_that_status_reports_as_missing_is_not_taken_for_a_typo(ctl, daemon, word, hint):
+    missing = ["web-04.example.com", "web-05.example.com"]
+    daemon.backend.troubles = [
+        {"Cause": "missing", "Members": missing, "Since": 0.0, "Reason": "failed long ago", "Advice": ""}
+    ]
+    assert ctl("members", word) == (3, "", f"gossipctl: no member matches; {hint}; for advice, run: gossipctl status\n")

@@ -38,6 +38,20 @@ def test_a_name_that_resembles_none_suggests_nothing(name):
     assert suggest_members([name], KNOWN) == ""
 
 
+@pytest.mark.parametrize(
+    ("name", "member", "is_suggested"),
+    [
+        ("db1.lon.corp", "app21.lon.corp", False),
+        ("db1.lon.corp", "web1.lon.corp", False),
+        ("shop-production-cache", "shop-production-worker", False),
+        ("apq21.lon.corp", "app21.lon.corp", True),
+        ("app21-lon.corp", "app21.lon.corp", True),
+    ],
+)
+def test_what_all_names_share_does_not_make_two_similar(name, member, is_suggested):
+    assert suggest_members([name], [member]) == (f"; did you mean {member!r}?" if is_suggested else "")
+
+
 def test_suggestions_are_printable_and_bounded():
     assert suggest_members(["a"], ["a\x1b"]) == "; did you mean 'a\\x1b'?"
     text = suggest_members(["i-"], [f"i-{number * 2654435761:017x}x" for number in range(1000)])
