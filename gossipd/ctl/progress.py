@@ -110,6 +110,8 @@ def exit_when_reader_closes() -> None:
     Otherwise `gossipctl events | head -1` would keep running until the next event. The caller must flush its output
     after each write, because the exit flushes nothing.
     """
+    import atexit
+
     raise_on_lost_output()
     poller = select.poll()
     try:
@@ -124,3 +126,5 @@ def exit_when_reader_closes() -> None:
 
     signal.signal(signal.SIGALRM, exit_if_closed)
     signal.setitimer(signal.ITIMER_REAL, READER_POLL_INTERVAL_S, READER_POLL_INTERVAL_S)
+    # The interpreter removes the handler while it shuts down, and the signal would then kill the process.
+    atexit.register(signal.setitimer, signal.ITIMER_REAL, 0.0)

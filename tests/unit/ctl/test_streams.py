@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import signal
+import subprocess
 import sys
 from types import SimpleNamespace
 
@@ -107,3 +108,11 @@ def test_the_reader_of_a_pipe_is_watched_until_it_closes_its_end(alarm, monkeypa
         os.close(read_end)
         alarm.ring()
     assert exits == [0]
+
+
+def test_the_timer_is_stopped_before_the_interpreter_shuts_down():
+    script = (
+        "import atexit, signal; from gossipd.ctl.progress import exit_when_reader_closes; "
+        "atexit.register(lambda: print(signal.getitimer(signal.ITIMER_REAL))); exit_when_reader_closes()"
+    )
+    assert subprocess.check_output([sys.executable, "-c", script], text=True, timeout=60) == "(0.0, 0.0)\n"
