@@ -281,7 +281,7 @@ def _shared_tags(cause: str, names: list[str], by_name: Mapping[str, Member]) ->
 
 
 def group_json(group: TroubleGroup) -> dict[str, object]:
-    """Return the GROUP object of docs/json.md."""
+    """Return the GROUP object of docs/json.md, without its "troubles", which refer to the enclosing STATUS."""
     return {
         "cause": group.cause,
         "members": group.members,

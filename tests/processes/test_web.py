@@ -220,6 +220,21 @@ def test_every_problem_and_every_name_can_be_opened(blank, tmp_path):
     assert f"300 members: {HOSTILE}" in blank.text_of("#problems")
 
 
+def test_the_details_of_a_member_have_its_own_reason_for_each_problem(blank, tmp_path):
+    reasons = {"beta": "HTTP 503", "gamma": "refused"}
+    troubles = [
+        ("service", [name], f"{service} is down ({reason})")
+        for service in ("api", "web")
+        for name, reason in reasons.items()
+    ]
+    show_troubles(blank, tmp_path, *troubles)
+    blank.click(row("beta"))
+    assert re.findall(r"(api|web) is down \((.*?)\)", blank.text_of("#details")) == [
+        ("api", "HTTP 503"),
+        ("web", "HTTP 503"),
+    ]
+
+
 def test_a_problem_stays_open_and_filtered_while_it_develops(page, data):
     rack = data["status"]["groups"][0]
     page.click(".problem .body > .link")
@@ -485,7 +500,8 @@ def with_victim(data: Data, state: str, since_s: float, incarnation: int = 5) ->
     since = shifted(data["now"], since_s)
     record = {"name": "victim", "short_name": "victim", "status": state, "since": since, "incarnation": incarnation}
     group = data["status"]["groups"][0] | {"cause": "missing", "members": ["victim"], "since": since, "latest": since}
-    status = data["status"] | {"troubles": [], "groups": [group | {"shared_tags": []}] if state == "missing" else []}
+    group |= {"shared_tags": [], "troubles": []}
+    status = data["status"] | {"troubles": [], "groups": [group] if state == "missing" else []}
     members = [] if state in ("missing", "unlisted") else [data["members"][0] | record]
     return data | {"status": status, "members": members, "changes": []}
 

@@ -13,7 +13,7 @@ const isAboutService = problem => ["service", "outage", "drained", "check"].incl
 
 // Returns the cluster for `data`. Problems keep the identity that they had in the `previous` cluster, if there is one.
 function readCluster(data, previous) {
-  const problems = readProblems(data.status.groups, previous?.problems ?? []);
+  const problems = readProblems(data.status, previous?.problems ?? []);
   const problemsOf = new Map();
   // A member's first problem explains its state. The outage of a service is only a consequence of its failure.
   for (const problem of [...problems].sort((a, b) => compare(isAboutService(a), isAboutService(b)))) {
@@ -85,11 +85,12 @@ function memberState(record, problems) {
 
 // Returns the problems for the server's groups. While an incident develops, its size, reason and even its cause change,
 // so a group continues the earlier problem with which it has the most members in common.
-function readProblems(groups, earlier) {
+function readProblems({groups, troubles}, earlier) {
   const problems = groups.map(group => ({
     ...group,
     id: null,
     names: new Set(group.members),
+    troubles: group.troubles.map(position => troubles[position]),
     since: Date.parse(group.since),
     latest: Date.parse(group.latest),
   }));

@@ -101,7 +101,7 @@ function detailsView({cluster, episodes}, doubt) {
       member.problems.length > 0 &&
         field(
           "Problems",
-          member.problems.map(problem => memberProblemView(cluster, name, problem)),
+          member.problems.map(problem => memberProblemView(name, problem)),
         ),
       field(
         "Address",
@@ -157,12 +157,8 @@ function detailsView({cluster, episodes}, doubt) {
 }
 
 // Describes a problem with the member's own reason and advice, because those of a group may name another member.
-function memberProblemView(cluster, name, problem) {
-  const own = cluster.data.status.troubles.filter(trouble => trouble.members.includes(name));
-  const trouble =
-    own.find(trouble => trouble.cause === problem.cause && trouble.reason === problem.reason) ??
-    own.find(trouble => trouble.cause === problem.cause) ??
-    own[0];
+function memberProblemView(name, problem) {
+  const trouble = problem.troubles.find(trouble => trouble.members.includes(name));
   return h(
     "div",
     {key: problem.id},

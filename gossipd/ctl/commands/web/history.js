@@ -41,17 +41,15 @@ function presentEpisodes(cluster) {
     else if (state === "suspect") episodes.push({name, state, from, to: Infinity, reason});
     else if (state === "left" && since !== null) episodes.push({name, state, from, to: from, reason});
   }
-  // A group has only the first and the last start, so each member's own comes from its trouble.
-  const starts = new Map(
-    cluster.data.status.troubles.flatMap(({cause, members, since}) =>
-      members.map(name => [`${cause} ${name}`, Date.parse(since)]),
-    ),
-  );
   for (const problem of cluster.problems.filter(problem => !problem.harmless)) {
+    // A group has only the first and the last start, so each member's own comes from its trouble.
+    const starts = new Map(
+      problem.troubles.flatMap(({members, since}) => members.map(name => [name, Date.parse(since)])),
+    );
     for (const name of problem.members.length ? problem.members : [THIS_MACHINE]) {
       if (cluster.byName.get(name)?.state === "failed") continue;
       const state = problem.cause === "missing" ? "failed" : "trouble";
-      const from = starts.get(`${problem.cause} ${name}`) ?? problem.since;
+      const from = starts.get(name) ?? problem.since;
       episodes.push({name, state, from, to: Infinity, reason: problem.reason, problem});
     }
   }
