@@ -552,6 +552,26 @@ def test_a_failure_that_the_page_has_seen_is_over_only_if_the_member_has_returne
     assert victim_row(page) == expected
 
 
+@pytest.mark.parametrize(
+    ("states", "in_journal", "expected"),
+    [
+        (["left", "alive", "failed"], False, "failed 2 times, now since T"),
+        (["unlisted", "alive", "failed"], False, "failed 2 times, now since T"),
+        (["unlisted", "alive"], False, "failed at T, over after 13 min"),
+        (["left", "alive"], False, "failed at T, removed after 11 min"),
+        (["alive", "failed"], True, "failed 2 times, now since T"),  # the journal has only the first failure so far
+    ],
+)
+def test_a_failure_does_not_outlast_a_return_that_the_page_has_seen(page, data, states, in_journal, expected):
+    failure = {"time": shifted(data["now"], -600), "event": "member-failed", "names": ["victim"], "reason": None}
+    changes = {"changes": [failure] if in_journal else []}
+    page.run("latest = null")
+    page.update(with_victim(data, "failed", -600) | changes)
+    for step, state in enumerate(states, start=1):
+        page.update(with_victim(data | {"now": shifted(data["now"], 120 * step)}, state, -60) | changes)
+    assert victim_row(page) == expected
+
+
 # Snapshots
 
 

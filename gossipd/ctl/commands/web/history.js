@@ -75,7 +75,8 @@ function endedEpisodes(previous, present, cluster) {
   }
   for (const {name, state, since} of cluster.members) {
     const from = since ?? cluster.now;
-    if (state === "alive" && !previous.cluster.byName.has(name)) ended.push({name, state: "joined", from, to: from});
+    const wasGone = (previous.cluster.byName.get(name)?.state ?? "left") === "left";
+    if (wasGone && state !== "failed" && state !== "left") ended.push({name, state: "joined", from, to: from});
   }
   return ended;
 }
@@ -122,6 +123,7 @@ function journalEpisodes(cluster) {
   }
   for (const [name, failure] of failures) {
     const member = cluster.byName.get(name);
+    if (member?.state === "failed") continue; // its present failure may be a later one
     Object.assign(failure, {to: Math.max(failure.from, member?.since ?? 0), ending: failureEnding(member)});
   }
   return episodes;
@@ -134,7 +136,11 @@ function mergeEpisodes(episodes) {
   for (const episode of episodes.sort((a, b) => a.from - b.from)) {
     const key = `${episode.state} ${episode.name}`,
       last = latest.get(key);
-    if (episode.state === "joined") latest.delete(`failed ${episode.name}`);
+    const failure = episode.state === "joined" && latest.get(`failed ${episode.name}`);
+    if (failure) {
+      if (!failure.ending) Object.assign(failure, {to: Math.max(failure.to, episode.from), ending: "returned"});
+      latest.delete(`failed ${episode.name}`);
+    }
     const isStillFailed = last?.state === "failed" && last.ending !== "returned";
     if (last && (isStillFailed || episode.from <= last.to + SECOND) && !(last.problem && episode.problem)) {
       last.ending = episode.to > last.to + SECOND ? episode.ending : (last.ending ?? episode.ending);
