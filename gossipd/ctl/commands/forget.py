@@ -358,7 +358,7 @@ def _outcome_text(outcome: Outcome, failed_for_s: float | None, arguments: Argum
         age = format_duration(failed_for_s)
         summary = f"nothing to forget: since its start, this daemon has seen {subject} stay failed for {age}"
     elif not outcome.forgotten:
-        summary = "nothing was forgotten"
+        summary = "no member is known to have been forgotten" if outcome.uncertain else "nothing was forgotten"
     elif arguments.flag("dry_run"):
         summary = f"would forget {count}:"
     else:

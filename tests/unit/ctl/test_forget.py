@@ -253,3 +253,15 @@ def test_a_node_that_has_confirmed_only_some_batches_is_not_confirmed(ctl, backe
     monkeypatch.setattr("gossipd.ctl.commands.forget.FORGET_NAMES_MAX", 1)
     monkeypatch.setattr(Client, "forget_many", forget_many)
     assert json.loads(ctl("forget", "web[1-2]", "--json")[1])["confirmed"] == ["alpha"]
+
+
+def test_the_summary_does_not_rule_out_that_a_request_without_a_reply_has_worked(ctl, backend, monkeypatch):
+    def forget_many(client, names):
+        if names == ["web2"]:
+            raise TimedOut("slow")
+        return ForgottenMany({"Alive": names, "Confirmed": ["alpha"], "Unconfirmed": [], "Silent": []})
+
+    monkeypatch.setattr("gossipd.ctl.commands.forget.FORGET_NAMES_MAX", 1)
+    monkeypatch.setattr(Client, "forget_many", forget_many)
+    status, out, err = ctl("forget", "web[1-2]")
+    assert (status, out) == (5, "no member is known to have been forgotten\n") and f"{UNCERTAIN}: web2\n" in err
