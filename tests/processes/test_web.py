@@ -516,7 +516,8 @@ def with_victim(data: Data, state: str, since_s: float, incarnation: int = 5) ->
         (["reap"], "unlisted", "failed at T, removed after 5 min"),
         (["leave"], "left", "failed at T, removed after 5 min"),
         (["reap"], "missing", "failed since T"),
-        ([], "failed", "failed since T"),  # in the last three cases, the daemon has restarted
+        # In the following cases, the daemon has restarted.
+        ([], "failed", "failed since T"),
         (["failed"], "failed", "failed since T"),
         ([], "unlisted", "failed at T, no longer listed"),
     ],
@@ -570,6 +571,18 @@ def test_a_failure_does_not_outlast_a_return_that_the_page_has_seen(page, data, 
     for step, state in enumerate(states, start=1):
         page.update(with_victim(data | {"now": shifted(data["now"], 120 * step)}, state, -60) | changes)
     assert victim_row(page) == expected
+
+
+@pytest.mark.parametrize(("state", "ending"), [("alive", "over after 9 min"), ("failed", "until the member failed")])
+def test_a_trouble_is_not_over_if_its_member_has_failed(page, data, state, ending):
+    changes = [
+        {"time": shifted(data["now"], offset_s), "event": event, "names": ["victim"], "reason": "web is down"}
+        for offset_s, event in ((-600, "trouble"), (-58, "trouble-over"))
+    ]
+    page.run("latest = null")
+    page.update(with_victim(data, state, -60) | {"changes": changes})
+    page.click("#timeline .segments button:nth-child(3)")
+    assert page.text_of("#timeline .is-trouble .when").endswith(ending)
 
 
 # Snapshots

@@ -21,6 +21,7 @@ function readHistory(cluster, previous) {
   const present = presentEpisodes(cluster);
   const seen = previous ? [...previous.seen, ...endedEpisodes(previous, present, cluster)].slice(-SEEN_MAX) : [];
   const episodes = mergeEpisodes([...journalEpisodes(cluster), ...seen, ...present]);
+  markEndedByFailure(episodes);
   return {
     cluster,
     present,
@@ -154,13 +155,25 @@ function mergeEpisodes(episodes) {
   return merged;
 }
 
+// Gives the ending "failed" to each trouble or suspicion that ended only because its member had failed.
+function markEndedByFailure(episodes) {
+  const failures = groupBy(
+    episodes.filter(episode => episode.state === "failed"),
+    episode => episode.name,
+  );
+  for (const episode of episodes.filter(({state}) => state === "trouble" || state === "suspect")) {
+    const isFailedAtEnd = ({from, to}) => from <= episode.to + SECOND && episode.to < to;
+    episode.ending = failures.get(episode.name)?.some(isFailedAtEnd) ? "failed" : undefined;
+  }
+}
+
 // Returns the bursts: {state, problem, from, to, ending, names, episodes} for similar episodes that began together.
 function findBursts(episodes) {
   const bursts = [],
     latest = new Map();
   for (const episode of episodes) {
     const {state, problem, from, to} = episode;
-    const ending = state === "failed" && to !== Infinity ? episode.ending : undefined;
+    const ending = isBad(episode) && to !== Infinity ? episode.ending : undefined;
     const key = `${state} ${to === Infinity} ${ending} ${problem?.id ?? (state === "trouble" ? episode.reason : "")}`;
     let burst = latest.get(key);
     if (!burst || from - burst.episodes.at(-1).from > TOGETHER_MS) {

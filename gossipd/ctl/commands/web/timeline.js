@@ -149,6 +149,7 @@ function rowText({state, names, bursts, from, lasts}, now) {
 
 function endingText(burst, duration) {
   if (burst.state === "failed" && burst.ending === undefined) return ", no longer listed";
+  if (burst.ending === "failed") return `, until ${burst.names.size === 1 ? "the member" : "the members"} failed`;
   if (duration <= 0 || !isBad(burst)) return "";
   return `, ${burst.ending === "removed" ? "removed" : "over"} after ${formatDuration(duration)}`;
 }
