@@ -1,4 +1,4 @@
-"""Lossless conversion between bytes and text, and the width of text on a terminal.
+"""Small functions for text: lossless conversion from bytes, escaping, width on a terminal, counts and durations.
 
 Names, tags and payloads are arbitrary bytes on the wire. As text, bytes that are not valid UTF-8 become lone surrogates
 (`surrogateescape`), so converting back restores the original bytes.
@@ -22,3 +22,38 @@ def display_width(text: str) -> int:
     from unicodedata import combining, east_asian_width
 
     return sum(2 if east_asian_width(character) in "WF" else 1 for character in text if not combining(character))
+
+
+def printable(text: str) -> str:
+    """Return `text` with backslash escapes for invalid bytes and for characters that a terminal might interpret."""
+    if text.isprintable():
+        return text
+    return "".join(character if character.isprintable() else _escape(character) for character in text)
+
+
+def _escape(character: str) -> str:
+    """Return the Python-style backslash escape for `character`."""
+    code = ord(character)
+    if 0xDC80 <= code <= 0xDCFF:
+        return f"\\x{code - 0xDC00:02x}"  # a byte that is not UTF-8
+    if code < 0x100:
+        return f"\\x{code:02x}"
+    if code < 0x10000:
+        return f"\\u{code:04x}"
+    return f"\\U{code:08x}"
+
+
+def pluralize(count: int, noun: str) -> str:
+    """Return the count followed by the noun in its regular plural if needed: "1 member", "2 members"."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration with at most two units: 42s, 3m10s, 5h2m, 12d4h. A negative duration becomes 0s."""
+    total_s = max(int(seconds), 0)
+    for unit, unit_s, subunit, subunit_s in (("d", 86400, "h", 3600), ("h", 3600, "m", 60), ("m", 60, "s", 1)):
+        if total_s >= unit_s:
+            units = total_s // unit_s
+            subunits = total_s % unit_s // subunit_s
+            return f"{units}{unit}{subunits}{subunit}" if subunits else f"{units}{unit}"
+    return f"{total_s}s"

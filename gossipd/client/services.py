@@ -9,8 +9,9 @@ from collections.abc import Collection, Generator, Iterable, Mapping
 from typing import Any, Protocol
 
 from gossipd.client.records import Member
-from gossipd.core.services.catalog import Catalog, Instance
-from gossipd.core.services.tags import (
+from gossipd.errors import CommandError
+from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.tags import (
     DRAIN_ALL,
     DRAIN_PREFIX,
     SERVICE_PREFIX,
@@ -19,7 +20,6 @@ from gossipd.core.services.tags import (
     ServiceState,
     announcements,
 )
-from gossipd.errors import CommandError
 
 Steps = Generator[Any, Any, list[str]]
 """Yields what each call of a client returns, and receives the call's result. The trio client awaits it in between.

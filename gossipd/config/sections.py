@@ -27,8 +27,8 @@ from gossipd.config.value_types import (
     ValueType,
 )
 from gossipd.core.event_filters import ANY
-from gossipd.core.services.tags import NAME_LENGTH_MAX, PORT_MAX
 from gossipd.core.swim.config import DEFAULT_PORT, PROFILES
+from gossipd.model.services.tags import NAME_LENGTH_MAX, PORT_MAX
 
 NAME_BYTES_MAX = 255
 """The size limit for the name of this node."""

@@ -15,7 +15,7 @@ from math import inf
 
 from gossipd.core.addresses import Address, is_loopback, unpack_ip
 from gossipd.core.effects import INFO, WARNING, Effect, Notice
-from gossipd.core.serf.roster import Roster
+from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.invitation import SECRET_BYTES, Entropy, InvitationGrant, Inviter, Request, secret_text
 from gossipd.core.wire.secure import Keyring

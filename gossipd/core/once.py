@@ -36,8 +36,8 @@ from math import inf
 from gossipd.core.events import MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, MemberEvent, UserEvent
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.services.tags import ONCE_PREFIX, YES
 from gossipd.core.swim.table import DEAD, SUSPECT, Member, Status
+from gossipd.model.services.tags import ONCE_PREFIX, YES
 from gossipd.text import to_bytes
 
 HOLD_S = 30.0

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import sys
 
-from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.name_lists import brief_names
-from gossipd.ctl.output import CommandFailed, Exit
-from gossipd.ctl.ranges import RangeError, names_for
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.text.names import brief_names
+from gossipd.ctl.text.output import CommandFailed, Exit
+from gossipd.model.ranges import RangeError, names_for
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from gossipd.core.events import Event
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.gossip.seeds import Seeds
-from gossipd.daemon.handlers.launcher import Launcher
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.service_launcher import ServiceLauncher
+from gossipd.daemon.handlers.dispatch.service_launcher import ServiceLauncher
+from gossipd.daemon.handlers.launch.launcher import Launcher
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
-from gossipd.daemon.reload import Reloader
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.reload import Reloader
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.signals import run_signals
 from gossipd.daemon.tasks import Tasks
 

@@ -28,7 +28,7 @@ from gossipd.core.invitations import Invitation
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.core.swim.table import Member
 from gossipd.core.wire.invitation import SECRET_BYTES, InvitationGrant, Invitee, read_secret
-from gossipd.daemon.address_learning import AddressLearner
+from gossipd.daemon.address.learning import AddressLearner
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.gossip.confirmation import Confirmation, confirming
 from gossipd.daemon.gossip.exchange import CHUNK_BYTES, os_error_text
@@ -37,7 +37,7 @@ from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.net.resolver import LookupFailure, resolve_all
 from gossipd.daemon.net.sockets import Connect
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks

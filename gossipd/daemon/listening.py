@@ -9,14 +9,14 @@ import os
 from gossipd.config.schema import Config
 from gossipd.config.sections import DNS_PORT
 from gossipd.core.addresses import WILDCARDS, Address
-from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.access import Permissions, read_permissions
-from gossipd.daemon.faults import Fault, Faults
-from gossipd.daemon.net.advertise import bind_address, resolve
+from gossipd.daemon.address.advertise import bind_address, resolve
+from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gossip
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
+from gossipd.model.troubles import TroubleCause
 
 _DNS_BIND_ADVICE: dict[int | None, str] = {
     errno.EADDRINUSE: "Choose another port, or find the program that uses it with: ss -lntup",

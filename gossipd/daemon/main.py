@@ -14,8 +14,8 @@ from traceback import format_exc
 
 from gossipd.config.flags import Arguments, parse
 from gossipd.config.schema import Config
-from gossipd.daemon.check import read_settings, run_check
 from gossipd.daemon.log import output as logs
+from gossipd.daemon.settings.check import read_settings, run_check
 from gossipd.daemon.system.pid1 import fork_if_pid1
 from gossipd.errors import ConfigError, GossipdError
 

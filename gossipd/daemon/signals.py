@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 
 from gossipd.config.schema import LeaveSection
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.reload import Reloader
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.reload import Reloader
+from gossipd.daemon.settings.settings import Settings
 from gossipd.errors import CommandError
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

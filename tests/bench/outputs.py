@@ -22,7 +22,7 @@ from tempfile import mkdtemp
 from unittest.mock import patch
 
 from gossipd.ctl.commands.query.fetcher import HELD_BYTES_MAX
-from gossipd.ctl.ranges import expand
+from gossipd.model.ranges import expand
 from tests.bench.page import conditions, write_results
 from tests.bench.script_stand_in import Behavior, ScriptStandIn
 from tests.support.crowd import CROWD_MAX

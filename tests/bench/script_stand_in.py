@@ -21,13 +21,13 @@ import trio
 from gossipd.core.addresses import Address, unpack_ip
 from gossipd.core.commands import ScriptResult
 from gossipd.core.serf import messages as serf
-from gossipd.core.serf.queries import bodies
+from gossipd.core.serf.blobs import bodies
+from gossipd.core.serf.blobs.blobs import FETCH, is_fetch
+from gossipd.core.serf.blobs.references import reference_to, referenced_bytes
 from gossipd.core.serf.queries.answers import spread_s
-from gossipd.core.serf.queries.blobs import FETCH, is_fetch
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.queries.repeats import reminded_id
 from gossipd.core.serf.queries.results import RUNNING_INTERVAL_S
-from gossipd.core.serf.references import reference_to, referenced_bytes
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import PING, SUSPECT, USER, Ack, Ping, PushPullEntry, User

@@ -21,7 +21,7 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
 from gossipd.daemon.engine import Done, Engine
-from gossipd.daemon.handlers.environment import event_variables, standard_input
+from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
 from gossipd.daemon.log.output import LogRing

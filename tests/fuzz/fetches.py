@@ -13,6 +13,9 @@ from zlib import crc32
 from gossipd.core.commands import AnnounceRollingRun, FetchOutputs, ScriptResult, StartQuery
 from gossipd.core.effects import OpenExchange
 from gossipd.core.failures import ExchangeFailure
+from gossipd.core.serf.blobs.blobs import FETCH, NOT_KEPT
+from gossipd.core.serf.blobs.references import reference_to
+from gossipd.core.serf.members.packed_names import pack_names
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
@@ -23,9 +26,6 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_response,
 )
-from gossipd.core.serf.queries.blobs import FETCH, NOT_KEPT
-from gossipd.core.serf.queries.packed_names import pack_names
-from gossipd.core.serf.references import reference_to
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import USER, Err, PushPull, PushPullEntry, User

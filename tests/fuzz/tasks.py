@@ -20,10 +20,10 @@ from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
 from gossipd.daemon.access import Permissions
-from gossipd.daemon.handlers.dispatcher import Dispatcher, run_handlers
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.process import OUTPUT_BYTES_MAX, ProcessResult
-from gossipd.daemon.handlers.user import HandlerError
+from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
+from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from gossipd.core.addresses import Address
-from gossipd.core.swim.claim_checks import ClaimChecks
+from gossipd.core.swim.claim_verification import ClaimChecks
 from gossipd.core.wire.messages import Alive
 from gossipd.daemon.engine import Engine
 from tests.fuzz.rounds import SLOW, feed_all, run_round, shortened

@@ -135,7 +135,7 @@ def checked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> Callable[[Path], tuple[bool, str]]:
     """Return a function that runs `gossipd --check` on a file, and returns whether it passed and its stderr."""
-    monkeypatch.setattr("gossipd.daemon.check.SERVICE_USER", "no-such-user")  # these tests would become it
+    monkeypatch.setattr("gossipd.daemon.settings.check.SERVICE_USER", "no-such-user")  # these tests would become it
 
     def check(file: Path) -> tuple[bool, str]:
         code = main(["--check", "--config", str(file)])

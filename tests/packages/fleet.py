@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossipd.client.services import list_instances
-from gossipd.core.services.tags import ServiceState
+from gossipd.model.services.tags import ServiceState
 from tests.packages.guides import OMITTED
 from tests.packages.website import BY_DNS, Site
 from tests.support.booted import Booted

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from gossipd.config.schema import Config
-from gossipd.daemon.net.advertise import advertised_address
-from gossipd.daemon.net.candidates import lasting_candidate
+from gossipd.daemon.address.advertise import advertised_address
+from gossipd.daemon.address.candidates import lasting_candidate
 from tests.support.netns import Namespace
 from tests.support.require import need_netns
 

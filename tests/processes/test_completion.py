@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gossipd.config.flags import FLAGS
-from gossipd.ctl.spec import COMMANDS
+from gossipd.ctl.cli.spec import COMMANDS
 from tests.support import shells
 from tests.support.processes import ROOT
 from tests.support.require import need_program

@@ -11,7 +11,7 @@ import tomllib
 
 import pytest
 
-from gossipd.core.diagnosis.rules import EXPLANATIONS
+from gossipd.core.diagnosis.rules.rules import EXPLANATIONS
 from tests.support.pages import files_of
 from tests.support.processes import GOSSIPCTL, ROOT, Lab
 from tests.support.require import need_program

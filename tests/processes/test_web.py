@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from gossipd.ctl.commands.web.document import render_page
-from gossipd.ctl.ranges import name_order
+from gossipd.model.ranges import name_order
 from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
 from tests.support.fleet import MARKUP_NAMES, Fleet
 from tests.support.processes import GOSSIPCTL, ROOT, wait_until

@@ -6,7 +6,7 @@ import re
 import shlex
 from pathlib import Path
 
-from gossipd.ctl.arguments import parse
+from gossipd.ctl.cli.arguments import parse
 from tests.support.pages import block_of
 from tests.support.paths import ROOT
 

@@ -18,22 +18,22 @@ MODULES = {
     for path in sorted(PACKAGE.rglob("*.py"))
 }
 
-TEMPLATE_CHECK = "ctl.commands.render.check"  # `gossipd --check` compiles templates exactly as gossipctl does.
-SERVICE_RULES = ("core.services.tags", "core.services.catalog")  # Clients read services exactly as the daemon does.
+COMMAND_LINE = "ctl.cli.arguments"  # `gossipd --check` reads a script's render commands exactly as gossipctl does.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # Each package or module of gossipd/, and the others that it may import.
     "cpython": (),
     "errors": (),
     "paths": ("errors",),
     "re2": ("errors",),
-    "panic_threshold": (),
     "text": (),
     "msgpack_reader": (),
-    "core": ("errors", "text", "re2", "panic_threshold"),
-    "config": ("errors", "paths", "core"),
-    "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2", *SERVICE_RULES),
-    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "panic_threshold", "core", "config", TEMPLATE_CHECK),
-    "ctl": ("cpython", "errors", "text", "paths", "re2", "panic_threshold", "config", "client", *SERVICE_RULES),
+    "model": ("errors", "text"),
+    "core": ("errors", "text", "re2", "model"),
+    "config": ("errors", "paths", "model", "core"),
+    "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2", "model"),
+    "render": ("errors", "text", "client", "ctl"),
+    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "model", "core", "config", "render", COMMAND_LINE),
+    "ctl": ("cpython", "errors", "text", "paths", "re2", "model", "config", "client", "render"),
     "trioclient": ("client",),
     "serfcli": ("cpython", "errors", "text", "client", "config", "core", "daemon"),
     "__main__": ("daemon", "serfcli"),
@@ -43,7 +43,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
 LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "node")
 
 # These packages get time, randomness and bytes as arguments, and may not import a module that could fetch them.
-WITHOUT_IO = ("core", "re2")
+WITHOUT_IO = ("model", "core", "re2")
 IO_MODULES = (
     "trio",
     "os",
@@ -64,6 +64,8 @@ IO_MODULES = (
     "shutil",
     "sdnotify",
 )
+# Each of these folders has both records that the subsystems use, and a task that uses the subsystems.
+TOPICS = ("daemon.health", "daemon.settings")
 USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
 
 
@@ -155,13 +157,18 @@ def test_no_two_modules_import_each_other():
         pytest.fail(" -> ".join(error.args[1]))
 
 
+def part_of_daemon(module: str) -> str:
+    """Return the folder or file of daemon/ that `module` belongs to, or the module itself if it is in a TOPIC."""
+    return module if within(module, TOPICS) else module.split(".")[2]
+
+
 def test_the_folders_and_files_of_the_daemon_import_each_other_in_one_direction():
     graph: dict[str, set[str]] = {}
     for name, path in MODULES.items():
         if within(name, ("daemon",)) and name != "gossipd.daemon":
-            own = name.split(".")[2]
+            own = part_of_daemon(name)
             graph.setdefault(own, set()).update(
-                target.split(".")[2] for _, target in imports(path) if target.startswith("gossipd.daemon.")
+                part_of_daemon(target) for _, target in imports(path) if target.startswith("gossipd.daemon.")
             )
             graph[own].discard(own)
     try:

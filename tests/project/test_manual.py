@@ -13,11 +13,11 @@ from gossipd.config.flags import FLAGS, parse, parser
 from gossipd.config.schema import SETTINGS
 from gossipd.config.serf_json import SERF_KEYS
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
-from gossipd.ctl.arguments import parse as parse_gossipctl
-from gossipd.ctl.output import Exit
-from gossipd.ctl.spec import COMMANDS
-from gossipd.daemon.handlers.environment import SIGNER_VARIABLE, event_variables
-from gossipd.daemon.services.probes import check_command
+from gossipd.ctl.cli.arguments import parse as parse_gossipctl
+from gossipd.ctl.cli.spec import COMMANDS
+from gossipd.ctl.text.output import Exit
+from gossipd.daemon.handlers.launch.environment import SIGNER_VARIABLE, event_variables
+from gossipd.daemon.services.checks import check_command
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
 from gossipd.serfcli.spec import COMMAND_HELP, CONNECTION_FLAGS

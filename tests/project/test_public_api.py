@@ -11,7 +11,7 @@ import pytest
 from gossipd.core.addresses import pack_ip
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.rejoin import AddressSource
+from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.swim.config import SwimConfig
 from tests.support.paths import ROOT, VECTORS
 from tests.support.public_api import MODULES, describe

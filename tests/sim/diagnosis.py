@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipd.core.diagnosis.background import CONNECTION_PACKETS
+from gossipd.core.diagnosis.paths.background import CONNECTION_PACKETS
 from gossipd.core.effects import Effect, OpenExchange, SendDatagram
 from tests.sim.faults import FAULTS, SICK, answer, new_cluster, status, troubles
 from tests.sim.host import Host

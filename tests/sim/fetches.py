@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from gossipd.core.commands import FetchOutputs, QueryAnswer, Report, ScriptResult, StartQuery
 from gossipd.core.events import Event, QueryEvent
-from gossipd.core.serf.queries.outputs import OUTPUTS_MAX
+from gossipd.core.serf.blobs.outputs import OUTPUTS_MAX
 from gossipd.core.serf.queries.responder import TRANSIT_MAX_S
 from tests.sim.host import Host
 from tests.sim.network import Quality

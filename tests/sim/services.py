@@ -12,9 +12,9 @@ from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.core.effects import Effect
 from gossipd.core.serf.update_rate import UPDATES_PER_S
 from gossipd.core.services.announcer import Announcer
-from gossipd.core.services.tags import SERVICE_PREFIX
-from gossipd.core.services.verdict import HOLD_MAX_S
+from gossipd.core.services.service_health import HOLD_MAX_S
 from gossipd.core.swim.push_pull import periodic_interval_s
+from gossipd.model.services.tags import SERVICE_PREFIX
 from tests.sim.host import Host
 from tests.sim.run import Run
 from tests.sim.world import World

@@ -7,12 +7,12 @@ import pytest
 from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Join
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
-from gossipd.core.diagnosis.hints import KEPT_INTERVALS
-from gossipd.core.diagnosis.on_demand import WAITING_MAX
-from gossipd.core.diagnosis.path import PINGS_KEPT
+from gossipd.core.diagnosis.evidence.hints import KEPT_INTERVALS
+from gossipd.core.diagnosis.paths.on_demand import WAITING_MAX
+from gossipd.core.diagnosis.paths.path import PINGS_KEPT
 from gossipd.core.swim.config import PROFILES
-from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.errors import CommandError
+from gossipd.model.troubles import Trouble, TroubleCause
 from tests.sim.diagnosis import CheckCosts
 from tests.sim.faults import (
     FAULTS,

@@ -10,8 +10,9 @@ import pytest
 from gossipd.core.commands import AnnounceRollingRun, EndRollingRun, FetchOutputs, StartQuery
 from gossipd.core.serf import messages
 from gossipd.core.serf import serf as serf_module
-from gossipd.core.serf.queries import blobs, bodies, outputs, packing, rolling
-from gossipd.core.serf.references import BLOB_BYTES_MAX, reference_to
+from gossipd.core.serf.blobs import blobs, bodies, outputs, packing
+from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX, reference_to
+from gossipd.core.serf.queries import rolling
 from gossipd.errors import CommandError
 from tests.sim.fetches import Scripts, fetch_outputs, results_of, run_query, with_results
 from tests.sim.network import LinkFault

@@ -11,7 +11,7 @@ import pytest
 from gossipd.core.commands import SendEvent, SetTags
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE, Event, MemberEvent, UserEvent
 from gossipd.core.once import HOLD_S, JOINING_MAX_S, Decision, Once, Verdict
-from gossipd.core.serf.missed_departures import ALONE_MAX_S
+from gossipd.core.serf.members.missed_departures import ALONE_MAX_S
 from tests.sim.host import Host, HostState
 from tests.sim.real import MEMBERLIST_RULES, acquaint
 from tests.sim.recorders import write_snapshot

@@ -120,7 +120,7 @@ def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed
 
 
 def test_without_a_challenge_the_loser_would_keep_the_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gossipd.core.serf.queries.name_conflict.CHALLENGES_BURST", 0)
+    monkeypatch.setattr("gossipd.core.serf.members.name_conflict.CHALLENGES_BURST", 0)
     assert play("namesakes-told", Settings()).problems == ["the rival is still there"]
 
 

@@ -27,7 +27,7 @@ from statistics import median
 import pytest
 
 from gossipd import __version__
-from gossipd.ctl.commands.render.template import Template
+from gossipd.render.template import Template
 from tests.bench.page import machine
 from tests.support.netns import Namespace, Network
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, WAIT_S, Agent, Lab, spawn, wait_until

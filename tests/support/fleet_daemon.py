@@ -13,7 +13,7 @@ from math import inf
 from pathlib import Path
 
 from gossipd.core.addresses import Address
-from gossipd.core.diagnosis.signs import NO_SIGN, Sign, Signs
+from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign, Signs
 from gossipd.core.effects import Effect
 from gossipd.core.serf.coordinates import encode_coordinate
 from gossipd.core.serf.serf import Serf

@@ -27,9 +27,9 @@ from gossipd.core.addresses import Address, pack_ip, unpack_ip
 from gossipd.core.commands import ScriptResult
 from gossipd.core.serf import messages as serf
 from gossipd.core.serf.coordinates import DIMENSIONS, ORIGIN, Coordinate, distance_ns, encode_coordinate
+from gossipd.core.serf.members.forget import FORGOTTEN
 from gossipd.core.serf.queries.answers import spread_s
 from gossipd.core.serf.queries.filters import Filters
-from gossipd.core.serf.queries.forget import FORGOTTEN
 from gossipd.core.serf.queries.repeats import reminded_id
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.swim.config import VERSIONS

@@ -21,10 +21,10 @@ from gossipd.config.schema import (
     Setting,
 )
 from gossipd.core.swim.config import PROFILES
-from gossipd.ctl.command_texts import GROUPS, TEXTS
-from gossipd.ctl.help import ENVIRONMENT, EXIT_CODES
-from gossipd.ctl.spec import COMMANDS, GLOBAL_OPTIONS
-from gossipd.ctl.spec_types import Command, Option
+from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
+from gossipd.ctl.cli.help import ENVIRONMENT, EXIT_CODES
+from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
+from gossipd.ctl.cli.spec_types import Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
 
 MAN = Path(__file__).resolve().parent.parent.parent / "man"

@@ -15,9 +15,9 @@ from gossipd.config.sections import DNS_PORT
 from gossipd.core.addresses import pack_ip
 from gossipd.core.dns.responder import respond
 from gossipd.core.dns.zones import Zones
-from gossipd.core.services.catalog import Catalog
 from gossipd.core.swim.table import Member
 from gossipd.daemon.services.catalog import services_of
+from gossipd.model.services.catalog import Catalog
 from tests.support.members import build_member
 from tests.support.processes import WAIT_S
 

@@ -7,13 +7,13 @@ from typing import Any
 from gossipd.config.schema import Config
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import Permission
-from gossipd.daemon.address_learning import AddressLearner
-from gossipd.daemon.address_monitor import AddressMonitor
+from gossipd.daemon.address.learning import AddressLearner
+from gossipd.daemon.address.watcher import AddressMonitor
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.gossip.seeds import Seeds
-from gossipd.daemon.health import Health
+from gossipd.daemon.health.health import Health
 from gossipd.daemon.invitations import InvitationCommands
 from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.readiness import ViewReadiness
@@ -23,7 +23,7 @@ from gossipd.daemon.rpc.connection import BufferedBytes
 from gossipd.daemon.rpc.denials import permission_denied
 from gossipd.daemon.rpc.records import BodyCache
 from gossipd.daemon.rpc.session import Session
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.state.snapshot import SnapshotWriter
 
 

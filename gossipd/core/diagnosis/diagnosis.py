@@ -19,28 +19,28 @@ from random import Random
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import CheckPaths
-from gossipd.core.diagnosis.background import REPEAT_INTERVALS_MAX, BackgroundChecks
-from gossipd.core.diagnosis.findings import REPORT_FRESH_S, Findings
-from gossipd.core.diagnosis.hints import TROUBLES_MAX, Hints
-from gossipd.core.diagnosis.messages import Hint, PathReport, decode_hints
-from gossipd.core.diagnosis.on_demand import OnDemandChecks, Targets
-from gossipd.core.diagnosis.path import Test, Trial
-from gossipd.core.diagnosis.responder import CheckResponder
-from gossipd.core.diagnosis.rules import Evidence, find_troubles
-from gossipd.core.diagnosis.signs import SIGN_KEPT_S, Signs
-from gossipd.core.diagnosis.tester import NEW_MEMBER_S, Tester
+from gossipd.core.diagnosis.evidence.findings import REPORT_FRESH_S, Findings
+from gossipd.core.diagnosis.evidence.hints import TROUBLES_MAX, Hints
+from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Signs
+from gossipd.core.diagnosis.paths.background import REPEAT_INTERVALS_MAX, BackgroundChecks
+from gossipd.core.diagnosis.paths.messages import Hint, PathReport, decode_hints
+from gossipd.core.diagnosis.paths.on_demand import OnDemandChecks, Targets
+from gossipd.core.diagnosis.paths.path import Test, Trial
+from gossipd.core.diagnosis.paths.responder import CheckResponder
+from gossipd.core.diagnosis.paths.tester import NEW_MEMBER_S, Tester
+from gossipd.core.diagnosis.rules.rules import Evidence, find_troubles
 from gossipd.core.effects import Effect
-from gossipd.core.serf.queries.name_conflict import NameConflict
-from gossipd.core.serf.rejoin import KnownMember
-from gossipd.core.serf.roster import Roster
+from gossipd.core.serf.members.name_conflict import NameConflict
+from gossipd.core.serf.members.rejoin import KnownMember
+from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.probe import Probe
 from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.swim.table import ALIVE, Member, Status
-from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
 from gossipd.core.wire.reasons import WRONG_LABEL
 from gossipd.errors import CommandError
+from gossipd.model.troubles import Trouble, TroubleCause
 
 IDLE_TICK_S = 9.5
 """The background work runs with the prober's ticks, so that it needs no wake-up of its own. While there is nothing to

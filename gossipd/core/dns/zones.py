@@ -24,10 +24,10 @@ from enum import IntEnum
 
 from gossipd.core.addresses import plain_ip
 from gossipd.core.dns.messages import AAAA, SOA, SRV, SRV_FIELDS, A, Name, RecordBody, encode_name, is_too_long
-from gossipd.core.services.catalog import Catalog, Instance
-from gossipd.core.services.tags import ServiceState
 from gossipd.core.swim.table import Member, Status
-from gossipd.panic_threshold import without_left_or_displaced
+from gossipd.model.panic_threshold import without_left_or_displaced
+from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.tags import ServiceState
 
 _SERVICE = b"service"
 _NODE = b"node"

@@ -12,17 +12,17 @@ from gossipd.core.failures import JoinFailure, serf_error_list
 from gossipd.core.serf.change_queue import ChangeQueue, Save
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
+from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
-from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.tags import check_room, encode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
-from gossipd.core.services.tags import published_tags, with_states_from
 from gossipd.core.swim.broadcasts import BroadcastDone
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
+from gossipd.model.services.tags import published_tags, with_states_from
 
 JOIN_DELAY_S = 0.25
 """The delay before a join intent is broadcast. It is not urgent, as the membership layer announces the new member."""

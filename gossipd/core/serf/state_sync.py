@@ -9,9 +9,9 @@ from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.lamport import Clocks
 from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.forget import Forgetter
+from gossipd.core.serf.members.roster import Roster, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
-from gossipd.core.serf.queries.forget import Forgetter
-from gossipd.core.serf.roster import Roster, ignore_join_result
 from gossipd.core.serf.user_events import UserEvents
 from gossipd.core.swim.memberlist import Memberlist
 

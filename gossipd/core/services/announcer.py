@@ -28,8 +28,8 @@ from typing import Protocol
 
 from gossipd.core.effects import Effect
 from gossipd.core.serf.update_rate import UPDATES_PER_S
-from gossipd.core.services.tags import SERVICE_PREFIX, STARTING, announcements, service_value
-from gossipd.core.services.verdict import Verdict
+from gossipd.core.services.service_health import Verdict
+from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, announcements, service_value
 
 JITTER_PER_MEMBER_S = 0.001
 JITTER_MAX_S = 1.0

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from gossipd.core.diagnosis.advice import ASK_MEMBER, shell_word
+from gossipd.core.diagnosis.rules.advice import ASK_MEMBER, shell_word
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.services.catalog import Catalog, Instance
-from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.core.swim.table import Member
-from gossipd.core.troubles import Trouble, TroubleCause, first_few
+from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
+from gossipd.model.troubles import Trouble, TroubleCause, first_few
 
 TROUBLES_MAX = 32
 """At most this many troubles concern services, because members can announce any number of services and reasons."""

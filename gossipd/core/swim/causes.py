@@ -2,7 +2,7 @@
 
 Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, and other
 nodes, including those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are
-therefore part of the protocol and must not change. `gossipctl status` displays the wording in diagnosis/rules.py.
+therefore part of the protocol and must not change. `gossipctl status` displays the wording in diagnosis/rules/rules.py.
 """
 
 from __future__ import annotations

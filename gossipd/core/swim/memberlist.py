@@ -10,7 +10,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue
-from gossipd.core.swim.claim_checks import ClaimChecks
+from gossipd.core.swim.claim_verification import ClaimChecks
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.exchanges import Exchanges

@@ -39,7 +39,7 @@ class Ping:
     source_addr: bytes = b""  # the sender's advertised IP address (4 or 16 bytes), or b"" if not given
     source_port: int = 0
     source_node: str = ""
-    check: bytes = b""  # extension "Check": a request for a report (diagnosis/messages.py)
+    check: bytes = b""  # extension "Check": a request for a report (diagnosis/paths/messages.py)
 
 
 @dataclass(slots=True)
@@ -71,7 +71,7 @@ class Nack:
     """Reports that a helper could not reach the target of the IndirectPing with the same `seq`.
 
     A Nack with `seq` 0 has another purpose. At the start of a packet, it carries the name of the sender's cluster. At
-    the end, it carries hints (diagnosis/hints.py).
+    the end, it carries hints (diagnosis/evidence/hints.py).
     """
 
     seq: int

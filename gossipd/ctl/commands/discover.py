@@ -5,11 +5,12 @@ from __future__ import annotations
 from time import sleep, time
 
 from gossipd.client.blocking import Discovered
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, format_duration, printable, rfc3339, show, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import KEEP, MINOR, NAMES, WHOLE, table
+from gossipd.ctl.text.output import Exit, rfc3339, show, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.tables import KEEP, MINOR, NAMES, WHOLE, table
+from gossipd.text import format_duration, printable
 
 WAIT_S = 1.0  # the default of --wait
 

@@ -13,15 +13,16 @@ from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, TimedOut
 from gossipd.client.calls import PING_QUERY
+from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.client.services import ServiceInstance, drains_in, list_instances, services_in
-from gossipd.core.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect, reconnect
-from gossipd.ctl.name_lists import describe_names, list_names
-from gossipd.ctl.output import CommandFailed, Exit, printable, show_message, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.serf_errors import are_tags_full, is_broadcast_timeout
-from gossipd.ctl.services import instance_json, suggest_service
+from gossipd.ctl.text.names import describe_names, list_names
+from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.services import instance_json, suggest_service
+from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
+from gossipd.text import printable
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
 UNDRAIN_WAIT_S = 60.0

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, printable, show
-from gossipd.ctl.payload import read_payload
+from gossipd.ctl.text.output import Exit, show
+from gossipd.ctl.text.payload import read_payload
+from gossipd.text import printable
 
 
 def run(arguments: Arguments) -> int:

@@ -11,21 +11,21 @@ from dataclasses import dataclass, field
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.client.records import Forgotten, Member, Trouble
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import suggest_members
-from gossipd.ctl.name_lists import (
+from gossipd.ctl.text.names import (
     brief_names,
     describe_names,
     name_lines,
 )
-from gossipd.ctl.output import CommandFailed, Exit, format_duration, pluralize, printable, show, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.ranges import RangeError, fold, name_order, names_for
-from gossipd.ctl.reasons import shows_daemon_ended
-from gossipd.ctl.terminal import terminal_size
-from gossipd.ctl.wrapping import wrap
-from gossipd.text import to_bytes
+from gossipd.ctl.text.output import CommandFailed, Exit, show, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.reasons import shows_daemon_ended
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.ctl.text.wrapping import wrap
+from gossipd.model.ranges import RangeError, fold, name_order, names_for
+from gossipd.text import format_duration, pluralize, printable, to_bytes
 
 UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 BATCH_BYTES_MAX = 64_000  # the names in one request to the daemon; with longer ones, a request could take minutes

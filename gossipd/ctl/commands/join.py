@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import ClientError, JoinFailed
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, show_message, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import Exit, show_message, warn
+from gossipd.ctl.text.progress import Progress
 
 
 def run(arguments: Arguments) -> int:
@@ -32,7 +32,7 @@ def run(arguments: Arguments) -> int:
 
 def _failure_message(error: JoinFailed) -> str:
     """Return the error message for a failed join, with advice if the reason is a known one."""
-    from gossipd.ctl.serf_errors import JoinFailure, classify_join_failure
+    from gossipd.client.serf_errors import JoinFailure, classify_join_failure
 
     advice = {
         JoinFailure.ONLY_REMOTE_ENCRYPTED: (

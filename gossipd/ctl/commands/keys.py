@@ -8,15 +8,16 @@ from binascii import b2a_base64
 
 from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.name_lists import name_lines, names_by_reason
-from gossipd.ctl.output import INDENT, Exit, pluralize, printable, show, warn, wrap_prose
-from gossipd.ctl.payload import read_payload
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.tables import KEEP, WHOLE, is_taller_than_screen, table, table_width
-from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.text.names import name_lines, names_by_reason
+from gossipd.ctl.text.output import INDENT, Exit, show, warn, wrap_prose
+from gossipd.ctl.text.payload import read_payload
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.tables import KEEP, WHOLE, is_taller_than_screen, table, table_width
+from gossipd.ctl.text.terminal import terminal_size
 from gossipd.errors import ConfigError
+from gossipd.text import pluralize, printable
 
 KEY_BYTES = 32  # the default length of a new key, which selects AES-256
 RANGE_LINES_MAX = 10  # on a terminal, the lines that the members with one result may take

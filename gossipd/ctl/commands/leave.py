@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Client
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import require_member
-from gossipd.ctl.output import Exit, show, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import Exit, show, warn
+from gossipd.ctl.text.progress import Progress
 
 
 def run(arguments: Arguments) -> int:

@@ -6,19 +6,20 @@ from time import monotonic, time
 
 from gossipd.client.blocking import Client, PathResult, PathTest, Query, Trouble
 from gossipd.client.calls import PING_QUERY
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.commands.status.groups import group_troubles
+from gossipd.ctl.commands.status.screen import groups_text
+from gossipd.ctl.commands.status.troubles import by_importance, trouble_json, troubles_text
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
-from gossipd.ctl.name_lists import describe_names, labelled_names
-from gossipd.ctl.output import INDENT, CommandFailed, Exit, display_width, elapsed_ms, fit_prose, printable, show, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.short_names import shorten_names
-from gossipd.ctl.tables import KEEP, NAMES, align, table
-from gossipd.ctl.terminal import terminal_size
-from gossipd.ctl.trouble_groups import group_troubles
-from gossipd.ctl.trouble_screen import groups_text
-from gossipd.ctl.troubles import by_importance, trouble_json, troubles_text
-from gossipd.ctl.wrapping import wrap
+from gossipd.ctl.text.names import describe_names, labelled_names
+from gossipd.ctl.text.output import INDENT, CommandFailed, Exit, elapsed_ms, fit_prose, show, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.short_names import shorten_names
+from gossipd.ctl.text.tables import KEEP, NAMES, align, table
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.ctl.text.wrapping import wrap
+from gossipd.text import display_width, printable
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 TEST_HEADING = ["TEST", "RESULT", "OBSERVED"]

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, show_message, warn
+from gossipd.ctl.text.output import Exit, show_message, warn
 
 
 def run(arguments: Arguments) -> int:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.arguments import Arguments, parse_integer
+from gossipd.ctl.cli.arguments import Arguments, parse_integer
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import Exit, show
-from gossipd.ctl.payload import read_payload
+from gossipd.ctl.text.output import Exit, show
+from gossipd.ctl.text.payload import read_payload
 
 QUERY_NUMBER_MAX = (1 << 64) - 1  # the largest integer that MessagePack can hold
 
@@ -19,7 +19,7 @@ def run(arguments: Arguments) -> int:
         try:
             client.answer_query(query, payload)
         except ClientError as error:
-            from gossipd.ctl.serf_errors import is_query_unknown_to_serf
+            from gossipd.client.serf_errors import is_query_unknown_to_serf
 
             if is_query_unknown_to_serf(error):
                 raise ClientError(

@@ -17,10 +17,10 @@ from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, KeyResult
 from gossipd.config.fingerprint import fingerprint_of_text
-from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.name_lists import names_by_reason
-from gossipd.ctl.output import Exit, show_message, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.text.names import names_by_reason
+from gossipd.ctl.text.output import Exit, show_message, warn
+from gossipd.ctl.text.progress import Progress
 
 ATTEMPTS_MAX = 3  # how often each step is attempted, because packets may be lost
 # Bounds the loops that list keys. A single listing may be incomplete, because a response holds only about 20 keys.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Client
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.output import CommandFailed, Exit, printable, show
-from gossipd.ctl.tables import fill_lines
-from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.text.output import CommandFailed, Exit, show
+from gossipd.ctl.text.tables import fill_lines
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.text import printable
 
 
 def run(arguments: Arguments) -> int:

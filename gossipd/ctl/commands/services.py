@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances
-from gossipd.core.services.tags import ServiceState, describe_reason
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.name_lists import describe_names, list_names
-from gossipd.ctl.output import CommandFailed, Exit, format_duration, printable, show, warn, wrap_prose
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.services import instance_json, suggest_service
-from gossipd.ctl.tables import (
+from gossipd.ctl.text.names import describe_names, list_names
+from gossipd.ctl.text.output import CommandFailed, Exit, show, warn, wrap_prose
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.services import instance_json, suggest_service
+from gossipd.ctl.text.tables import (
     KEEP,
     NAMES,
     REASON,
@@ -21,7 +20,9 @@ from gossipd.ctl.tables import (
     natural_order,
     table,
 )
-from gossipd.ctl.terminal import terminal_size
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.model.services.tags import ServiceState, describe_reason
+from gossipd.text import format_duration, printable
 
 # The order of the rows of a long table. The last ones stay on the screen, and only those that are down have a reason.
 STATES = (ServiceState.UP, ServiceState.FAILED, ServiceState.DRAINED, ServiceState.DOWN)

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.faults import Fault
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import open_tasks
+from gossipd.model.troubles import TroubleCause
 
 if TYPE_CHECKING:
     from gossipd.daemon.discovery.mdns import MdnsDriver

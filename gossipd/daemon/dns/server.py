@@ -16,15 +16,15 @@ import trio
 
 from gossipd.core.addresses import Address, format_address, is_loopback
 from gossipd.core.dns.responder import LOOPBACK_BYTES_MAX, NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
-from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.dns.view import CurrentZones
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.faults import Fault
 from gossipd.daemon.gossip.transport import accept_stream
+from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_address_missing
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.troubles import TroubleCause
 
 TURN_S = 0.005  # After answering datagrams for this long, the server lets other tasks run.
 BACKLOG_S = 2.0  # An overloaded server drops older queries, so that it recovers this soon after a flood.

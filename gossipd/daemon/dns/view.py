@@ -10,11 +10,11 @@ from time import thread_time
 import trio
 
 from gossipd.core.dns.zones import Zones
-from gossipd.core.services.catalog import Catalog
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import REBUILD_SHARE, CurrentCatalog, services_of
+from gossipd.model.services.catalog import Catalog
 
 HOLD_S = 2.0  # Queries wait at most this long for the rejoin after a start, or for the end of a merge.
 HOLD_POLL_S = 0.01

@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from gossipd.core.addresses import Address
-from gossipd.core.serf.queries.blobs import requested_bytes
+from gossipd.core.serf.blobs.blobs import requested_bytes
 from gossipd.core.wire.messages import User
 from gossipd.daemon.engine import Engine
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from gossipd.core.serf.queries import bodies, outputs
+from gossipd.core.serf.blobs import bodies, outputs
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.exchange import Dialer
 from gossipd.daemon.net.sockets import Connect

@@ -8,8 +8,8 @@ from random import Random
 from gossipd.config.source import TEXT_BYTES_MAX, read_text
 from gossipd.config.value_types import parse_seed_lines, split_seed
 from gossipd.core.failures import PEER_TEXT_MAX
-from gossipd.daemon.handlers.environment import inheritable_variables
-from gossipd.daemon.handlers.process import ScriptProcess
+from gossipd.daemon.handlers.launch.environment import inheritable_variables
+from gossipd.daemon.handlers.launch.process import ScriptProcess
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import GossipdError
 

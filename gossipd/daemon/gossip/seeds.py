@@ -1,8 +1,8 @@
 """Keeps this node joined to its configured seeds.
 
-One task for each seed resolves it periodically and offers the addresses to the core (core/serf/rejoin.py), which joins
-those at which no member is alive. The pause between look-ups, and its back-off, is set here. The pause between attempts
-to join a known address is set in the core.
+One task for each seed resolves it periodically and offers the addresses to the core (core/serf/members/rejoin.py),
+which joins those at which no member is alive. The pause between look-ups, and its back-off, is set here. The pause
+between attempts to join a known address is set in the core.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from gossipd.config.schema import JoinSection
 from gossipd.config.value_types import split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.serf.local_node import FAILURES_SHOWN
-from gossipd.core.serf.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, AddressSource
+from gossipd.core.serf.members.rejoin import ALONE_PAUSE_S, FIRST_PAUSE_S, QUIET_ATTEMPTS, AddressSource
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seed_sources import expand_seed

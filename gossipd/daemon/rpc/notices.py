@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
-from gossipd.core.troubles import TroubleCause
-from gossipd.daemon.faults import Fault
+from gossipd.daemon.health.faults import Fault
+from gossipd.model.troubles import TroubleCause
 
 
 class Problem(Enum):

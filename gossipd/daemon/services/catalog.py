@@ -7,10 +7,10 @@ from time import thread_time
 
 from gossipd.core.events import Event, MemberEvent
 from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
-from gossipd.core.services.catalog import Catalog, History
-from gossipd.core.services.tags import SERVICE_PREFIX, Announcement, announcements
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
+from gossipd.model.services.catalog import Catalog, History
+from gossipd.model.services.tags import SERVICE_PREFIX, Announcement, announcements
 
 REBUILD_SHARE = 0.1
 """While the member list keeps changing, rebuilding the catalog takes at most this share of the time."""

@@ -20,7 +20,16 @@ import trio
 from gossipd.config.services import Service
 from gossipd.core.addresses import is_loopback
 from gossipd.core.services.announcer import Announcer
-from gossipd.core.services.tags import (
+from gossipd.core.services.troubles import Explanation
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.launch.launcher import Launcher
+from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.net.interfaces import own_hosts
+from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.services import units
+from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port
+from gossipd.daemon.tasks import Tasks
+from gossipd.model.services.tags import (
     FLAPPING,
     NETWORK,
     REFUSED,
@@ -32,16 +41,7 @@ from gossipd.core.services.tags import (
     announcements,
     describe_reason,
 )
-from gossipd.core.services.troubles import Explanation
-from gossipd.core.troubles import TroubleCause
-from gossipd.daemon.engine import Engine
-from gossipd.daemon.faults import Fault
-from gossipd.daemon.handlers.launcher import Launcher
-from gossipd.daemon.net.interfaces import own_hosts
-from gossipd.daemon.net.sockets import Connect
-from gossipd.daemon.services import units
-from gossipd.daemon.services.probes import CannotCheck, CheckResult, check_command, check_port
-from gossipd.daemon.tasks import Tasks
+from gossipd.model.troubles import TroubleCause
 
 UNIT_POLL_S = 0.1
 ROUNDING_S = 1e-6  # A time that is this close to the end of an interval belongs to the next one.

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 from gossipd.config.schema import Config
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.services.tags import with_states_from
 from gossipd.core.services.troubles import Explanation
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.launcher import Launcher
+from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.net.sockets import Connect
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.services.tags import with_states_from
 
 if TYPE_CHECKING:
     from gossipd.daemon.services.checker import Checker

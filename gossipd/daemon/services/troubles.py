@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from gossipd.core.events import Event, MemberEvent
-from gossipd.core.services.catalog import Catalog, Instance
-from gossipd.core.services.tags import ServiceState
 from gossipd.core.services.troubles import Explanation, service_troubles
 from gossipd.core.swim.table import Member
-from gossipd.core.troubles import Trouble
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
+from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.tags import ServiceState
+from gossipd.model.troubles import Trouble
 
 _Key = tuple[str, str, ServiceState]  # A service, a member, and the state of that instance.
 

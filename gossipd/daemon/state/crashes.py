@@ -15,12 +15,12 @@ from contextlib import suppress
 
 import trio
 
-from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, Fault, quiet_time_s
+from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, Fault, quiet_time_s
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
+from gossipd.model.troubles import TroubleCause
 
 SUFFIX = ".running"  # The file's path is that of the snapshot, with this suffix.
 RESTARTS_MIN = 2  # This many unexpected restarts within RECURRENCE_WINDOW_S are a crash loop.

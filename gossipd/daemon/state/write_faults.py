@@ -6,8 +6,8 @@ import os
 from contextlib import AbstractContextManager
 from shlex import quote
 
-from gossipd.core.troubles import TroubleCause
-from gossipd.daemon.faults import Fault, Faults, shortage_fault
+from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
+from gossipd.model.troubles import TroubleCause
 
 # While a file does not change, the daemon checks this often that it is still there. trio ends a thread that has been
 # idle for 10 s, so a longer interval would start a new one each time.

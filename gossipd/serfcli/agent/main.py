@@ -8,8 +8,8 @@ import signal
 import sys
 
 from gossipd.daemon.log.output import LogRing, change_level, install
+from gossipd.daemon.settings.validation import validate
 from gossipd.daemon.system.pid1 import fork_if_pid1
-from gossipd.daemon.validation import validate
 from gossipd.errors import GossipdError
 from gossipd.serfcli.agent.console import Console
 from gossipd.serfcli.agent.settings import read_agent_settings

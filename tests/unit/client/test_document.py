@@ -23,8 +23,8 @@ from gossipd.core.commands import (
     StartQuery,
 )
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.serf.coordinates import Coordinate
-from gossipd.core.serf.references import reference_to
 from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member

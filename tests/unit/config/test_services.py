@@ -7,7 +7,7 @@ import pytest
 from gossipd.config.loader import handlers_in, load
 from gossipd.config.sections import HTTP_PATH_BYTES_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
-from gossipd.daemon.validation import validate
+from gossipd.daemon.settings.validation import validate
 from gossipd.errors import ConfigError
 
 WEB = '[[service]]\nname = "web"\nport = 80\n'

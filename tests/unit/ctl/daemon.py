@@ -12,9 +12,9 @@ from typing import Any
 from gossipd.core.commands import AnnounceRollingRun, Command, EndRollingRun, SetTags
 from gossipd.core.events import Event
 from gossipd.core.serf.tags import check_room
-from gossipd.core.services.tags import published_tags
 from gossipd.daemon.engine import Done, OnPartialResult
 from gossipd.daemon.rpc.session import Session
+from gossipd.model.services.tags import published_tags
 from tests.support.subsystems import a_session
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 

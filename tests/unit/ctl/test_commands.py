@@ -15,10 +15,10 @@ from gossipd.client.blocking import Unreachable
 from gossipd.core.commands import ChangeKeys, ForceLeave, Forget, ForgetOutcome, KeyOutcome, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.wire.reasons import KEY_REASONS, SERF_ERROR_TEXTS
-from gossipd.ctl.commands import events
-from gossipd.ctl.spec import COMMANDS
-from gossipd.daemon.reload import Changes
+from gossipd.ctl.cli.spec import COMMANDS
+from gossipd.ctl.commands.events import command as events
 from gossipd.daemon.rpc import session
+from gossipd.daemon.settings.reload import Changes
 from gossipd.errors import how_to_get_access
 from tests.support.require import need_root
 from tests.unit.ctl.daemon import running_fake_daemon

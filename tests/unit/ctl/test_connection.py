@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.ctl import connection
-from gossipd.ctl.arguments import parse
+from gossipd.ctl.cli.arguments import parse
 
 
 @pytest.mark.parametrize(

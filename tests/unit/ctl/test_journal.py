@@ -7,7 +7,7 @@ import json
 import pytest
 
 from gossipd.ctl.journal import may_read_system_journal, read_events
-from tests.unit.ctl.test_status import fake_journalctl
+from tests.unit.ctl.commands.status.test_status import fake_journalctl
 
 
 def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(tmp_path, monkeypatch):

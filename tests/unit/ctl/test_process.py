@@ -84,7 +84,7 @@ def test_closed_or_full_standard_streams_cause_no_traceback(daemon, line, code, 
 LATE = """
 import os, signal, sys
 def interrupt(event, about):
-    if event == "import" and about[0] in ("gossipd.ctl.spec", "gossipd.serfcli.spec"):
+    if event == "import" and about[0] in ("gossipd.ctl.cli.spec", "gossipd.serfcli.spec"):
         os.kill(os.getpid(), signal.SIGINT)
 sys.addaudithook(interrupt)
 sys.argv[:] = sys.argv[1:]

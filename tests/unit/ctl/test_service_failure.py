@@ -7,7 +7,7 @@ import pytest
 from gossipd.client.blocking import TimedOut
 from gossipd.ctl.journal import NO_ACCESS
 from gossipd.ctl.service_failure import describe_service_failure
-from tests.unit.ctl.test_status import FAILED_UNIT
+from tests.unit.ctl.commands.status.test_status import FAILED_UNIT
 
 FAILED = FAILED_UNIT.split()  # process 7 exited with status 78, 100 s after the boot
 

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.ctl import progress
-from gossipd.ctl.arguments import UsageError, parse
-from gossipd.ctl.payload import read_payload
-from gossipd.ctl.stdout import OutputLost, TolerantStdout, raise_on_lost_output
+from gossipd.ctl.cli.arguments import UsageError, parse
+from gossipd.ctl.text import progress
+from gossipd.ctl.text.payload import read_payload
+from gossipd.ctl.text.stdout import OutputLost, TolerantStdout, raise_on_lost_output
 from tests.unit.ctl.test_cluster_commands import stdin
 
 CLEAR = "\r\x1b[K"
@@ -112,7 +112,7 @@ def test_the_reader_of_a_pipe_is_watched_until_it_closes_its_end(alarm, monkeypa
 
 def test_the_timer_is_stopped_before_the_interpreter_shuts_down():
     script = (
-        "import atexit, signal; from gossipd.ctl.progress import exit_when_reader_closes; "
+        "import atexit, signal; from gossipd.ctl.text.progress import exit_when_reader_closes; "
         "atexit.register(lambda: print(signal.getitimer(signal.ITIMER_REAL))); exit_when_reader_closes()"
     )
     assert subprocess.check_output([sys.executable, "-c", script], text=True, timeout=60) == "(0.0, 0.0)\n"

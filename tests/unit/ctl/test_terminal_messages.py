@@ -10,10 +10,11 @@ import pytest
 from gossipd.ctl.commands import reachability
 from gossipd.ctl.commands.query.member_lines import FEW_MEMBERS_MAX
 from gossipd.ctl.commands.query.terminal_summary import ROW_LINES_MAX, format_summary
-from gossipd.ctl.name_lists import SEPARATE_MESSAGES_MAX, names_by_reason
-from gossipd.ctl.output import display_width, fit_prose, warn, warn_verbatim
-from gossipd.ctl.ranges import expand
+from gossipd.ctl.text.names import SEPARATE_MESSAGES_MAX, names_by_reason
+from gossipd.ctl.text.output import fit_prose, warn, warn_verbatim
 from gossipd.errors import how_to_get_access
+from gossipd.model.ranges import expand
+from gossipd.text import display_width
 
 DOMAIN = ".eu-central-1.compute.internal"
 UPTIME = " 04:12:40 up 12 min,  0 users,  load average: 0.21, 0.33, 0.18"

@@ -11,7 +11,6 @@ import trio
 from gossipd.core.commands import Decline, Leave, Respond, SetTags, StartQuery
 from gossipd.core.effects import INFO, Effect, Emit, Notice, OpenExchange, PartialResult, Rejected, Reply, SendDatagram
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
-from gossipd.core.troubles import Trouble
 from gossipd.core.wire.secure import Keyring
 from gossipd.daemon import engine as engine_module
 from gossipd.daemon.engine import Engine
@@ -19,6 +18,7 @@ from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.throttle import KINDS_MAX
 from gossipd.errors import CommandError
+from gossipd.model.troubles import Trouble
 from tests.support.fakenode import FakeMachine, FakeNode, refusing
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken

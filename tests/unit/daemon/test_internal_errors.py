@@ -21,7 +21,7 @@ from gossipd.core.swim.gossiper import PUSH_PULL
 from gossipd.core.swim.prober import TICK
 from gossipd.daemon.access import Permission
 from gossipd.daemon.gossip import join
-from gossipd.daemon.handlers.dispatcher import Executor
+from gossipd.daemon.handlers.dispatch.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
 from gossipd.daemon.log.output import text_of
 from gossipd.daemon.rpc.session import COMMANDS, Session
@@ -30,8 +30,8 @@ from gossipd.errors import CommandError
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.discovery.test_mdns import a_config, call, discovered
 from tests.unit.daemon.discovery.test_mdns import running as discovering
-from tests.unit.daemon.handlers.test_dispatcher import an_engine as handlers_engine
-from tests.unit.daemon.handlers.test_dispatcher import emit, lines, running, user
+from tests.unit.daemon.handlers.dispatch.test_dispatcher import an_engine as handlers_engine
+from tests.unit.daemon.handlers.dispatch.test_dispatcher import emit, lines, running, user
 from tests.unit.daemon.rpc.test_server import a_daemon
 from tests.unit.daemon.test_cluster import Daemon, a_cluster, seconds_until
 from tests.unit.daemon.test_engine import BEA, an_engine

@@ -15,12 +15,12 @@ from pwd import getpwnam
 
 import pytest
 
-from gossipd.daemon import check as checks
 from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.join import JOINS_MAX
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX
 from gossipd.daemon.main import EXIT_CONFIG, main
 from gossipd.daemon.rpc.server import CLIENTS_MAX
+from gossipd.daemon.settings import check as checks
 from tests.support.require import ROOT, need_root
 
 COMMAND = [sys.executable, "-m", "gossipd"]

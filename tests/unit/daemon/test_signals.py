@@ -15,7 +15,7 @@ from gossipd.config.schema import Config, LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.core.effects import Reply
 from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle
-from gossipd.daemon.settings import Settings
+from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.signals import SIGNALS, on_signal, run_signals
 from tests.support.fakenode import refusing
 from tests.support.virtual import in_real_time

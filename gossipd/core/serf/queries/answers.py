@@ -21,6 +21,7 @@ from random import Random
 from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     QUERY_RESPONSE,
@@ -31,7 +32,6 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.queries.internal import is_ping, may_carry_keys, sends_plaintext
-from gossipd.core.serf.roster import ALIVE, Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member, address_of

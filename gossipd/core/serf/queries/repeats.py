@@ -30,10 +30,10 @@ from dataclasses import dataclass, field, replace
 from math import inf
 
 from gossipd.core.effects import Effect
+from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import ACK_FLAG, NO_BROADCAST_FLAG, QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import NO_NODE, encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, may_carry_keys, sends_plaintext
-from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 

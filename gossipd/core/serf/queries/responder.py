@@ -14,6 +14,7 @@ from gossipd.core.events import QueryEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import DedupBuffer, LamportClock
 from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
@@ -26,7 +27,6 @@ from gossipd.core.serf.queries.answers import AnswerSender, spread_s
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, is_ping
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminded_id
-from gossipd.core.serf.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers

@@ -13,10 +13,10 @@ from itertools import chain, repeat
 
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect
+from gossipd.core.serf.blobs.blobs import Blobs
+from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode
-from gossipd.core.serf.queries.blobs import Blobs
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
-from gossipd.core.serf.references import BLOB_BYTES_MAX
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.errors import CommandError, WireError
 from gossipd.text import to_bytes

@@ -10,18 +10,18 @@ from random import Random
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import Effect, PartialResult, Reply
+from gossipd.core.serf.blobs.blobs import Blobs
+from gossipd.core.serf.blobs.packing import body_spread_ms, pack_query
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.roster import ALIVE, LEAVING, Roster
 from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, QueryResponse, encode_body, encode_query
-from gossipd.core.serf.queries.blobs import Blobs
 from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX
-from gossipd.core.serf.queries.packing import body_spread_ms, pack_query
 from gossipd.core.serf.queries.repeats import Repeater, addressed_to, reminder_for
 from gossipd.core.serf.queries.responder import TIMEOUT_MAX_S, Responder
 from gossipd.core.serf.queues import Queues
-from gossipd.core.serf.roster import ALIVE, LEAVING, Roster
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist

@@ -5,14 +5,15 @@ from __future__ import annotations
 from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.query.names import clause
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.rolling_connection import RollingConnection
 from gossipd.ctl.commands.query.runner import QueryRunner
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.output import CommandFailed, format_duration, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import CommandFailed, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.text import format_duration
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # these are slow to import, and most runs need neither

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query.names import clause, expand_nodes, list_names, unmatched_nodes
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.runner import Interruption, QueryRunner
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.output import CommandFailed, Exit, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import CommandFailed, Exit, warn
+from gossipd.ctl.text.progress import Progress
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # it is slow to import, and most queries are not signed

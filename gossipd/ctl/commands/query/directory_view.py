@@ -8,10 +8,10 @@ from errno import ELOOP
 from gossipd.ctl.commands.query.names import list_ranges
 from gossipd.ctl.commands.query.summary import QuerySummary
 from gossipd.ctl.commands.query.views import Arrival, View, explain_unknown, fit_summary, write_pieces
-from gossipd.ctl.name_lists import describe_names
-from gossipd.ctl.output import CommandFailed, Exit, printable, warn_verbatim
-from gossipd.ctl.ranges import fold
-from gossipd.text import to_bytes
+from gossipd.ctl.text.names import describe_names
+from gossipd.ctl.text.output import CommandFailed, Exit, warn_verbatim
+from gossipd.model.ranges import fold
+from gossipd.text import printable, to_bytes
 
 SUFFIX = ".out"
 FILE_MODE = 0o600

@@ -8,12 +8,12 @@ import sys
 import termios
 
 from gossipd.config.signatures import EXEC_QUERY
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.cli.spec_types import FOLD
 from gossipd.ctl.commands.query import command
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.output import warn
-from gossipd.ctl.payload import read_payload
-from gossipd.ctl.spec_types import FOLD
+from gossipd.ctl.text.output import warn
+from gossipd.ctl.text.payload import read_payload
 from gossipd.text import to_bytes, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}

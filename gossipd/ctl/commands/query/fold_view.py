@@ -16,10 +16,10 @@ from gossipd.ctl.commands.query.views import (
     printable_pieces,
     write_pieces,
 )
-from gossipd.ctl.name_lists import name_lines
-from gossipd.ctl.output import BOLD, RED, colored, colors_wanted, display_width, printable
-from gossipd.ctl.ranges import fold, name_order
-from gossipd.text import to_text
+from gossipd.ctl.text.names import name_lines
+from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
+from gossipd.model.ranges import fold, name_order
+from gossipd.text import display_width, printable, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

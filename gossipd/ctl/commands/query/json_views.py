@@ -13,8 +13,8 @@ from collections.abc import Iterator
 
 from gossipd.ctl.commands.query.summary import QuerySummary
 from gossipd.ctl.commands.query.views import Arrival, View, write_pieces
-from gossipd.ctl.output import encode_json, is_safe_for_stdout, json_line, json_text
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import encode_json, is_safe_for_stdout, json_line, json_text
+from gossipd.ctl.text.progress import Progress
 
 PIECE_BYTES = 3 << 13  # a multiple of 3, so that only the last piece of base64 is padded
 INDENT = "  "

@@ -12,12 +12,12 @@ from gossipd.ctl.commands.query.views import (
     printable_pieces,
     write_pieces,
 )
-from gossipd.ctl.name_lists import PLAIN_WIDTH_MAX
-from gossipd.ctl.output import BOLD, RED, colored, colors_wanted, display_width, printable
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.short_names import NameShortener, whole_where_fitting
-from gossipd.ctl.terminal import terminal_size
-from gossipd.text import to_text
+from gossipd.ctl.text.names import PLAIN_WIDTH_MAX
+from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.short_names import NameShortener, whole_where_fitting
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.text import display_width, printable, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

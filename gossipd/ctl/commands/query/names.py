@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Client
-from gossipd.ctl.arguments import UsageError
-from gossipd.ctl.ranges import RangeError, fold, is_range, names_for
+from gossipd.ctl.cli.arguments import UsageError
+from gossipd.model.ranges import RangeError, fold, is_range, names_for
 
 PLAIN_NAMES_MAX = 10  # a longer list of names is always written as ranges
 WORD_LENGTH_MAX = 30_000  # Linux limits one argument to 128 KiB, and a character may have four bytes
@@ -44,14 +44,14 @@ def node_values(names: list[str], known: set[str], prefer_ranges: bool) -> list[
 
 def list_names(names: list[str]) -> str:
     """Return the names for a message: "web1, web2", or ranges if there are many. A terminal gets only the first."""
-    from gossipd.ctl.name_lists import describe_names
+    from gossipd.ctl.text.names import describe_names
 
     return describe_names(names, fold(names) if len(names) > PLAIN_NAMES_MAX else ", ".join(sorted(names)))
 
 
 def list_ranges(names: list[str]) -> str:
     """Like `list_names`, but with ranges for a few names too."""
-    from gossipd.ctl.name_lists import describe_names
+    from gossipd.ctl.text.names import describe_names
 
     return describe_names(names, fold(names))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.arguments import Arguments, UsageError
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 
 BATCH_MAX = 65536  # the upper limit of --batch N
 

@@ -26,7 +26,13 @@ from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.client.calls import PING_QUERY
-from gossipd.core.services.tags import (
+from gossipd.ctl.commands.query.names import list_names
+from gossipd.ctl.commands.query.rolling_connection import RollingConnection
+from gossipd.ctl.text.output import warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.short_names import shorten_names
+from gossipd.model.ranges import fold
+from gossipd.model.services.tags import (
     SERVICE_PREFIX,
     STARTING,
     Announcement,
@@ -34,13 +40,7 @@ from gossipd.core.services.tags import (
     announcements,
     describe_reason,
 )
-from gossipd.ctl.commands.query.names import list_names
-from gossipd.ctl.commands.query.rolling_connection import RollingConnection
-from gossipd.ctl.output import format_duration, printable, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.ranges import fold
-from gossipd.ctl.short_names import shorten_names
-from gossipd.text import to_bytes
+from gossipd.text import format_duration, printable, to_bytes
 
 SETTLE_S = 6.0  # with the default checks, a service that hangs is down after 5.1 s: an interval and two timeouts
 POLL_INTERVAL_S = 0.25  # the pause between two readings of the member list

@@ -5,15 +5,15 @@ from __future__ import annotations
 import sys
 from shlex import quote
 
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.spec_types import FOLD
 from gossipd.ctl.commands.query.names import clause, list_names, node_values
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.name_lists import PLAIN_WIDTH_MAX
-from gossipd.ctl.output import pluralize, printable, warn, warn_verbatim
-from gossipd.ctl.spec_types import FOLD
-from gossipd.ctl.terminal import terminal_size
-from gossipd.text import to_bytes, to_text
+from gossipd.ctl.text.names import PLAIN_WIDTH_MAX
+from gossipd.ctl.text.output import warn, warn_verbatim
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.text import pluralize, printable, to_bytes, to_text
 
 PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standard input
 # The options that the command repeats with their values. --rpc-auth is a secret.

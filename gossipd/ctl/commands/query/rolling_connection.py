@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, RollingRun
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.query.runner import QueryRunner, invoking_user
 from gossipd.ctl.connection import RESTART_TIMEOUT_S, reconnect
-from gossipd.ctl.output import format_duration, warn
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.text import format_duration
 
 
 class RollingConnection:

@@ -9,16 +9,17 @@ from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
 from gossipd.cpython import signal
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL
 from gossipd.ctl.commands.query.names import list_ranges
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
 from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, TextView, View
 from gossipd.ctl.connection import RESTART_TIMEOUT_S, connect, reconnect
-from gossipd.ctl.output import elapsed_ms, pluralize, printable, warn_verbatim
-from gossipd.ctl.payload import read_payload
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.ranges import fold
-from gossipd.ctl.spec_types import FOLD, JSON, JSONL
+from gossipd.ctl.text.output import elapsed_ms, warn_verbatim
+from gossipd.ctl.text.payload import read_payload
+from gossipd.ctl.text.progress import Progress
+from gossipd.model.ranges import fold
+from gossipd.text import pluralize, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

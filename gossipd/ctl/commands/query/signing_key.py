@@ -7,8 +7,8 @@ import subprocess
 from shlex import quote
 from typing import NamedTuple
 
-from gossipd.ctl.output import CommandFailed, Exit
-from gossipd.ctl.progress import Progress
+from gossipd.ctl.text.output import CommandFailed, Exit
+from gossipd.ctl.text.progress import Progress
 
 AGENT_TIMEOUT_S = 10.0  # a forwarded agent hangs if its connection has broken
 KEY_FILE_BYTES_MAX = 1 << 16  # how much of a key file is read to tell its kind

@@ -6,8 +6,8 @@ from time import time
 
 from gossipd.client.blocking import Client, Member, Query
 from gossipd.client.filters import anchored
-from gossipd.ctl.output import printable
-from gossipd.ctl.ranges import fold
+from gossipd.model.ranges import fold
+from gossipd.text import printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ something may have gone wrong, and the view has not shown them, they are all lis
 
 from __future__ import annotations
 
-from gossipd.ctl.name_lists import labelled_names, name_lines
-from gossipd.ctl.output import wrap_prose
+from gossipd.ctl.text.names import labelled_names, name_lines
+from gossipd.ctl.text.output import wrap_prose
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -6,11 +6,11 @@ import sys
 
 from gossipd.client.blocking import Answer
 from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.output import display_width, printable, warn
-from gossipd.ctl.progress import Progress
-from gossipd.ctl.stdout import is_output_lost
-from gossipd.ctl.terminal import terminal_size
-from gossipd.text import to_text
+from gossipd.ctl.text.output import warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.stdout import is_output_lost
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.text import display_width, printable, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

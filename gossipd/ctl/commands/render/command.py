@@ -18,17 +18,8 @@ from time import sleep, time
 from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
-from gossipd.ctl.arguments import Arguments, UsageError
-from gossipd.ctl.commands.members import check_expressions, member_json
-from gossipd.ctl.commands.render.jinja_install import jinja2_install_command
-from gossipd.ctl.commands.render.managed_file import (
-    ManagedFile,
-    Rejected,
-    hidden_sibling,
-    lock_directory,
-    read_if_exists,
-    replace_state_file,
-)
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.commands.members.command import check_expressions, member_json
 from gossipd.ctl.commands.render.service import (
     all_instances,
     describe_unknown,
@@ -39,10 +30,20 @@ from gossipd.ctl.commands.render.service import (
     used_instances,
 )
 from gossipd.ctl.connection import connect
-from gossipd.ctl.name_lists import names_by_reason
-from gossipd.ctl.output import Exit, json_line, printable, warn, write_error
-from gossipd.ctl.services import instance_json
-from gossipd.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_left_or_displaced
+from gossipd.ctl.text.names import names_by_reason
+from gossipd.ctl.text.output import Exit, json_line, warn, write_error
+from gossipd.ctl.text.services import instance_json
+from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_left_or_displaced
+from gossipd.render.jinja_install import jinja2_install_command
+from gossipd.render.managed_file import (
+    ManagedFile,
+    Rejected,
+    hidden_sibling,
+    lock_directory,
+    read_if_exists,
+    replace_state_file,
+)
+from gossipd.text import printable
 
 MERGE_POLL_S = 0.1
 MERGE_POLLS_MAX = 100
@@ -55,7 +56,7 @@ try:
 except ImportError:
     raise ClientError(f"render needs Jinja2: {jinja2_install_command()}") from None
 else:
-    from gossipd.ctl.commands.render.template import Record, Template, TemplateBug
+    from gossipd.render.template import Record, Template, TemplateBug
 
 # Members with any other name are left out, because HAProxy would reject the whole file.
 HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)

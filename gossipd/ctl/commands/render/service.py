@@ -12,10 +12,10 @@ from collections.abc import Collection
 
 from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
-from gossipd.core.services.catalog import instances_of, undrained
-from gossipd.ctl.commands.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
-from gossipd.ctl.name_lists import describe_names, list_names
-from gossipd.ctl.services import suggest_service
+from gossipd.ctl.text.names import describe_names, list_names
+from gossipd.ctl.text.services import suggest_service
+from gossipd.model.services.catalog import instances_of, undrained
+from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
 
 SERVICE_SUFFIX = "service-name"
 

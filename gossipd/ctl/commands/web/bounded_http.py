@@ -15,7 +15,7 @@ from threading import Lock, Semaphore
 from time import monotonic
 from typing import Any
 
-from gossipd.ctl.output import warn
+from gossipd.ctl.text.output import warn
 
 CONNECTIONS_MAX = 64  # each has a thread; a browser opens at most 6
 ROOM_WAIT_S = 0.2  # at that limit, how long a new connection waits for a thread before it is closed

@@ -11,14 +11,14 @@ from pwd import getpwuid
 from socket import gethostname
 from time import monotonic, strftime, time
 
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.web.data import fetch_data, read_changes
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed
 from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
 from gossipd.ctl.journal import future_warning, with_date
-from gossipd.ctl.output import CommandFailed, Exit, warn
+from gossipd.ctl.text.output import CommandFailed, Exit, warn
 
 # Silence does not mean that the page is closed: the tunnel may not be up yet, and browsers freeze hidden tabs. The
 # limit therefore only ends a server that has been forgotten.

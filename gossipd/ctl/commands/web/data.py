@@ -11,11 +11,11 @@ from typing import Any
 
 from gossipd.client.blocking import Client, ClientError, Health, Member
 from gossipd.client.services import list_instances
-from gossipd.ctl.arguments import Arguments
-from gossipd.ctl.commands.members import member_json
-from gossipd.ctl.commands.status import ISOLATING_CAUSES, headline, outages_suffix, status_json
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.commands.members.command import member_json
+from gossipd.ctl.commands.status.command import ISOLATING_CAUSES, headline, outages_suffix, status_json
+from gossipd.ctl.commands.status.health_watch import Report
 from gossipd.ctl.connection import connect, is_local_daemon
-from gossipd.ctl.health_watch import Report
 from gossipd.ctl.journal import (
     NO_ACCESS,
     change_json,
@@ -25,9 +25,10 @@ from gossipd.ctl.journal import (
     since_option,
     with_date,
 )
-from gossipd.ctl.output import pluralize, printable, rfc3339, warn
-from gossipd.ctl.short_names import ELLIPSIS, shorten_names
-from gossipd.ctl.wrapping import split_commands
+from gossipd.ctl.text.output import rfc3339, warn
+from gossipd.ctl.text.short_names import ELLIPSIS, shorten_names
+from gossipd.ctl.text.wrapping import split_commands
+from gossipd.text import pluralize, printable
 
 CHANGES_MAX = 5000  # how many of the newest journal events the page gets
 NAME_WIDTH = 24  # longer names lose the parts that they share

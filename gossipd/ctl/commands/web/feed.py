@@ -17,9 +17,9 @@ from time import monotonic, sleep
 from typing import Any, NamedTuple, TypeVar
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.web.data import fetch_data, read_changes
-from gossipd.ctl.output import encode_json
+from gossipd.ctl.text.output import encode_json
 
 FETCH_INTERVAL_S = 1.0  # the shortest time between the starts of two fetches
 FETCH_WAIT_S = 3.0  # how long a request waits for a fetch that has started

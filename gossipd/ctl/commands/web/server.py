@@ -18,7 +18,8 @@ from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed, compress
-from gossipd.ctl.output import printable, rfc3339
+from gossipd.ctl.text.output import rfc3339
+from gossipd.text import printable
 
 HOST = "127.0.0.1"
 # Any other Host header means DNS rebinding: the name of another site resolves to the loopback address.

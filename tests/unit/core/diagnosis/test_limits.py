@@ -7,18 +7,18 @@ from random import Random
 import pytest
 
 from gossipd.core.addresses import pack_ip
-from gossipd.core.diagnosis import messages
-from gossipd.core.diagnosis.hints import HINT_BYTES_MAX, HINTS_MAX, HOP_S, KEPT_INTERVALS, TROUBLES_MAX, Hints
-from gossipd.core.diagnosis.messages import REASON_BYTES_MAX, Hint, PathReport, Request
-from gossipd.core.diagnosis.responder import CALL_BACKS_AT_ONCE, CheckResponder
-from gossipd.core.diagnosis.signs import SENDERS_MAX, Signs
-from gossipd.core.diagnosis.tester import AWAITED_MAX, PATHS_MAX, Tester
+from gossipd.core.diagnosis.evidence.hints import HINT_BYTES_MAX, HINTS_MAX, HOP_S, KEPT_INTERVALS, TROUBLES_MAX, Hints
+from gossipd.core.diagnosis.evidence.signs import SENDERS_MAX, Signs
+from gossipd.core.diagnosis.paths import messages
+from gossipd.core.diagnosis.paths.messages import REASON_BYTES_MAX, Hint, PathReport, Request
+from gossipd.core.diagnosis.paths.responder import CALL_BACKS_AT_ONCE, CheckResponder
+from gossipd.core.diagnosis.paths.tester import AWAITED_MAX, PATHS_MAX, Tester
 from gossipd.core.effects import OpenExchange
-from gossipd.core.swim.claim_checks import UNANSWERED_MAX
-from gossipd.core.troubles import TroubleCause
+from gossipd.core.swim.claim_verification import UNANSWERED_MAX
 from gossipd.core.wire.codec import encode, pack
 from gossipd.core.wire.messages import Ack, Alive, Ping
 from gossipd.errors import WireError
+from gossipd.model.troubles import TroubleCause
 from tests.support.swim import NON_MEMBER, Bench
 
 FAILING = Hint("bea", TroubleCause.HANDLER, "it fails", 5, 0)

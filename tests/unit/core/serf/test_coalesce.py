@@ -8,7 +8,7 @@ import pytest
 from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
 from gossipd.core.serf.coalesce import PRESENT, MemberCoalescer
-from gossipd.core.serf.roster import ALIVE, Change
+from gossipd.core.serf.members.roster import ALIVE, Change
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS

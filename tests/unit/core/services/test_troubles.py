@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.core.services.troubles import TROUBLES_MAX, Explanation, service_troubles
 from tests.support.members import build_member
-from tests.unit.core.services.test_catalog import DOWN, DRAINED, UP, catalog_of, member
+from tests.unit.model.services.test_catalog import DOWN, DRAINED, UP, catalog_of, member
 
 
 def troubles(*members, explanations=None, sees_cluster=True):

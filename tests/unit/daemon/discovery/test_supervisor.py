@@ -12,7 +12,7 @@ from gossipd.config.schema import DiscoverySection
 from gossipd.core.guard import Guard
 from gossipd.daemon.discovery import mdns, supervisor
 from gossipd.daemon.discovery.links import Link
-from gossipd.daemon.faults import Faults
+from gossipd.daemon.health.faults import Faults
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.handlers.support import an_engine

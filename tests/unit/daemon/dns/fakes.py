@@ -8,7 +8,7 @@ import trio
 
 from gossipd.core.guard import Guard
 from gossipd.core.swim.table import Member
-from gossipd.daemon.faults import Faults
+from gossipd.daemon.health.faults import Faults
 from gossipd.daemon.services.catalog import CurrentCatalog
 
 

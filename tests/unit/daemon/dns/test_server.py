@@ -9,7 +9,6 @@ import trio
 import trio.testing
 
 from gossipd.core.dns.responder import NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
-from gossipd.core.troubles import TroubleCause
 from gossipd.daemon.dns import server
 from gossipd.daemon.dns.server import (
     ADDRESS_GRACE_S,
@@ -21,6 +20,7 @@ from gossipd.daemon.dns.server import (
     run_dns,
 )
 from gossipd.daemon.dns.view import HOLD_S
+from gossipd.model.troubles import TroubleCause
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import framed, parse, providers, query, summary
 from tests.support.virtual import in_virtual_time

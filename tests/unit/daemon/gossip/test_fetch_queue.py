@@ -7,8 +7,8 @@ from itertools import cycle
 import trio
 import trio.testing
 
-from gossipd.core.serf.queries.blobs import FETCH
-from gossipd.core.serf.references import BLOB_BYTES_MAX, reference_to
+from gossipd.core.serf.blobs.blobs import FETCH
+from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX, reference_to
 from gossipd.core.wire.stream import encode_user
 from gossipd.daemon.gossip import fetch_queue
 from gossipd.daemon.gossip.admission import STREAMS_MAX

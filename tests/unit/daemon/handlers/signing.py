@@ -27,10 +27,10 @@ import trio
 from gossipd.config.loader import load
 from gossipd.core.commands import Command, Report
 from gossipd.core.events import QueryEvent
-from gossipd.daemon.handlers.dispatcher import Dispatcher
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.service import HandlerService
-from gossipd.daemon.handlers.service_launcher import ServiceLauncher
+from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher
+from gossipd.daemon.handlers.dispatch.service_launcher import ServiceLauncher
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.service.server import HandlerService
 from tests.support.require import need_program
 from tests.support.virtual import until
 from tests.unit.daemon.handlers.support import an_engine, emit, recording, running

@@ -18,10 +18,10 @@ from gossipd.core.commands import Command
 from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import Event, QueryEvent, UserEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatcher import Dispatcher, run_handlers
-from gossipd.daemon.handlers.launcher import Launcher
-from gossipd.daemon.handlers.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.process import NEAR_TIMEOUT_FRACTION, ProcessResult
+from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
+from gossipd.daemon.handlers.launch.launcher import Launcher
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.launch.process import NEAR_TIMEOUT_FRACTION, ProcessResult
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork

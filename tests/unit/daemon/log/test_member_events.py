@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.swim.table import Member
-from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.daemon.log.member_events import (
     FAILURE_LINES_MAX,
     OTHER_LINES_MAX,
@@ -16,6 +15,7 @@ from gossipd.daemon.log.member_events import (
     log_member_event,
     log_troubles,
 )
+from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.members import build_member
 
 

@@ -11,7 +11,7 @@ from gossipd.core.commands import Command, QueryOutcome, StartQuery
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Done, OnPartialResult
-from gossipd.daemon.reload import Changes
+from gossipd.daemon.settings.reload import Changes
 from gossipd.errors import CommandError
 from tests.support.members import build_member
 from tests.support.subsystems import a_session

@@ -6,8 +6,8 @@ from dataclasses import fields
 from types import SimpleNamespace as Fake
 
 from gossipd.config.schema import Config
-from gossipd.core.troubles import Trouble, TroubleCause
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
+from gossipd.model.troubles import Trouble, TroubleCause
 
 QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4"}
 QUIET |= {"advertise": "10.0.0.5:7946", "advertise_reason": "set by network.bind"}

@@ -16,8 +16,8 @@ from gossipd.core.commands import (
     ScriptResult,
 )
 from gossipd.core.events import QueryEvent
-from gossipd.core.serf.queries import outputs, packing
-from gossipd.core.serf.references import reference_to
+from gossipd.core.serf.blobs import outputs, packing
+from gossipd.core.serf.blobs.references import reference_to
 from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, QUERY_BYTES_MAX, QUERY_ELEMENTS_MAX, BufferedBytes
 from gossipd.msgpack_reader import ELEMENTS_MAX
 from tests.unit.daemon.rpc.fakes import Client

@@ -9,9 +9,9 @@ import pytest
 
 from gossipd.core.commands import ForgetOutcome, QueryAnswer, QueryOutcome, ScriptResult
 from gossipd.core.serf.coordinates import Coordinate
-from gossipd.core.troubles import Trouble
-from gossipd.daemon.reload import Changes
 from gossipd.daemon.rpc.records import response_body, struct
+from gossipd.daemon.settings.reload import Changes
+from gossipd.model.troubles import Trouble
 
 
 @pytest.mark.parametrize(

@@ -20,19 +20,19 @@ from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import encode_tags
-from gossipd.daemon.check import check_warnings
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.services import catalog, supervisor, units
 from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNIT_POLL_S, Checker
 from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.daemon.settings.check import check_warnings
 from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import AlwaysReady
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.services.test_probes import Server
+from tests.unit.daemon.services.test_checks import Server
 
 ADDRESS = ("127.0.0.1", 7946)
 WEB = Service("web", 80, http="/")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from gossipd.core.events import MEMBER_JOIN, MEMBER_UPDATE, MemberEvent
-from gossipd.core.services.catalog import Catalog
 from gossipd.daemon.services.catalog import services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.model.services.catalog import Catalog
 from tests.support.subsystems import AlwaysReady
 from tests.unit.daemon.rpc.fakes import a_member
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from gossipd.daemon.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S
+from gossipd.daemon.health.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S
 from gossipd.daemon.state import crashes
 from gossipd.daemon.state.crashes import SUFFIX, CrashRecord
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX

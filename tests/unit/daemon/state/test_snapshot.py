@@ -18,7 +18,7 @@ from gossipd.core.guard import Guard
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
-from gossipd.daemon.faults import Faults
+from gossipd.daemon.health.faults import Faults
 from gossipd.daemon.rpc.listeners import bind_rpc_unix
 from gossipd.daemon.state import snapshot as module
 from gossipd.daemon.state.files import LockedFile, state_file

@@ -20,7 +20,7 @@ from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config, EncryptionSection, NodeSection
 from gossipd.config.tags_file import read_tags
 from gossipd.core.guard import Guard
-from gossipd.daemon.faults import Faults
+from gossipd.daemon.health.faults import Faults
 from gossipd.daemon.state.store import (
     APPLIED_FILE,
     KEYRING_FILE,

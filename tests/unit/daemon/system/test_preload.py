@@ -15,13 +15,13 @@ from tests.project.test_layers import MODULES, within
 from tests.support.paths import ROOT
 from tests.support.virtual import in_virtual_time
 
-OTHER_PROGRAMS = ("ctl", "client", "serfcli")
+OTHER_PROGRAMS = ("ctl", "client", "render", "serfcli")
 ALLOWED_LATE_IMPORTS = {
     # These run while the program starts.
     ("gossipd.__main__", "gossipd.serfcli.main"),
     ("gossipd.daemon.app", "gossipd.daemon.dns.server"),
-    ("gossipd.daemon.check", "gossipd.daemon.check_signers"),
-    ("gossipd.daemon.check", "gossipd.daemon.check_templates"),
+    ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
+    ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # The only version of cryptography that needs this module loads it together with the ciphers.
@@ -61,7 +61,7 @@ def test_what_functions_import_is_loaded_before_it_is_needed():
     assert {entry for entry in imported_in_functions() if entry[1] not in loaded} == ALLOWED_LATE_IMPORTS
     assert {"encodings.idna", "unicodedata", "binascii"} <= at_start  # The standard library imports these on demand.
     assert not {"cryptography", "dns", "gossipd.daemon.discovery.mdns", "gossipd.core.dns.messages"} & at_start
-    assert "gossipd.daemon.handlers.verifier" not in at_start
+    assert "gossipd.daemon.handlers.signatures.verifier" not in at_start
 
 
 @in_virtual_time

@@ -9,6 +9,7 @@ import pytest
 from gossipd.core.commands import Decline, QueryAnswer, QueryOutcome, Report, Respond, ScriptResult, StartQuery
 from gossipd.core.effects import PartialResult, Reply
 from gossipd.core.events import QueryEvent
+from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
@@ -25,7 +26,6 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.core.serf.queries.responder import PENDING_MAX
-from gossipd.core.serf.references import reference_to
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.wire.codec import unpack_map
 from gossipd.errors import CommandError, WireError

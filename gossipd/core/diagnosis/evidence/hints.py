@@ -1,0 +1,130 @@
+"""Spreads each member's own troubles, and the names of members that are worth testing, without any extra packet.
+
+A few hints are added to each ping and ack that has room for them. Every node passes on the hints that it holds, so they
+reach the whole cluster within seconds. A hint carries its age. Its author keeps confirming it, and the copy with the
+lowest age wins. When the author stops, the hint expires everywhere. A healthy cluster has no hints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from random import Random
+
+from gossipd.core.diagnosis.paths.messages import Hint, encode_hints
+from gossipd.core.swim.state import MemberStates
+from gossipd.model.troubles import Trouble, TroubleCause
+
+HINTS_MAX = 256
+"""The most hints that a node holds. Further ones are ignored, unless they are its own."""
+KEPT_INTERVALS = 60
+"""A hint expires this many probe intervals, or seconds if that is longer, after its author last confirmed it."""
+HOP_S = 1
+"""A hint ages by at least this much each time it is passed on, so that it cannot circulate for ever."""
+HINTS_PER_PACKET = 6
+HINT_BYTES_MAX = 400
+"""Further hints are added to a packet only up to this size, so that probes also pass a link with a small MTU."""
+TROUBLES_MAX = 3
+"""The most troubles that are shared for one member."""
+
+_BEHIND = TroubleCause.OWN_OVERLOAD  # This hint never has a reason, and is therefore not displayed.
+
+
+@dataclass(slots=True)
+class _Held:
+    """The newest copy of a hint."""
+
+    reason: str
+    since: float
+    confirmed_at: float
+
+
+class Hints:
+    """The hints that this node holds, by member and cause."""
+
+    def __init__(self, states: MemberStates, rng: Random) -> None:
+        self._states = states
+        self._rng = rng
+        self._held: dict[tuple[str, TroubleCause | None], _Held] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._held)
+
+    def add(self, hint: Hint, now: float) -> None:
+        """Keep a hint about a member that is up, unless a newer copy is held already."""
+        member = self._states.members.get(hint.name)
+        key = hint.name, hint.cause
+        held = self._held.get(key)
+        confirmed_at = now - hint.age_s
+        if member is None or not member.is_up or (held is not None and held.confirmed_at > confirmed_at):
+            return
+        if held is None and len(self._held) >= HINTS_MAX and member is not self._states.local:
+            return
+        since = held.since if held is not None and held.reason else confirmed_at - hint.lasted_s
+        self._held[key] = _Held(hint.reason, since, confirmed_at)
+
+    def on_received(self, hints: Iterable[Hint], now: float) -> None:
+        """Keep the hints from a packet. Only this node decides about its own troubles."""
+        for hint in hints:
+            if hint.cause is None or hint.name != self._states.local.name:
+                self.add(hint._replace(age_s=hint.age_s + HOP_S), now)
+            elif hint.reason and (hint.name, hint.cause) not in self._held:
+                self.add(Hint(hint.name, hint.cause), now)  # The trouble has ended with a restart.
+
+    def replace_troubles(self, name: str, troubles: Sequence[Hint], now: float) -> None:
+        """Take `troubles` as all current troubles of the member `name`, which has just stated them itself."""
+        current = {hint.cause: hint for hint in troubles[:TROUBLES_MAX] if hint.cause}
+        for (held_name, cause), held in list(self._held.items()):
+            if held_name == name and cause and cause not in current and held.reason:
+                self.add(Hint(name, cause), now)
+        for hint in current.values():
+            self.add(hint._replace(name=name, age_s=0.0), now)
+
+    def expire(self, now: float) -> None:
+        """Drop the hints that are too old, or whose member is no longer up."""
+        oldest = now - KEPT_INTERVALS * max(1.0, self._states.config.probe_interval_s)
+        self._held = {
+            key: held
+            for key, held in self._held.items()
+            if held.confirmed_at > oldest and (member := self._states.members.get(key[0])) and member.is_up
+        }
+
+    def encode_sample(self, now: float) -> bytes:
+        """Return a random choice of hints for the next packets, with an own trouble first, or b"" for none."""
+        own_name = self._states.local.name
+        own = [key for key in self._held if key[0] == own_name and key[1]]
+        keys = self._rng.sample(own, min(1, len(own)))
+        keys += self._rng.sample(list(self._held), min(HINTS_PER_PACKET, len(self._held)))
+        used_until = now + self._states.config.probe_interval_s  # An age must never be understated.
+        chosen: list[Hint] = []
+        for key in dict.fromkeys(keys):
+            held = self._held[key]
+            hint = Hint(*key, held.reason, held.confirmed_at - held.since, used_until - held.confirmed_at)
+            if not chosen or len(encode_hints([*chosen, hint])) <= HINT_BYTES_MAX:
+                chosen.append(hint)
+        return encode_hints(chosen) if chosen else b""
+
+    def names(self) -> list[str]:
+        """Return the members that are worth testing, or that have troubles of their own."""
+        return list(dict.fromkeys(name for (name, cause), held in self._held.items() if cause is None or held.reason))
+
+    def suggests_testing(self, name: str) -> bool:
+        """Return True if some node has a finding that concerns the member `name`."""
+        return (name, None) in self._held
+
+    def note_behind(self, now: float) -> None:
+        """Ask the other nodes to send this one no background checks, because its timers are late."""
+        self.add(Hint(self._states.local.name, _BEHIND), now)
+
+    def is_behind(self, name: str) -> bool:
+        """Return True if the member `name` has recently asked to be spared."""
+        return (name, _BEHIND) in self._held
+
+    def troubles_of_others(self) -> list[Trouble]:
+        """Return the troubles that the other members have reported about themselves, without advice."""
+        own_name = self._states.local.name
+        return [
+            Trouble(cause, (name,), held.since, held.reason, advice="")
+            for (name, cause), held in self._held.items()
+            if cause and held.reason and name != own_name
+        ]

@@ -1,0 +1,266 @@
+"""The thorough checks that run when somebody asks, for `gossipctl status` and `gossipctl reachability`.
+
+A *round* tests a few members at the same time, so that each is a control for the others. It ends as soon as no test is
+open, and otherwise after `ROUND_TIMEOUTS` probe timeouts. One round runs at a time, and commands share it if they can.
+
+The test for loss needs hundreds of pings in that time. A member gets them only while its acks show that it keeps up.
+Any other member gets one ping every `SLOW_GAP_TIMEOUTS`, and only until it has acknowledged a few.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from math import inf
+
+from gossipd.core.addresses import Address
+from gossipd.core.commands import PathResult, PathTest
+from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Test, Verdict
+from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
+from gossipd.core.diagnosis.rules import advice
+from gossipd.core.diagnosis.rules.results import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
+from gossipd.core.effects import Effect, Reply
+from gossipd.core.swim.config import SwimConfig
+from gossipd.errors import CommandError
+from gossipd.model.troubles import TroubleCause
+
+ROUND_TIMEOUTS = 3.6
+"""The longest duration of a round, in probe timeouts. That is 1.8 s with the default settings."""
+TIMEOUT_MAX_S = 1.5
+"""A longer probe timeout does not lengthen a round further, so that clients need not wait for more than 6 s."""
+STEP_S = 0.02
+"""The time between two steps of a round, unless all acks arrive sooner."""
+PINGS_PER_STEP = 6
+UNANSWERED_MAX = 36
+"""A member that has left this many pings in a row unanswered counts as not keeping up."""
+QUICK_ACK_S = 0.05
+"""A member keeps up if its last ack took no longer than this, or no longer than its quickest one plus this."""
+SLOW_GAP_TIMEOUTS = 0.3
+"""The time between two trials of one kind, in probe timeouts."""
+CONNECTION_GAP_TIMEOUTS = 0.7
+CONNECTION_TIMEOUTS = 2.0
+"""A connection is opened only if it has this many probe timeouts left."""
+ACKS_NEEDED = 32
+"""A path passes the test for loss after this many acks, or equivalent evidence."""
+SPARED_ACKS_NEEDED = 2
+"""The same number for a member that does not keep up."""
+HELPERS = 3
+"""The number of members that are asked to ping one that does not respond."""
+PAUSE_S = 0.25
+"""The shortest time from the start of one round to the start of the next."""
+WAITING_MAX = 256
+"""The most commands that may wait for a round."""
+
+Targets = list[tuple[str, Address]]
+ChooseTargets = Callable[[Sequence[str], float], Targets]
+"""Called with (names of a command, now). It returns the nodes to test, including those that were named."""
+
+
+@dataclass(slots=True)
+class _Round:
+    """A round in progress."""
+
+    names: tuple[str, ...]  # The members that get all tests.
+    commands: list[int]
+    paths: list[Path]
+    started: float
+    ends: float
+    may_repeat: bool  # True unless this round already repeats one during which this process stalled.
+    verdicts: dict[str, list[Verdict]] = field(default_factory=dict)  # By member name.
+    has_seen_loss: bool = False
+
+
+class OnDemandChecks:
+    """The state machine that carries out `CheckPaths` commands."""
+
+    def __init__(self, config: SwimConfig, tester: Tester, choose_targets: ChooseTargets) -> None:
+        self._config = config
+        self._tester = tester
+        self._choose_targets = choose_targets
+        self._waiting: dict[int, tuple[str, ...]] = {}  # The names of each waiting command, by its id.
+        self._round: _Round | None = None
+        self._next_round = -inf
+        self.next_step = inf
+
+    @property
+    def is_running(self) -> bool:
+        return self._round is not None
+
+    def request(self, names: tuple[str, ...], id: int, now: float) -> None:
+        """Add a command to the current round if that tests the same members, or else to a later one."""
+        current = self._round
+        if len(self._waiting) + (len(current.commands) if current else 0) >= WAITING_MAX:
+            raise CommandError(f"more than {WAITING_MAX} checks are waiting")
+        if current is not None and current.names == names:
+            current.commands.append(id)
+            return
+        self._waiting[id] = names
+        if current is None:
+            self.next_step = max(now, self._next_round)
+
+    def on_response(self, now: float) -> None:
+        """Bring the next step forward if all small pings of the round have been acknowledged."""
+        current = self._round
+        if current is not None and all(path.pings.all_passed_since(current.started) for path in current.paths):
+            self.next_step = min(self.next_step, now)
+
+    def advance(self, now: float, out: list[Effect]) -> None:
+        """Start a round, take its next step, or end it."""
+        if now < self.next_step:
+            return
+        late_s = now - self.next_step
+        self.next_step = now + STEP_S
+        current = self._round
+        if current is None:
+            names = next(iter(self._waiting.values()))
+            commands = [id for id, wanted in self._waiting.items() if wanted == names]
+            current = self._start(names, commands, now, may_repeat=True)
+            self._waiting = {id: wanted for id, wanted in self._waiting.items() if wanted != names}
+        elif late_s > self._config.probe_timeout_s / 2 and current.may_repeat:
+            # The responses may be waiting to be read, so the members must not be blamed for them.
+            for path in current.paths:
+                self._tester.paths.pop(path.name, None)
+            current = self._start(current.names, current.commands, now, may_repeat=False)
+        if not self._step(current, now, out):
+            self._end(current, now, out)
+
+    def _timeout_s(self) -> float:
+        return min(self._config.probe_timeout_s, TIMEOUT_MAX_S)
+
+    def _start(self, names: tuple[str, ...], commands: list[int], now: float, may_repeat: bool) -> _Round:
+        paths = [self._tester.path(name, address, now) for name, address in self._choose_targets(names, now)]
+        self._round = _Round(names, commands, paths, now, now + ROUND_TIMEOUTS * self._timeout_s(), may_repeat)
+        self._next_round = now + PAUSE_S
+        return self._round
+
+    def _step(self, current: _Round, now: float, out: list[Effect]) -> bool:
+        """Judge all paths, and send the trials that their open tests need. Return False if the round is over."""
+        is_open = False
+        for path in current.paths:
+            keeps_up = self._keeps_up(path, current.started)
+            acks_needed = CONTROL_ACKS if current.has_seen_loss else ACKS_NEEDED
+            acks_needed = acks_needed if keeps_up else SPARED_ACKS_NEEDED
+            judge = self._tester.judge(path, current.started, now, acks_needed, self._timeout_s())
+            if path.name in current.names:
+                verdicts = [judge.verdict(test) for test in TESTS]
+            else:
+                verdicts = until_first_failure(judge)
+            current.verdicts[path.name] = verdicts
+            if judge.losses.evidence >= LOSSY_EVIDENCE and not current.has_seen_loss:
+                current.has_seen_loss = True  # The paths that have passed already are now needed as controls.
+                is_open = True
+            open_tests = self._open_tests(verdicts)
+            if open_tests and now < current.ends:
+                is_open = True
+                self._send_trials(current, judge, open_tests, keeps_up, out)
+        return is_open and now < current.ends
+
+    def _open_tests(self, verdicts: list[Verdict]) -> list[Test]:
+        """Return the tests that need more trials. Without an ack, only TCP can be tested besides the ping."""
+        tests = [verdict.test for verdict in verdicts if verdict.outcome is Outcome.OPEN]
+        if verdicts[0].outcome is Outcome.PASSED:
+            return tests
+        return [Test.PING] if Test.PING in tests else []
+
+    def _keeps_up(self, path: Path, since: float) -> bool:
+        """Return True if the member's responses in this round show that many pings will not overload it."""
+        report = path.report if path.report_at >= since else None
+        if (report and report.is_behind) or len(path.pings.unanswered()) >= UNANSWERED_MAX:
+            return False
+        rtts = [trial.rtt_s for trial in path.round_trips if trial.sent >= since]
+        if not rtts:
+            others = (path.connections.last_pass(), path.relayed.last_pass())
+            limit_s = self._config.probe_timeout_s / 2
+            return any(trial and trial.sent >= since and trial.rtt_s < limit_s for trial in others)
+        if rtts[-1] <= QUICK_ACK_S:
+            return True
+        # The member is far away or slow. If it is slow, it says so in its report.
+        has_been_asked = path.padded.passed_since(since) or path.connections.passed_since(since)
+        return has_been_asked and rtts[-1] <= min(min(rtts) + QUICK_ACK_S, self._config.probe_timeout_s)
+
+    def _send_trials(self, current: _Round, judge: Judge, tests: list[Test], keeps_up: bool, out: list[Effect]) -> None:
+        """Send those trials for the open `tests` that are due."""
+        tester = self._tester
+        path = judge.path
+        now = judge.now
+        timeout_s = self._timeout_s()
+        due = max(now - SLOW_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
+        effects_before = len(out)
+
+        wants_connection = not {Test.PING, Test.TCP, Test.LISTED, Test.INCOMING_TCP}.isdisjoint(tests)
+        connection_due = max(now - CONNECTION_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
+        has_time = current.ends - now >= CONNECTION_TIMEOUTS * timeout_s
+        if self._config.tcp_pings and wants_connection and has_time and path.connections.last_sent <= connection_due:
+            tester.connect(path, current.ends - 2 * STEP_S, now, out, call_back=True)
+        if (Test.SIZE in tests or Test.LISTED in tests) and path.padded.last_sent <= due:
+            tester.ping_padded(path, now, out)
+        if Test.INCOMING_UDP in tests and path.incoming_udp.last_sent <= due:
+            tester.request_ping(path, now, out)
+        is_silent = Test.PING in tests and now >= current.started + timeout_s
+        if is_silent and path.relayed.last_sent <= connection_due:
+            tester.ping_through_helpers(path, HELPERS, now, out)
+
+        # Every other trial is followed by a small ping, which shows that the member was responding at the time.
+        needs_pings = Test.PING in tests or Test.LOSS in tests
+        if needs_pings and keeps_up and self._wants_many_pings(current, judge):
+            for _ in range(PINGS_PER_STEP):
+                tester.ping(path, now, out)
+        elif len(out) > effects_before or ((needs_pings or Test.DELAY in tests) and path.pings.last_sent <= due):
+            tester.ping(path, now, out)
+
+    def _wants_many_pings(self, current: _Round, judge: Judge) -> bool:
+        """Return True while there is time to find out whether a ping is lost."""
+        return judge.now + judge.wait_s < current.ends
+
+    def _end(self, current: _Round, now: float, out: list[Effect]) -> None:
+        """Record the findings of a round, and reply to its commands."""
+        self._round = None
+        self._tester.last_round_end = now
+        self.next_step = max(now, self._next_round) if self._waiting else inf
+        for path in current.paths:
+            verdicts = current.verdicts[path.name]
+            if (
+                not path.pings.passed_since(current.started)
+                and verdicts[0].outcome is Outcome.OPEN
+                and not path.finding
+            ):
+                # Nothing shows why, but the member has not proved to be well either.
+                observed = f"has not acknowledged any ping within {now - current.started:.1f} s"
+                verdicts[0] = Verdict(
+                    Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started, advice.TEST_AGAIN
+                )
+            self._tester.conclude(path, verdicts, now)
+        for path in current.paths:
+            if path.confirmed_at == now and path.finding is not None:
+                self._tester.confirm(path, now)  # Its controls may have been concluded after it.
+        results = [_result(path, current.verdicts[path.name], current.started) for path in current.paths]
+        out += [Reply(id, results) for id in current.commands]
+
+
+def _result(path: Path, verdicts: list[Verdict], since: float) -> PathResult:
+    """Convert the verdicts of a path to the result of a command."""
+    by_test = {verdict.test: verdict for verdict in verdicts}
+    responds = by_test[Test.PING].outcome is Outcome.PASSED
+    tests = []
+    for test in TESTS:
+        verdict = by_test.get(test)
+        if test is Test.TCP and not responds and (connection := _last_connection(path, since)):
+            tests.append(connection)
+        elif verdict is None or (verdict.outcome is Outcome.OPEN and not responds and test is not Test.PING):
+            tests.append(PathTest(test.value, None, "not tested, because an earlier test failed"))
+        else:
+            passed = {Outcome.PASSED: True, Outcome.FAILED: False}.get(verdict.outcome)
+            tests.append(PathTest(test.value, passed, verdict.observed, verdict.outcome is Outcome.OPEN))
+    is_listed = path.report is None or path.listings.passed_since(since)
+    is_reached = path.incoming_udp.passed_since(since) or path.incoming_tcp.passed_since(since)
+    seen_from = path.report.seen_from if path.report and path.report_at >= since else ""
+    return PathResult(path.name, path.address, tuple(tests), is_listed and is_reached, seen_from)
+
+
+def _last_connection(path: Path, since: float) -> PathTest | None:
+    """Return the result of TCP for a member that acknowledges no ping, or None if no connection has ended."""
+    ended = [trial for trial in path.connections.all if trial.sent >= since and trial.ended < inf]
+    if not ended:
+        return None
+    trial = next((trial for trial in ended if trial.passed), ended[-1])
+    return PathTest(Test.TCP.value, trial.passed, describe(trial.failure))

@@ -1,0 +1,338 @@
+"""Combines all evidence into the troubles of the cluster. `find_troubles` is a pure function.
+
+Each member appears in at most one trouble about its path. The order of precedence is: a conflict of names, a key that
+locks it out, a finding, repeated outages, and finally the cause with which it was declared dead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, pairwise
+from typing import NamedTuple
+
+from gossipd.core.diagnosis.rules import advice
+from gossipd.core.diagnosis.rules.blame import Suspect, assign_blame, trouble_of_member
+from gossipd.core.diagnosis.rules.results import KEY_MISMATCH, NOT_RUNNING, OVERLOADED
+from gossipd.core.swim.causes import Cause
+from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
+from gossipd.core.swim.table import Member
+from gossipd.model.troubles import MAY_BE_GONE, Trouble, TroubleCause
+
+TOGETHER_S = 30.0
+"""Members that fall silent within this time of the first one probably have a common cause."""
+KEY_MISMATCH_AGE_MAX_S = 60.0
+"""A key mismatch that began this long or longer before a member failed is not the cause of the failure."""
+LONG_STALL_S = 5.0
+"""A single stall of this process is a trouble if it lasted this long."""
+FLAPS_MIN = 3
+FLAP_WINDOW_S = 300.0
+"""A member is flapping if it has had `FLAPS_MIN` outages within this time."""
+FLAP_QUIET_MIN_S = 30.0
+"""Flapping ends after this long without an outage, or after twice the longest time between outages."""
+
+
+class Explanation(NamedTuple):
+    """The way in which one `Cause` is reported. `advice` is a template of advice.py."""
+
+    cause: TroubleCause
+    reason: str
+    advice: str
+
+
+EXPLANATIONS = {
+    Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, KEY_MISMATCH, advice.INVITE),
+    Cause.OVERLOADED: Explanation(TroubleCause.OVERLOAD, OVERLOADED, advice.OVERLOAD),
+    Cause.PORT_REFUSED: Explanation(TroubleCause.CRASH, NOT_RUNNING, advice.START),
+    Cause.STOPPED: Explanation(TroubleCause.CRASH, "gossipd was stopped", "on {name}, run: systemctl start gossipd"),
+    Cause.NO_RESPONSE: Explanation(TroubleCause.DOWN, "its machine or its network is down", advice.FORGET),
+    Cause.MISSED_DEPARTURE: Explanation(TroubleCause.MISSING, "not seen since this node restarted", advice.FORGET),
+}
+"""The explanations of causes of death. For any other cause, the member's own `reason` is shown."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Evidence:
+    """What one node knows about its cluster. All times are in monotonic seconds."""
+
+    local: Member
+    history: ProbeHistory
+    others: Collection[Member] = ()  # The members that are up, without this node.
+    failed: Collection[Member] = ()
+    suspects: Sequence[Suspect] = ()  # The members with a finding.
+    newcomers: Sequence[Suspect] = ()  # The nodes that run, but could not be admitted.
+    reported: Sequence[Trouble] = ()  # The troubles that other members have reported about themselves.
+    between_others: Sequence[Trouble] = ()
+    # For each host whose key differs from this node's: when that was first noticed, and whether this node dialled it.
+    key_mismatches: Mapping[str, tuple[float, bool]] = field(default_factory=dict)
+    # For each host that claims a member's name: that name, and when it was first claimed.
+    name_conflicts: Mapping[str, tuple[str, float]] = field(default_factory=dict)
+    # For each member that failed so long ago that it is no longer listed: when it failed.
+    missing: Mapping[str, float] = field(default_factory=dict)
+    missing_with_life: Collection[str] = ()  # Those of them from which something has recently arrived.
+    isolated_since: float | None = None  # The time since which no member has responded.
+    twin: str = ""  # Another node that has advertised this node's address.
+    is_confirmed: bool = True  # A member has listed and reached this node.
+    has_label: bool = False  # This node has an `encryption.label`. A reply with another one looks like a wrong key.
+
+
+def explain(member: Member, cause: Cause, since: float) -> Trouble:
+    """Return the trouble of `member`, with the wording and advice that `EXPLANATIONS` has for `cause`."""
+    explanation = EXPLANATIONS[cause]
+    text = advice.fill(explanation.advice, member.name, member.address)
+    return Trouble(explanation.cause, (member.name,), since, explanation.reason, text)
+
+
+def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return the troubles that follow from the evidence.
+
+    If this node has the wrong key or no member responds to it, troubles with other members are left out, as symptoms.
+    """
+    evidence = _without_old_key_mismatches(evidence)
+    troubles = _stall_troubles(evidence.history, now)
+    if not evidence.others and (own_key := _own_key_trouble(evidence)):
+        return [*troubles, own_key]
+
+    blame = assign_blame(evidence.suspects, evidence.local.address, evidence.twin)
+    if blame.of_this_machine is not None:
+        troubles.append(blame.of_this_machine)
+        if blame.is_cut_off:
+            return troubles
+    elif isolation := _isolation_trouble(evidence, now):
+        return [*troubles, isolation]
+
+    evidence = replace(evidence, failed=[member for member in evidence.failed if member.name not in blame.excused])
+    troubles += _missing_troubles(evidence)
+    troubles += _member_troubles(evidence, blame.of_members, now)
+    if not blame.of_this_machine:
+        troubles += _own_flapping(evidence, now)
+    if evidence.others and not evidence.is_confirmed and not any(not trouble.members for trouble in troubles):
+        reason = "starting: no member has confirmed yet that it lists and reaches this node"
+        troubles.append(Trouble(TroubleCause.STARTING, (), now, reason, "run: gossipctl status --wait 30s"))
+    return troubles + [*evidence.between_others] + _reported_troubles(evidence.reported, troubles)
+
+
+def _without_old_key_mismatches(evidence: Evidence) -> Evidence:
+    """Return `evidence` without the mismatches that began long before the member at the same host failed."""
+    failed_at = {member.address[0]: member.changed for member in evidence.failed}
+    key_mismatches = {
+        host: (since, dialled)
+        for host, (since, dialled) in evidence.key_mismatches.items()
+        if host not in failed_at or since > failed_at[host] - KEY_MISMATCH_AGE_MAX_S
+    }
+    return replace(evidence, key_mismatches=key_mismatches)
+
+
+def _isolation_trouble(evidence: Evidence, now: float) -> Trouble | None:
+    """Return a trouble if no member responds, unless the members themselves have shown why."""
+    members = [*evidence.others, *evidence.failed]
+    is_explained = all(member.announced_stop for member in members) or any(
+        suspect.finding.cause not in (TroubleCause.DOWN, TroubleCause.UNKNOWN) for suspect in evidence.suspects
+    )
+    if (evidence.isolated_since is None or is_explained) and (
+        evidence.others or evidence.suspects or not evidence.missing
+    ):
+        return None
+    reason = "no member responds"
+    if len(members) == 1:
+        reason += f": either {members[0].name} or the network is down"
+    return Trouble(TroubleCause.ISOLATED, (), evidence.isolated_since or now, reason, advice.CHECK_NETWORK)
+
+
+def _missing_troubles(evidence: Evidence) -> list[Trouble]:
+    """Return the troubles of members that failed so long ago that they are no longer listed.
+
+    A trouble dates from the last failure of its members, so that its age is a valid `forget --failed-for` for all.
+    """
+    newcomers = {suspect.name for suspect in evidence.newcomers}
+    running = tuple(name for name in evidence.missing if name in evidence.missing_with_life and name not in newcomers)
+    silent = tuple(name for name in evidence.missing if name not in evidence.missing_with_life)
+    troubles = []
+    if silent:
+        since = max(evidence.missing[name] for name in silent)
+        text = advice.fill(advice.FORGET, silent[0])
+        troubles.append(Trouble(TroubleCause.MISSING, silent, since, "failed long ago and has not returned", text))
+    if running:
+        reason = "failed long ago and has not rejoined, although packets arrive from its address"
+        since = max(evidence.missing[name] for name in running)
+        text = advice.fill(advice.ASK_MEMBER, running[0])
+        troubles.append(Trouble(TroubleCause.MISSING, running, since, reason, text))
+    return troubles
+
+
+def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) -> list[Trouble]:
+    """Return the troubles with single members and with hosts that are not members."""
+    live_hosts = {member.address[0] for member in evidence.others}
+    failed_by_host = {member.address[0]: member for member in evidence.failed}
+    mismatches = evidence.key_mismatches
+    troubles = _name_troubles(evidence.name_conflicts, live_hosts, evidence.failed, evidence.history)
+    named = {name for trouble in troubles for name in trouble.members}
+    running = [one for one in findings if one.cause not in MAY_BE_GONE and one.members[0] not in named]
+    gone = [one for one in findings if one.cause in MAY_BE_GONE]
+
+    live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
+    candidates = [
+        *(
+            explain(failed_by_host[host], Cause.KEY_MISMATCH, since)
+            for host, (since, _) in mismatches.items()
+            if host in failed_by_host
+        ),
+        *running,
+        *(
+            _renamed_trouble(member, live_name_at[member.address])
+            for member in evidence.failed
+            if member.address in live_name_at
+        ),
+        *_flapping_troubles(chain(evidence.others, evidence.failed), evidence.history, now),
+        *gone,
+        *(trouble_of_member(suspect, evidence.local.address) for suspect in evidence.newcomers),
+    ]
+    explained: dict[str, Trouble] = {}
+    for trouble in candidates:
+        explained.setdefault(trouble.members[0], trouble)
+    troubles += explained.values()
+
+    # The hosts of live members are skipped here, because tests show whether their keys still differ.
+    known_hosts = {*live_hosts, *failed_by_host, *(suspect.address[0] for suspect in evidence.newcomers)}
+    troubles += [
+        Trouble(TroubleCause.STRANGER, (host,), since, KEY_MISMATCH, advice.fill(advice.INVITE, host))
+        for host, (since, _) in mismatches.items()
+        if host not in known_hosts
+    ]
+    return troubles + _failure_troubles([member for member in evidence.failed if member.name not in explained])
+
+
+def _reported_troubles(reported: Sequence[Trouble], known: Sequence[Trouble]) -> list[Trouble]:
+    """Add advice to the troubles that members have reported, and combine those with the same cause and reason."""
+    seen = {(trouble.cause, trouble.members) for trouble in known}
+    groups: dict[tuple[TroubleCause, str], list[Trouble]] = {}
+    for trouble in sorted(reported, key=lambda trouble: trouble.members):
+        if (trouble.cause, trouble.members) not in seen:
+            groups.setdefault((trouble.cause, trouble.reason), []).append(trouble)
+    troubles = []
+    for (cause, reason), group in groups.items():
+        names = tuple(trouble.members[0] for trouble in group)
+        since = min(trouble.since for trouble in group)
+        troubles.append(Trouble(cause, names, since, reason, advice.fill(advice.about_shared_trouble(cause), names[0])))
+    return troubles
+
+
+def _stall_troubles(history: ProbeHistory, now: float) -> list[Trouble]:
+    """Return one trouble if this process has recently stalled twice, or once for long, and otherwise an empty list."""
+    was_long = history.last_stall_s >= LONG_STALL_S and history.stall_ends[-1] > now - STALL_WINDOW_S
+    if not was_long and not history.is_stalling(now):
+        return []
+    reason = f"gossipd was stalled for {history.last_stall_s:.1f} s"
+    return [
+        Trouble(TroubleCause.OWN_OVERLOAD, (), history.stall_ends[-1 if was_long else 0], reason, "run: uptime; top")
+    ]
+
+
+def _recent_outages(name: str, history: ProbeHistory, now: float) -> list[float]:
+    """Return the times of a node's outages if it is flapping, and otherwise an empty list."""
+    outages = [at for at in history.outages.get(name, ()) if at > now - FLAP_WINDOW_S]
+    if len(outages) < FLAPS_MIN:
+        return []
+    quiet_s = max(FLAP_QUIET_MIN_S, *(2 * (later - earlier) for earlier, later in pairwise(outages)))
+    return outages if now < outages[-1] + quiet_s else []
+
+
+def _flapping_troubles(members: Iterable[Member], history: ProbeHistory, now: float) -> list[Trouble]:
+    """Return a trouble for each member that stops responding again and again."""
+    troubles = []
+    for member in members if history.outages else ():
+        if outages := _recent_outages(member.name, history, now):
+            reason = f"has stopped responding {len(outages)} times in the last few minutes"
+            text = advice.fill(advice.FLAPPING, member.name)
+            troubles.append(Trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, text))
+    return troubles
+
+
+def _own_flapping(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return one trouble if this node is isolated again and again, and otherwise an empty list."""
+    outages = _recent_outages(evidence.local.name, evidence.history, now)
+    if not outages:
+        return []
+    reason = f"has lost contact with all members {len(outages)} times"
+    return [Trouble(TroubleCause.FLAPPING, (), outages[0], reason, "run: ip -s link; journalctl -ek")]
+
+
+def _own_key_trouble(evidence: Evidence) -> Trouble | None:
+    """Return a trouble that blames this node's key if it has dialled a host with a different one, and otherwise None.
+
+    The host that is dialled was there first, so its key is taken to be the cluster's.
+    """
+    setting = "encryption key or encryption.label" if evidence.has_label else "encryption key"
+    for host, (since, dialled) in evidence.key_mismatches.items():
+        if dialled:
+            text = f'run "gossipctl invite" on {host}, then run its output here'
+            return Trouble(TroubleCause.OWN_KEY, (), since, f"{setting} does not match that of {host}", text)
+    return None
+
+
+def _name_troubles(
+    name_conflicts: Mapping[str, tuple[str, float]],
+    live_hosts: Collection[str],
+    failed: Collection[Member],
+    history: ProbeHistory,
+) -> list[Trouble]:
+    """Return a trouble for each host that still claims the name of a member on another machine."""
+    failed_names = {member.name for member in failed}
+    troubles = []
+    for host, (name, since) in name_conflicts.items():
+        if host in live_hosts:
+            continue  # The host has since joined under another name.
+        if name in failed_names:
+            text = f"if {host} replaces it, run: gossipctl forget {advice.shell_word(name)}"
+        elif name in history.recent:
+            continue  # Probes of the old address fail, so the member is moving to this host.
+        else:
+            text = f"on {host}, run: hostnamectl set-hostname NAME; systemctl restart gossipd"
+        troubles.append(Trouble(TroubleCause.NAME, (name,), since, f"another machine uses this name: {host}", text))
+    return troubles
+
+
+def _renamed_trouble(member: Member, new_name: str) -> Trouble:
+    """Return the trouble of a failed member whose address now belongs to the live member `new_name`."""
+    reason = f"its address now belongs to {new_name}"
+    return Trouble(
+        TroubleCause.RENAMED, (member.name,), member.changed, reason, advice.fill(advice.FORGET, member.name)
+    )
+
+
+def _failure_troubles(failed: list[Member]) -> list[Trouble]:
+    """Return the troubles of failed members: first those with a specific cause, then those that merely fell silent.
+
+    Members that fell silent within `TOGETHER_S` of the first of them share one trouble.
+    """
+    troubles = []
+    silent_groups: list[list[Trouble]] = []
+    for trouble in sorted(map(_explain_failure, failed), key=lambda trouble: trouble.since):
+        if trouble.cause is not TroubleCause.DOWN:
+            troubles.append(trouble)
+        elif silent_groups and trouble.since - silent_groups[-1][0].since < TOGETHER_S:
+            silent_groups[-1].append(trouble)
+        else:
+            silent_groups.append([trouble])
+    return troubles + [_combine_silent(group) for group in silent_groups]
+
+
+def _explain_failure(member: Member) -> Trouble:
+    """Return the trouble of one failed member. If its cause is unknown, show its `reason` and give no advice."""
+    cause = member.cause
+    if cause is None or cause not in EXPLANATIONS:
+        return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason, advice="")
+    return explain(member, cause, member.changed)
+
+
+def _combine_silent(group: list[Trouble]) -> Trouble:
+    """Combine the troubles of members that fell silent together into one. A single trouble is returned unchanged."""
+    if len(group) == 1:
+        return group[0]
+    return Trouble(
+        TroubleCause.SPLIT,
+        tuple(trouble.members[0] for trouble in group),
+        group[0].since,
+        "stopped responding at about the same time",
+        "check what they have in common, such as a switch, a router or a power supply",
+    )

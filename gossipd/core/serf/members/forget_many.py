@@ -1,0 +1,279 @@
+"""Removes many departed members from all nodes at once, and verifies that on each node.
+
+One request for each member, as in forget.py, would make every node answer a thousand queries. Instead:
+
+1. The names are packed into a few **requests**, which are Serf's ping query with the extra key "Forget". A gossipd node
+   removes the named members unless they are up in its own view, and responds which ones are. No prune is broadcast. The
+   requests overlap, so a silent node costs one timeout in all.
+2. Serf's agents and earlier versions of gossipd only acknowledge the ping. This node **reads** their member lists by
+   TCP, sends each a prune for every departed member that it still lists, and reads the list again until none is left.
+3. This node removes the members last, so the command can be repeated if the daemon stops in between.
+
+A member that is up at any node is spared from then on. Nodes that miss all this are caught by `find_missed_prunes`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from functools import partial
+
+from gossipd.core.commands import ForgetMany, ForgetManyOutcome, QueryAnswer, QueryOutcome, StartQuery
+from gossipd.core.effects import Effect, Reply
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.lamport import LamportClock
+from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.forget import FORGOTTEN
+from gossipd.core.serf.members.packed_names import pack_names, unpack_names
+from gossipd.core.serf.members.rejoin import Rejoiner
+from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.messages import PING, LeaveIntent, decode_push_pull, encode_leave
+from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
+from gossipd.core.serf.queries.sender import Queries
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.table import SUSPECT, Member
+from gossipd.core.wire.codec import NAME_MAX
+from gossipd.core.wire.messages import PushPull
+from gossipd.errors import CommandError, WireError
+from gossipd.text import to_bytes
+
+NAMES_MAX = 1024
+"""The names in one command. Their prunes fit the broadcast queue, and the queue of Serf's agent for received ones."""
+
+COMMANDS_MAX = 2
+"""The commands that may run at the same time."""
+
+REQUEST_OVERHEAD_BYTES = 180
+"""An upper bound for the size of a request without its names and the name of its sender."""
+
+REQUEST_GAP_S = 0.02
+REQUEST_GAP_PER_MEMBER_S = 0.0002
+"""The time between two requests is the sum of these. It lets the responses to the first one arrive."""
+
+READS_AT_ONCE = 8
+"""The member lists that one command reads at the same time."""
+
+READS_MAX = 10
+"""How often the list of one node is read."""
+
+READ_PAUSE_S = 0.3
+"""The time that a node gets to apply prunes before its list is read again."""
+
+READING_MAX_S = 20.0
+"""No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
+
+
+@dataclass(slots=True, eq=False)
+class Forgetting:
+    """A `ForgetMany` command in progress. Dictionaries with None values are ordered sets of names."""
+
+    command_id: int
+    names: list[str]
+    unsent: deque[bytes]  # The names of each request that is yet to be sent.
+    requests: int  # The number of all requests.
+    ended: int = 0  # The number of those that have ended.
+    alive: dict[str, None] = field(default_factory=dict)  # The names that are up at some node.
+    confirmations: Counter[str] = field(default_factory=Counter)  # For each node that has answered any request.
+    silent: dict[str, None] = field(default_factory=dict)  # The nodes that have missed a request.
+    unread: deque[str] = field(default_factory=deque)  # The nodes whose lists are yet to be read.
+    reading: int = 0  # The number of nodes whose lists are being read.
+    reading_until: float = 0.0
+    prune_ltime: int = 0  # All nodes get the same prunes if possible, so that each prune is rebroadcast only once.
+    outcome: ForgetManyOutcome = field(default_factory=ForgetManyOutcome)
+
+
+@dataclass(frozen=True, slots=True)
+class ListRead:
+    """One reading of the member list of `node`."""
+
+    forgetting: Forgetting
+    node: str
+    attempt: int  # Counted from 1.
+
+
+class BulkForgetter:
+    """Runs `ForgetMany` commands, and responds to the requests of other nodes. `clock` is the clock for intents."""
+
+    def __init__(
+        self,
+        config: SerfConfig,
+        memberlist: Memberlist,
+        roster: Roster,
+        clock: LamportClock,
+        local_node: LocalNode,
+        queries: Queries,
+        responder: Responder,
+        timers: Timers,
+        rejoiner: Rejoiner,
+    ) -> None:
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._clock = clock
+        self._local_node = local_node
+        self._queries = queries
+        self._responder = responder
+        self._timers = timers
+        self._rejoiner = rejoiner
+        self._running = 0
+
+    def forget(self, command: ForgetMany, id: int, now: float, out: list[Effect]) -> None:
+        """Start the command, whose reply is a `ForgetManyOutcome`. Raise CommandError if it exceeds a limit."""
+        if not 0 < len(command.names) <= NAMES_MAX:
+            raise CommandError(f"1 to {NAMES_MAX} members can be forgotten at once")
+        if not all(0 < len(to_bytes(name)) <= NAME_MAX for name in command.names):
+            raise CommandError(f"the name of a member has 1 to {NAME_MAX} bytes")
+        if self._running >= COMMANDS_MAX:
+            raise CommandError("other members are being forgotten: try again when that has ended")
+        names = sorted(dict.fromkeys(command.names))
+        query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
+        room = query_bytes - REQUEST_OVERHEAD_BYTES - len(to_bytes(self._roster.local_name))
+        # Even without a name to send, one request shows which nodes respond.
+        blocks = pack_names([name for name in names if not self._roster.is_active(name)], room) or [b""]
+        if max(map(len, blocks)) > room:
+            raise CommandError("a name does not fit a query: forget that member by itself")
+        forgetting = Forgetting(id, names, deque(blocks), len(blocks))
+        forgetting.alive = dict.fromkeys(filter(self._roster.is_active, names))
+        self._running += 1
+        self.send_request(forgetting, now, out)
+
+    # Requests
+
+    def send_request(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Send the next request of a command, and schedule the one after it."""
+        block = forgetting.unsent.popleft()
+        if forgetting.unsent:
+            gap_s = REQUEST_GAP_S + REQUEST_GAP_PER_MEMBER_S * self._memberlist.up_count()
+            self._timers.set(SubjectTimer(Timer.FORGET_REQUEST, forgetting), now + gap_s)
+        on_response = partial(self._on_response, forgetting, unpack_names(block))
+        on_end = partial(self._on_request_end, forgetting)
+        try:
+            self._queries.send(StartQuery(PING, ack=True, early=True), on_response, on_end, now, out, forget=block)
+        except CommandError as error:
+            self._timers.cancel(SubjectTimer(Timer.FORGET_REQUEST, forgetting))
+            self._running -= 1
+            out.append(Reply(forgetting.command_id, error=error.full))
+
+    def on_request(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Remove the members that a request names, and respond with the positions of those that are up instead.
+
+        The request may be this node's own, which removes nothing yet. Raise WireError if it is invalid.
+        """
+        names = unpack_names(received.query.forget)
+        up = bytes(position for position, name in enumerate(names) if self._roster.is_active(name))
+        if received.query.source_node != self._roster.local_name:
+            self._remove(names, now, out)
+        self._responder.respond_internal(received, FORGOTTEN + up, now, out)
+
+    def _remove(self, names: list[str], now: float, out: list[Effect]) -> None:
+        """Remove those of the named members that have departed, as a prune would."""
+        ltime = self._clock.increment()
+        self._clock.note_broadcast(ltime)  # All nodes advance their clocks in this way.
+        for name in names:
+            if not self._roster.is_active(name) and (name in self._roster.table or name in self._rejoiner.known):
+                self._roster.prune_departed(name, ltime, now, out)
+                self._rejoiner.forget(name)
+
+    def _on_response(
+        self, forgetting: Forgetting, names: list[str], answer: QueryAnswer, now: float, out: list[Effect]
+    ) -> None:
+        payload = answer.payload or b""
+        forgetting.confirmations.setdefault(answer.source, 0)
+        if not names or (not answer.ack and payload.startswith(FORGOTTEN)):
+            forgetting.confirmations[answer.source] += 1
+            forgetting.alive |= dict.fromkeys(names[position] for position in payload[1:] if position < len(names))
+
+    def _on_request_end(self, forgetting: Forgetting, result: QueryOutcome, now: float, out: list[Effect]) -> None:
+        """After the last request, start to read the lists of the nodes that have answered without confirming all."""
+        forgetting.silent |= dict.fromkeys(result.silent or ())
+        forgetting.ended += 1
+        if forgetting.ended < forgetting.requests:
+            return
+        forgetting.outcome.silent = [node for node in forgetting.silent if node not in forgetting.confirmations]
+        for node, count in forgetting.confirmations.items():
+            (forgetting.outcome.confirmed if count >= forgetting.requests else forgetting.unread).append(node)
+        forgetting.reading_until = now + READING_MAX_S
+        self._read_more(forgetting, now, out)
+
+    # Reading member lists
+
+    def _read_more(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Begin with further nodes, or end the command if none is left."""
+        while forgetting.unread and forgetting.reading < READS_AT_ONCE:
+            forgetting.reading += 1
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, ListRead(forgetting, forgetting.unread.popleft(), 1)), now)
+        if not forgetting.reading:
+            self._finish(forgetting, now, out)
+
+    def read_list(self, read: ListRead, now: float, out: list[Effect]) -> None:
+        """Request the member list of a node, unless the node or the time is gone."""
+        member = self._roster.table.get(read.node)
+        if member is None or not member.is_up or now > read.forgetting.reading_until:
+            self._end_reading(read, now, out, is_confirmed=False)
+        else:
+            self._memberlist.push_pulls.read_state(member.address, partial(self._on_list, read), now, out)
+
+    def _on_list(self, read: ListRead, state: PushPull | None, now: float, out: list[Effect]) -> None:
+        """Confirm a node that lists none of the departed members. Otherwise send it prunes, and read its list again."""
+        forgetting = read.forgetting
+        member = self._roster.table.get(read.node)
+        ltimes = None if state is None else self._listed_departed(forgetting, state)
+        if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
+            self._end_reading(read, now, out, is_confirmed=ltimes == {})
+            return
+        # Only gossipd names the sender. It also searches for missing members, which are not in its list.
+        names = self._departed(forgetting) if state.sender and read.attempt == 1 else list(ltimes)
+        if names:
+            self._send_prunes(forgetting, member, names, max(ltimes.values(), default=0), out)
+        if ltimes:
+            again = ListRead(forgetting, read.node, read.attempt + 1)
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, again), now + READ_PAUSE_S)
+        else:
+            self._end_reading(read, now, out, is_confirmed=True)
+
+    def _send_prunes(self, forgetting: Forgetting, to: Member, names: list[str], after: int, out: list[Effect]) -> None:
+        """Send a node prunes for the named members, with a Lamport time that is later than `after`."""
+        if after >= forgetting.prune_ltime:
+            self._clock.adopt(after)
+            forgetting.prune_ltime = self._clock.increment()
+            self._clock.note_broadcast(forgetting.prune_ltime)
+        prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in names]
+        self._memberlist.send_users(to, prunes, out)
+
+    def _listed_departed(self, forgetting: Forgetting, state: PushPull) -> dict[str, int] | None:
+        """Return the status times of the departed members that a peer still lists, or None if its state is invalid.
+
+        The members that are up in that state are noted as alive.
+        """
+        try:
+            ltimes = decode_push_pull(state.user_state).status_ltimes
+        except WireError:
+            return None
+        up = {entry.name for entry in state.entries if entry.state <= SUSPECT}
+        forgetting.alive |= dict.fromkeys(name for name in forgetting.names if name in up)
+        return {name: ltimes[name] for name in self._departed(forgetting) if name in ltimes}
+
+    def _end_reading(self, read: ListRead, now: float, out: list[Effect], *, is_confirmed: bool) -> None:
+        outcome = read.forgetting.outcome
+        (outcome.confirmed if is_confirmed else outcome.unconfirmed).append(read.node)
+        read.forgetting.reading -= 1
+        self._read_more(read.forgetting, now, out)
+
+    # The end
+
+    def _departed(self, forgetting: Forgetting) -> list[str]:
+        """Return the names that are not known to be up anywhere, after noting those that have returned here."""
+        forgetting.alive |= dict.fromkeys(filter(self._roster.is_active, forgetting.names))
+        return [name for name in forgetting.names if name not in forgetting.alive]
+
+    def _finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Remove the members from this node, and reply. If a node is unconfirmed, broadcast prunes for it."""
+        self._running -= 1
+        departed = self._departed(forgetting)
+        forgetting.outcome.alive = list(forgetting.alive)
+        out.append(Reply(forgetting.command_id, forgetting.outcome))
+        self._remove(departed, now, out)
+        if forgetting.outcome.unconfirmed:
+            for name in departed:
+                self._local_node.broadcast_leave_intent(name, now, out, prune=True)

@@ -1,0 +1,380 @@
+"""Finds the cluster and keeps it together, by retrying every address where a member may run until one is alive there.
+
+Addresses come from sources. The daemon offers one source for each seed and one for mDNS. The rejoiner keeps one itself,
+the known members: those in the snapshot after a restart, and those that were reaped while they were unreachable. The
+snapshot of a node that left for good has no members, unless `rejoin_after_leave` is set (see snapshot.py).
+
+An address is vacant while no member is alive at it. Each source tries one vacant address at a time with a push/pull,
+and picks the one that has failed least often. The pause between attempts doubles with each failure, up to the source's
+maximum. A source without vacant addresses is idle until it is offered again or, for the known members, until a member
+changes.
+
+While this node is alone, the pauses are at most ALONE_PAUSE_S, and it also pings the addresses once a second. The pings
+matter when a network comes back, because connections that were opened during the outage may hang for seconds.
+
+The search continues when other members are alive, so that a cluster that was partitioned, or restarted in two halves,
+becomes one again. The members then share the search for known members, except soon after their start: each skips
+some of its attempts. A member of the snapshot that is still missing after `reconnect_timeout_s` is removed from the
+snapshot. A node that is alone never gives up on a member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+
+from gossipd.core.addresses import Address, format_address
+from gossipd.core.commands import Join
+from gossipd.core.effects import DEBUG, INFO, WARNING, Effect, Notice
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP
+from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.roster import FAILED, Change, Roster, ignore_join_result
+from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.push_pull import JoinDone
+from gossipd.core.timers import LogBackoff
+
+FIRST_PAUSE_S = 0.25
+"""The shortest pause between two attempts of a source. It doubles with each failure."""
+
+DOUBLINGS_MAX = 10
+"""The maximum number of times that the pause doubles."""
+
+ALONE_PAUSE_S = 5.0
+"""The longest pause between two attempts while no other member is alive."""
+
+PING_PAUSE_S = 1.0
+"""The pause between two rounds of pings while no other member is alive."""
+
+PINGS_PER_ROUND = 64
+"""The number of addresses in one round of pings. If there are more, a random sample is pinged."""
+
+SHARED_AFTER_S = 600.0
+"""For this long after its start, a node in a cluster skips no attempts. Nodes that start later search for this one."""
+
+REAPED_KEPT_S = 3 * 86400.0
+"""How long a member that was reaped while unreachable is retried. A network may be down over a long weekend."""
+
+REAPED_MAX = 1024
+"""No more reaped members are remembered while this many members are known."""
+
+QUIET_ATTEMPTS = 3
+"""The number of failures in a row before the first warning. Nodes that start together need a moment to meet."""
+
+
+@dataclass(slots=True)
+class Attempts:
+    """The history of the attempts to reach a member at one address."""
+
+    failures: int = 0  # Consecutive failures.
+    last_failure: JoinFailure | None = None  # None if the last attempt succeeded.
+    # The rejoiner's count of departures at the last success. Behind NAT, the node that responds here is a member at
+    # another address. This address therefore counts as occupied until the next member fails or leaves.
+    departures_at_success: int = -1
+
+
+@dataclass(slots=True, eq=False)
+class AddressSource:
+    """A set of addresses with a common origin, such as a seed, and the state of the attempts to join them."""
+
+    success_text: str  # The start of the log line for a successful attempt.
+    failure_text: str = ""  # The start of the warning about repeated failures. Without it, there is no warning.
+    pause_max_s: float = 30.0  # The longest pause between two attempts.
+    # Whether the addresses are pinged while this node is alone. Turn it off for untrusted addresses, or any host on the
+    # link could make this node ping others.
+    pinged: bool = True
+    addresses: dict[Address, Attempts] = field(default_factory=dict)
+    failures: int = 0  # Consecutive attempts without success.
+    current_attempt: Address | None = None  # The address of the attempt in progress.
+
+
+@dataclass(slots=True)
+class KnownMember:
+    """A former member that the rejoiner searches for."""
+
+    address: Address
+    expires_at: float  # When it is forgotten, in monotonic seconds, unless this node is alone.
+    reaped: bool = False  # True if this process reaped it, False if it comes from the snapshot or an invitation.
+    failed_at: float = 0.0  # If it was reaped, when it had failed.
+
+
+class Rejoiner:
+    """Retries the addresses of all sources until a member is alive at each.
+
+    `remove_from_snapshot` is called with the name of each known member that the rejoiner gives up on.
+    """
+
+    def __init__(
+        self,
+        config: SerfConfig,
+        memberlist: Memberlist,
+        roster: Roster,
+        local_node: LocalNode,
+        timers: Timers,
+        rng: Random,
+        remove_from_snapshot: Callable[[str], None],
+    ) -> None:
+        self._config = config
+        self._memberlist = memberlist
+        self._roster = roster
+        self._local_node = local_node
+        self._timers = timers
+        self._rng = rng
+        self._remove_from_snapshot = remove_from_snapshot
+        self.known: dict[str, KnownMember] = {}
+        self._known_source = AddressSource(
+            success_text="rejoined a previously known node",
+            failure_text="Failed to re-join any previously known node",  # These are Serf's words.
+        )
+        self._sources: dict[AddressSource, None] = {self._known_source: None}  # An ordered set.
+        self._started_at = 0.0
+        self._warning_backoff = LogBackoff()
+        self._departures = 0  # How many times a member has failed or left.
+        self.replay = False  # The setting `join.replay`: the first join also delivers earlier user events.
+        self.has_met_member = False  # True once any other member has joined.
+
+    # Known members
+
+    def start(self, peers: dict[str, Address], now: float) -> None:
+        """Start to search for the members of the snapshot, except any at this node's own address."""
+        self._started_at = now
+        for name, address in peers.items():
+            if address != self._memberlist.local.address:
+                self.known[name] = KnownMember(address, now + self._config.reconnect_timeout_s)
+        if self.known:
+            self.retry_all(now)
+
+    def missing_count(self) -> int:
+        """Return the number of known members that are not in the roster."""
+        return sum(1 for name in self.known if name not in self._roster.table)
+
+    def reaped_names(self) -> list[str]:
+        """Return the names of the members that were reaped while unreachable and are still searched for."""
+        return [name for name, known in self.known.items() if known.reaped and name not in self._roster.table]
+
+    def failure_times(self) -> dict[str, float]:
+        """Return when each failed member failed, including those that were reaped and are still searched for."""
+        reaped = {name: self.known[name].failed_at for name in self.reaped_names()}
+        return reaped | {name: member.since for name, member in self._roster.failed.items()}
+
+    def forget(self, name: str) -> None:
+        """Stop searching for a known member, and remove it from the snapshot. Ignore other names."""
+        if self.known.pop(name, None) is not None:
+            self._remove_from_snapshot(name)
+
+    def add(self, name: str, address: Address, now: float) -> None:
+        """Add a known member. The search starts after a short pause, in case it joins by other means."""
+        self.known[name] = KnownMember(address, now + self._config.reconnect_timeout_s)
+        self.retry_all(now + FIRST_PAUSE_S)
+
+    def forget_all(self) -> None:
+        """Stop searching for all known members, and remove them from the snapshot."""
+        for name in tuple(self.known):
+            self.forget(name)
+
+    def on_member_change(self, change: Change, now: float) -> None:
+        """Adapt the search to a change of the roster.
+
+        A failed member becomes a known member when it is reaped, and a member that left stops being one. Pings start if
+        the last other member has failed, and stop when a member joins.
+        """
+        kind = change.kind
+        member = change.member
+        if kind == MEMBER_JOIN and member is not self._memberlist.local:
+            self.has_met_member = True
+            if Timer.REJOIN_PING in self._timers:
+                # This node was alone until now, so the other members are probably reachable again too.
+                self._timers.cancel(Timer.REJOIN_PING)
+                self.retry_all(now + FIRST_PAUSE_S)
+        if kind in (MEMBER_FAILED, MEMBER_LEAVE):
+            self._departures += 1
+        if kind == MEMBER_REAP and change.status is FAILED:
+            # A record with incarnation 0 is from the snapshot (missed_departures.py), and was searched for already.
+            if member.incarnation and len(self.known) < REAPED_MAX:
+                self.known[member.name] = KnownMember(member.address, now + REAPED_KEPT_S, True, member.since)
+        elif kind in (MEMBER_LEAVE, MEMBER_REAP):
+            self.known.pop(member.name, None)
+        if kind == MEMBER_FAILED or self.known:
+            self._activate(self._known_source, now + FIRST_PAUSE_S)
+
+    def _refresh_known_source(self, now: float) -> None:
+        """Drop the known members that are back, replaced or expired, and give their source the others' addresses."""
+        source = self._known_source
+        source.pause_max_s = self._config.reconnect_interval_s
+        for name, known in tuple(self.known.items()):
+            if self._roster.is_active(name):
+                del self.known[name]
+                continue
+            is_replaced = self._memberlist.members.is_up_at(known.address)
+            if is_replaced or (known.expires_at <= now and not self._is_alone()):
+                self.forget(name)
+        source.addresses = {
+            known.address: source.addresses.get(known.address) or Attempts() for known in self.known.values()
+        }
+
+    # Sources
+
+    def offer(
+        self, source: AddressSource, addresses: Iterable[Address], now: float, out: list[Effect], delay_s: float = 0.0
+    ) -> None:
+        """Replace the addresses of `source`. If the source was idle, its next attempt starts after `delay_s`."""
+        source.addresses = {address: source.addresses.get(address) or Attempts() for address in addresses}
+        self._sources[source] = None
+        if not source.addresses:
+            # Drop the source until it is offered addresses again, which never happens for a removed seed.
+            del self._sources[source]
+        self._activate(source, now + delay_s)
+
+    def vacant_addresses(self, source: AddressSource) -> list[Address]:
+        """Return the addresses of `source` at which no member is alive.
+
+        An address that was joined successfully since the last departure of any member is omitted too.
+        """
+        return [
+            address
+            for address, attempts in source.addresses.items()
+            if not self._memberlist.members.is_up_at(address) and attempts.departures_at_success != self._departures
+        ]
+
+    def searched_addresses(self) -> dict[Address, JoinFailure | None]:
+        """Return the vacant addresses of all sources, each with its last failure, or None before the first one."""
+        searched: dict[Address, JoinFailure | None] = {known.address: None for known in self.known.values()}
+        for source in self._sources:
+            for address in self.vacant_addresses(source):
+                if source is not self._known_source or address in searched:
+                    searched[address] = source.addresses[address].last_failure or searched.get(address)
+        return searched
+
+    def next_attempt_at(self, source: AddressSource) -> float:
+        """Return when the next attempt of `source` starts, in monotonic seconds, or infinity if the source is idle."""
+        return self._timers.deadline(_attempt_timer(source))
+
+    # Attempts
+
+    def retry_all(self, at: float) -> None:
+        """Reset the back-off of all sources and try each at the time `at`, because the network may be back."""
+        for source in self._sources:
+            source.failures = 0
+            self._timers.cancel(_attempt_timer(source))  # Do not wait for an attempt in progress, which may hang.
+            self._activate(source, at)
+
+    def _activate(self, source: AddressSource, at: float) -> None:
+        """Schedule an attempt at the time `at` if `source` is idle, and start the pings if this node is alone."""
+        if _attempt_timer(source) not in self._timers:
+            self._timers.set(_attempt_timer(source), at)
+        if Timer.REJOIN_PING not in self._timers and self._is_alone():
+            self._timers.set(Timer.REJOIN_PING, at + PING_PAUSE_S)
+
+    def attempt_join(self, source: AddressSource, now: float, out: list[Effect]) -> None:
+        """Push/pull with the vacant address of `source` that has failed least. Without one, the source goes idle."""
+        if source is self._known_source:
+            self._refresh_known_source(now)
+        vacant = self.vacant_addresses(source)
+        if not vacant or self._roster.leaving:
+            source.failures = 0
+            return
+        if source is self._known_source and not self._should_try_known_member(now):
+            source.failures += 1
+            self._schedule_next_attempt(source, now)
+            return
+        address = min(vacant, key=lambda address: (source.addresses[address].failures, self._rng.random()))
+        source.current_attempt = address
+        # This deadline keeps the source going if an exception prevents the end of the attempt from being handled.
+        fallback_s = 2 * max(source.pause_max_s, self._memberlist.config.tcp_timeout_s)
+        self._timers.set(_attempt_timer(source), now + fallback_s)
+        self._join([address], partial(self._finish_attempt, source, address), now, out)
+
+    def _finish_attempt(
+        self,
+        source: AddressSource,
+        address: Address,
+        reached: int,
+        failures: list[JoinFailure],
+        now: float,
+        out: list[Effect],
+    ) -> None:
+        """Record and log the result of an attempt, and schedule the next one.
+
+        An attempt that got a reply and still leaves this node alone has reached this node itself, and counts as failed.
+        """
+        attempts = source.addresses.get(address) or Attempts()
+        is_alone = self._is_alone()
+        if reached and is_alone:
+            failures = [JoinFailure(address, ExchangeFailure(FailureKind.ONLY_THIS_NODE))]
+        if failures:
+            attempts.last_failure = failures[0]
+            attempts.failures += 1
+            source.failures += 1
+            should_warn = source.failures >= QUIET_ATTEMPTS and (is_alone or source is not self._known_source)
+            if source.failure_text and should_warn:
+                level = WARNING if self._warning_backoff.is_due(now) else DEBUG
+                error = failures[0].serf_text
+                out.append(
+                    Notice(level, f"{source.failure_text} missing={len(self.vacant_addresses(source))} error={error!r}")
+                )
+        else:
+            attempts.last_failure = None
+            attempts.failures = 0
+            attempts.departures_at_success = self._departures
+            source.failures = 0
+            out.append(Notice(INFO, f"{source.success_text} address={format_address(address)}"))
+        source.current_attempt = None
+        self._schedule_next_attempt(source, now)
+
+    def _should_try_known_member(self, now: float) -> bool:
+        """Decide whether this node tries a known member now, or leaves this attempt to the other members.
+
+        A node that is alone or has just started always tries. Otherwise the probability is the number of known members
+        divided by the number of live ones.
+        """
+        return (
+            self._is_alone()
+            or now < self._started_at + SHARED_AFTER_S
+            or self._rng.random() * self._memberlist.up_count() <= len(self.known)
+        )
+
+    def _schedule_next_attempt(self, source: AddressSource, now: float) -> None:
+        """Schedule the next attempt of `source` with exponential back-off and jitter, unless one is due earlier."""
+        longest_s = source.pause_max_s
+        if self._is_alone():
+            longest_s = min(longest_s, ALONE_PAUSE_S)
+        pause_s = min(longest_s, FIRST_PAUSE_S * 2 ** min(source.failures, DOUBLINGS_MAX))
+        deadline = now + pause_s * self._rng.uniform(0.8, 1.2)
+        self._timers.set(_attempt_timer(source), min(self.next_attempt_at(source), deadline))
+
+    def ping_addresses(self, now: float, out: list[Effect]) -> None:
+        """Ping the addresses of failed members and sources, and join some that respond. Repeat while alone."""
+        addresses = dict.fromkeys(member.address for member in self._roster.failed.values())
+        for source in self._sources:
+            if source.pinged:
+                addresses |= dict.fromkeys(source.addresses)
+        if not addresses or self._roster.leaving or not self._is_alone():
+            return
+        self._timers.set(Timer.REJOIN_PING, now + PING_PAUSE_S * self._rng.uniform(0.8, 1.2))
+        sample = self._rng.sample(list(addresses), min(PINGS_PER_ROUND, len(addresses)))
+        self._join(sample, ignore_join_result, now, out, ping=True)
+
+    def _join(
+        self, addresses: list[Address], on_done: JoinDone, now: float, out: list[Effect], ping: bool = False
+    ) -> None:
+        """Join these addresses. With `ping`, join only some of those that acknowledge a ping.
+
+        Only a node's first contact with a cluster sends a join intent. Later joins work like reconnects to failed
+        members: they send no intent, and deliver the user events that this node has missed.
+        """
+        is_rejoin = self.has_met_member or bool(self.known)
+        command = Join(addresses, replay=self.replay or is_rejoin, intent=not is_rejoin, ping=ping)
+        self._local_node.start_join(command, on_done, now, out)
+
+    def _is_alone(self) -> bool:
+        """Return True if no other member is alive."""
+        return not self._roster.anyone_else_alive()
+
+
+def _attempt_timer(source: AddressSource) -> SubjectTimer:
+    """Return the key of the timer for the next attempt of `source`."""
+    return SubjectTimer(Timer.REJOIN_ATTEMPT, source)

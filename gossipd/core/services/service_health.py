@@ -1,0 +1,84 @@
+"""Decides from the results of its checks whether a service is up.
+
+Each change costs a broadcast, and an event on every member, so the verdict changes less often than the results do:
+
+* A refused connection and a stopped unit count immediately. Any other failure counts only if a second check, CONFIRM_S
+  later, fails too.
+* One pass brings the service back. But if it has failed within CALM_S of its previous return, it is held down: it must
+  keep passing for HOLD_MIN_S, and for twice as long after each further such failure, up to HOLD_MAX_S.
+* While the service stays down, the reason changes at most once in REASON_INTERVAL_S.
+
+A service that flaps therefore causes about six changes a minute at worst.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipd.model.services.tags import FLAPPING, REFUSED, STARTING, STOPPED
+
+CONFIRM_S = 0.1
+CALM_S = 120.0
+HOLD_MIN_S = 2.0
+HOLD_MAX_S = 30.0
+REASON_INTERVAL_S = 10.0
+
+_CONCLUSIVE = (REFUSED, STOPPED)
+
+
+class Verdict:
+    """The state of one service of this machine. A reason of "" means up, or that a check has passed."""
+
+    def __init__(self, reason: str) -> None:
+        self.reason = reason
+        self.recheck_at = inf  # A check at this time could change the verdict, so it should not wait for its interval.
+        self._is_in_doubt = False  # The last check has failed, but the service is still up.
+        self._changed_at = -inf
+        self._passing_since = inf
+        self._hold_s = 0.0
+        self._has_failed_before = False
+
+    def record(self, reason: str, now: float) -> None:
+        """Take the result of a check into account."""
+        self.recheck_at = inf
+        if reason:
+            self._record_failure(reason, now)
+        else:
+            self._record_pass(now)
+
+    def forget_failures(self) -> None:
+        """End the hold-down, because the administrator has stopped the service on purpose."""
+        self._hold_s = 0.0
+        self._has_failed_before = False
+
+    def _record_pass(self, now: float) -> None:
+        self._is_in_doubt = False
+        self._passing_since = min(self._passing_since, now)
+        if not self.reason or now >= self._passing_since + self._hold_s:
+            self._change("", now)
+        else:
+            self.recheck_at = self._passing_since + self._hold_s
+            self._change_reason(FLAPPING, now)
+
+    def _record_failure(self, reason: str, now: float) -> None:
+        self._passing_since = inf
+        if self.reason:
+            self._change_reason(reason, now)
+        elif self._is_in_doubt or reason in _CONCLUSIVE:
+            is_flapping = self._has_failed_before and now < self._changed_at + CALM_S
+            self._hold_s = min(max(2 * self._hold_s, HOLD_MIN_S), HOLD_MAX_S) if is_flapping else 0.0
+            self._has_failed_before = True
+            self._change(reason, now)
+        else:
+            self._is_in_doubt = True
+            self.recheck_at = now + CONFIRM_S
+
+    def _change_reason(self, reason: str, now: float) -> None:
+        """Change the reason of a service that is down, unless it has changed recently."""
+        if self.reason == STARTING or now >= self._changed_at + REASON_INTERVAL_S:
+            self._change(reason, now)
+
+    def _change(self, reason: str, now: float) -> None:
+        if reason != self.reason:
+            self.reason = reason
+            self._changed_at = now

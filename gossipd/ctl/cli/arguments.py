@@ -1,0 +1,334 @@
+"""The command-line parser of gossipctl.
+
+Options may come before the command, after it, or between its arguments. The parser is hand-written because importing
+`argparse` would double the run time of `gossipctl members`, and because the table that drives it (`spec.py`) also
+generates the help, the manual page and shell completion.
+"""
+
+from __future__ import annotations
+
+from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
+from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, Command, Option
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+Values = dict[str, str | bool | list[str]]
+
+SECONDS_MAX = 1e9  # rejects infinity, and durations too long for the system's timers
+SPELLED_UNITS = "sec(?:ond)?s?|min(?:ute)?s?|h(?:ou)?rs?"  # in a duration, each stands for its first letter
+
+# Commands that do harm if they select the wrong members. Their filters are checked more strictly.
+STRICT_FILTER_COMMANDS = ("query", "exec", "render")
+
+# Commands whose arguments are arbitrary text, and are therefore not checked for mangled options.
+FREE_TEXT_COMMANDS = ("accept", "respond", "tags")
+
+
+class UsageError(Exception):
+    """The command line is invalid."""
+
+
+class Arguments:
+    """A parsed command line.
+
+    `command` is None if no command was given. `words` holds the positional arguments, and `values` the options by
+    `Option.key`. Warnings are collected in `warnings`, and also passed to `on_warning` unless that is None.
+    """
+
+    __slots__ = ("command", "words", "values", "warnings", "_on_warning")
+
+    def __init__(
+        self,
+        command: Command | None,
+        words: list[str],
+        values: Values,
+        on_warning: Callable[[str], None] | None,
+    ) -> None:
+        self.command = command
+        self.words = words
+        self.values = values
+        self.warnings: list[str] = []
+        self._on_warning = on_warning
+
+    @property
+    def name(self) -> str:
+        """The name of the command, or "" if no command was given."""
+        return self.command.name if self.command else ""
+
+    @property
+    def json(self) -> bool:
+        """True if the command line asks for JSON or JSON Lines output."""
+        return self.text("output") in JSON_FORMATS
+
+    def text(self, key: str) -> str:
+        """Return the value of the option `key`, or "" if it was not given."""
+        value = self.values.get(key, "")
+        assert isinstance(value, str)
+        return value
+
+    def flag(self, key: str) -> bool:
+        """Return True if the flag `key` was given."""
+        return self.values.get(key, False) is True
+
+    def texts(self, key: str) -> list[str]:
+        """Return all values of the repeatable option `key`."""
+        value = self.values.get(key, [])
+        assert isinstance(value, list)
+        return value
+
+    def integer(self, key: str, *, default: int, minimum: int, maximum: int) -> int:
+        """Return the option `key` as an integer, or `default` if absent. Raises UsageError if it is out of range."""
+        text = self.text(key)
+        if not text:
+            return default
+        return parse_integer(text, f"option --{key.replace('_', '-')}", minimum, maximum)
+
+    def seconds(self, key: str, default: float, minimum: float = 0.001) -> float:
+        """Return the option `key`, such as "1.5" or "2s", in seconds, or `default` if absent. Raises UsageError."""
+        text = self.text(key)
+        try:
+            value = float(text.removesuffix("s")) if text else default
+        except ValueError:
+            value = -1.0
+        if text and not minimum <= value < SECONDS_MAX:
+            raise UsageError(f"option --{key}: {text!r} is not a number of seconds")
+        return value
+
+    def duration(self, key: str, default_s: int, max_s: int) -> int:
+        """Return the option `key`, such as "90s", "10m" or "1h", in whole seconds, or `default_s` if absent.
+
+        Raises UsageError unless the duration is between one second and `max_s`.
+        """
+        from gossipd.config.value_types import read_duration
+
+        text = self.text(key)
+        value = int(read_duration(text) or 0) if text else default_s
+        if not 0 < value <= max_s:
+            raise UsageError(
+                f"option --{key}: {text!r} is not a duration such as 90s, 10m or 1h, up to {max_s // 3600}h"
+            )
+        return value
+
+    def time_span(self, key: str, default_s: float) -> float:
+        """Return the option `key`, such as "30", "30s" or "2 min", in seconds, or `default_s`. Raises UsageError."""
+        text = self.text(key)
+        if not text:
+            return default_s
+        import re
+
+        from gossipd.config.value_types import read_duration
+
+        short = re.sub(rf" *({SPELLED_UNITS}|[hms])(?![a-z]) *", lambda unit: unit[1][0], text.strip())
+        seconds = read_duration(short)
+        if seconds is None and short[-1].isdecimal():
+            seconds = read_duration(f"{short}s")
+        if seconds is None or not 0 <= seconds < SECONDS_MAX:
+            raise UsageError(f"option --{key}: {text!r} is not a duration such as 30s, 2m or 1h")
+        return seconds
+
+    def service(self) -> str:
+        """Return the value of --service, or "" if it was not given. Raises UsageError if no service can have it."""
+        name = self.text("service")
+        if name:
+            from gossipd.model.services.tags import NAME_LENGTH_MAX, is_service_name
+
+            if not is_service_name(name):
+                raise UsageError(
+                    f"option --service: {name!a} is not the name of a service, which has up to {NAME_LENGTH_MAX} "
+                    "lower-case letters, digits and inner dashes"
+                )
+        return name
+
+    def tag_filters(self, *extra: str) -> dict[str, str]:
+        """Return the regular expression for each tag, from all `--tag KEY=REGEX` options and the `extra` filters.
+
+        Raises UsageError if a filter is malformed, or if one tag has two different expressions.
+        """
+        tags: dict[str, str] = {}
+        for text in (*self.texts("tag"), *extra):
+            key, equals, expression = text.partition("=")
+            if not equals or not key:
+                raise UsageError(f"option --tag: {text!r} is not KEY=REGEX")
+            if not _is_plain(text):
+                self.check_filter("--tag", key, expression)
+            if not expression and self.name in STRICT_FILTER_COMMANDS:
+                empty = f"option --tag: the value of {key} is empty; for members without this tag: --tag '{key}=^$'"
+                if self.name in ("render", "exec") or self.text("batch"):
+                    raise UsageError(empty)
+                self.warn(empty)  # not an error, because scripts select the members without the tag this way
+            if tags.setdefault(key, expression) != expression:
+                raise UsageError(
+                    f"option --tag: {key} is given twice; for either value: --tag '{key}={tags[key]}|{expression}'"
+                )
+        return tags
+
+    def check_filter(self, option: str, key: str, expression: str) -> None:
+        """Warn if the regular expression given to `option` looks like a comma-separated list.
+
+        `key` is the tag name, or "" for other filters. For the commands in STRICT_FILTER_COMMANDS, raises UsageError if
+        the key or the expression begins or ends with a stray space or quote.
+        """
+        from gossipd.ctl.cli.mistakes import filter_advice, stray_character
+
+        if self.name in STRICT_FILTER_COMMANDS and (stray := stray_character(key) or stray_character(expression)):
+            raise UsageError(f"option {option}: {f'{key}={expression}'!r} begins or ends with a stray {stray!a}")
+        if advice := filter_advice(option, key, expression):
+            self.warn(advice)
+
+    def check_names(self, names: Iterable[str], option: str = "") -> None:
+        """Warn about each of the unmatched `names` that looks like a comma-separated list.
+
+        If the names are values of an `option`, raises UsageError for one that begins or ends with a stray space or
+        quote.
+        """
+        for name in sorted(name for name in names if not _is_plain(name)):
+            from gossipd.ctl.cli.mistakes import list_advice, stray_character
+
+            if option and (stray := stray_character(name)):
+                raise UsageError(f"option {option}: {name!r} begins or ends with a stray {stray!a}")
+            if advice := list_advice(name, option):
+                self.warn(advice)
+
+    def warn(self, text: str) -> None:
+        """Report a probable error in the command line, unless the same warning was already reported."""
+        if text not in self.warnings:
+            self.warnings.append(text)
+            if self._on_warning is not None:
+                self._on_warning(f"warning: {text}")
+
+
+def _is_plain(word: str) -> bool:
+    """Return True if `word` has no character that `argument_checks` looks for, so that module need not be loaded."""
+    return word.isascii() and word.isprintable() and "--" not in word and not set(word) & set(" ,'\"`")
+
+
+def parse(argv: list[str], on_warning: Callable[[str], None] | None = None) -> Arguments:
+    """Parse the command line `argv`, without the program name. Raises UsageError if it is invalid.
+
+    With --help or --version, the command and its arguments are not checked and may be missing. `on_warning` is as for
+    `Arguments`.
+    """
+    arguments = Arguments(None, [], {}, on_warning)
+    known = options_of(None)
+    rest = iter(argv)
+    literal: list[str] = []
+    for word in rest:
+        if word == "--":
+            literal += rest
+        elif word.startswith("-") and word != "-":
+            _parse_option(word, rest, known, arguments)
+        elif arguments.command is None and not arguments.words and word in COMMANDS:
+            arguments.command = COMMANDS[word]
+            known = options_of(arguments.command)
+        elif arguments.name == "exec" and word != "-" and not arguments.flag("help"):
+            # In `exec reboot --node web1` or `exec df -h`, the option could belong to either program.
+            raise UsageError(
+                f"exec: unexpected argument {word!a}; write -- before the command, and gossipctl's own options "
+                "before that, as in: gossipctl exec --node web1 -- uptime"
+            )
+        else:
+            arguments.words.append(word)
+    words_before_separator = arguments.words
+    arguments.words = words_before_separator + literal
+    if not arguments.flag("help") and not arguments.flag("version"):
+        _check_mangled([*words_before_separator, *arguments.texts("node"), *arguments.texts("tag")], known, arguments)
+        _check_argument_count(arguments)
+        for key in ("name", "status"):
+            if not _is_plain(arguments.text(key)):
+                arguments.check_filter(f"--{key}", "", arguments.text(key))
+    return arguments
+
+
+def _check_mangled(words: list[str], known: dict[str, Option], arguments: Arguments) -> None:
+    """Raise UsageError if one of `words` contains an option that was mangled by typing or pasting."""
+    for word in words:
+        if not _is_plain(word) and arguments.name not in FREE_TEXT_COMMANDS:
+            from gossipd.ctl.cli.mistakes import find_mangled_option
+
+            names = [name.removeprefix("--") for name in known if name.startswith("--")]
+            # `event` rejects a correctly typed --node, so it must not accept a pasted one as its payload either.
+            strict = arguments.name in STRICT_FILTER_COMMANDS or (arguments.name == "event" and not word.isascii())
+            if option := find_mangled_option(word, names, find_selectors=strict):
+                raise UsageError(
+                    f"{word!a} looks like the option {option}, mangled by typing or pasting: retype it "
+                    "with plain hyphens and spaces. To pass it as text, write -- before it"
+                )
+
+
+def options_of(command: Command | None) -> dict[str, Option]:
+    """Return the options that are valid for `command`, by spelling. Its own options override the global ones."""
+    options = (*GLOBAL_OPTIONS, *(command.options if command else ()))
+    return {name: option for option in options for name in option.names}
+
+
+def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], arguments: Arguments) -> None:
+    """Store the option `word` in `arguments`, taking its value from `rest` if necessary. Raises UsageError."""
+    name, equals, value = word.partition("=")
+    if not word.startswith("--"):
+        name = word[:2]
+        value = word[2:].removeprefix("=")  # -ojson, -o json, -o=json
+        equals = word[2:]
+    option = known.get(name)
+    if option is None:
+        if arguments.command is None and any(name in options_of(command) for command in COMMANDS.values()):
+            raise UsageError(f"option {name} must follow the command")
+        raise UsageError(_unknown_word_message("option", name, list(known)))
+    if option.kind == FLAG:
+        if equals:
+            raise UsageError(f"option {name} takes no value")
+        arguments.values[option.key] = True
+        if option.key == "json":
+            arguments.values["output"] = known["--output"].json_choice
+        return
+    if not equals:
+        given = next(rest, None)
+        # If another option follows, the value was probably an empty, unquoted shell variable.
+        if given is None or given.partition("=")[0] in known:
+            raise UsageError(f"option {name} needs a value: {name} {option.metavar}")
+        value = given
+    if not value.strip() and not option.may_be_empty:
+        raise UsageError(f"option {name} has an empty value: {name} {option.metavar}")
+    if option.choices and value not in option.choices:
+        raise UsageError(f"option {name}: {value!r} is not one of {', '.join(option.choices)}")
+    arguments.values[option.key] = [*arguments.texts(option.key), value] if option.kind == LIST else value
+
+
+def _check_argument_count(arguments: Arguments) -> None:
+    """Raise UsageError if the command is missing or unknown, or has too few or too many arguments."""
+    command = arguments.command
+    count = len(arguments.words)
+    if command is None:
+        if count:
+            raise UsageError(unknown_command_message(arguments.words))
+        raise UsageError("no command given")
+    if count < command.min_arguments:
+        raise UsageError(f"{command.name} needs {command.arguments}")
+    if count > command.max_arguments:
+        raise UsageError(f"{command.name}: unexpected argument {arguments.words[command.max_arguments]!r}")
+
+
+def unknown_command_message(words: list[str]) -> str:
+    """Return the error message for an unknown command, with a suggestion if possible.
+
+    `words` holds the command and its arguments.
+    """
+    from gossipd.ctl.cli.suggestions import suggest_command
+
+    return suggest_command(words) or _unknown_word_message("command", words[0], list(COMMANDS))
+
+
+def _unknown_word_message(noun: str, word: str, known: list[str]) -> str:
+    """Return the error message for an unknown `word`, suggesting the most similar of the `known` words."""
+    from difflib import get_close_matches
+
+    similar = get_close_matches(word, known, n=1)
+    return f"unknown {noun} {word!r}" + (f"; did you mean {similar[0]}?" if similar else "")
+
+
+def parse_integer(text: str, name: str, minimum: int, maximum: int) -> int:
+    """Return `text` as an integer. Raises UsageError, prefixed with `name`, if it is not one or is out of range."""
+    if not text.isdecimal() or len(text) > len(str(maximum)) or not minimum <= int(text) <= maximum:
+        raise UsageError(f"{name}: {text!r} is not an integer from {minimum} to {maximum}")
+    return int(text)

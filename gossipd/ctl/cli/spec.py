@@ -1,0 +1,491 @@
+"""The table of all gossipctl commands and options.
+
+The parser, the help, shell completion and the manual page are all generated from this table. To add a command, add an
+entry here, its texts and group in `command_texts.py`, and a module in `commands/`. After any change, run
+`python -m tests.support.manual` to update the page.
+"""
+
+from __future__ import annotations
+
+from gossipd.ctl.cli.spec_types import (
+    FILES,
+    FLAG,
+    FOLD,
+    JSON,
+    JSONL,
+    LIST,
+    MEMBERS,
+    NAME,
+    OWN_SERVICES,
+    SERVICES,
+    TABLE,
+    TEXT,
+    WIDE,
+    Command,
+    Option,
+)
+
+ANY_NUMBER = 1 << 30  # the `max_arguments` of a command that has no limit
+
+
+def _output_option(*formats: str) -> Option:
+    """Return the --output option for a command that supports `formats`. The first format is the default."""
+    help = f"{', '.join(formats[:-1])} or {formats[-1]}; default {formats[0]}"
+    return Option("-o --output", "FORMAT", help, choices=formats)
+
+
+GLOBAL_OPTIONS = (
+    Option("--rpc-socket", "PATH", "unix socket of the daemon", hint=FILES),
+    Option("--rpc-addr", "HOST:PORT", "TCP address of a daemon or Serf agent; the default port is 7373"),
+    Option("--rpc-auth", "KEY", "authentication key of the daemon", may_be_empty=True),
+    Option(
+        "--timeout",
+        "SECONDS",
+        "how long to wait for the daemon's reply; default 10, or 60 for commands that change the cluster",
+        may_be_empty=True,
+    ),
+    Option("-h --help", "", "show help and exit", FLAG),
+    Option("--version", "", "show the version and exit", FLAG),
+)
+
+# The options that `query` and `exec` have in common.
+_QUERY_OPTIONS = (
+    Option(
+        "--node", "NAME", "select only this member, or a range such as 'web[1-3],db1'; repeatable", LIST, hint=MEMBERS
+    ),
+    Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+    Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as handlers run"),
+    Option(
+        "--batch", "N", "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed"
+    ),
+    Option("--pause", "DURATION", "with --batch: do nothing for this long after a batch, such as 30s or 2m"),
+    Option(
+        "--wait",
+        "DURATION",
+        "with --batch: after each batch and its pause, wait up to this long until its members are alive, with "
+        "every service up that was up before; stop if they are not",
+    ),
+    Option(
+        "--key",
+        "FILE",
+        "sign with this SSH key; a public key selects one in the agent. The default is GOSSIPCTL_KEY, the agent's "
+        "first key, or ~/.ssh/id_*",
+        hint=FILES,
+    ),
+    Option("--output-dir", "DIR", "write each member's output to DIR/NAME.out, and print only the summary", hint=FILES),
+)
+
+COMMANDS = {
+    command.name: command
+    for command in (
+        Command(
+            "status",
+            "report whether the cluster is healthy, and how to fix it if not",
+            module="status.command",
+            options=(
+                Option("--wait", "TIME", "wait up to TIME, such as 30s or 5m, until all is well, or OK with --nagios"),
+                Option("--members", "N", "also require at least N live members, including this node"),
+                Option("--all", "", "show all troubles and names, even if they do not fit on the screen", FLAG),
+                Option(
+                    "--nagios",
+                    "",
+                    "act as a monitoring plug-in: print one line and exit with 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN",
+                    FLAG,
+                ),
+                Option(
+                    "-w --warn-failed",
+                    "N",
+                    "report WARNING only if N or more members have failed; default 1",
+                    may_be_empty=True,
+                ),
+                Option(
+                    "-c --crit-failed",
+                    "N",
+                    "report CRITICAL only if N or more have failed; default 1, or never if only --warn-failed is given",
+                    may_be_empty=True,
+                ),
+                _output_option(TEXT, JSON),
+            ),
+        ),
+        Command(
+            "members",
+            "list the members of the cluster",
+            module="members.command",
+            arguments="[NAME|KEY=REGEX]...",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option(
+                    "--status",
+                    "REGEX",
+                    "list only members with this status: alive, suspect, leaving, left or failed",
+                    hint=("alive", "suspect", "leaving", "left", "failed"),
+                    may_be_empty=True,
+                ),
+                Option("--name", "REGEX", "list only members whose name matches", may_be_empty=True),
+                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+                Option("--failed", "", "the same as --status failed", FLAG),
+                Option("--watch", "", "show the list again whenever it changes, until interrupted", FLAG),
+                _output_option(TABLE, WIDE, NAME, JSON, JSONL),
+            ),
+            hint=MEMBERS,
+        ),
+        Command(
+            "services",
+            "list the services of the cluster, and the state of each instance",
+            module="services",
+            arguments="[NAME]...",
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TABLE, JSON),),
+            hint=SERVICES,
+        ),
+        Command(
+            "drain",
+            "take this node's services out of DNS and generated files",
+            module="drain",
+            arguments="[SERVICE]...",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--wait", "TIME", "how long to wait for clients to follow, such as 0, 30s or 2m; default 5s"),
+                _output_option(TEXT, JSON),
+            ),
+            hint=OWN_SERVICES,
+        ),
+        Command(
+            "undrain",
+            "put this node's drained services back into use",
+            module="drain",
+            arguments="[SERVICE]...",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--wait", "TIME", "wait up to TIME, such as 30s or 2m, until they are up; default 60s"),
+                _output_option(TEXT, JSON),
+            ),
+            hint=OWN_SERVICES,
+        ),
+        Command(
+            "render",
+            "write a file from a template and the member list",
+            module="render.command",
+            arguments="TEMPLATE FILE",
+            min_arguments=2,
+            max_arguments=2,
+            options=(
+                Option(
+                    "--service",
+                    "NAME",
+                    "select only members whose instance of this service is used; each then has the field `service`",
+                    hint=SERVICES,
+                ),
+                Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
+                Option(
+                    "--failed",
+                    "",
+                    "include failed members and, with --service, instances that are down or drained, for example in "
+                    "a monitoring configuration",
+                    FLAG,
+                ),
+                Option(
+                    "--check",
+                    "COMMAND",
+                    "reject the new content if COMMAND fails; {} stands for a file that holds it. Without {}, "
+                    "the content is installed for the check, and the old content is restored if the check fails",
+                ),
+                Option(
+                    "--reload",
+                    "COMMAND",
+                    "run COMMAND after FILE has changed; if it fails, the old content is restored",
+                    may_be_empty=True,
+                ),
+                Option("--diff", "", "show what would change, without writing FILE", FLAG),
+            ),
+            hint=FILES,
+        ),
+        Command(
+            "join",
+            "make the daemon join a cluster",
+            module="join",
+            arguments="ADDRESS...",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option("--replay", "", "also deliver user events that were sent before the join", FLAG),
+                _output_option(TEXT, JSON),
+            ),
+        ),
+        Command(
+            "invite",
+            "print a command that adds other machines to the cluster",
+            module="invite.command",
+            arguments="[list | revoke NUMBER|all]",
+            max_arguments=2,
+            options=(
+                Option("--uses", "N", "how many machines may use the invitation, up to 1000; default 1"),
+                Option(
+                    "--ttl", "TIME", "how long the invitation is valid, such as 90s, 10m or 1h, up to 24h; default 10m"
+                ),
+                Option(
+                    "--address",
+                    "HOST[:PORT]",
+                    "the address at which new machines can reach this one; default: its gossip address",
+                    may_be_empty=True,
+                ),
+                _output_option(TEXT, JSON),
+            ),
+        ),
+        Command(
+            "accept",
+            "join a cluster with an invitation from gossipctl invite",
+            module="invite.command",
+            arguments="LINE|-",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TEXT, JSON),),
+        ),
+        Command(
+            "leave",
+            "make the daemon leave the cluster permanently and stop",
+            module="leave",
+            options=(_output_option(TEXT, JSON),),
+        ),
+        Command(
+            "force-leave",
+            "mark a failed member as left",
+            module="leave",
+            arguments="NAME",
+            min_arguments=1,
+            max_arguments=1,
+            options=(
+                Option("--prune", "", "also remove the member from the member list, unless it is alive", FLAG),
+                _output_option(TEXT, JSON),
+            ),
+            hint=MEMBERS,
+        ),
+        Command(
+            "forget",
+            "remove failed members from the lists of all nodes",
+            module="forget",
+            arguments="[NAME...]",
+            max_arguments=ANY_NUMBER,
+            options=(
+                Option(
+                    "--failed-for",
+                    "DURATION",
+                    "forget the members that failed at least this long ago, such as 30m, 1h or 2d",
+                    hint=("5m", "1h", "1d"),
+                ),
+                Option("--dry-run", "", "show which members would be forgotten, and change nothing", FLAG),
+                _output_option(TEXT, JSON),
+            ),
+            hint=MEMBERS,
+        ),
+        Command(
+            "discover",
+            "list nodes found by mDNS",
+            module="discover",
+            options=(
+                Option(
+                    "--wait",
+                    "SECONDS",
+                    "time to wait for responses to a new mDNS query; default 1; 0 sends no query",
+                    may_be_empty=True,
+                ),
+                _output_option(TABLE, JSON),
+            ),
+        ),
+        Command(
+            "info",
+            "show the state of the daemon",
+            module="info.command",
+            options=(
+                Option(
+                    "--settings",
+                    "",
+                    "show the settings that differ from the defaults (except handlers), the file and "
+                    "line that set each one, and whether it needs a restart to take effect",
+                    FLAG,
+                ),
+                _output_option(TABLE, JSON),
+            ),
+        ),
+        Command(
+            "web",
+            "show the cluster in a browser",
+            module="web.command",
+            options=(
+                Option("--since", "TIME", "show changes since TIME, written as for `gossipctl events`; default 1h"),
+                Option("--write", "FILE", "write a snapshot of the page to FILE and exit", hint=FILES),
+            ),
+        ),
+        Command(
+            "metrics",
+            "print metrics in the Prometheus text format",
+            module="metrics",
+            options=(Option("--http", "", "answer an HTTP request from standard input, for a socket unit", FLAG),),
+        ),
+        Command(
+            "reload",
+            "make the daemon reload its settings",
+            module="reload",
+            options=(_output_option(TEXT, JSON),),
+        ),
+        Command(
+            "event",
+            "send a user event to all members",
+            module="event",
+            arguments="NAME [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(
+                Option("--coalesce", "", "listeners may skip all but the latest event of this name (default)", FLAG),
+                Option("--no-coalesce", "", "listeners receive every event without delay", FLAG),
+                _output_option(TEXT, JSON),
+            ),
+        ),
+        Command(
+            "query",
+            "send a query to members and show their responses",
+            module="query.command",
+            arguments="NAME [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(
+                *_QUERY_OPTIONS,
+                Option("--sign", "", "sign the query with your SSH key, for handlers that have signers", FLAG),
+                Option("--require-handler", "", "count a member without a handler for the query as a failure", FLAG),
+                Option("--no-ack", "", "do not request acknowledgements", FLAG),
+                Option("--relay-factor", "N", "also relay each response through N other members", may_be_empty=True),
+                _output_option(TEXT, FOLD, JSON, JSONL),
+            ),
+        ),
+        Command(
+            "exec",
+            "run a shell command on members, signed with your SSH key",
+            module="query.exec",
+            arguments="-- WORD...|-",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(*_QUERY_OPTIONS, _output_option(FOLD, TEXT, JSON, JSONL)),
+        ),
+        Command(
+            "respond",
+            "respond to a query",
+            module="respond",
+            arguments="QUERY [PAYLOAD]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(_output_option(TEXT, JSON),),
+        ),
+        Command(
+            "reachability",
+            "ping every member, or test the network path to one",
+            module="reachability",
+            arguments="[NAME]",
+            max_arguments=1,
+            options=(_output_option(TABLE, JSON),),
+            hint=MEMBERS,
+        ),
+        Command(
+            "rtt",
+            "estimate the round-trip time between two members",
+            module="rtt",
+            arguments="NODE [NODE]",
+            min_arguments=1,
+            max_arguments=2,
+            options=(_output_option(TEXT, JSON),),
+            hint=MEMBERS,
+        ),
+        Command(
+            "keys",
+            "rotate, list or change the encryption keys of all members",
+            module="keys",
+            arguments="rotate [-] | list | install KEY | use KEY | remove KEY",
+            min_arguments=1,
+            max_arguments=2,
+            options=(
+                Option("--force", "", "with rotate: continue without members that do not receive the new key", FLAG),
+                _output_option(TABLE, JSON),
+            ),
+        ),
+        Command(
+            "keygen",
+            "generate an encryption key",
+            module="keys",
+            options=(
+                Option("--bytes", "N", "key length in bytes: 16, 24 or 32 (default)", choices=("16", "24", "32")),
+            ),
+        ),
+        Command(
+            "monitor",
+            "follow the daemon's log",
+            module="monitor",
+            options=(
+                Option(
+                    "--level",
+                    "LEVEL",
+                    "least severe level to show: debug, info (default), warning or error; "
+                    "independent of the daemon's own log level",
+                    choices=("debug", "info", "warning", "error"),
+                ),
+            ),
+        ),
+        Command(
+            "events",
+            "follow the events of the cluster",
+            module="events.command",
+            options=(
+                Option(
+                    "--type",
+                    "KIND",
+                    "show only this kind of event: member-join, member-leave, member-failed, member-update, "
+                    "member-reap, isolated, reconnected, user, user:NAME, query or query:NAME; repeatable",
+                    LIST,
+                    hint=(
+                        "member-join",
+                        "member-leave",
+                        "member-failed",
+                        "member-update",
+                        "member-reap",
+                        "isolated",
+                        "reconnected",
+                        "user",
+                        "query",
+                    ),
+                ),
+                Option(
+                    "--since",
+                    "TIME",
+                    "show past member events instead, from this machine's journal: 2h, yesterday, "
+                    "10:30, '2026-12-22 10:30', or a time from the text or JSON output",
+                ),
+                Option("--count", "N", "stop after N events"),
+                _output_option(TEXT, JSONL),
+            ),
+        ),
+        Command(
+            "completion",
+            "print a shell completion script",
+            module="completion",
+            arguments="bash | zsh | fish",
+            min_arguments=1,
+            max_arguments=2,
+        ),
+        Command(
+            "migrate",
+            "convert a Serf configuration to gossipd settings",
+            module="migrate",
+            arguments="SERF.JSON|DIR [SNAPSHOT]",
+            min_arguments=1,
+            max_arguments=2,
+            hint=FILES,
+        ),
+        Command(
+            "tags",
+            "show or change this node's tags",
+            module="tags",
+            arguments="list | set KEY=VALUE... | unset KEY...",
+            min_arguments=1,
+            max_arguments=ANY_NUMBER,
+            options=(_output_option(TABLE, JSON),),
+        ),
+    )
+}

@@ -1,0 +1,142 @@
+"""Lays out member events for a terminal, so that the failure of a rack takes a few lines instead of several screens.
+
+Events of one kind that follow each other closely form a burst. Its members are written as ranges, under one heading for
+each reason. A few events whose lines fit the terminal look as they do in a pipe.
+"""
+
+from __future__ import annotations
+
+from time import localtime, strftime
+
+from gossipd.ctl.text.names import name_lines
+from gossipd.ctl.text.output import COLORS, colored, colors_wanted, wrap_lines
+from gossipd.ctl.text.tables import GAP
+from gossipd.text import display_width, format_duration, printable
+
+KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
+INDENT = "    "
+TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer text begins on the next line
+BURST_S = 60.0  # a burst ends this long after its first event
+SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their lines fit
+JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
+RANGE_LINES_MAX = 8  # the lines that the members of one burst may take for each reason
+
+
+class Change:
+    """An event about the members `names` at the Unix time `moment`.
+
+    `details` is the end of its line. `gist` is a short form of that, which is equal for events that may be combined.
+    """
+
+    __slots__ = ("details", "gist", "kind", "moment", "names")
+
+    def __init__(self, moment: float, kind: str, names: list[str], details: str, gist: str) -> None:
+        self.moment = moment
+        self.kind = kind
+        self.names = names
+        self.details = printable(details)
+        self.gist = printable(gist)
+
+
+class Bursts:
+    """Collects changes and formats them. `has_cut` becomes True when a text has left something out."""
+
+    def __init__(self, time_format: str) -> None:
+        self._time_format = time_format
+        self.pending: list[Change] = []
+        self._pending_names: set[str] = set()
+        self.has_cut = False
+
+    def add(self, change: Change, width: int) -> str:
+        """Keep `change` for later. Return the text of the previous burst if this ends it, or else ""."""
+        first = self.pending[0] if self.pending else change
+        is_same_burst = change.kind == first.kind and 0 <= change.moment - first.moment <= BURST_S
+        # A burst is sorted by gist, which could put two changes of one member out of order.
+        text = "" if is_same_burst and self._pending_names.isdisjoint(change.names) else self.flush(width)
+        self.pending.append(change)
+        self._pending_names.update(change.names)
+        return text
+
+    def fit(self, changes: list[Change], width: int) -> bool:
+        """Return True if each of the changes fits on one line with all its details."""
+        return all(self._head_width(change) + display_width(_line(change)) <= width for change in changes)
+
+    def flush(self, width: int) -> str:
+        """Return the text of the pending changes, and forget them."""
+        changes, self.pending = self.pending, []
+        self._pending_names.clear()
+        lines = []
+        if len(_names(changes)) <= SEPARATE_MEMBERS_MAX and self.fit(changes, width):
+            lines = [self._head(change) + _line(change) for change in changes]
+        else:
+            for group in _by_gist(changes):
+                lines += self._group_lines(group, width)
+        return "".join(f"{line}\n" for line in lines)
+
+    def _group_lines(self, group: list[Change], width: int) -> list[str]:
+        first = group[0]
+        names = _names(group)
+        if len(names) == 1:
+            return self._single_lines(first, width)
+        may_lack_names = any(len(change.names) >= JOURNAL_NAMES_MAX for change in group)
+        summary = f"at least {len(names)} members" if may_lack_names else f"{len(names)} members"
+        if (span_s := group[-1].moment - first.moment) >= 1:
+            summary += f" in {format_duration(span_s)}"
+        if explained := [change for change in group if change.gist]:
+            summary += f": {explained[0].gist}"
+            if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
+                summary += f" ({len(_names(explained))} of them)"
+        ranges, omitted = name_lines(names, width - len(INDENT), RANGE_LINES_MAX)
+        if omitted or any(change.details != change.gist for change in group):
+            self.has_cut = True
+        more = [f"and {omitted} more"] if omitted else []
+        return self._headed(first, summary, width) + [INDENT + line for line in ranges + more]
+
+    def _single_lines(self, change: Change, width: int) -> list[str]:
+        if self.fit([change], width):
+            return [self._head(change) + _line(change)]
+        self.has_cut = self.has_cut or change.details != change.gist
+        name = printable(change.names[0])
+        line = GAP.join(filter(None, [name, change.gist]))
+        if self._head_width(change) + display_width(line) <= width:
+            return [self._head(change) + line]
+        return self._headed(change, name, width) + (wrap_lines(change.gist, width, INDENT) if change.gist else [])
+
+    def whole(self, change: Change, text: str, width: int) -> str:
+        """Return the time and kind of `change`, followed by all of the printable `text`, wrapped at words."""
+        return "".join(f"{line}\n" for line in self._headed(change, text, width))
+
+    def _headed(self, change: Change, text: str, width: int) -> list[str]:
+        head = self._head(change)
+        head_width = self._head_width(change)
+        start_width = max(display_width(text.partition(" ")[0]), min(display_width(text), TEXT_START_WIDTH))
+        if head_width + start_width > width:
+            return [head.rstrip(), *wrap_lines(text, width, INDENT)]
+        first, *rest = wrap_lines(text, width, INDENT, " " * head_width)
+        return [(head + first[head_width:]).rstrip(), *rest]
+
+    def _head(self, change: Change) -> str:
+        kind = printable(change.kind).ljust(KIND_WIDTH)
+        if change.kind in COLORS and colors_wanted():
+            kind = colored(kind, COLORS[change.kind])
+        return strftime(self._time_format, localtime(change.moment)) + GAP + kind + GAP
+
+    def _head_width(self, change: Change) -> int:
+        moment = strftime(self._time_format, localtime(change.moment))
+        return display_width(moment + GAP + printable(change.kind).ljust(KIND_WIDTH) + GAP)
+
+
+def _line(change: Change) -> str:
+    return GAP.join(filter(None, [printable(", ".join(change.names)), change.details]))
+
+
+def _names(changes: list[Change]) -> set[str]:
+    return {name for change in changes for name in change.names}
+
+
+def _by_gist(changes: list[Change]) -> list[list[Change]]:
+    """Group the changes by their gist. If there is only one, those without any belong to its group."""
+    groups: dict[str, list[Change]] = {}
+    for change in changes:
+        groups.setdefault(change.gist, []).append(change)
+    return [changes] if len(groups.keys() - {""}) == 1 else list(groups.values())

@@ -1,0 +1,257 @@
+"""`gossipctl members`: lists the members of the cluster, once or continuously."""
+
+from __future__ import annotations
+
+import sys
+from time import sleep, time
+
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, rfc3339, warn, wrap_prose
+from gossipd.ctl.text.tables import align
+from gossipd.ctl.text.terminal import terminal_size
+from gossipd.text import format_duration, printable
+
+RECENT_CHANGES_MAX = 10  # how many journal events are shown for a single member
+WATCH_INTERVAL_S = 1.0  # how often --watch polls the daemon
+
+
+def run(arguments: Arguments) -> int:
+    """List the members that match the command line, and return the exit status."""
+    if arguments.flag("watch"):
+        from gossipd.ctl.text.progress import exit_when_reader_closes
+
+        exit_when_reader_closes()
+        return _watch(arguments)
+    members, names, warning = _fetch_members(arguments)
+    if warning:
+        warn(warning)
+    sys.stdout.write(_format_output(members, names, arguments))
+    unmatched = sorted(set(names) - {member.name for member in members})
+    if members and not unmatched:
+        return Exit.OK
+    from gossipd.ctl.commands.members.hints import explain_mismatch
+
+    explain_mismatch(arguments, names, unmatched, _fetch_cluster(arguments), is_partial=bool(members))
+    return Exit.PARTIAL if members else Exit.NO_MATCH
+
+
+def _watch(arguments: Arguments) -> int:
+    """Print the list again whenever it changes, until interrupted, and return the exit status.
+
+    Each poll uses a new connection, so the command survives a restart of the daemon. Only an error in the first poll
+    ends it.
+    """
+    previous: object = None
+    clear_screen = "\x1b[H\x1b[J" if sys.stdout.isatty() else ""
+    try:
+        while True:
+            error = ""
+            try:
+                members, names, warning = _fetch_members(arguments)
+            except ClientError as failure:
+                if previous is None:
+                    raise
+                members = []
+                names = []
+                warning = ""
+                error = str(failure)
+            # Round-trip times and the age in the warning change constantly, so they must not cause a redraw.
+            size = terminal_size()
+            state = error, bool(warning), size, [member_json(member) | {"rtt_ms": None} for member in members]
+            if state != previous:
+                warning_rows = wrap_prose(printable(warning), size[0], PREFIX).count("\n") if size and warning else 0
+                if error:
+                    text = fit_prose(printable(error) + "\n")
+                else:
+                    text = _format_output(members, names, arguments, warning_rows)
+                text = text or "no member matches\n"
+                sys.stdout.write(clear_screen + text)
+                sys.stdout.flush()
+                if warning:
+                    warn(warning)
+                previous = state
+            sleep(WATCH_INTERVAL_S)
+    except KeyboardInterrupt:
+        return Exit.OK
+
+
+def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
+    """Return the members that match the command line, the names in it, and a warning if the list may be out of date."""
+    status = arguments.text("status")
+    name = arguments.text("name")
+    if arguments.flag("failed"):
+        if status:
+            raise UsageError("--failed and --status cannot be combined")
+        status = "failed"
+    tags = arguments.tag_filters(*(word for word in arguments.words if "=" in word))
+    with connect(arguments) as client:
+        try:
+            members = client.members(status=status, name=name, tags=tags)
+        except ConnectionLost:
+            check_expressions([status, name, *tags.values()])
+            raise
+        names = _requested_names(arguments, client)
+        stats = client.stats()
+    warning = ""
+    if isolated_s := stats.get("gossipd", {}).get("isolated_s"):  # Serf's agent does not report this
+        warning = (
+            f"{stats['agent']['name']} is isolated: no member has responded for {format_duration(int(isolated_s))}; "
+            "the list may be out of date"
+        )
+    if wanted := set(names):
+        members = [member for member in members if member.name in wanted]
+    return members, names, warning
+
+
+def _requested_names(arguments: Arguments, client: Client) -> list[str]:
+    """Return the names that the arguments other than KEY=REGEX stand for. A malformed range counts as one name."""
+    words = [word for word in arguments.words if "=" not in word]
+    if not words:
+        return []
+    from gossipd.model.ranges import RangeError, is_range, names_for
+
+    known = {member.name for member in client.members()} if any(map(is_range, words)) else set()
+    names = []
+    for word in words:
+        try:
+            names += names_for(word, known)
+        except RangeError as error:
+            arguments.warn(f"{word!r} is neither a member nor a range like 'web[1-3],db1': {error}")
+            names.append(word)
+    return names
+
+
+def _format_output(members: list[Member], names: list[str], arguments: Arguments, reserved_rows: int = 0) -> str:
+    """Return the command's output: the list in the requested format, plus details if a single member was named.
+
+    With --watch on a terminal, a table leaves `reserved_rows` of the screen free.
+    """
+    format = arguments.text("output") or "table"
+    is_single = len(names) == len(members) == 1
+    size = terminal_size()
+    if size and members and format in ("table", "wide"):
+        text = _format_for_terminal(members, arguments, is_single, size[0], size[1] - reserved_rows)
+    else:
+        text = _format_list(members, format) if members or format == "json" else ""
+    if is_single and format == "table":
+        text += _format_details(members[0], arguments)
+    return text
+
+
+def _format_for_terminal(members: list[Member], arguments: Arguments, is_single: bool, width: int, height: int) -> str:
+    """Format the table for a terminal of this size. A single member that was named is shown completely."""
+    from gossipd.ctl.commands.members.view import MemberView, format_fields
+
+    heading, rows = _table_cells(members, wide=arguments.text("output") == "wide")
+    if is_single:
+        return format_fields(heading, rows[0], members[0], width)
+    is_filtered = arguments.words or arguments.values.keys() & {"status", "name", "tag", "failed"}
+    view = MemberView(
+        heading,
+        dict(zip(members, rows, strict=True)),
+        arguments,
+        lambda: (is_filtered and _fetch_cluster(arguments)) or members,
+    )
+    return view.one_screen(width, height) if arguments.flag("watch") else view.scrolling(width)
+
+
+def _fetch_cluster(arguments: Arguments) -> list[Member]:
+    """Return all members, or none if the daemon has gone away. They only improve the layout and the messages."""
+    try:
+        with connect(arguments) as client:
+            return client.members()
+    except ClientError:
+        return []
+
+
+def check_expressions(expressions: list[str]) -> None:
+    """Raise a ClientError that names the first invalid regular expression, if there is one.
+
+    Call this after losing the connection, because the daemon closes it without a reply if an expression is invalid.
+    """
+    from gossipd.re2.machine import Regex
+    from gossipd.re2.parser import RegexError
+
+    for expression in filter(None, expressions):
+        try:
+            Regex(expression)
+        except RegexError as error:
+            raise ClientError(f"expression {expression!r}: {error}") from None
+
+
+def _format_list(members: list[Member], format: str) -> str:
+    """Format the members in the given --output format, completely."""
+    if format == "json":
+        return json_text({"members": [member_json(member) for member in members]})
+    if format == "jsonl":
+        return "".join(json_line(member_json(member)) for member in members)
+    if format == "name":
+        return "".join(printable(member.name) + "\n" for member in members)
+    return align(*_table_cells(members, wide=format == "wide"), color_column=2)
+
+
+def _table_cells(members: list[Member], wide: bool) -> tuple[list[str], list[list[str]]]:
+    """Return the heading and the rows of the table, with additional columns if `wide` is set."""
+    now = time()
+    heading = ["NAME", "ADDRESS", "STATUS", "TAGS"]
+    if wide:
+        heading[3:] = ["SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
+    rows = []
+    for member in members:
+        row = [printable(member.name), member.address, printable(member.shown_status), tags_text(member.tags)]
+        if wide:
+            row[3:] = [
+                "-" if member.since is None else format_duration(now - member.since),
+                "-" if member.incarnation is None else str(member.incarnation),
+                "-" if member.rtt_s is None else f"{member.rtt_s * 1000:.1f}ms",
+                str(member.protocol[2]),
+                tags_text(member.tags) or "-",
+                printable(member.reason or "-"),
+            ]
+        rows.append(row)
+    return heading, rows
+
+
+def _format_details(member: Member, arguments: Arguments) -> str:
+    """Format the reason for a member's state and, if the daemon is local, its recent events from the journal."""
+    from gossipd.ctl.journal import change_line, daemon_match, history_lines, read_events
+
+    duration = "" if member.since is None else f" for {format_duration(time() - member.since)}"
+    text = fit_prose(f"\n{member.shown_status}{duration}: {printable(member.reason or 'no reason known')}\n")
+    if not is_local_daemon(arguments):
+        return text
+    changes = read_events("--quiet", f"--lines={RECENT_CHANGES_MAX}", daemon_match(arguments), member=member.name)
+    size = terminal_size()
+    try:
+        history = "".join(history_lines(*change, size[0]) if size else change_line(*change) for change in changes)
+    except (FileNotFoundError, ValueError):
+        return text
+    return f"{text}\n{history}" if history else text
+
+
+def tags_text(tags: dict[str, str]) -> str:
+    """Format tags as printable KEY=VALUE pairs, sorted by key and separated by commas."""
+    return printable(",".join(f"{key}={tags[key]}" for key in sorted(tags)))
+
+
+def member_json(member: Member) -> dict[str, object]:
+    """Return the JSON record of a member, as docs/json.md describes it. Keys may be added, but never removed."""
+    lowest, highest, current = member.protocol
+    previous = member.previous
+    return {
+        "name": member.name,
+        "host": member.host,
+        "port": member.port,
+        "address": member.address,
+        "status": member.status,
+        "tags": dict(sorted(member.tags.items())),
+        "protocol": {"min": lowest, "max": highest, "version": current},
+        "state": member.state,
+        "since": None if member.since is None else rfc3339(member.since),
+        "reason": member.reason,
+        "incarnation": member.incarnation,
+        "rtt_ms": None if member.rtt_s is None else round(member.rtt_s * 1000, 3),
+        "previous": None if previous is None else {key: previous.get(key) for key in ("status", "address", "tags")},
+    }

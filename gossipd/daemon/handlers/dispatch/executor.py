@@ -1,0 +1,288 @@
+"""Runs a handler's script once the runs ahead of it have finished, and logs and counts the result.
+
+A warning means that something needs attention: a script has failed or timed out, is close to its timeout, or has kept
+another run waiting for a long time. Every failure is logged, whereas the last two warnings are rate-limited. A run that
+is cut short because the daemon or the handler service is stopping is logged at info level, and is not a failure.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+
+import trio
+
+from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import kind_and_name
+from gossipd.core.events import Event, MemberEvent, QueryEvent
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.dispatch.faults import HandlerMonitor
+from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
+from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
+from gossipd.daemon.handlers.launch.log_text import abbreviate, describe_run, output_tail
+from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder, Ticket
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.daemon.handlers.service.protocol import ServiceStopped
+from gossipd.daemon.handlers.signatures.claim import (
+    REFUSAL_LOG_INTERVAL_S,
+    CannotVerify,
+    Claim,
+    Refused,
+    missing_signature,
+    signed_counterparts,
+)
+from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
+from gossipd.daemon.slices import map_in_slices
+
+# At most this many scripts run at the same time, across all handlers.
+CHILDREN_MAX = 64
+# Each kind of warning about a slow script is logged at most once in this time for that script.
+SLOW_WARNING_INTERVAL_S = 600.0
+
+log = logging.getLogger("gossipd.handlers")
+
+SaveSnapshot = Callable[[], Awaitable[None]]
+"""A function that returns when the snapshot is on the disk, or after a short timeout."""
+
+
+class Executor:
+    """Runs scripts through a launcher, in the order in which they were enqueued."""
+
+    def __init__(self, engine: Engine, launcher: Launcher, save_snapshot: SaveSnapshot) -> None:
+        self._engine = engine
+        self._launcher = launcher
+        self._save_snapshot = save_snapshot
+        self._slots = trio.Semaphore(CHILDREN_MAX)
+        self._order = RunOrder(self._warn_of_long_wait)
+        self.monitor = HandlerMonitor(engine, launcher, self._order.backlogs)
+        self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
+        self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
+        self._refusal_warnings = Throttle(REFUSAL_LOG_INTERVAL_S)
+        self._signed_handlers: list[Handler] = []  # These are the configured handlers that have `signers`.
+        self._result_scopes: set[trio.CancelScope] = set()  # Each started script is awaited in one of these.
+        self._stopping = False
+        # These two count the runs that the stop affects, for `log_stop_summary`.
+        self._never_started = 0
+        self._left_to_service = 0
+
+    def check(self, handlers: Sequence[Handler]) -> None:
+        """Monitor these handlers from now on, and log an error for each that the launcher cannot run."""
+        self.monitor.replace(handlers)
+        self._signed_handlers = [handler for handler in handlers if handler.signers]
+        for handler in handlers:
+            if handler.signers:
+                self.monitor.check_can_run(handler)  # What the launcher knows may be outdated until `check_signed`.
+            else:
+                self._log_if_cannot_run(handler)
+
+    def check_signed(self) -> None:
+        """Log an error for each handler with `signers` that cannot run. The launcher has accepted the settings."""
+        for handler in self._signed_handlers:
+            self._log_if_cannot_run(handler)
+
+    def _log_if_cannot_run(self, handler: Handler) -> None:
+        if error := self.monitor.check_can_run(handler):
+            log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
+
+    def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
+        """Reserve a place for a run, as `RunOrder.enqueue` does. The ticket must be passed to `run`."""
+        return self._order.enqueue(handler, members)
+
+    async def run(
+        self, handler: Handler, event: Event, ticket: Ticket, on_start: Callable[[], None] | None = None
+    ) -> ProcessResult | None:
+        """Wait for the runs ahead of `ticket`, call `on_start`, run the script for `event` and return its result.
+
+        The result is None if the daemon is stopping and has left the script to the handler service.
+        """
+        result: ProcessResult | None = not_run("internal error")  # This remains if the guard catches an exception.
+        has_waited = False
+        try:
+            async with ticket, self._slots:
+                has_waited = True
+                if on_start:
+                    on_start()
+                with self._engine.guard:
+                    result = await self._run_now(handler, event)
+        except trio.Cancelled:
+            if self._stopping and not has_waited:
+                self._never_started += 1
+            raise
+        return result
+
+    async def _run_now(self, handler: Handler, event: Event) -> ProcessResult | None:
+        """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
+        if isinstance(event, QueryEvent) and handler.signers and not event.signature:
+            return self._report_refusal(handler, event, missing_signature())
+        self._engine.count("handler runs")
+        environment = event_variables(event, self._engine.node.name, self._engine.tags)
+        try:
+            stdin = await _standard_input_in_slices(event)
+            # Without this, a script that reboots the machine would run again for the same event after every boot.
+            await self._save_snapshot()
+            handler = self._with_current_signers(handler, event)
+            finish = await self._start(handler, event, environment, stdin)
+        except Refused as refusal:
+            return self._report_refusal(handler, event, refusal)
+        except HandlerError as error:
+            return self._report_error("not started", handler, event, error)
+        except trio.Cancelled:
+            self._never_started += 1
+            raise
+
+        try:
+            result = await self._wait_for_result(finish, handler, event)
+            if result is None:
+                self._left_to_service += 1
+            elif await self._was_killed_by_stop(result):
+                _log_stopped(handler, event, "gossipd")
+            else:
+                self._log_result(handler, event, result.cut_to(OUTPUT_BYTES_MAX))
+                self.monitor.note_result(handler, event, result)
+        except ServiceStopped as error:
+            _log_stopped(handler, event, "gossipd-handlers.service")
+            return not_run(str(error))
+        except Refused as refusal:
+            return self._report_refusal(handler, event, refusal)
+        except HandlerError as error:
+            return self._report_error("failed", handler, event, error)
+        except trio.Cancelled:
+            _log_stopped(handler, event, "gossipd")
+            raise
+        return result
+
+    def _with_current_signers(self, handler: Handler, event: Event) -> Handler:
+        """Return `handler`, or its successor if a reload has added or changed `signers` while its query was queued."""
+        if not isinstance(event, QueryEvent) or handler in self._signed_handlers:
+            return handler
+        return next(iter(signed_counterparts(self._signed_handlers, handler, event.name)), handler)
+
+    async def _start(self, handler: Handler, event: Event, environment: dict[bytes, bytes], stdin: bytes) -> Finish:
+        """Pass a run to the launcher, with the query's signature if the handler needs one. Raises HandlerError."""
+        if not isinstance(event, QueryEvent):
+            return await self._launcher.start(handler, environment, stdin, b"")
+        if not handler.signers:
+            return await self._launcher.start(handler, environment, stdin, event.token)
+        node = self._engine.node
+        claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags)
+        return await self._launcher.start_signed(handler, environment, stdin, event.token, claim)
+
+    async def _wait_for_result(self, finish: Finish, handler: Handler, event: Event) -> ProcessResult | None:
+        """Return the result of a started script, or None if the daemon is stopping and the script outlives it."""
+        with trio.CancelScope() as scope:
+            self._result_scopes.add(scope)
+            if self._stopping and self._launcher.outlives_daemon:
+                scope.cancel()
+            try:
+                return await finish(handler.timeout_s, partial(self._warn_of_near_timeout, handler, event))
+            finally:
+                self._result_scopes.discard(scope)
+        return None
+
+    async def _was_killed_by_stop(self, result: ProcessResult) -> bool:
+        """Return True if the script died of a stop signal that was sent to the daemon and its children together."""
+        if not result.killed_by_stop_signal:
+            return False
+        end_requested = self._engine.life.end_requested
+        with trio.move_on_after(STOP_SIGNAL_SKEW_S):
+            await end_requested.wait()
+        return end_requested.is_set()
+
+    # Stopping
+
+    def stop(self) -> None:
+        """Note that the daemon is stopping. From now on, scripts that outlive it are started but not awaited."""
+        self._stopping = True
+        if self._launcher.outlives_daemon:
+            for scope in self._result_scopes:
+                scope.cancel()
+
+    def log_stop_summary(self) -> None:
+        """Log how many runs the stop has dropped or left to the handler service. Call this after the last run."""
+        if self._left_to_service:
+            log.info("handler runs continue in gossipd-handlers.service count=%d", self._left_to_service)
+        if self._never_started:
+            log.info("handler runs skipped because gossipd is stopping count=%d", self._never_started)
+
+    # Logging
+
+    def _log_result(self, handler: Handler, event: Event, result: ProcessResult) -> None:
+        """Log a script's result, and count it if it is a failure or a timeout."""
+        # `serf agent` builds Serf's log lines from these fields.
+        extra = {"script": handler.script, "event": kind_and_name(event)[0], "outcome": result}
+        if not result.succeeded:
+            self._engine.count("handler timeouts" if result.timed_out else "handler failures")
+            log.warning(
+                "handler %s %s %s after_s=%.3f output=%r",
+                "timed out" if result.timed_out else "failed",
+                describe_run(handler, event),
+                result.describe(),
+                result.duration_s,
+                output_tail(result.output),
+                extra=extra,
+            )
+        elif log.isEnabledFor(logging.DEBUG):
+            log.debug(
+                "handler done %s after_s=%.3f output=%r",
+                describe_run(handler, event),
+                result.duration_s,
+                output_tail(result.output),
+                extra=extra,
+            )
+
+    def _report_error(self, summary: str, handler: Handler, event: Event, error: HandlerError) -> ProcessResult:
+        """Count and log a run that has no exit status, and return a failed result that stands in for it."""
+        self._engine.count("handler failures")
+        self.monitor.note_error(handler, event, error)
+        log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
+        return not_run(str(error))
+
+    def _report_refusal(self, handler: Handler, event: Event, refusal: Refused) -> ProcessResult:
+        """Count a query that was refused, log it unless one was logged recently, and return the result for it."""
+        self._engine.count("handler refusals")
+        if isinstance(refusal, CannotVerify):
+            self.monitor.note_cannot_verify(handler, event, refusal)
+        suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
+        if suppressed is not None:
+            suffix = suppressed_suffix(suppressed)
+            log.warning("signature refused %s reason=%r%s", describe_run(handler, event), refusal.reason, suffix)
+        return replace(not_run(str(refusal)), refused=True)
+
+    def _warn_of_near_timeout(self, handler: Handler, event: Event) -> None:
+        """Warn that a running script has used most of its timeout, unless that was logged for it recently."""
+        suppressed = self._near_timeout_warnings.admit(handler.script, self._engine.clock())
+        if suppressed is not None:
+            log.warning(
+                "handler close to its timeout %s timeout_s=%g%s; if the script needs more time, raise its timeout",
+                describe_run(handler, event),
+                handler.timeout_s,
+                suppressed_suffix(suppressed),
+            )
+
+    def _warn_of_long_wait(self, waiting_script: str, running_script: str) -> None:
+        """Warn that `running_script` is holding up another run, unless that was logged for it recently."""
+        suppressed = self._long_wait_warnings.admit(running_script, self._engine.clock())
+        if suppressed is not None:
+            log.warning(
+                "handler holds up others script=%r waiting=%r waited_s=%g%s; "
+                "if the script is stuck, kill it or lower its timeout",
+                abbreviate(running_script),
+                abbreviate(waiting_script),
+                LONG_WAIT_S,
+                suppressed_suffix(suppressed),
+            )
+
+
+async def _standard_input_in_slices(event: Event) -> bytes:
+    """Return a script's input, and let other tasks run while a long member list is formatted."""
+    if not isinstance(event, MemberEvent):
+        return standard_input(event)
+    return b"".join(await map_in_slices(lambda part: standard_input(MemberEvent(event.kind, part)), event.members))
+
+
+def _log_stopped(handler: Handler, event: Event, program: str) -> None:
+    """Log that a run was cut short by an ordinary stop of `program`."""
+    log.info("handler cancelled because %s is stopping %s", program, describe_run(handler, event))

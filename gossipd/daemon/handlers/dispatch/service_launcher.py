@@ -1,0 +1,251 @@
+"""Asks the handler service (service.py) to run scripts, so that they run outside the daemon's sandbox."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from math import inf
+
+import trio
+
+from gossipd.config.handlers import Handler
+from gossipd.core.guard import Guard
+from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE
+from gossipd.daemon.handlers.launch.launcher import Finish, Launcher, ReportResult, ServiceUnreachable
+from gossipd.daemon.handlers.launch.process import (
+    NEAR_TIMEOUT_FRACTION,
+    OUTPUT_BYTES_MAX,
+    RESULT_BYTES_MAX,
+    ProcessResult,
+    not_run,
+)
+from gossipd.daemon.handlers.launch.user import HandlerError, User
+from gossipd.daemon.handlers.service.protocol import (
+    ACCEPT,
+    LONG_REPLY_BYTES_MAX,
+    NO_SCRIPT,
+    PROBLEMS,
+    REPLY_BYTES_MAX,
+    REPORTED,
+    RESULT,
+    TOKENS,
+    Request,
+    decode_problems,
+    decode_reply,
+    decode_tokens,
+    receive_message,
+)
+from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, missing_signature
+from gossipd.daemon.health.faults import shortage_fault
+from gossipd.daemon.tasks import open_tasks
+
+# Sending a request may take this long, because systemd may have to start the service first.
+SEND_TIMEOUT_S = 30.0
+# A start or reload of the daemon waits this long for the service to record the handlers.
+ACCEPT_TIMEOUT_S = 10.0
+# The daemon waits this much longer than a script's timeout, because runs left by a previous daemon come first.
+BACKLOG_ALLOWANCE_S = 3600.0
+# If a reply is this much later than the script's timeout, the daemon checks that the service still responds.
+OVERDUE_S = 5.0
+# A service that was unreachable is tried again at this interval.
+RETRY_S = 2.0
+# While the service cannot verify signatures, it is asked at this interval whether that has been fixed.
+PROBLEMS_RETRY_S = 60.0
+
+_START_ADVICE = "run: systemctl start gossipd-handlers.socket"
+_LOG_ADVICE = "For its log, run: journalctl -u gossipd-handlers"
+CONNECTION_LOST = f"gossipd-handlers.service did not start, or exited before it replied. {_LOG_ADVICE}"
+NO_REPLY = f"gossipd-handlers.service did not reply in time. {_LOG_ADVICE}"
+
+
+class ServiceLauncher(Launcher):
+    """A launcher that sends each run to the handler service, on a connection of its own."""
+
+    outlives_daemon = True
+
+    def __init__(self, socket_path: str, rpc_address: str) -> None:
+        """The service listens on `socket_path`. Scripts receive `rpc_address`, so that they can run gossipctl."""
+        self._socket_path = socket_path
+        self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
+        self._last_failure = ""  # This is why the service was unreachable, until it has replied again.
+        self._failed = trio.Event()
+        self._problems: dict[str, str] = {}  # This is why the service cannot verify signatures, by file of signers.
+
+    def check(self, handler: Handler) -> None:
+        """Raise HandlerError if the handler's user does not exist, or the service cannot verify its signatures."""
+        if handler.user:
+            User(handler.user)
+        if problem := self._problems.get(handler.signers):
+            raise HandlerError(problem)
+
+    def unavailable_reason(self) -> str:
+        """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
+        if not os.path.exists(self._socket_path):
+            return f"{self._socket_path} does not exist; {_START_ADVICE}"
+        return self._last_failure
+
+    async def watch_availability(self) -> None:
+        """Whenever the service has been unreachable or unable to verify, send it harmless requests until that ends."""
+        while True:
+            with trio.move_on_after(PROBLEMS_RETRY_S if self._problems else inf) as pause:
+                await self._failed.wait()
+            if pause.cancelled_caught and self._problems:
+                with suppress(HandlerError):
+                    self._problems = decode_problems(await self._ask(Request(NO_SCRIPT, kind=PROBLEMS)))
+            while self._last_failure:
+                await trio.sleep(RETRY_S)
+                with suppress(HandlerError):
+                    await self._ask(Request(kind=TOKENS))
+            self._failed = trio.Event()
+
+    async def accept_settings(self) -> None:
+        """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
+        self._problems = decode_problems(await self._ask(Request(kind=ACCEPT)))
+        if self._problems:
+            self._failed.set()
+
+    async def _ask(self, request: Request) -> bytes:
+        """Send a request that runs no script, and return the reply. Raises HandlerError."""
+        with self._noting_failure():
+            with trio.move_on_after(ACCEPT_TIMEOUT_S):
+                stream = await self._send(request)
+                with stream.socket:
+                    reply = await receive_message(stream, REPLY_BYTES_MAX)
+                if not reply:
+                    raise ServiceUnreachable(CONNECTION_LOST)
+                self._last_failure = ""
+                return reply
+            raise ServiceUnreachable(NO_REPLY)
+
+    @contextmanager
+    def _noting_failure(self) -> Iterator[None]:
+        """Remember if the block finds the service unreachable, and wake `watch_availability`."""
+        try:
+            yield
+        except ServiceUnreachable as error:
+            self._last_failure = str(error)
+            self._failed.set()
+            raise
+
+    async def start(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
+    ) -> Finish:
+        """Send a request to run the script, and return a function that waits for the reply. Raises HandlerError.
+
+        The script runs to completion even if the daemon stops waiting.
+        """
+        if handler.signers:
+            raise missing_signature()
+        with self._noting_failure():
+            return partial(self._finish, await self._send(self._run_request(handler, variables, stdin, token)))
+
+    async def start_signed(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
+    ) -> Finish:
+        """Send a request that the service verifies. The returned function raises Refused if it is not accepted."""
+        request = replace(self._run_request(handler, variables, stdin, token), signers=handler.signers, claim=claim)
+        with self._noting_failure():
+            return partial(self._finish_signed, handler.signers, await self._send(request))
+
+    def _run_request(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> Request:
+        environment = {**self._environment, **variables}
+        output_max = RESULT_BYTES_MAX if token else OUTPUT_BYTES_MAX
+        return Request(handler.script, handler.user, environment, stdin, token, output_max=output_max)
+
+    async def _finish_signed(
+        self, signers: str, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
+    ) -> ProcessResult:
+        """Do what `_finish` does, and remember whether the service can verify signatures with the file `signers`."""
+        try:
+            result = await self._finish(stream, timeout_s, on_near_timeout, is_signed=True)
+        except CannotVerify as refusal:
+            if signers not in self._problems:
+                self._failed.set()
+            self._problems[signers] = refusal.reason
+            raise
+        self._problems.pop(signers, None)
+        return result
+
+    async def _finish(
+        self, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None], is_signed: bool = False
+    ) -> ProcessResult:
+        """Wait for the reply to a run and close the connection, as `Finish` describes.
+
+        The service enforces the timeout. The time until `on_near_timeout` includes any wait in the service's queue,
+        which only occurs after a restart of the daemon or when the service is full.
+        """
+        with self._noting_failure():
+            with stream.socket, trio.move_on_after(BACKLOG_ALLOWANCE_S + timeout_s):
+                if not await _is_readable_within(stream, NEAR_TIMEOUT_FRACTION * timeout_s):
+                    on_near_timeout()
+                    if not await _is_readable_within(stream, (1 - NEAR_TIMEOUT_FRACTION) * timeout_s + OVERDUE_S):
+                        with suppress(HandlerError):  # A service that hangs would go unnoticed for an hour.
+                            await self._ask(Request(kind=TOKENS))
+                return await _receive_result(stream, is_signed)
+            raise ServiceUnreachable(NO_REPLY)
+
+    async def discard_result(self, token: bytes) -> None:
+        """Tell the service that it need not keep the result of the query `token`. Errors are ignored."""
+        with suppress(HandlerError):
+            stream = await self._send(Request(token=token, kind=REPORTED))
+            stream.socket.close()
+
+    async def resume_queries(self, report: ReportResult, guard: Guard) -> None:
+        """Ask the service for the queries that a previous daemon left unreported, and report each of them."""
+        with suppress(HandlerError):
+            stream = await self._send(Request(kind=TOKENS))
+            with stream.socket:
+                tokens = decode_tokens(await receive_message(stream, REPLY_BYTES_MAX))
+            async with open_tasks(guard) as tasks:
+                for token in tokens:
+                    tasks.start(self._resume_query, token, report)
+
+    async def _resume_query(self, token: bytes, report: ReportResult) -> None:
+        """Report that the query's scripts are running, wait for their result, and report that too."""
+        report(token, None)
+        try:
+            stream = await self._send(Request(token=token, kind=RESULT, output_max=RESULT_BYTES_MAX))
+            with stream.socket:
+                report(token, await _receive_result(stream))
+        except HandlerError as error:
+            report(token, not_run(str(error)))
+        await self.discard_result(token)
+
+    async def _send(self, request: Request) -> trio.SocketStream:
+        """Connect to the service, send the request, and return the open connection. Raises HandlerError."""
+        data = request.encode()
+        try:
+            stream = await trio.open_unix_socket(self._socket_path)
+        except OSError as error:
+            kind = HandlerError if shortage_fault(error) else ServiceUnreachable
+            raise kind(f"cannot connect to {self._socket_path}: {error.strerror}; {_START_ADVICE}") from None
+        try:
+            with trio.fail_after(SEND_TIMEOUT_S):
+                await stream.send_all(data)
+        except trio.BrokenResourceError:
+            pass  # The service may have sent a reply that gives the reason.
+        except trio.TooSlowError:
+            stream.socket.close()
+            raise ServiceUnreachable(NO_REPLY) from None
+        except BaseException:
+            stream.socket.close()
+            raise
+        return stream
+
+
+async def _is_readable_within(stream: trio.SocketStream, timeout_s: float) -> bool:
+    """Wait up to `timeout_s` for data or the end of the stream, and return True if it came."""
+    with trio.move_on_after(timeout_s) as scope:
+        await trio.lowlevel.wait_readable(stream.socket.fileno())
+    return not scope.cancelled_caught
+
+
+async def _receive_result(stream: trio.SocketStream, is_signed: bool = False) -> ProcessResult:
+    """Read a script's result from the service. Raises HandlerError if it replies with an error, or not at all."""
+    reply = await receive_message(stream, LONG_REPLY_BYTES_MAX)
+    if not reply:
+        raise ServiceUnreachable(CONNECTION_LOST)
+    return decode_reply(reply, is_signed=is_signed)

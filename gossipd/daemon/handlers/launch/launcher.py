@@ -1,0 +1,70 @@
+"""The interface through which the daemon starts scripts, either as its own children or in the handler service."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Protocol
+
+from gossipd.config.handlers import Handler
+from gossipd.core.guard import Guard
+from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.daemon.handlers.signatures.claim import Claim
+
+Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
+"""A function `finish(timeout_s, on_near_timeout)` that waits for a started script and returns its result.
+
+It calls `on_near_timeout` if the script is still running after `NEAR_TIMEOUT_FRACTION` of `timeout_s`. It raises
+HandlerError if the result is unknown. It must be awaited exactly once, because it releases the run's descriptors.
+"""
+ReportResult = Callable[[bytes, ProcessResult | None], None]
+"""A function `report(token, result)` that informs the sender of a query. A result of None means "still running"."""
+
+
+class ServiceUnreachable(HandlerError):
+    """The handler service did not take a request, or did not reply to it."""
+
+
+class Launcher(Protocol):
+    """Starts scripts. `LocalLauncher` and `ServiceLauncher` are the two implementations."""
+
+    outlives_daemon: bool
+    """This is True if started scripts keep running after the daemon has exited."""
+
+    def check(self, handler: Handler) -> None:
+        """Raise HandlerError if this launcher cannot run the handler, for example because its user is unknown.
+
+        A problem with `signers` may be known only after `accept_settings`.
+        """
+
+    def unavailable_reason(self) -> str:
+        """Return why this launcher cannot start any script at present, with advice, or "" if nothing indicates that."""
+
+    async def watch_availability(self) -> None:
+        """Keep `unavailable_reason` current while no script runs, until cancelled. Return if that needs no work."""
+
+    async def accept_settings(self) -> None:
+        """Note that the daemon has accepted its settings files in their current state. Raises HandlerError."""
+
+    async def start(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
+    ) -> Finish:
+        """Start the handler's script with the event's `variables`, and return a function that waits for its result.
+
+        `token` identifies a query whose sender wants the result, and is empty otherwise. With a token, much more of the
+        output is kept. Raises HandlerError if the script cannot be started, or if the handler has `signers`.
+        """
+
+    async def start_signed(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
+    ) -> Finish:
+        """Do what `start` does for a handler with `signers`, if the signature in `claim` allows it.
+
+        Otherwise, this method or the returned function raises Refused.
+        """
+
+    async def discard_result(self, token: bytes) -> None:
+        """Stop keeping the result of the query `token`, which has been reported to its sender."""
+
+    async def resume_queries(self, report: ReportResult, guard: Guard) -> None:
+        """Wait for the scripts that a previous daemon started for queries, and pass their results to `report`."""

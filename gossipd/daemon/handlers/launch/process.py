@@ -1,0 +1,296 @@
+"""Runs one script with `/bin/sh -c` in a process group of its own, feeds its input and collects its output.
+
+This module does not use `trio.run_process`, which signals only the direct child and captures all output, until the pipe
+closes. Here, a timeout ends the script's whole process group, a background process that keeps the output open does
+not delay the result, and only the end of the output is kept.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import select
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from math import inf
+
+import trio
+
+from gossipd.core.events import NOT_RUN_STATUS
+from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
+from gossipd.daemon.handlers.launch.user import User
+from gossipd.text import to_bytes
+
+# This many bytes from the end of a script's output are kept, as in Serf.
+OUTPUT_BYTES_MAX = 8192
+# This many are kept instead for a query whose sender wants the results. It is the most that the sender can fetch.
+RESULT_BYTES_MAX = BLOB_BYTES_MAX
+# The output is read in pieces of a pipe's usual capacity.
+READ_BYTES = 65536
+# The pipe for a script's input grows up to this size, which holds any payload and is the kernel's default limit.
+INPUT_PIPE_BYTES_MAX = 1 << 20
+# After FLOOD_BYTES of output, each read is followed by a pause. This limits a script that writes endlessly to 32 MB/s,
+# so that it cannot take all of this process's time.
+FLOOD_BYTES = 1 << 20
+FLOOD_PAUSE_S = 0.002
+# After the script has exited, its output is read for at most this long, as a background process may keep it open.
+EOF_GRACE_S = 0.5
+# A script that is still running after this fraction of its timeout is reported as close to the timeout.
+NEAR_TIMEOUT_FRACTION = 0.75
+# After SIGTERM, the script has at most this long to exit and close its output before the group receives SIGKILL.
+TERM_GRACE_S = 2.0
+# A child that outlasts SIGKILL by this long is abandoned. It is stuck in the kernel or belongs to another user.
+KILL_GRACE_S = 1.0
+# When a supervisor signals this process and its children together, a child's death may be noticed up to this much
+# earlier than this process's own signal.
+STOP_SIGNAL_SKEW_S = 0.1
+# A child is polled this often where there is no pidfd: before Linux 5.3, and in conda's Python.
+POLL_INTERVAL_S = 0.01
+
+# Children inherit ignored signals, so these are reset to their defaults. Python ignores the first two, and this
+# process's parent may have ignored the third.
+_RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGCHLD)
+# Supervisors stop a service with one of these signals.
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+# A shell whose command was killed by a signal exits with this status plus the signal's number.
+SHELL_SIGNAL_BASE = 128
+# A script of this form is a single program without arguments.
+_PLAIN_PATH = re.compile(r"/[A-Za-z0-9/._+-]*")
+# This value stands for a descriptor that is not open.
+_CLOSED = -1
+
+
+@dataclass(slots=True)
+class ProcessResult:
+    """The way in which a script ended, and its output."""
+
+    status: int  # This is the exit status, or the negated number of the signal that killed the shell.
+    output: bytes  # This is the end of standard output and standard error, interleaved.
+    duration_s: float
+    timed_out: bool  # This is True if the script was killed for exceeding its timeout.
+    left_out: int = 0  # The script wrote this many bytes before `output`.
+    refused: bool = False  # This is True if the script did not start because the query lacks a valid signature.
+
+    def cut_to(self, kept_bytes: int) -> ProcessResult:
+        """Return this result with at most the last `kept_bytes` of its output."""
+        excess = len(self.output) - kept_bytes
+        return replace(self, output=self.output[excess:], left_out=self.left_out + excess) if excess > 0 else self
+
+    @property
+    def succeeded(self) -> bool:
+        """True if the script exited with status 0 within its timeout."""
+        return self.status == 0 and not self.timed_out
+
+    @property
+    def killed_by_stop_signal(self) -> bool:
+        """True if SIGTERM or SIGINT killed the shell or its command, for a reason other than the timeout."""
+        if self.timed_out:
+            return False
+        return -self.status in _STOP_SIGNALS or self.status - SHELL_SIGNAL_BASE in _STOP_SIGNALS
+
+    def describe(self) -> str:
+        """Return the exit status as a log field, such as `status=3` or `signal=SIGKILL`."""
+        if self.status >= 0:
+            return f"status={self.status}"
+        try:
+            return f"signal={signal.Signals(-self.status).name}"
+        except ValueError:  # Most real-time signals have no name.
+            return f"signal={-self.status}"
+
+
+def not_run(reason: str) -> ProcessResult:
+    """Return a failed result for a script that did not start or whose end is unknown, with `reason` as its output."""
+    return ProcessResult(status=NOT_RUN_STATUS, output=to_bytes(reason), duration_s=0.0, timed_out=False)
+
+
+class ScriptProcess:
+    """A running `/bin/sh -c script`. The task that awaits `finish` handles its input, its output and its exit."""
+
+    def __init__(
+        self,
+        script: str,
+        environment: Mapping[bytes, bytes],
+        stdin: bytes,
+        errors: int | None = None,
+        user: User | None = None,
+        kept_bytes: int = OUTPUT_BYTES_MAX,
+    ) -> None:
+        """Start the script, as `user` if one is given. The last `kept_bytes` of its output are kept.
+
+        `errors` is a descriptor for the script's standard error, which is otherwise part of the output. Raises OSError
+        if the script cannot be started, ValueError if the environment contains a NUL, and HandlerError if this process
+        may not switch to the user.
+        """
+        prefix = user.command_prefix() if user else ()
+        self._started_at = trio.current_time()
+        self._unwritten = memoryview(stdin)
+        self._tail = bytearray()
+        self._received_bytes = 0
+        self._kept_bytes = kept_bytes
+        self._exited = False
+        self._pidfd = _CLOSED
+        self._input_fd = _CLOSED
+        self._output_fd = _CLOSED
+        self._epoll = select.epoll()  # This lets one task wait for all three descriptors.
+        child_fds: list[int] = []
+        try:
+            child_stdin, self._input_fd = os.pipe2(os.O_CLOEXEC)
+            child_fds.append(child_stdin)
+            self._output_fd, child_stdout = os.pipe2(os.O_CLOEXEC)
+            child_fds.append(child_stdout)
+            if user and prefix:  # Another user can open /dev/stdin and /dev/stderr only if it owns the pipes.
+                os.fchown(child_stdin, user.uid, -1)
+                os.fchown(child_stdout, user.uid, -1)
+            os.set_blocking(self._input_fd, False)
+            _enlarge_pipe(self._input_fd, len(stdin))
+            self._write_input()  # Most input fits into the pipe, so it is complete before the child starts.
+            self._epoll.register(self._output_fd, select.EPOLLIN)
+            if self._input_fd != _CLOSED:
+                self._epoll.register(self._input_fd, select.EPOLLOUT)
+            child_stderr = child_stdout if errors is None else errors
+            self.pid = _spawn(script, environment, (child_stdin, child_stdout, child_stderr), prefix)
+        except BaseException:
+            self._close_descriptors()
+            raise
+        finally:
+            for descriptor in child_fds:
+                os.close(descriptor)
+        with suppress(OSError, AttributeError):
+            self._pidfd = os.pidfd_open(self.pid)
+            self._epoll.register(self._pidfd, select.EPOLLIN)
+
+    async def finish(self, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
+        """Wait for the script and return its result. After `timeout_s`, or if cancelled, kill its process group.
+
+        `on_near_timeout` is called if the script is still running after NEAR_TIMEOUT_FRACTION of `timeout_s`.
+        """
+        try:
+            await self._communicate(NEAR_TIMEOUT_FRACTION * timeout_s, EOF_GRACE_S)
+            if not self._exited:
+                on_near_timeout()
+                await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
+        finally:
+            timed_out = not self._exited
+            if timed_out:
+                with trio.CancelScope(shield=True):
+                    await self._terminate()
+            self._close_descriptors()
+            status = self._reap()
+        output = bytes(memoryview(self._tail)[-self._kept_bytes :])
+        self._tail = bytearray()  # The caller may hold on to this object.
+        return ProcessResult(
+            status=status,
+            output=output,
+            duration_s=trio.current_time() - self._started_at,
+            timed_out=timed_out,
+            left_out=self._received_bytes - len(output),
+        )
+
+    async def _communicate(self, timeout_s: float, eof_grace_s: float) -> None:
+        """Write input and read output until the child has exited and its output has ended, or for `timeout_s`.
+
+        When the child exits, `eof_grace_s` replaces the remaining timeout.
+        """
+        with trio.move_on_after(timeout_s) as scope:
+            while self._output_fd != _CLOSED or not self._exited:
+                await self._wait_for_activity()
+                for descriptor, _ in self._epoll.poll(0):
+                    if descriptor == self._output_fd:
+                        await self._read_output()
+                    elif descriptor == self._input_fd:
+                        self._write_input()
+                if not self._exited and self._poll_exit():
+                    scope.deadline = trio.current_time() + eof_grace_s
+                    # The result is known now. A cancellation must not discard it, because it may be a failure.
+                    scope.shield = True
+
+    async def _wait_for_activity(self) -> None:
+        """Wait until a descriptor is ready. Without a pidfd, return after POLL_INTERVAL_S at the latest."""
+        with trio.move_on_after(POLL_INTERVAL_S if self._pidfd == _CLOSED else inf):
+            await trio.lowlevel.wait_readable(self._epoll.fileno())
+
+    def _poll_exit(self) -> bool:
+        """Record and return whether the child has exited, without reaping it."""
+        self._exited = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+        if self._exited and self._pidfd != _CLOSED:
+            self._epoll.unregister(self._pidfd)
+        return self._exited
+
+    async def _read_output(self) -> None:
+        """Read one piece of output into the kept tail, and close the pipe at its end."""
+        data = os.read(self._output_fd, READ_BYTES)
+        self._received_bytes += len(data)
+        self._tail += data
+        if len(self._tail) > self._kept_bytes + READ_BYTES:
+            del self._tail[: -self._kept_bytes]
+        if not data:
+            os.close(self._output_fd)
+            self._output_fd = _CLOSED
+        elif self._received_bytes > FLOOD_BYTES:
+            await trio.sleep(FLOOD_PAUSE_S)
+
+    def _write_input(self) -> None:
+        """Write as much input as fits into the pipe. Close it after the last byte, or if the script has closed it."""
+        try:
+            while self._unwritten:
+                written = os.write(self._input_fd, self._unwritten)
+                self._unwritten = self._unwritten[written:]
+        except BlockingIOError:
+            return
+        except BrokenPipeError:
+            pass  # A script does not have to read its input.
+        os.close(self._input_fd)
+        self._input_fd = _CLOSED
+
+    async def _terminate(self) -> None:
+        """Send SIGTERM to the process group, then SIGKILL when the script's output ends or after TERM_GRACE_S."""
+        self._signal_group(signal.SIGTERM)
+        await self._communicate(TERM_GRACE_S, TERM_GRACE_S)
+        self._signal_group(signal.SIGKILL)
+        await self._communicate(KILL_GRACE_S, eof_grace_s=0.0)
+
+    def _signal_group(self, number: signal.Signals) -> None:
+        """Signal the child's process group, whose ID cannot be reused until the child has been reaped."""
+        with suppress(OSError):  # The group is empty or belongs to another user.
+            os.killpg(self.pid, number)
+
+    def _reap(self) -> int:
+        """Collect the child and return its status, as in `ProcessResult`. An abandoned child counts as killed."""
+        pid, wait_status = os.waitpid(self.pid, os.WNOHANG)
+        return os.waitstatus_to_exitcode(wait_status) if pid else -signal.SIGKILL
+
+    def _close_descriptors(self) -> None:
+        self._epoll.close()
+        for descriptor in (self._input_fd, self._output_fd, self._pidfd):
+            if descriptor != _CLOSED:
+                os.close(descriptor)
+        self._input_fd = self._output_fd = self._pidfd = _CLOSED
+
+
+def _enlarge_pipe(descriptor: int, input_bytes: int) -> None:
+    """Make a pipe hold all of a script's input, as far as the kernel allows.
+
+    If this process died while it was still writing, the script would take a part of its input for the whole. A shell
+    would then run a command that is cut off, and that was never signed in that form.
+    """
+    with suppress(OSError):
+        if input_bytes > fcntl.fcntl(descriptor, fcntl.F_GETPIPE_SZ):
+            fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, min(input_bytes, INPUT_PIPE_BYTES_MAX))
+
+
+def _spawn(script: str, environment: Mapping[bytes, bytes], standard_fds: Sequence[int], prefix: Sequence[str]) -> int:
+    """Start `/bin/sh -c script` in a new process group, and return its process ID.
+
+    `standard_fds` become its descriptors 0, 1 and 2. `prefix` is a command that runs the shell as another user, or is
+    empty. The child does not get a new session: where the kernel schedules by session (sched_autogroup), that doubles
+    the time a script takes on a busy machine.
+    """
+    if not prefix and _PLAIN_PATH.fullmatch(script):
+        # Debian's shell would otherwise stay as the parent, and report a death by signal as an exit status.
+        script = f"exec {script}"
+    argv = [*prefix, "/bin/sh", "-c", script]
+    actions = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(standard_fds)]
+    return os.posix_spawn(argv[0], argv, environment, file_actions=actions, setpgroup=0, setsigdef=_RESET_SIGNALS)

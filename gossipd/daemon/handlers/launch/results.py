@@ -1,0 +1,100 @@
+"""Combines the results of all handlers that ran for one query."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
+
+KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
+# Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
+HELD_OUTPUT_BYTES_MAX = 32 << 20
+POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
+
+
+def candidate_responses(results: Sequence[ProcessResult | None], in_order: bool) -> Iterator[tuple[int, bytes]]:
+    """Yield the index and output of each script that succeeded and printed something.
+
+    `results` is in the order of the handlers in the settings, which also determines the response in Serf. It has None
+    for a script that is still running. If `in_order` is True, nothing after the first such script is yielded.
+    """
+    for index, result in enumerate(results):
+        if result is None and in_order:
+            return
+        if result is not None and result.succeeded and result.output:
+            yield index, result.output
+
+
+def decisive_result(results: Sequence[ProcessResult]) -> ProcessResult:
+    """Return the result that represents the whole query: a failure if there is one, otherwise a success.
+
+    Within each of these groups, the first result with output is preferred, and then the first result.
+    """
+    return min(results, key=lambda result: (result.succeeded, not result.output))
+
+
+def without_needless_refusals(results: Sequence[tuple[Hashable, ProcessResult]]) -> list[ProcessResult]:
+    """Return the results, except refusals of a script that has run. Each comes with its script and user.
+
+    Two handlers may differ only in their signers. A signature starts their script once, and one of them refuses it.
+    """
+    accepted = {script for script, result in results if not result.refused}
+    return [result for script, result in results if not (result.refused and script in accepted)]
+
+
+@dataclass(slots=True)
+class _KeptRun:
+    script: Hashable  # This identifies the script and its user.
+    result: ProcessResult | None = None  # This stays None until the script has finished.
+
+
+class KeptResults:
+    """The handler service's store of query results, by token, that no daemon has reported yet.
+
+    A script may restart or upgrade the daemon. The new daemon then fetches the result from here.
+    """
+
+    def __init__(self) -> None:
+        self._queries: dict[bytes, list[_KeptRun]] = {}
+
+    @property
+    def tokens(self) -> list[bytes]:
+        """The tokens of the stored queries, oldest first."""
+        return [*self._queries]
+
+    def add_run(self, token: bytes, script: Hashable = None) -> Callable[[ProcessResult], None]:
+        """Register one more script for the query `token`, and return the function that stores its result."""
+        if len(self._queries) >= KEPT_QUERIES_MAX and token not in self._queries:
+            del self._queries[next(iter(self._queries))]
+        run = _KeptRun(script)
+        self._queries.setdefault(token, []).append(run)
+        return partial(self._store, run)
+
+    def _store(self, finished: _KeptRun, result: ProcessResult) -> None:
+        """Store a script's result, and cut the long outputs of the oldest queries if there is too much output."""
+        finished.result = result
+        if len(result.output) <= OUTPUT_BYTES_MAX:
+            return
+        room = HELD_OUTPUT_BYTES_MAX
+        for runs in reversed(self._queries.values()):
+            for run in runs:
+                if run.result and len(run.result.output) > room:
+                    run.result = run.result.cut_to(OUTPUT_BYTES_MAX)
+                elif run.result:
+                    room -= len(run.result.output)
+
+    async def wait(self, token: bytes) -> ProcessResult | None:
+        """Wait for all scripts of the query `token` and return the decisive result, or None if the query is unknown."""
+        runs = self._queries.get(token, [])
+        while any(run.result is None for run in runs):
+            await trio.sleep(POLL_INTERVAL_S)
+        results = without_needless_refusals([(run.script, run.result) for run in runs if run.result])
+        return decisive_result(results) if results else None
+
+    def drop(self, token: bytes) -> None:
+        """Forget the query `token`, if it is stored."""
+        self._queries.pop(token, None)

@@ -1,0 +1,54 @@
+"""What a query for a handler with `signers` claims, and the refusal of that claim. verifier.py decides between them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import QUERY, matches_kind_and_name
+from gossipd.daemon.handlers.launch.user import HandlerError
+
+REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one script are logged at most this often.
+
+
+class Claim(NamedTuple):
+    """The unchecked signature of a query, and the facts about this node that its statement must match."""
+
+    signature: bytes
+    node: str
+    cluster: str
+    tags: Mapping[str, str]
+
+
+class Refused(HandlerError):
+    """A handler with `signers` does not run for a query. Any member can cause this, so it is not a fault."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"refused: {reason}")
+        self.reason = reason
+
+
+class CannotVerify(Refused):
+    """This machine is set up in a way that refuses valid signatures too."""
+
+
+def missing_signature() -> Refused:
+    """Return the refusal of a query that has no signature."""
+    return Refused("this handler needs a signature; use gossipctl exec, or gossipctl query --sign")
+
+
+def signed_counterparts(handlers: Iterable[Handler], handler: Handler, query_name: str) -> list[Handler]:
+    """Return those of `handlers` that have `signers`, and run the same script as the same user for this query.
+
+    If there are any, the script needs a signature for the query, whatever `handler` says. NUL characters in the name
+    are ignored, because the script does not see them.
+    """
+    name = query_name.replace("\0", "")
+    return [
+        other
+        for other in handlers
+        if other.signers
+        and (other.script, other.user) == (handler.script, handler.user)
+        and matches_kind_and_name(other.filters, QUERY, name)
+    ]

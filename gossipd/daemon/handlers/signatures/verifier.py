@@ -1,0 +1,210 @@
+"""Decides, just before a script starts, whether a signer has allowed this run: on this machine, now, and once.
+
+A signature is one line, the statement (statement.py), followed by the output of `ssh-keygen -Y sign` for that line. All
+cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The checks that
+cost least come first, and queries are verified one at a time in the order of their arrival, because any member can send
+them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import shutil
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+
+import trio
+
+from gossipd.config.handlers import Handler
+from gossipd.config.signatures import EXEC_QUERY, NAMESPACE
+from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
+from gossipd.daemon.handlers.launch.log_text import abbreviate
+from gossipd.daemon.handlers.service.lookup import check_owner
+from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
+from gossipd.daemon.handlers.signatures.signers_file import (
+    Signer,
+    SignersFile,
+    key_fingerprint,
+    read_signers,
+    split_field,
+)
+from gossipd.daemon.handlers.signatures.statement import parse_statement
+from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
+from gossipd.daemon.state.files import state_file
+from gossipd.daemon.system.threads import in_thread
+from gossipd.errors import ConfigError
+from gossipd.text import to_bytes, to_text
+
+VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
+ARMORED_BYTES_MAX = 16384  # This limits the output of ssh-keygen in a signature. With RSA-16384 it has 5.7 KB.
+LOGGED_CHARACTERS_MAX = 200  # The log has this much of a query's name, of a command, and of an error of ssh-keygen.
+SSH_KEYGEN = "ssh-keygen"
+
+_ARMOR = re.compile(rb"-----BEGIN SSH SIGNATURE-----\n([A-Za-z0-9+/=\n]+)\n-----END SSH SIGNATURE-----\n?")
+_PREAMBLE = b"SSHSIG\0\0\0\1"  # The public key follows this magic word and version (OpenSSH, PROTOCOL.sshsig).
+_FIDO_PREFIX = "sk-"
+_USER_PRESENT = 0x01
+_ACCEPTED = f'Good "{NAMESPACE}" signature'.encode()
+_REJECTED = b"Could not verify signature"
+_PASSED_VARIABLES = re.compile(rb"SERF_(EVENT|QUERY_NAME|QUERY_LTIME|SELF_ROLE|TAG_.*)|" + RPC_VARIABLE)
+
+log = logging.getLogger("gossipd.handlers")
+
+
+class Verifier:
+    """Verifies the queries for handlers with `signers`."""
+
+    def __init__(self, *, trusts_only_root: bool, wall_clock: Callable[[], float] = time.time) -> None:
+        """If `trusts_only_root` is True, files that another user can change are not used."""
+        self._trusts_only_root = trusts_only_root
+        self._wall_clock = wall_clock
+        self._used = UsedSignatures(state_file("signatures"))
+        self._turn = trio.Lock()
+
+    def check_setup(self, path: str) -> SignersFile:
+        """Return the signers in the file `path`. Raises CannotVerify if no signature could be accepted. This blocks."""
+        find_ssh_keygen()
+        try:
+            if self._trusts_only_root:
+                check_owner(path)
+            file = read_signers(path)
+            file.require_signers()
+        except ConfigError as error:
+            raise CannotVerify(f"the signers cannot be used: {error}") from None
+        self._used.check()
+        if self._trusts_only_root:
+            try:
+                check_owner(self._used.directory)
+            except ConfigError as error:
+                raise CannotVerify(f"the state directory cannot be used: {error}") from None
+        return file
+
+    async def admit(
+        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, claim: Claim
+    ) -> dict[bytes, bytes]:
+        """Verify a query, use up its signature for this handler, and return the variables for the script.
+
+        The name of the query is taken from `variables`, so that the script sees the name that was signed. Raises
+        Refused.
+        """
+        if not claim.signature:
+            raise missing_signature()
+        query_name = to_text(variables.get(b"SERF_QUERY_NAME", b""))
+        async with self._turn:
+            try:
+                with trio.fail_after(VERIFY_TIMEOUT_S):
+                    signer = await self._verify(handler, query_name, stdin, claim)
+            except trio.TooSlowError:
+                raise CannotVerify(f"{SSH_KEYGEN} or the disk took more than {VERIFY_TIMEOUT_S:g} s") from None
+            except OSError as error:
+                raise CannotVerify(f"cannot run {SSH_KEYGEN}: {error.strerror}") from None
+        passed = {key: value for key, value in variables.items() if _PASSED_VARIABLES.fullmatch(key)}
+        if not passed.get(b"SERF_QUERY_LTIME", b"").isdigit():
+            passed[b"SERF_QUERY_LTIME"] = b"0"
+        return passed | {b"SERF_SELF_NAME": to_bytes(claim.node), SIGNER_VARIABLE: to_bytes(signer.name)}
+
+    async def _verify(self, handler: Handler, query_name: str, stdin: bytes, claim: Claim) -> Signer:
+        """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
+        line, _, armored = claim.signature.partition(b"\n")
+        key, signature = _key_and_signature(armored)
+        file = await in_thread(self.check_setup, handler.signers)
+        signer = file.signers.get(key)
+        if signer is None:
+            raise Refused(file.explain_absence(key))
+        await _run_ssh_keygen(signer, line, armored)
+        if signer.key_type.startswith(_FIDO_PREFIX):
+            _require_touch(signature)
+
+        statement = parse_statement(line)
+        statement.check_query(query_name, stdin)
+        statement.check_target(claim)
+        statement.check_time(self._wall_clock())
+        await in_thread(self._used.use, line, statement.signed, handler)
+
+        command = to_text(stdin).removesuffix("\n")[:LOGGED_CHARACTERS_MAX]
+        log.info(
+            "signature accepted script=%r event=query:%s signer=%r key=%s input_sha256=%s%s",
+            abbreviate(handler.script),
+            query_name[:LOGGED_CHARACTERS_MAX],
+            signer.name,
+            key_fingerprint(key),
+            statement.input_sha256,
+            f" command={command!r}" if query_name == EXEC_QUERY else "",
+        )
+        return signer
+
+
+def find_ssh_keygen() -> str:
+    """Return the path of ssh-keygen. Raises CannotVerify if it is not installed."""
+    if path := shutil.which(SSH_KEYGEN):
+        return path
+    raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
+
+
+def _key_and_signature(armored: bytes) -> tuple[bytes, bytes]:
+    """Return the public key and the bare signature in the output of ssh-keygen. Raises Refused if it is malformed."""
+    if len(armored) > ARMORED_BYTES_MAX:
+        raise Refused(f"the SSH signature has more than {ARMORED_BYTES_MAX} bytes, which is the limit")
+    match = _ARMOR.fullmatch(armored)
+    try:
+        blob = b64decode(match[1]) if match else b""
+    except ValueError:
+        blob = b""
+    key, rest = split_field(blob[len(_PREAMBLE) :])
+    if not (blob.startswith(_PREAMBLE) and key):
+        raise Refused("the signature is malformed: it is not a statement followed by an SSH signature")
+    for _ in ("namespace", "reserved", "hash algorithm"):
+        _, rest = split_field(rest)
+    return key, split_field(rest)[0]
+
+
+def _require_touch(signature: bytes) -> None:
+    """Raise Refused unless the valid signature of a FIDO key says that the user was present (OpenSSH, PROTOCOL.u2f).
+
+    sshd requires that of a key without options, but ssh-keygen does not. Any program that can reach a token can have
+    it sign without a touch.
+    """
+    _key_type, rest = split_field(signature)
+    _value, flags_and_counter = split_field(rest)
+    if not (flags_and_counter and flags_and_counter[0] & _USER_PRESENT):
+        raise Refused("the FIDO key has signed without being touched; use a key that requires a touch")
+
+
+async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes) -> None:
+    """Raise Refused unless ssh-keygen confirms that `signer` has signed `line`. Raises OSError if it cannot start."""
+    allowed_line = b"signer %b %b\n" % (signer.key_type.encode(), b64encode(signer.key))
+    with _memory_file(allowed_line) as allowed, _memory_file(armored) as signature:
+        files = ["-f", f"/proc/self/fd/{allowed}", "-s", f"/proc/self/fd/{signature}"]
+        ended = await trio.run_process(
+            [find_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", "signer", *files],
+            stdin=line,
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+            deliver_cancel=_kill,
+            pass_fds=(allowed, signature),
+        )
+    if ended.returncode == 0 and ended.stdout.startswith(_ACCEPTED):
+        return
+    # The first line is the most specific one. It may quote the signature.
+    detail = to_text(ended.stderr).strip().partition("\n")[0].strip()[:LOGGED_CHARACTERS_MAX]
+    if _REJECTED in ended.stdout:
+        raise Refused(f"the signature is not valid; {SSH_KEYGEN} reports {detail!a}")
+    raise CannotVerify(f"{SSH_KEYGEN} -Y verify does not work: it ended with status {ended.returncode} and {detail!a}")
+
+
+async def _kill(process: trio.Process) -> None:
+    process.kill()
+
+
+@contextmanager
+def _memory_file(content: bytes) -> Iterator[int]:
+    """Yield the descriptor of a file without a name, which needs no writable directory. Raises OSError."""
+    with open(os.memfd_create("gossipd-signature"), "wb") as file:
+        file.write(content)
+        file.flush()
+        yield file.fileno()

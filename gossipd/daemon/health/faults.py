@@ -1,0 +1,146 @@
+"""Records what does not work inside this daemon. health.py reports the faults as troubles of this machine.
+
+A subsystem names each thing that can fail with a key of its own, and uses the method that fits:
+
+* `report` and `clear`, if it retries the failed operation until that succeeds.
+* `recur`, for failures that no later success disproves, such as a bug or a dropped event. The fault ends once the
+  failures have stopped for clearly longer than they used to pause.
+* `unless_finished`, around an operation that may hang.
+* `add_check`, for a condition that can be examined at any time. The check calls `report` or `clear`.
+
+Nothing here needs a timer, because each fault is stored with the times at which it begins and ends.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import pairwise
+from math import inf
+
+from gossipd.core.guard import Guard
+from gossipd.model.troubles import Trouble, TroubleCause
+
+RECURRENCE_WINDOW_S = 300.0  # Failures count as recurring if they happen within this time.
+RECURRENCES_KEPT = 8  # Only this many recent failures of one kind decide when their fault ends.
+QUIET_MIN_S = 30.0  # A recurring fault lasts at least this long after its last failure.
+ACCEPT_GRACE_S = 2.0  # Accepting may fail for this long, and the fault ends this long after the last failure.
+
+_RESTART = "run: journalctl -eu gossipd; systemctl restart gossipd"
+_SHORTAGES = {
+    errno.EMFILE: ("gossipd has no free file descriptors", "run: prlimit -n -p {pid}; ls -l /proc/{pid}/fd"),
+    errno.ENFILE: ("the machine has no free file descriptors", "run: sysctl fs.file-nr"),
+    errno.ENOMEM: ("gossipd cannot allocate memory", "run: free -h; systemctl status gossipd"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """One thing that does not work.
+
+    Other members receive `reason`, so it must not contain scripts, their output or secrets. `advice` stays on this
+    machine, where every user with the read permission can see it.
+    """
+
+    cause: TroubleCause
+    reason: str
+    advice: str
+
+
+@dataclass(slots=True)
+class _Entry:
+    """A fault and its times, in monotonic seconds."""
+
+    fault: Fault
+    since: float  # The first failure happened at this time.
+    shown_from: float
+    shown_until: float = inf
+
+
+class Faults:
+    """The current faults of all subsystems. The keys must come from the code or the settings, never from a peer."""
+
+    def __init__(self, clock: Callable[[], float], guard: Guard) -> None:
+        self._clock = clock
+        self._guard = guard
+        self._entries: dict[Hashable, _Entry] = {}
+        self._recurrences: dict[Hashable, list[float]] = {}
+        self._checks: list[Callable[[], None]] = []
+
+    def report(self, key: Hashable, fault: Fault, *, after_s: float = 0.0, for_s: float = inf) -> None:
+        """Record a fault that lasts until `clear`, or for `for_s` from now. It is shown once it is `after_s` old.
+
+        A repeated report replaces the wording and keeps the start.
+        """
+        now = self._clock()
+        previous = self._entries.get(key)
+        since = previous.since if previous and now < previous.shown_until else now
+        self._entries[key] = _Entry(fault, since, since + after_s, now + for_s)
+
+    def clear(self, key: Hashable) -> None:
+        """End the fault with this key, if there is one, and forget its recurrences."""
+        self._entries.pop(key, None)
+        self._recurrences.pop(key, None)
+
+    def recur(self, key: Hashable, fault: Fault, *, times: int) -> None:
+        """Record one failure. It is a fault if there have been `times` of them within RECURRENCE_WINDOW_S."""
+        now = self._clock()
+        moments = [*self._recurrences.get(key, ()), now][-RECURRENCES_KEPT:]
+        moments = self._recurrences[key] = [moment for moment in moments if moment >= now - RECURRENCE_WINDOW_S]
+        if len(moments) >= times:
+            self.report(key, fault, for_s=quiet_time_s(moments))
+
+    @contextmanager
+    def unless_finished(self, fault: Fault, within_s: float) -> Iterator[None]:
+        """Show `fault` while the block runs, from `within_s` after its start."""
+        key = object()
+        self.report(key, fault, after_s=within_s)
+        try:
+            yield
+        finally:
+            self.clear(key)
+
+    def add_check(self, check: Callable[[], None]) -> None:
+        """Call `check` whenever the faults are read, which is at least every few seconds. It must be quick."""
+        self._checks.append(check)
+
+    def troubles(self) -> list[Trouble]:
+        """Run the checks, and return a trouble for each current fault. Identical faults yield only one."""
+        for check in self._checks:
+            with self._guard:
+                check()
+        now = self._clock()
+        self._entries = {key: entry for key, entry in self._entries.items() if now < entry.shown_until}
+        starts: dict[Fault, float] = {}
+        for entry in self._entries.values():
+            if entry.shown_from <= now:
+                starts.setdefault(entry.fault, entry.since)
+        return [Trouble(fault.cause, (), since, fault.reason, fault.advice) for fault, since in starts.items()]
+
+
+def quiet_time_s(moments: Sequence[float]) -> float:
+    """Return how long failures that happened at these ascending times must stay away before they count as over."""
+    return max([QUIET_MIN_S, *(2 * (later - earlier) for earlier, later in pairwise(moments))])
+
+
+def shortage_fault(error: BaseException) -> Fault | None:
+    """Return the fault for an error that means that file descriptors or memory have run out, and otherwise None."""
+    number = error.errno if isinstance(error, OSError) else None
+    if isinstance(error, MemoryError):
+        number = errno.ENOMEM
+    if number is None or number not in _SHORTAGES:
+        return None
+    reason, advice = _SHORTAGES[number]
+    return Fault(TroubleCause.RESOURCES, reason, advice.format(pid=os.getpid()))
+
+
+def report_accept_failure(faults: Faults, what: str, error: OSError) -> None:
+    """Record that a listening socket fails with `error`. `what` names those that connect to it.
+
+    The caller retries several times a second, so the fault ends soon after the last call.
+    """
+    fault = shortage_fault(error) or Fault(TroubleCause.SUBSYSTEM, f"cannot accept {what}: {error.strerror}", _RESTART)
+    faults.report((what, fault), fault, after_s=ACCEPT_GRACE_S, for_s=ACCEPT_GRACE_S)

@@ -1,0 +1,264 @@
+"""The daemon's health: the troubles that `gossipctl status` lists, and the line that `systemctl status` shows.
+
+core/diagnosis/ diagnoses the cluster. This module adds what only the daemon knows: the faults that its subsystems have
+recorded (faults.py), which the other members show too, the reason why this node is still alone, and the troubles of
+services.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from time import localtime, strftime
+
+import trio
+
+from gossipd.core.addresses import Address, format_address
+from gossipd.core.failures import JoinFailure
+from gossipd.daemon.address.watcher import AddressMonitor
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, shortage_fault
+from gossipd.daemon.log.member_events import log_troubles
+from gossipd.daemon.log.notices import describe_failure
+from gossipd.daemon.settings.settings import Settings
+from gossipd.model.troubles import Trouble, TroubleCause, first_few
+
+POLL_INTERVAL_S = 5.0  # The troubles are compared this often, to log those that began or ended.
+TROUBLES_SHOWN = 3  # The status line names at most this many troubles.
+STARTING_MAX_S = 15.0  # After searching in vain for this long, a node reports that even if attempts are still running.
+DISCOVERY_START_S = 3.0  # A node that mDNS has led to no other node in this time is taken to be the first one.
+
+# These troubles are not logged here. Most are logged already, as member events or by the code that notices them.
+NOT_LOGGED = (
+    TroubleCause.CRASH,
+    TroubleCause.DOWN,
+    TroubleCause.SPLIT,
+    TroubleCause.ISOLATED,
+    TroubleCause.UNKNOWN,
+    TroubleCause.SEEDS,
+    TroubleCause.STARTING,
+    TroubleCause.SERVICE,
+    TroubleCause.OUTAGE,
+    TroubleCause.DRAINED,
+)
+# Each of these troubles explains why this node is alone, so the seeds are not reported as well.
+EXPLAIN_FAILING_SEEDS = (
+    TroubleCause.ADDRESS,
+    TroubleCause.ADVERTISE,
+    TroubleCause.ISOLATED,
+    TroubleCause.KEY,
+    TroubleCause.OWN_FIREWALL,
+    TroubleCause.OWN_KEY,
+    TroubleCause.REJECTED,
+    TroubleCause.UNLISTED,
+    TroubleCause.UNREACHABLE,
+)
+
+_BROADCASTS_DROPPED = Fault(
+    TroubleCause.RESOURCES,
+    "events or queries are dropped, because they are sent faster than gossip can spread them",
+    "send fewer of them; to see them, run: gossipctl events",
+)
+
+
+class Health:
+    """Collects the troubles of the core and of the daemon's subsystems."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        settings: Settings,
+        seeds: Seeds,
+        address: AddressMonitor,
+        service_troubles: Callable[[], Sequence[Trouble]],
+    ) -> None:
+        self._service_troubles = service_troubles
+        self._engine = engine
+        self._settings = settings
+        self._seeds = seeds
+        self._address = address
+        self._started_at = engine.clock()
+        self._searching_since: float | None = self._started_at  # This is None while there is nothing to search for.
+        self._dropped_broadcasts = 0
+        self._first_seen: dict[str, float] = {}  # By cause, for troubles whose source does not record their start.
+        engine.faults.add_check(self._check_descriptors)
+        engine.faults.add_check(self._check_broadcasts)
+
+    def troubles(self) -> list[Trouble]:
+        """Return everything that is currently wrong with this machine or the cluster."""
+        engine = self._engine
+        now = engine.clock()
+        troubles = self._local_troubles(now)
+        with engine.guard:  # A bug in the diagnosis must not end the daemon.
+            diagnosed = engine.node.troubles(engine.log.key_mismatches(now), now)
+            # The core may see the symptoms of a trouble that the daemon knows first-hand, such as a crash loop.
+            known = {(trouble.cause, members) for trouble in troubles for members in ((), (engine.node.name,))}
+            if (TroubleCause.ADDRESS, ()) in known:
+                known.add((TroubleCause.ADVERTISE, ()))
+            troubles += [trouble for trouble in diagnosed if (trouble.cause, trouble.members) not in known]
+        alone = self._alone_trouble(now)
+        if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):
+            troubles.append(alone)
+        troubles = self._with_start_times(_without_symptoms_of_shortages(troubles), now)
+        with engine.guard:
+            troubles += self._service_troubles()
+        return troubles
+
+    def shared_troubles(self) -> list[Trouble]:
+        """Return the troubles of this machine that other members should show, the most important ones first.
+
+        Only a few are passed on, so each cause gets its turn before any gets a second one.
+        """
+        seen: Counter[TroubleCause] = Counter()
+        ranked = []
+        for trouble in self._local_troubles(self._engine.clock()):
+            ranked.append(((trouble.cause is TroubleCause.RESTART, seen[trouble.cause]), trouble))
+            seen[trouble.cause] += 1
+        return [trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0])]
+
+    def _local_troubles(self, now: float) -> list[Trouble]:
+        """Return the faults of the subsystems, and the troubles with this machine's name, settings and address."""
+        troubles = self._engine.faults.troubles()
+        if conflict := self._engine.node.name_conflict:
+            advice = "stop the other node, or run: hostnamectl set-hostname NAME; systemctl restart gossipd"
+            troubles.append(Trouble(TroubleCause.NAME, (), now, conflict, advice))
+        if names := self._settings.needing_restart():
+            reason = f"{', '.join(names)}: changed, but not in effect until a restart"
+            troubles.append(Trouble(TroubleCause.RESTART, (), now, reason, "run: systemctl restart gossipd"))
+        return troubles + self._address.troubles(now)
+
+    def _check_descriptors(self) -> None:
+        """Report a fault while no file can be opened. A daemon in that state still responds to UDP probes."""
+        try:
+            os.close(os.open("/", os.O_PATH))
+        except OSError as error:
+            if fault := shortage_fault(error):
+                self._engine.faults.report(self, fault)
+                return
+        self._engine.faults.clear(self)
+
+    def _check_broadcasts(self) -> None:
+        """Report a fault if the core has dropped broadcasts since the last check."""
+        dropped = self._engine.node.serf.dropped_broadcasts
+        if dropped > self._dropped_broadcasts:
+            self._dropped_broadcasts = dropped
+            self._engine.faults.report(_BROADCASTS_DROPPED, _BROADCASTS_DROPPED, for_s=QUIET_MIN_S)
+
+    # A node that is alone
+
+    def _alone_trouble(self, now: float) -> Trouble | None:
+        """Return `starting` or `seeds` for a node that is alone and searches for others, and otherwise None."""
+        node = self._engine.node
+        if node.member_count() > 1:
+            self._searching_since = None
+            return None
+        searched = node.rejoiner.searched_addresses()
+        untried = [format_address(address) for address, failure in searched.items() if failure is None]
+        discovers = bool(self._settings.config.discovery.cluster) and now < self._started_at + DISCOVERY_START_S
+        # After the last other member has left, its address is untried too, but this node is not starting.
+        is_trying = bool(untried or discovers or self._seeds.is_resolving()) and not node.rejoiner.has_met_member
+        failures = self._describe_failures(searched)
+        if not is_trying and not failures:
+            self._searching_since = None
+            return None
+        if self._searching_since is None:
+            self._searching_since = now
+        targets = first_few(untried) or "its cluster"
+        if is_trying and now < self._searching_since + STARTING_MAX_S:
+            reason = f"alone, still trying to join {targets}"
+            return Trouble(TroubleCause.STARTING, (), now, reason, "to wait for it, run: gossipctl status --wait 30s")
+        reason = f"alone, cannot join {first_few(failures) or f'{targets} (no response yet)'}"
+        return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice([*searched]))
+
+    def _describe_failures(self, searched: dict[Address, JoinFailure | None]) -> list[str]:
+        """Return "TARGET (error)" for each failing seed or, without any, for each other address that has failed."""
+        names = {known.address: f"{name} at " for name, known in self._engine.node.rejoiner.known.items()}
+        return self._seeds.failing() or [
+            f"{names.get(address, '')}{format_address(address)} ({describe_failure(failure.cause)})"
+            for address, failure in searched.items()
+            if failure is not None
+        ]
+
+    def _join_advice(self, addresses: Sequence[Address]) -> str:
+        """Return what to check if these addresses cannot be joined. Without any, no seed could be resolved."""
+        if not addresses:
+            return "check join.seeds, and that this machine can resolve them"
+        ports = first_few([str(port) for port in sorted({port for _, port in addresses})])
+        seeds = "join.seeds, " if self._settings.config.join.seeds else ""
+        return (
+            f"check {seeds}that gossipd runs there with the same network.cluster and encryption.label, "
+            f"and that port {ports} is open for TCP and UDP"
+        )
+
+    # Reporting
+
+    def _with_start_times(self, troubles: list[Trouble], now: float) -> list[Trouble]:
+        """Replace each `since` that equals `now`, which marks an unknown start, with when its cause was first seen."""
+        self._first_seen = {
+            trouble.cause: self._first_seen.get(trouble.cause, now) for trouble in troubles if trouble.since == now
+        }
+        return [
+            replace(trouble, since=self._first_seen[trouble.cause]) if trouble.since == now else trouble
+            for trouble in troubles
+        ]
+
+    async def log_changes(self) -> None:
+        """Log each trouble when it begins and when it ends, until the daemon stops."""
+        previous: list[Trouble] = []
+        while not self._engine.life.end_requested.is_set():
+            current = [trouble for trouble in self.troubles() if trouble.cause not in NOT_LOGGED]
+            log_troubles(previous, current)
+            previous = current
+            await trio.sleep(POLL_INTERVAL_S)
+
+    def status_line(self) -> str:
+        """Return a one-line summary of the cluster, its troubles, and what this node is waiting for."""
+        if self._address.waiting_for:
+            return f"waiting for {self._address.waiting_for}"
+        node = self._engine.node
+        members = node.member_count()
+        failed = node.failed()
+        is_alone = members == 1 + len(failed)
+        text = "alone" if is_alone else f"{members} members"
+        if not node.keyring:
+            text += ", no encryption key"
+        if failed:
+            text += f", {len(failed)} failed"
+        isolated_since = node.isolated_since
+        if isolated_since is None:
+            text += self._trouble_summary()
+        else:
+            clock_time = strftime("%H:%M:%S", localtime(self._engine.wall(isolated_since)))
+            text = f"isolated, no member has responded since {clock_time}: {text}"
+        if is_alone and (seeds := self._seeds.other_nodes()):
+            text += f", waiting for {first_few(seeds)}"
+        return text
+
+    def _trouble_summary(self) -> str:
+        """Return the first few troubles for the status line, each after "; ". `status_line` appends the seeds."""
+        skipped = [TroubleCause.STARTING]
+        if self._seeds.other_nodes():
+            skipped.append(TroubleCause.SEEDS)
+        troubles = [trouble for trouble in self.troubles() if trouble.cause not in skipped]
+        parts = [
+            f"{first_few(trouble.members) or 'this machine'}: {trouble.reason}" for trouble in troubles[:TROUBLES_SHOWN]
+        ]
+        if len(troubles) > TROUBLES_SHOWN:
+            parts.append(f"{len(troubles) - TROUBLES_SHOWN} more")
+        return "".join(f"; {part}" for part in parts)
+
+
+def _without_symptoms_of_shortages(troubles: list[Trouble]) -> list[Trouble]:
+    """Leave out the `tcp` troubles of machines that lack resources. No connection works without a file descriptor."""
+    shortages = [trouble.members for trouble in troubles if trouble.cause is TroubleCause.RESOURCES]
+    is_here = () in shortages
+    names = {name for members in shortages for name in members}
+
+    def is_symptom(trouble: Trouble) -> bool:
+        concerns_only_those = bool(trouble.members) and names.issuperset(trouble.members)
+        return trouble.cause is TroubleCause.TCP and (is_here or concerns_only_those)
+
+    return [trouble for trouble in troubles if not is_symptom(trouble)]

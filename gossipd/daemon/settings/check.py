@@ -1,0 +1,330 @@
+"""Reads the daemon's settings, warns about values that are valid but probably unintended, and implements --check."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pwd import getpwnam
+
+from gossipd.config.flags import Arguments
+from gossipd.config.handlers import Handler
+from gossipd.config.keyring import add_credential, credential_key
+from gossipd.config.loader import config_files, handlers_in, load
+from gossipd.config.schema import Config
+from gossipd.config.services import Service
+from gossipd.config.signatures import EXEC_QUERY
+from gossipd.config.source import ConfigSource, read_text
+from gossipd.config.value_types import (
+    Tags,
+    is_address,
+    parse_seed_lines,
+    quote,
+    split_comma_separated_tags,
+    split_seed,
+    toml_array,
+)
+from gossipd.core.event_filters import KINDS, QUERY
+from gossipd.daemon.handlers.launch.log_text import abbreviate
+from gossipd.daemon.handlers.launch.user import HandlerError, User
+from gossipd.daemon.handlers.service.lookup import check_owner
+from gossipd.daemon.services.units import unit_warnings
+from gossipd.daemon.settings.validation import resolve_permissions, validate
+from gossipd.daemon.system.sandbox import sandbox_warnings
+from gossipd.errors import ConfigError
+from gossipd.paths import SERVICE_USER
+
+SERVICE_SETTINGS = "/etc/gossipd"
+"""The settings directory of the packaged service, as in systemd/gossipd.service."""
+SYSTEMD_RUNTIME_DIRECTORY = "/run/systemd/system"
+"""This directory exists only if the machine was booted with systemd."""
+CREDENTIAL_STORE = "/etc/credstore"
+"""The directory from which systemd loads the service's unencrypted credentials."""
+INVALID_SEEDS_SHOWN_MAX = 3
+"""The number of invalid addresses reported for one seed file. A file in the wrong format would have many."""
+SHEBANG_BYTES_MAX = 256
+"""The kernel reads this much of a script to find its interpreter (BINPRM_BUF_SIZE in linux/binfmts.h)."""
+_WINDOWS_SHEBANG = re.compile(rb"\xef\xbb\xbf#!|#!.*\r\n")
+_LEADING_PATH = re.compile(r"\s*(/[\w./@%+:,=-]+)(?=\s|$)")
+"""Matches the first word of a command if it is an absolute path in which the shell would expand nothing."""
+
+
+def read_settings(paths: Iterable[str], flags: ConfigSource) -> Config:
+    """Load and check the settings from files, flags and the systemd credential. Raises ConfigError.
+
+    Warnings are added to the `notices` of the result.
+    """
+    paths = list(paths)
+    config = add_credential(load(paths, flags), os.environ.get("CREDENTIALS_DIRECTORY", ""))
+    validate(config)
+    return replace(config, notices=(*config.notices, *settings_warnings(config, paths)))
+
+
+def settings_warnings(config: Config, paths: Iterable[str]) -> Iterator[str]:
+    """Yield warnings for settings that are valid but probably unintended. `paths` are the values of --config."""
+    yield from handler_warnings(config.handlers)
+    yield from unsigned_warnings(config.handlers)
+    yield from check_warnings(config.services)
+    yield from unit_warnings(config.services)
+    yield from seed_warnings(config.join.seeds)
+    yield from comma_warnings(config)
+    yield from readable_key_warnings(config)
+    if is_service_user():
+        for path in paths:
+            for file in config_files(path):
+                yield from untrusted_file_warnings(file)
+
+
+def run_check(arguments: Arguments) -> None:
+    """Run `gossipd --check`: read the settings as the service would, and print the warnings and a summary.
+
+    If the command line gives no files or settings, the service's own files are checked. When called by root, this
+    permanently switches the process to the service's user. Raises ConfigError if the settings are invalid, or if a
+    handler's template does not compile.
+    """
+    # A running daemon does not need these.
+    from gossipd.daemon.settings.check_signers import SignersCheck
+    from gossipd.daemon.settings.check_templates import HandlerTemplates
+
+    paths = arguments.paths
+    if not (paths or arguments.flags.values or arguments.flags.handler_specs):
+        paths = [SERVICE_SETTINGS]
+    credential_error = check_credential()  # This needs root, so it comes before the switch of user.
+    directory = "/" if _has_service_settings(paths) else "."  # The handlers start there.
+    templates = HandlerTemplates(directory)
+    handlers: Sequence[Handler] = ()
+    with suppress(ConfigError):  # `read_settings` raises it again.
+        # A handler that names its user may have a template that the service's user cannot read.
+        handlers = load(paths, arguments.flags).handlers
+        templates.check(handler for handler in handlers if handler.user)
+    signers = SignersCheck(handlers, _has_service_settings(paths))
+    become_service_user()
+    if is_service_user():
+        print(f"checking as the service's user, {SERVICE_USER}, which must be able to read the files", flush=True)
+    config = read_settings(paths, arguments.flags)
+    resolve_permissions(config)
+    if credential_error and not (config.encryption.key or config.encryption.keyring_file):
+        raise ConfigError(credential_error)
+    files = [file for path in paths for file in config_files(path)]
+    templates.check(handler for handler in config.handlers if not handler.user)
+    warnings = [*config.notices, *templates.warnings, *signers.warnings]
+    if is_service_user() and SERVICE_SETTINGS in paths and os.path.isdir(SYSTEMD_RUNTIME_DIRECTORY):
+        warnings += sandbox_warnings(config, files)
+    for warning in warnings:
+        print(f"gossipd: warning: {warning}", file=sys.stderr, flush=True)
+    for text in (*templates.skipped, *signers.skipped):
+        print(f"not checked: {text}", flush=True)
+    if templates.errors:
+        raise ConfigError("\n".join(templates.errors))
+    compiled = f", {_count_of(len(templates.compiled), 'template')} compiled" if templates.compiled else ""
+    print(f"{_count_of(len(files), 'settings file')} read{compiled}: no errors, {_count_of(len(warnings), 'warning')}")
+
+
+def _has_service_settings(paths: Iterable[str]) -> bool:
+    """Return True if one of the `paths` is the packaged service's settings directory, or a file in it."""
+    return any(path == SERVICE_SETTINGS or os.path.dirname(path) == SERVICE_SETTINGS for path in paths)
+
+
+def check_credential() -> str:
+    """Return an error message if the key that systemd would pass to the service is invalid, and otherwise "".
+
+    The result is always "" for users other than root, because they cannot read the credential.
+    """
+    try:
+        credential_key(CREDENTIAL_STORE)
+    except ConfigError as error:
+        if os.getuid() == 0:
+            return f"{CREDENTIAL_STORE}: {error}"
+    return ""
+
+
+def become_service_user() -> None:
+    """Switch permanently to the service's user and groups, if this process runs as root and that user exists."""
+    if os.getuid() != 0:
+        return
+    try:
+        user = getpwnam(SERVICE_USER)
+    except KeyError:
+        return
+    os.initgroups(SERVICE_USER, user.pw_gid)
+    os.setgid(user.pw_gid)
+    os.setuid(user.pw_uid)
+
+
+def is_service_user() -> bool:
+    """Return True if this process runs as the user of the packaged service."""
+    try:
+        return getpwnam(SERVICE_USER).pw_uid == os.getuid()
+    except KeyError:
+        return False
+
+
+def handler_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
+    """Yield a warning for each handler whose user does not exist or whose program cannot be executed."""
+    for script, user in dict.fromkeys((handler.script, handler.user) for handler in handlers):
+        if problem := _check_user(user):
+            yield f"handler {script}: {problem}"
+        if problem := check_program(script, user):
+            yield f"handler {problem}"
+
+
+def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
+    """Yield a warning for each script that runs without a signature, although it seems to be meant to need one."""
+    signed = {handler.script for handler in handlers if handler.signers}
+    for script in dict.fromkeys(handler.script for handler in handlers):
+        unsigned = [handler for handler in handlers if handler.script == script and not handler.signers]
+        if any((QUERY, EXEC_QUERY) in handler.filters for handler in unsigned):
+            yield (
+                f"handler {abbreviate(script)}: runs for query:{EXEC_QUERY} without signers, so every member of the "
+                'cluster can use it; add a line such as signers = "/root/.ssh/authorized_keys"'
+            )
+        elif unsigned and script in signed:
+            yield (
+                f"handler {abbreviate(script)}: has signers in one handler but not in another, through which every "
+                "member of the cluster may be able to run it"
+            )
+
+
+def check_warnings(services: Iterable[Service]) -> Iterator[str]:
+    """Yield a warning for each check command whose user does not exist or whose program cannot be executed."""
+    for service in services:
+        problems = (_check_user(service.user), check_program(service.run, service.user))
+        yield from (f"service {service.name}: {problem}" for problem in problems if problem)
+
+
+def _check_user(user: str) -> str:
+    """Return why no script can run as `user`, or "" if one can. An empty `user` is the daemon's own."""
+    try:
+        if user:
+            User(user)
+    except HandlerError as error:
+        return str(error)
+    return ""
+
+
+def check_program(command: str, user: str = "") -> str:
+    """Return `PATH: REASON` if a shell command starts with an absolute path that cannot be executed, or else "".
+
+    `user` is the user that will run the command, or "" for the current one. Another user may have different
+    permissions, so in that case only problems that affect every user are reported.
+    """
+    match = _LEADING_PATH.match(command)
+    if not match:
+        return ""
+    path = match[1]
+    try:
+        mode = os.stat(path).st_mode
+    except OSError as error:
+        return "" if user and isinstance(error, PermissionError) else f"{path}: {error.strerror}"
+    is_executable = mode & 0o111 if user else os.access(path, os.X_OK)
+    if not stat.S_ISREG(mode) or not is_executable:
+        return f"{path}: is not an executable file"
+    if _has_windows_shebang(path):
+        return f"{path}: cannot be executed: save it with Unix line endings and without a byte order mark"
+    return ""
+
+
+def _has_windows_shebang(path: str) -> bool:
+    """Return True if a byte order mark or a CRLF hides the script's `#!` interpreter from the kernel.
+
+    Returns False if the file cannot be read.
+    """
+    try:
+        with open(path, "rb") as file:
+            return bool(_WINDOWS_SHEBANG.match(file.readline(SHEBANG_BYTES_MAX)))
+    except OSError:
+        return False
+
+
+def seed_warnings(seeds: Iterable[str]) -> Iterator[str]:
+    """Yield warnings for the `file:` and `exec:` seeds that cannot be used.
+
+    These are not errors, because the daemon starts without such a seed and keeps retrying it.
+    """
+    for seed in seeds:
+        scheme, target = split_seed(seed)
+        if scheme == "exec" and (problem := check_program(target)):
+            yield f"seeds {problem}"
+        if scheme == "file":
+            yield from (f"seeds {problem}" for problem in _seed_file_problems(target))
+
+
+def _seed_file_problems(path: str) -> Iterator[str]:
+    """Yield a message if the seed file is unreadable or empty, and one for each of its first invalid addresses."""
+    try:
+        entries = parse_seed_lines(read_text(path, errors="replace"))
+    except ConfigError as error:
+        yield str(error)
+        return
+    if not entries:
+        yield f"{path}: contains no addresses"
+    invalid = [f"{path}:{line}: {text!r} is not an address" for line, text in entries if not is_address(text)]
+    yield from invalid[:INVALID_SEEDS_SHOWN_MAX]
+    if len(invalid) > INVALID_SEEDS_SHOWN_MAX:
+        yield f"{path}: invalid addresses not shown: {len(invalid) - INVALID_SEEDS_SHOWN_MAX}"
+
+
+def comma_warnings(config: Config) -> Iterator[str]:
+    """Yield a warning for each tag, interface or event name that looks like a comma-separated list but is one value."""
+    for key, value in config.serf_config().tags.items():
+        if intended_tags := split_comma_separated_tags(key, value):
+            yield (
+                f"{config.node.tags_file or config.where('node', 'tags')}: {key} is one tag with the value "
+                f"{quote(value)}; for several, write {Tags().show(intended_tags)}, or repeat --tag"
+            )
+    for name in config.discovery.interfaces:
+        if "," in name:
+            yield f"{config.where('discovery', 'interfaces')}: {_single_name_warning(name, name.split(','))}"
+    for handler in config.handlers:
+        for kind, name in handler.filters:
+            if "," in name:
+                warning = _single_name_warning(f"{kind}:{name}", _split_filter(kind, name))
+                yield f"handler {handler.script}: {warning}"
+
+
+def _split_filter(kind: str, name: str) -> list[str]:
+    """Return the filters that were probably intended by the filter `kind:name`, whose name contains commas.
+
+    For example, "user:a,b,query:c" becomes "user:a", "user:b" and "query:c".
+    """
+    first, *others = [part.strip() for part in name.split(",")]
+    filters = [f"{kind}:{first}"]
+    for part in others:
+        has_own_kind = part.partition(":")[0] in KINDS
+        filters.append(part if has_own_kind else f"{kind}:{part}")
+    return filters
+
+
+def _single_name_warning(text: str, intended_names: Iterable[str]) -> str:
+    """Return the warning that `text` is a single name, with the TOML list of `intended_names` to write instead."""
+    suggestion = toml_array(name.strip() for name in intended_names)
+    return f"{quote(text)} is treated as one name; for several, write {suggestion}"
+
+
+def readable_key_warnings(config: Config) -> Iterator[str]:
+    """Yield a warning for each world-readable settings file that sets the encryption key or the RPC key."""
+    secrets = [config.explicit.get(name) for name in (("encryption", "key"), ("rpc", "auth_key"))]
+    for path in dict.fromkeys(secret.source.path for secret in secrets if secret and secret.value):
+        if path and os.stat(path).st_mode & stat.S_IROTH:
+            yield f"{path}: every user can read the key; run: chgrp {SERVICE_USER} {path} && chmod 640 {path}"
+
+
+def untrusted_file_warnings(path: str) -> Iterator[str]:
+    """Yield a warning if the file defines handlers that the handler service will refuse.
+
+    That service accepts handlers only from files that no user other than root can change.
+    """
+    try:
+        check_owner(path)
+    except ConfigError as error:
+        if handlers_in(path):
+            yield f"the handlers in this file will not run: {error}"
+
+
+def _count_of(number: int, noun: str) -> str:
+    """Format a count with its noun, as in "no warnings", "1 warning" or "2 warnings"."""
+    return f"1 {noun}" if number == 1 else f"{number or 'no'} {noun}s"

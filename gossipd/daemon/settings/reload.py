@@ -1,0 +1,323 @@
+"""Reloads the settings on SIGHUP or at a client's request, and applies the changes that need no restart.
+
+A reload first does everything that can fail: it reads the files, then stores new tags and a new key. Only then does it
+pass the new settings to the subsystems. Reloads run one at a time.
+
+A failed reload is a fault, because the daemon does not do what its files say, and its next start would probably fail.
+The fault ends with a successful reload, or when the files again contain the settings that were last loaded.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+import trio
+
+from gossipd.config.schema import CORE_SETTINGS, HANDLER, SERVICE, Config
+from gossipd.core.commands import AdoptKey, SetTags
+from gossipd.core.serf.tags import check_room
+from gossipd.daemon.access import Permissions
+from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
+from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.gossip.seeds import Seeds
+from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher
+from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.log.output import change_level
+from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.settings.validation import resolve_permissions
+from gossipd.daemon.state.store import StateStore, tag_changes
+from gossipd.daemon.system.threads import in_thread
+from gossipd.daemon.tasks import Tasks
+from gossipd.errors import CommandError, ConfigError, GossipdError
+from gossipd.model.troubles import TroubleCause
+
+FILE_TIMEOUT_S = 10.0  # Reading or writing may hang, for example on a network file system.
+WAITING_MAX = 16  # At most this many reloads wait for the current one; further ones are rejected.
+RECHECK_S = 5.0  # After a failed reload, the files are read again at this interval.
+
+# An error may quote a value from the files, so only those who may reload get to see it.
+INVALID_FILES = Fault(
+    TroubleCause.SETTINGS,
+    "a reload failed, so the old settings remain in effect; with these settings files, the next start may fail",
+    "correct the errors that this command shows, and run it again: gossipctl reload",
+)
+NOT_APPLIED = Fault(
+    TroubleCause.SETTINGS, "a reload failed, so the old settings remain in effect", "run: gossipctl reload"
+)
+
+log = logging.getLogger("gossipd.settings")
+
+
+@dataclass(frozen=True, slots=True)
+class Changes:
+    """The result of a reload. Settings are named SECTION.KEY; `handler` and `service` stand for all such tables."""
+
+    applied: list[str]
+    needs_restart: list[str]  # This includes changes from earlier reloads.
+    warnings: Sequence[str] = ()
+
+    def __str__(self) -> str:
+        parts = []
+        if self.applied:
+            parts.append(f"applied: {', '.join(self.applied)}")
+        if self.needs_restart:
+            parts.append(f"needs a restart: {', '.join(self.needs_restart)}")
+        return "; ".join(parts) or "nothing changed"
+
+
+class Reloader:
+    """Reads the settings again and passes each changed section to the subsystem that uses it."""
+
+    def __init__(
+        self,
+        *,
+        settings: Settings,
+        read: Callable[[], Config],
+        restart_only: Collection[tuple[str, str]],
+        engine: Engine,
+        store: StateStore,
+        seeds: Seeds,
+        discovery: DiscoverySupervisor,
+        dispatcher: Dispatcher,
+        update_checks: Callable[[], None],
+        set_permissions: Callable[[Permissions], None],
+        tasks: Tasks,
+    ) -> None:
+        """`read` reads the files and flags; it is called in a thread. `restart_only` lists the settings that a reload
+        does not change. `update_checks` applies the services of the settings that are in effect. `set_permissions`
+        changes who may use the RPC socket.
+        """
+        self._settings = settings
+        self._read = read
+        self._restart_only = restart_only
+        self._engine = engine
+        self._store = store
+        self._seeds = seeds
+        self._discovery = discovery
+        self._dispatcher = dispatcher
+        self._update_checks = update_checks
+        self._set_permissions = set_permissions
+        self._tasks = tasks
+        self._permissions: Permissions | None = None  # The first reload always applies the permissions.
+        self._permissions_changed = trio.Event()
+        self._lock = trio.Lock()
+        self._reading = threading.Lock()
+        self._failed = trio.Event()  # This is set while a failed reload is a fault.
+
+    def start_reload(self, done: Done | None = None) -> None:
+        """Reload in the background and log the result. `done` receives the `Changes` or the error."""
+        self._tasks.start(self._reload_and_log, done)
+
+    async def _reload_and_log(self, done: Done | None) -> None:
+        changes = None
+        error = "internal error"
+        with self._engine.guard:
+            try:
+                changes = await self.reload()
+                error = ""
+                log.info("settings reloaded, %s", changes)
+                for warning in changes.warnings:
+                    log.warning("%s", warning)
+            except (GossipdError, OSError) as failure:
+                error = str(failure)
+                for line in error.splitlines():  # There is one line for each invalid setting.
+                    log.error("settings not reloaded: %s", line)
+        if done:
+            done(changes, error)
+
+    async def reload(self) -> Changes:
+        """Reload the settings and return what changed.
+
+        Raises ConfigError, or whatever `read` raises. Nothing has changed in that case, except that the tags may have
+        been saved if saving the key fails.
+        """
+        if self._lock.statistics().tasks_waiting >= WAITING_MAX:
+            raise ConfigError(f"more than {WAITING_MAX} reloads are waiting")
+        async with self._lock:
+            with self._fault_on_error(INVALID_FILES):
+                latest, permissions = await self._read_in_thread()
+            with self._fault_on_error(NOT_APPLIED):
+                config = latest.with_settings_from(self._settings.config, self._settings_to_keep(latest))
+                with trio.move_on_after(FILE_TIMEOUT_S) as scope:
+                    self._require_room(config)
+                    await self._store_tags(config)
+                    await self._store_key(config)
+                if scope.cancelled_caught:
+                    raise ConfigError(f"cannot write the tags or the key: timed out after {FILE_TIMEOUT_S:.0f} s")
+                self._require_room(config)  # A client may have set further tags meanwhile.
+            self._end_fault()
+            changes = self._apply(config, latest, permissions)
+            with self._engine.guard:
+                try:
+                    self._dispatcher.run_members_handlers()  # Templates may have changed even if no setting has.
+                    await self._dispatcher.confirm_handlers(has_checks=config.has_check_commands)
+                except GossipdError as error:
+                    changes = replace(changes, warnings=[*changes.warnings, str(error)])
+            with trio.move_on_after(FILE_TIMEOUT_S):
+                await self._store.record_reload(self._settings.config)
+                await self._delete_superseded_tags()
+            return changes
+
+    async def watch_failed_reloads(self) -> None:
+        """After each failed reload, read the files every RECHECK_S and update the fault, until it has ended."""
+        while True:
+            await self._failed.wait()
+            await trio.sleep(RECHECK_S)
+            async with self._lock:
+                if self._failed.is_set():
+                    await self._recheck_files()
+
+    async def _recheck_files(self) -> None:
+        """End the fault if the files have been restored. Nothing is applied, since their editor may not be done."""
+        with suppress(GossipdError, OSError), self._fault_on_error(INVALID_FILES):
+            latest, _ = await self._read_in_thread()
+            if self._settings.were_last_read(latest):
+                self._end_fault()
+            else:
+                self._engine.faults.report(self, NOT_APPLIED)
+
+    @contextmanager
+    def _fault_on_error(self, fault: Fault) -> Iterator[None]:
+        """Report `fault` if the block raises an exception, and wake `watch_failed_reloads`."""
+        try:
+            yield
+        except Exception:
+            self._engine.faults.report(self, fault)
+            self._failed.set()
+            raise
+
+    def _end_fault(self) -> None:
+        self._engine.faults.clear(self)
+        if self._failed.is_set():
+            self._failed = trio.Event()
+
+    async def wait_for_new_permissions(self) -> None:
+        """Wait until a reload has changed the RPC permissions and has finished.
+
+        Clients that lost their permissions can then be disconnected. If one of them requested the reload, it has its
+        reply by that time.
+        """
+        await self._permissions_changed.wait()
+        self._permissions_changed = trio.Event()
+        async with self._lock:
+            pass
+
+    async def _read_in_thread(self) -> tuple[Config, Permissions]:
+        """Return the result of `_read_settings`. Raises ConfigError after FILE_TIMEOUT_S, or whatever `read` raises."""
+        with trio.move_on_after(FILE_TIMEOUT_S):
+            return await in_thread(self._read_settings)
+        raise ConfigError(f"cannot read the settings files: timed out after {FILE_TIMEOUT_S:.0f} s")
+
+    def _read_settings(self) -> tuple[Config, Permissions]:
+        """Read the settings and look up their users and groups. This blocks, so it runs in a thread.
+
+        While one such thread hangs, further calls fail immediately, so that threads do not accumulate.
+        """
+        if not self._reading.acquire(blocking=False):
+            raise ConfigError("cannot read the settings files: an earlier reload is still waiting for them")
+        try:
+            config = self._read()
+            return config, resolve_permissions(config)
+        finally:
+            self._reading.release()
+
+    def _settings_to_keep(self, latest: Config) -> set[tuple[str, str]]:
+        """Return the settings that keep their current value until a restart."""
+        kept = set(self._restart_only)
+        if latest.node.tags_file != self._settings.config.node.tags_file:
+            kept.add(("node", "tags"))  # The tags come from the new file, whose name is not in effect yet.
+        return kept
+
+    async def _store_tags(self, config: Config) -> None:
+        """Set and store the tags that changed in the settings; others stay as clients left them. Raises ConfigError."""
+        changed, deleted = tag_changes(self._settings.config.serf_config().tags, config.serf_config().tags)
+        # A tags file loses a tag when a managed one replaces it, and nothing remains to be deleted then.
+        deleted = [name for name in deleted if name not in self._settings.config.managed_tags()]
+        if not changed and not deleted:
+            return
+        reply = await self._engine.run_command(SetTags(changed, deleted))
+        # If only the broadcast timed out, the other members receive the tags later, provided that this node stays.
+        spreads_later = reply.applied and not self._engine.life.end_requested.is_set()
+        if reply.error and not spreads_later:
+            raise ConfigError(f"{config.where('node', 'tags')}: {reply.error}")
+
+    def _require_room(self, config: Config) -> None:
+        """Raise ConfigError unless the services and `once` handlers of `config` fit beside the tags that it leaves."""
+        if managed := config.managed_tags():
+            serf = config.serf_config()
+            changed, deleted = tag_changes(self._settings.config.serf_config().tags, serf.tags)
+            current = self._engine.node.serf.local_node.tags
+            tags = {name: value for name, value in current.items() if name not in deleted}
+            try:
+                check_room(tags | changed, managed, serf.protocol)
+            except CommandError as error:
+                raise ConfigError(f"{error.full}; remove a service, or a tag from: gossipctl tags list") from None
+
+    async def _delete_superseded_tags(self) -> None:
+        """Delete the saved tags that managed ones have replaced, or they would return unchecked when those end."""
+        if self._settings.config.managed_tags():
+            local_node = self._engine.node.serf.local_node
+            if superseded := [name for name in local_node.tags if name in local_node.managed_tags]:
+                await self._engine.run_command(SetTags({}, superseded))
+
+    async def _store_key(self, config: Config) -> None:
+        """Add the configured key to the keyring and encrypt with it, if that key is new. Raises ConfigError."""
+        if config.encryption.key == self._settings.config.encryption.key:
+            return
+        key = self._store.new_primary_key(config, self._engine.node.keyring.keys)
+        if key:
+            reply = await self._engine.run_command(AdoptKey(key))
+            if reply.error:
+                raise ConfigError(f"{config.where('encryption', 'key')}: {reply.error}")
+
+    def _apply(self, config: Config, latest: Config, permissions: Permissions) -> Changes:
+        """Pass the changed settings to the subsystems and put `config` into effect."""
+        changed = self._settings.config.changed_settings(config)
+        applied = [".".join(name) for name in changed]
+        sections = {section for section, _ in changed}
+        steps: list[Callable[[], None]] = []
+        if not sections.isdisjoint(CORE_SETTINGS):
+            steps.append(partial(self._configure_node, config))
+        if "join" in sections:
+            steps.append(partial(self._seeds.replace, config.join))
+        if "discovery" in sections:
+            steps.append(self._discovery.restart)
+        if "rpc" in sections or permissions != self._permissions:  # A name may resolve to another ID now.
+            steps.append(partial(self._change_permissions, permissions))
+        if "log" in sections:
+            steps.append(partial(change_level, config.log.level))
+        if config.handlers != self._settings.config.handlers:
+            steps.append(partial(self._dispatcher.replace, config.handlers))
+            applied.append(HANDLER)
+        if config.services != self._settings.config.services:
+            applied.append(SERVICE)
+        # This happens in the same step as the change of handlers, because members rely on the tags for `once`.
+        if (managed := config.managed_tags()) != self._settings.config.managed_tags():
+            replace_tags = partial(self._engine.node.serf.local_node.replace_managed_tags, managed)
+            steps.append(partial(self._engine.run_in_core, replace_tags))
+        for step in steps:
+            with self._engine.guard:  # A bug in one subsystem must not prevent the others from being updated.
+                step()
+        self._settings.replace(config, latest)
+        with self._engine.guard:
+            self._update_checks()
+        warnings = [*latest.notices]
+        if overrides := self._settings.describe_tag_overrides():
+            warnings.append(f"{config.where('node', 'tags')}: {overrides}")
+        return Changes(applied, self._settings.needing_restart(), warnings)
+
+    def _configure_node(self, config: Config) -> None:
+        """Pass the protocol settings to the engine and the core."""
+        self._engine.survives_name_conflict = config.node.on_name_conflict == "stay"
+        self._engine.run_in_core(partial(self._engine.node.configure, config.core_values()))
+
+    def _change_permissions(self, permissions: Permissions) -> None:
+        """Apply new RPC permissions, and wake `wait_for_new_permissions`."""
+        self._permissions = permissions
+        self._set_permissions(permissions)
+        self._permissions_changed.set()

@@ -1,0 +1,152 @@
+"""Finds the tags that set the members with a problem apart from the others, such as `rack=r7`.
+
+Any few members with eight tags each have some tag in common, so a tag is reported only if it says something:
+
+* Most of the other live members do not have it.
+* Either most of the members that have it are affected, or chance would rarely pick so many of them.
+
+A candidate is one tag, or a few values of one key, as when two racks have failed. The best candidate is the one that
+chance is least likely to produce. The search is then repeated among the members that lack it, and among those that have
+it, to narrow it down: to the database servers of one zone, for example.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+from math import lgamma, log
+from typing import NamedTuple
+
+from gossipd.model.ranges import name_order
+from gossipd.model.services.tags import DRAIN_ALL, DRAIN_PREFIX, ONCE_PREFIX, SERVICE_PREFIX
+from gossipd.text import pluralize, printable
+
+SHARED_TAGS_MAX = 4  # how many tags are reported for one set of members
+RARE_CHANCE = 0.001  # a tag that chance would yield more often than this may be a coincidence
+PARTIAL_MEMBERS_MIN = 3  # a tag that only some of the affected members have counts if there are this many of them
+PARTIAL_SHARE_MIN = 0.75  # and, if it may be a coincidence, only if they are this share of the affected members
+
+Tags = Mapping[str, str]
+
+
+class SharedTag(NamedTuple):
+    """A tag, with how many of the affected members have it, and how many other live members.
+
+    If there are `services`, only the other members that run all of them are counted.
+    """
+
+    key: str
+    value: str
+    affected: int
+    others: int
+    services: tuple[str, ...] = ()
+
+    def describe(self, affected_total: int) -> str:
+        """Return a printable sentence about this tag, for a problem that has `affected_total` members."""
+        who = f"{self.affected} of them"
+        if self.affected == affected_total:
+            who = "both" if affected_total == 2 else "all"
+        which = f" that {'run' if self.others > 1 else 'runs'} {' and '.join(self.services)}" if self.services else ""
+        rest = f"no other live member{which} has it"
+        if self.others:
+            rest = f"so {'does' if self.others == 1 else 'do'} {pluralize(self.others, 'other live member')}{which}"
+        return printable(f"{who} have {self.key}={self.value}; {rest}")
+
+
+class _Candidate(NamedTuple):
+    """Some values of one key. `log_chance` is the logarithm of the probability that chance would do as well."""
+
+    log_chance: float
+    key: str
+    values: tuple[str, ...]
+
+    @property
+    def rank(self) -> tuple[float, int]:
+        """A sort key with the best first. One zone says more than the list of its racks."""
+        return self.log_chance, len(self.values)
+
+
+def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[SharedTag]:
+    """Return the tags that are typical of the `affected` members, the most telling first.
+
+    Both arguments have the tags of each member, and `others` are the members that are alive and not affected.
+    """
+    found = dict.fromkeys(islice(_search(affected, others), SHARED_TAGS_MAX))
+    return [SharedTag(key, value, _count(affected, key, value), _count(others, key, value)) for key, value in found]
+
+
+def _search(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[tuple[str, str]]:
+    """Yield the best tags, then those for the members that they leave unexplained, then those that narrow them down."""
+    candidates = sorted(_candidates(affected, others), key=lambda candidate: (candidate.rank, candidate.key))
+    if not candidates:
+        return
+    best, *equals = (candidate for candidate in candidates if candidate.rank == candidates[0].rank)
+
+    def having_it(members: Sequence[Tags], has_it: bool) -> list[Tags]:
+        return [tags for tags in members if (tags.get(best.key) in best.values) == has_it]
+
+    yield from ((best.key, value) for value in best.values)
+    unexplained = having_it(affected, False)
+    if len(unexplained) >= PARTIAL_MEMBERS_MIN:
+        yield from _search(unexplained, having_it(others, False))
+    # Tags that describe the same members, such as a rack and its switch, are equally good.
+    yield from ((equal.key, value) for equal in equals for value in equal.values)
+    yield from _search(having_it(affected, True), having_it(others, True))
+
+
+def _count(members: Sequence[Tags], key: str, value: str) -> int:
+    return sum(tags.get(key) == value for tags in members)
+
+
+def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_Candidate]:
+    """Yield the candidates that are worth reporting."""
+    counts: dict[str, dict[str, int]] = {}
+    for tags in affected:
+        for key, value in tags.items():
+            by_value = counts.setdefault(key, {})
+            by_value[value] = by_value.get(value, 0) + 1
+    for key, by_value in counts.items():
+        hits = {value: count for value, count in by_value.items() if count >= 2}
+        if not hits or _is_managed(key):
+            continue
+        misses = dict.fromkeys(hits, 0)
+        for tags in others:
+            if key in tags and tags[key] in misses:
+                misses[tags[key]] += 1
+        choices: list[tuple[str, ...]] = [(value,) for value in hits]
+        mostly_affected = sorted((value for value in hits if hits[value] > misses[value]), key=name_order)
+        if 2 <= len(mostly_affected) <= SHARED_TAGS_MAX:
+            choices.append(tuple(mostly_affected))
+        for values in choices:
+            hit = sum(hits[value] for value in values)
+            missed = sum(misses[value] for value in values)
+            log_chance = _log_chance(hit, missed, len(affected), len(others))
+            # In a small cluster, chance often offers several values that cover the affected members together.
+            is_credible = len(values) == 1 or log_chance < log(RARE_CHANCE) or (hit, missed) == (len(affected), 0)
+            if is_credible and _is_telling(hit, missed, len(affected), len(others), log_chance):
+                yield _Candidate(log_chance, key, values)
+
+
+def _is_managed(key: str) -> bool:
+    """Return True for the tags that gossipd sets itself. They follow from a problem rather than explain it."""
+    return key == DRAIN_ALL or key.startswith((SERVICE_PREFIX, DRAIN_PREFIX, ONCE_PREFIX))
+
+
+def _is_telling(hit: int, missed: int, affected: int, others: int, log_chance: float) -> bool:
+    """Return True if a tag is worth reporting that `hit` of the `affected` have, and `missed` of the `others`."""
+    if 2 * missed > others or not others or hit * others <= missed * affected:
+        return False
+    is_rare = log_chance < log(RARE_CHANCE)
+    if hit == affected:
+        return is_rare or hit >= missed
+    return hit >= PARTIAL_MEMBERS_MIN and hit > missed and (is_rare or hit >= PARTIAL_SHARE_MIN * affected)
+
+
+def _log_chance(hit: int, missed: int, affected: int, others: int) -> float:
+    """Return the logarithm of the hypergeometric probability that exactly `hit` of the affected members have a tag."""
+    return _log_choices(affected, hit) + _log_choices(others, missed) - _log_choices(affected + others, hit + missed)
+
+
+def _log_choices(total: int, chosen: int) -> float:
+    """Return the logarithm of the binomial coefficient."""
+    return lgamma(total + 1) - lgamma(chosen + 1) - lgamma(total - chosen + 1)

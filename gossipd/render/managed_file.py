@@ -1,0 +1,255 @@
+"""Replaces another program's configuration file: only with text that passes its check, and always with a reload.
+
+All state is kept next to the file, under hidden names that programs skip when they read a whole directory:
+
+* `.FILE.new` holds the new text while it is checked or about to be installed.
+* `.FILE.old` holds the previous text until the check and the reload have succeeded. If a run is killed before that, the
+  next run finds this file and repeats both.
+* `.FILE.orig` holds the file as it was before it was first replaced.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from errno import EBUSY
+from fcntl import LOCK_EX, LOCK_NB, flock
+from hashlib import sha256
+from io import FileIO
+from shlex import quote
+
+from gossipd.client.blocking import ClientError
+from gossipd.ctl.text.output import warn
+from gossipd.render.permissions import FilePermissions
+
+STDERR_FD = 2
+CREATED_XATTR = "user.gossipd.created"  # marks a file that render created, which therefore has no original to save
+
+
+class Rejected(ClientError):
+    """The file cannot be updated with this text, because the template, the check or the file system rejects it."""
+
+
+@contextmanager
+def lock_directory(directory: str) -> Iterator[None]:
+    """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it does not exist."""
+    try:
+        descriptor = os.open(directory, os.O_RDONLY)
+    except FileNotFoundError:
+        raise Rejected(f"there is no directory {directory}") from None
+    try:
+        try:
+            flock(descriptor, LOCK_EX | LOCK_NB)
+        except BlockingIOError:
+            warn(f"waiting for another gossipctl that writes in {directory}")
+            flock(descriptor, LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def hidden_sibling(path: str, suffix: str) -> str:
+    """Return the path of the hidden file `.FILE.SUFFIX` in the same directory as `path`."""
+    return os.path.join(os.path.dirname(path), f".{os.path.basename(path)}.{suffix}")
+
+
+class ManagedFile:
+    """A context manager for one attempt to change a file. Unless `update` commits a text, the file is restored.
+
+    `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
+    Without {}, the command can read only the real file, so the text is installed there for the check.
+    """
+
+    def __init__(self, path: str, check: str, reload: str) -> None:
+        """Read the file and the state of earlier runs. Raises Rejected or OSError."""
+        if os.path.exists(path) and not os.path.isfile(path):
+            raise Rejected("it is not a regular file")
+        self._path = path
+        self._check_command = check
+        self._reload_command = reload
+        self._new_path = hidden_sibling(path, "new")
+        self._old_path = hidden_sibling(path, "old")
+        self._original_path = hidden_sibling(path, "orig")
+        self._before = read_if_exists(path)  # None if the file does not exist yet
+        self._interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
+        self._saves_original = bool(self._before) and not (
+            os.path.exists(self._original_path) or CREATED_XATTR in FilePermissions.of(path).attributes
+        )
+        self._uncommitted = False  # the file may hold text that has to be rolled back
+        self._check_statuses: dict[bytes, int] = {}  # the check's exit status, by the SHA-256 of the text
+
+    def __enter__(self) -> ManagedFile:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        _remove_if_exists(self._new_path)
+        if self._uncommitted:
+            self._roll_back()
+            if self._interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
+                _create_file(self._old_path, read_if_exists(self._path) or b"", self._path)
+
+    def check(self, text: bytes) -> None:
+        """Run the check command on `text`, at most once for each text. Raises Rejected if it fails."""
+        # Unchanged text needs no check, unless another text was checked first: the check may now reject everything.
+        is_known_good = text == self._before and not self._interrupted and not self._check_statuses
+        if not self._check_command or is_known_good:
+            return
+        digest = sha256(text).digest()
+        if digest not in self._check_statuses:
+            if "{}" in self._check_command:
+                _create_file(self._new_path, text, self._path)
+            else:
+                self._install(text)
+            self._check_statuses[digest] = _run_shell(self._check_command.replace("{}", quote(self._new_path)))
+        if status := self._check_statuses[digest]:
+            raise Rejected(f"the --check command {_describe_exit(status)}")
+
+    def update(self, text: bytes) -> bool:
+        """Install `text` and run the reload command. Returns False if the file was already up to date.
+
+        Raises ClientError or OSError on failure, and the file then has its previous content.
+        """
+        if text == self._before and not self._interrupted:
+            return False
+        self._install(text)
+        self._uncommitted = False  # if this run is interrupted from now on, the text stays and the next run reloads
+        status = _run_shell(self._reload_command) if self._reload_command else 0
+        if status:
+            self._roll_back()
+            _run_shell(self._reload_command)
+            raise ClientError(
+                f"{self._path} not updated: the --reload command {_describe_exit(status)}; "
+                "the previous content was restored"
+            )
+        _remove_if_exists(self._old_path)
+        if self._saves_original and os.path.exists(self._original_path):
+            warn(f"the original content is saved in {self._original_path}")
+        return True
+
+    def _install(self, text: bytes) -> None:
+        """Put `text` into the real file, first saving the previous text and, if necessary, the original."""
+        if not self._uncommitted:
+            if not self._interrupted:
+                _create_file(self._old_path, self._before or b"", self._path)
+            self._uncommitted = True
+            if self._saves_original and not self._interrupted:
+                _create_file(self._original_path, self._before or b"", self._path)
+        if text != read_if_exists(self._path):
+            _create_file(self._new_path, text, self._path)
+            _replace(self._path, self._new_path)
+
+    def _roll_back(self) -> None:
+        """Restore the saved text, or remove the file if it did not exist, and delete the backup copies."""
+        if self._before is None:
+            _remove_if_exists(self._path)
+        elif read_if_exists(self._old_path) != read_if_exists(self._path):
+            _replace(self._path, self._old_path)
+        _remove_if_exists(self._old_path)
+        if self._saves_original:
+            _remove_if_exists(self._original_path)
+
+
+def read_if_exists(path: str) -> bytes | None:
+    """Return the content of the file, or None if it does not exist."""
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except FileNotFoundError:
+        return None
+
+
+def replace_state_file(path: str, text: bytes | None) -> None:
+    """Atomically replace one of render's hidden files, or remove it if `text` is None. Raises OSError."""
+    if text is None:
+        _remove_if_exists(path)
+    elif text != read_if_exists(path):
+        _create_file(f"{path}.new", text, path)
+        os.replace(f"{path}.new", path)
+
+
+def _create_file(path: str, text: bytes, like: str) -> None:
+    """Create the file `path` with `text` and the permissions of the file `like`, and sync it to disk.
+
+    If this user may not set those permissions, the file stays private. If `like` does not exist, the file is readable
+    by all and marked with CREATED_XATTR. Raises Rejected or OSError.
+    """
+    permissions = FilePermissions.of(like) if os.path.exists(like) else None
+    _remove_if_exists(path)
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else 0o644)
+    except PermissionError:
+        raise Rejected(
+            f"this user may not create files in {os.path.dirname(path)}, where render keeps its copies"
+        ) from None
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(text)
+            file.flush()
+            with suppress(OSError):  # `_replace` notices if the permissions differ
+                if permissions:
+                    permissions.apply(descriptor)
+                else:
+                    os.setxattr(descriptor, CREATED_XATTR, b"")
+            os.fsync(descriptor)
+    except BaseException:
+        _remove_if_exists(path)  # a later run must not mistake an incomplete copy for the previous text
+        raise
+
+
+def _replace(path: str, source: str) -> None:
+    """Move the content of `source` into `path`, and remove `source`.
+
+    This is an atomic rename if `source` has the same permissions and `path` is not a mount point. Otherwise `path` is
+    overwritten in place. Raises Rejected or OSError.
+    """
+    lost_permissions = (
+        FilePermissions.of(path).describe_difference(FilePermissions.of(source)) if os.path.exists(path) else ""
+    )
+    if not lost_permissions:
+        try:
+            return os.replace(source, path)
+        except OSError as error:
+            if error.errno != EBUSY:
+                raise
+    elif os.access(path, os.W_OK):
+        warn(
+            f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost_permissions}"
+        )
+    else:
+        raise Rejected(f"this user may not write to it, and cannot give a new file {lost_permissions}")
+    with open(path, "r+b", buffering=0) as file:
+        before = file.read()
+        try:
+            _overwrite(file, read_if_exists(source) or b"")
+        except OSError:
+            _overwrite(file, before)  # even a full disk has room for the previous content
+            raise
+    _remove_if_exists(source)
+
+
+def _overwrite(file: FileIO, text: bytes) -> None:
+    """Overwrite the whole content of an open, unbuffered file with `text`."""
+    file.seek(0)
+    while text:
+        text = text[file.write(text) :]
+    file.truncate()
+
+
+def _remove_if_exists(path: str) -> None:
+    with suppress(FileNotFoundError):
+        os.unlink(path)
+
+
+def _run_shell(command: str) -> int:
+    """Run `command` with /bin/sh, and return its exit status, or minus the number of the signal that killed it.
+
+    Its output goes straight to standard error. A pipe would make gossipctl wait for any background process it starts.
+    """
+    return subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, stdout=STDERR_FD).returncode
+
+
+def _describe_exit(status: int) -> str:
+    """Describe a result of `_run_shell`, such as "exited with status 1"."""
+    return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"

@@ -1,0 +1,41 @@
+"""The sequential tests for loss."""
+
+from __future__ import annotations
+
+from math import inf
+from random import Random
+
+import pytest
+
+from gossipd.core.diagnosis.paths.loss import REPAIRED_AFTER, evidence_of_acks, summarize
+from gossipd.core.diagnosis.paths.path import Trial
+
+
+def pings(pattern: str) -> list[Trial]:
+    """Return one ping a second: acknowledged for each ".", and lost for each "x"."""
+    return [Trial(float(at), at + 0.001 if mark == "." else inf) for at, mark in enumerate(pattern)]
+
+
+def random_pattern(rng: Random, loss: float, count: int) -> str:
+    return "".join("x" if rng.random() < loss else "." for _ in range(count))
+
+
+@pytest.mark.parametrize(("loss", "at_least", "at_most"), [(0.02, 0, 0), (0.10, 150, 200), (0.19, 200, 200)])
+def test_how_many_of_200_runs_of_400_pings_fail(loss, at_least, at_most):
+    runs = [summarize(pings(random_pattern(Random(seed), loss, 400)), 0.0, inf) for seed in range(1, 201)]
+    assert at_least <= sum(run.has_failed for run in runs) <= at_most
+
+
+def test_an_outage_is_not_loss():
+    assert not summarize(pings("." * 10 + "x" * 300 + "." * 10), 0.0, inf).has_failed
+
+
+def test_a_failure_lasts_until_enough_acks_in_a_row():
+    lossy = "x.." * 20 + "x"
+    assert summarize(pings(lossy + "." * (REPAIRED_AFTER - 1)), 0.0, inf).has_failed
+    assert not summarize(pings(lossy + "." * REPAIRED_AFTER), 0.0, inf).has_failed
+
+
+def test_acks_behind_a_ping_that_may_still_be_answered_do_not_count():
+    loss = summarize(pings("..x" + "." * 50), 0.0, lost_by=1.0)
+    assert loss.fresh_sent == 2 and evidence_of_acks(3) < loss.fresh_evidence <= evidence_of_acks(2)

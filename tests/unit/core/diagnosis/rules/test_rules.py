@@ -1,0 +1,319 @@
+"""The diagnosis of troubles from a node's evidence, with their wording and advice."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping
+from time import process_time
+from typing import Any
+
+import pytest
+
+from gossipd.core.addresses import pack_ip
+from gossipd.core.diagnosis.paths.path import Outcome, Test, Verdict
+from gossipd.core.diagnosis.rules.blame import Suspect
+from gossipd.core.diagnosis.rules.rules import (
+    EXPLANATIONS,
+    FLAP_QUIET_MIN_S,
+    KEY_MISMATCH_AGE_MAX_S,
+    LONG_STALL_S,
+    TOGETHER_S,
+    Evidence,
+    explain,
+    find_troubles,
+)
+from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause, classify
+from gossipd.core.swim.config import VERSIONS
+from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory, ProbeResult
+from gossipd.core.swim.table import DEAD, Member
+from gossipd.core.wire.messages import Dead
+from gossipd.model.troubles import Trouble, TroubleCause
+from tests.support.swim import Bench
+
+NOW = 1000.0
+HOSTS = {name: f"192.0.2.{number}" for number, name in enumerate(("ann", "bea", "cal", "dan", "me"), 1)}
+OTHER_HOST = "192.0.2.99"
+SILENT = "no response for 4.0 s, suspected by ann"
+
+
+def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
+    """Return a member's record. If `why` is given, the member was declared dead with that text at `changed`."""
+    record = Member(name, pack_ip(HOSTS.get(name, "192.0.2.50")), 7946, b"", VERSIONS, changed)
+    if why is not None:
+        record.set_state(DEAD, changed, f"declared dead by ann: {why}", classify(why))
+    return record
+
+
+def suspect(name: str, cause: str, test: str = "ping", has_control: bool = True) -> Suspect:
+    finding = Verdict(Test(test), Outcome.FAILED, "what was seen", TroubleCause(cause), 950.0)
+    return Suspect(name, (HOSTS[name], 7980), finding, has_control)
+
+
+def unrouted(name: str, has_control: bool) -> Suspect:
+    one = suspect(name, "unreachable", has_control=has_control)
+    return one._replace(finding=one.finding._replace(lacks_route=True))
+
+
+def uncontrolled(cause: str, test: str = "ping", names: Iterable[str] = ("ann", "bea")) -> dict[str, Any]:
+    """Return the evidence that these members fail a test, and that no member passes it."""
+    return {"up": list(names), "suspects": [suspect(name, cause, test, has_control=False) for name in names]}
+
+
+def troubles(
+    up: Iterable[str] = ("ann",),
+    failed: Iterable[Member] = (),
+    probes: Mapping[str, list[ProbeResult]] = {},
+    outages: Mapping[str, list[float]] = {},
+    stall_s: float = 1.6,
+    stalls: Iterable[float] = (),
+    key_mismatches: Mapping[str, float] = {},
+    dialled: bool = True,
+    **evidence: Any,
+) -> list[Trouble]:
+    """Return the troubles for this evidence. Further keyword arguments are fields of `Evidence`."""
+    history = ProbeHistory()
+    for name, results in probes.items():
+        for result in results:
+            history.add(name, result, 900.0)
+    for name, times in outages.items():
+        for began in times:
+            history.note_outage(name, began)
+    for moment in stalls:
+        history.note_timer_delay(stall_s, moment)
+    mismatches = {host: (since, dialled) for host, since in key_mismatches.items()}
+    others = [member(name) for name in up]
+    known = Evidence(
+        local=member("me"), history=history, others=others, failed=list(failed), key_mismatches=mismatches, **evidence
+    )
+    return find_troubles(known, NOW)
+
+
+def causes(*arguments: Any, **evidence: Any) -> list[tuple[str, str]]:
+    """Return the cause and the space-separated members of each trouble."""
+    return [(trouble.cause, " ".join(trouble.members)) for trouble in troubles(*arguments, **evidence)]
+
+
+@pytest.mark.parametrize(
+    ("why", "cause"),
+    [
+        ("port refused, seen by ann, bea", "crash"),
+        ("gossipd there responds late or not at all, but its machine does; no response for 4.0 s", "overload"),
+        ("has another encryption key, or none; no response for 4.0 s", "key"),
+        ("gossipd there was stopped; no response for 6.0 s", "crash"),
+        (SILENT, "down"),
+        ("", "down"),  # Serf's agents give no reason.
+        ("its dog ate it", "unknown"),  # Another version may send other reasons.
+    ],
+)
+def test_the_first_words_of_a_dead_messages_reason_decide_the_cause(why, cause):
+    bench = Bench()
+    (cal,) = bench.add("cal")
+    bench.states.on_dead(Dead(1, "cal", "ann", why), None, 900.0, bench.out)
+    assert causes(failed=[cal]) == [(cause, "cal")]
+
+
+def test_an_unknown_cause_is_shown_in_the_words_of_the_node_that_reported_it():
+    (trouble,) = troubles(failed=[member("cal", "its dog ate it")])
+    assert (trouble.reason, trouble.advice) == ("declared dead by ann: its dog ate it", "")
+
+
+def test_a_record_from_the_snapshot_is_reported_as_missing():
+    record = member("cal")
+    record.reason = MISSED_DEPARTURE_REASON
+    record.cause = Cause.MISSED_DEPARTURE
+    (trouble,) = troubles(failed=[record])
+    assert (trouble.cause, trouble.reason) == ("missing", "not seen since this node restarted")
+
+
+def test_every_known_cause_has_an_explanation():
+    assert set(EXPLANATIONS) == set(Cause) - {Cause.UNKNOWN}
+
+
+@pytest.mark.parametrize(
+    ("evidence", "expected"),
+    [
+        ({}, []),
+        # blame needs a control
+        ({"suspects": [suspect("ann", "loss", "loss")]}, [("loss", "ann")]),
+        ({"suspects": [suspect("ann", "tcp", "tcp"), suspect("bea", "tcp", "tcp")]}, [("tcp", "ann"), ("tcp", "bea")]),
+        (uncontrolled("loss", "loss"), [("loss", "")]),
+        (uncontrolled("loss", "loss", ["ann"]), [("loss", "ann")]),
+        (uncontrolled("udp there"), [("udp here", "")]),
+        (uncontrolled("key"), [("own key", "")]),
+        (uncontrolled("down"), [("isolated", "")]),
+        (uncontrolled("own firewall", names=["ann"]), [("own firewall", "")]),
+        (uncontrolled("advertise", "listed", ["ann"]), [("advertise", "")]),
+        (uncontrolled("crash"), [("crash", "ann"), ("crash", "bea")]),
+        (uncontrolled("advertise"), [("advertise", "ann"), ("advertise", "bea")]),
+        # An older trouble of one member does not make it a control for the others.
+        (
+            {"suspects": [suspect("cal", "tcp", "tcp"), *uncontrolled("tcp", "tcp")["suspects"]]},
+            [("tcp", ""), ("tcp", "cal")],
+        ),
+        ({"suspects": [unrouted("cal", True)], "failed": [member("cal", SILENT)]}, [("unreachable", "")]),
+        ({"suspects": [unrouted("cal", False)], "failed": [member("dan", SILENT)]}, [("isolated", "")]),
+        # A node that gets no acks cannot know who has failed.
+        ({**uncontrolled("udp here"), "failed": [member("cal", SILENT)]}, [("udp here", "")]),
+        ({**uncontrolled("tcp", "tcp"), "failed": [member("cal", SILENT)]}, [("tcp", ""), ("down", "cal")]),
+        # A sign of life replaces the cause of death.
+        ({"suspects": [suspect("cal", "unreachable")], "failed": [member("cal", SILENT)]}, [("unreachable", "cal")]),
+        # "All is well" needs proof.
+        ({"is_confirmed": False}, [("starting", "")]),
+        ({"is_confirmed": False, "up": []}, []),
+        ({"is_confirmed": False, **uncontrolled("unlisted", "listed")}, [("unlisted", "")]),
+        # outages
+        ({"outages": {"ann": [980.0, 990.0]}}, []),
+        ({"outages": {"ann": [970.0, 980.0, 990.0]}}, [("flapping", "ann")]),
+        ({"outages": {"ann": [NOW - FLAP_QUIET_MIN_S - back for back in (10, 5, 0)]}}, []),
+        ({"outages": {"ann": [800.0, 860.0, 920.0]}}, [("flapping", "ann")]),
+        ({"outages": {"me": [970.0, 980.0, 990.0]}}, [("flapping", "")]),
+        # keys
+        ({"key_mismatches": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)]}, [("key", "cal")]),
+        # that of another node at the same address, as the member was up meanwhile
+        (
+            {"key_mismatches": {HOSTS["cal"]: 900.0 - KEY_MISMATCH_AGE_MAX_S}, "failed": [member("cal", SILENT)]},
+            [("down", "cal")],
+        ),
+        (
+            {
+                "key_mismatches": {HOSTS["cal"]: 900.0 - KEY_MISMATCH_AGE_MAX_S},
+                "failed": [member("cal", SILENT)],
+                "up": [],
+            },
+            [("down", "cal")],
+        ),
+        ({"key_mismatches": {OTHER_HOST: 990.0}}, [("stranger", OTHER_HOST)]),
+        ({"key_mismatches": {HOSTS["ann"]: 990.0}}, []),  # it is up, so it has our key by now
+        ({"key_mismatches": {HOSTS["cal"]: 990.0}, "failed": [member("cal", SILENT)], "up": []}, [("own key", "")]),
+        (
+            {"key_mismatches": {OTHER_HOST: 990.0}, "up": [], "dialled": False},
+            [("stranger", OTHER_HOST)],
+        ),  # it came to us
+        # names
+        ({"name_conflicts": {OTHER_HOST: ("ann", 990.0)}}, [("name", "ann")]),
+        ({"name_conflicts": {HOSTS["bea"]: ("ann", 990.0)}, "up": ["ann", "bea"]}, []),  # it has another name by now
+        (
+            {"name_conflicts": {OTHER_HOST: ("ann", 990.0)}, "probes": {"ann": [ProbeResult.NO_EVIDENCE]}},
+            [],
+        ),  # it is moving there
+        ({"up": ["eve"], "failed": [member("dora", SILENT)]}, [("renamed", "dora")]),  # both at one address
+        (
+            {"name_conflicts": {OTHER_HOST: ("cal", 990.0)}, "failed": [member("cal", SILENT)]},
+            [("name", "cal"), ("down", "cal")],
+        ),
+        # members that are gone
+        ({"missing": {"cal": 1.0, "dan": 1.0}}, [("missing", "cal dan")]),
+        ({"missing": {"cal": 1.0}, "up": []}, [("isolated", "")]),
+        ({"isolated_since": 990.0, "failed": [member("cal", SILENT)]}, [("isolated", "")]),
+        # this process
+        ({"stalls": [NOW - STALL_WINDOW_S + 1, NOW]}, [("own overload", "")]),
+        ({"stalls": [NOW - STALL_WINDOW_S, NOW]}, []),
+        ({"stalls": [NOW], "stall_s": LONG_STALL_S}, [("own overload", "")]),
+    ],
+)
+def test_evidence_leads_to_a_cause(evidence, expected):
+    assert causes(**evidence) == expected
+
+
+def test_members_that_fall_silent_within_half_a_minute_have_one_trouble():
+    """A member that has been down for much longer does not prevent the grouping."""
+    times = {"bea": 100.0, "cal": 900.0, "dan": 900.0 + TOGETHER_S - 0.1}
+    assert causes(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
+        ("down", "bea"),
+        ("split", "cal dan"),
+    ]
+    times["dan"] += 0.1
+    assert causes(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
+        ("down", "bea"),
+        ("down", "cal"),
+        ("down", "dan"),
+    ]
+
+
+def test_a_group_of_silent_members_is_measured_from_its_first_failure():
+    """Failures that are each 20 s apart must not form one endless group."""
+    times = {"dan": 840.0, "bea": 800.0, "eve": 860.0, "cal": 820.0}
+    groups = troubles(failed=[member(name, SILENT, changed) for name, changed in times.items()])
+    assert [(group.cause, group.members, group.since) for group in groups] == [
+        ("split", ("bea", "cal"), 800.0),
+        ("split", ("dan", "eve"), 840.0),
+    ]
+
+
+def test_a_member_with_a_specific_cause_neither_joins_nor_divides_a_group_of_silent_ones():
+    failed = [member("bea", SILENT, 900.0), member("cal", "port refused", 901.0), member("dan", SILENT, 902.0)]
+    assert causes(failed=failed) == [("crash", "cal"), ("split", "bea dan")]
+
+
+@pytest.mark.parametrize(("stopped", "expected"), [(2, [("crash", "bea"), ("crash", "cal")]), (1, [("isolated", "")])])
+def test_this_node_is_not_reported_isolated_if_all_other_members_announced_a_stop(stopped, expected):
+    failed = [member(name, "gossipd there was stopped") for name in ("bea", "cal")]
+    for record in failed[:stopped]:
+        record.back_by = 900.0
+    assert causes(up=[], failed=failed, isolated_since=890.0) == expected
+
+
+def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
+    (own_key,) = troubles(up=[], key_mismatches={OTHER_HOST: 990.0})
+    assert own_key.reason == f"encryption key does not match that of {OTHER_HOST}"
+    assert own_key.advice == f'run "gossipctl invite" on {OTHER_HOST}, then run its output here'
+    (other_key,) = troubles(key_mismatches={HOSTS["cal"]: 990.0}, failed=[member("cal", SILENT)])
+    assert other_key.advice == 'run "gossipctl invite" here, then run its output on cal'
+
+
+def test_a_machine_that_replaces_a_failed_one_is_not_asked_to_change_its_name():
+    first, _ = troubles(name_conflicts={OTHER_HOST: ("cal", 990.0)}, failed=[member("cal", SILENT)])
+    assert first.advice == f"if {OTHER_HOST} replaces it, run: gossipctl forget cal"
+
+
+def test_the_failure_of_half_a_large_cluster_does_not_stop_this_node():
+    """The daemon looks for troubles once a second, so the search must be quick."""
+    failed = [member(f"web{number}", SILENT) for number in range(5000)]
+    began = process_time()
+    causes(failed=failed)
+    assert process_time() - began < 0.5
+
+
+@pytest.mark.parametrize("name", ["web 2", "$(reboot)", "{0}", "a;b", "it's", "--rpc-addr=x"])
+@pytest.mark.parametrize(
+    "trouble_for",
+    [lambda name: explain(member(name), Cause.NO_RESPONSE, 1.0), lambda name: troubles(missing={name: 1.0})[0]],
+)
+def test_a_name_is_quoted_in_commands(name, trouble_for):
+    trouble = trouble_for(name)
+    assert trouble.members == (name,)
+    command = shlex.split(trouble.advice.partition(": ")[2])
+    separator = ["--"] if name.startswith("-") else []
+    assert command == ["gossipctl", "forget", *separator, name]
+
+
+@pytest.mark.parametrize("cause", EXPLANATIONS)
+def test_a_name_is_also_quoted_where_it_only_identifies_the_machine(cause):
+    assert "'$(reboot) {0}'" in explain(member("$(reboot) {0}"), cause, 1.0).advice
+
+
+def test_advice_names_the_members_port():
+    (trouble,) = troubles(suspects=[suspect("ann", "tcp", "tcp")])
+    assert trouble.advice.startswith("allow TCP port 7980 in the firewall of ann")
+
+
+def test_without_a_control_the_advice_admits_that_either_end_may_be_at_fault():
+    (trouble,) = troubles(**uncontrolled("tcp", "tcp", ["ann"]))
+    assert "the fault may also be on this machine" in trouble.advice
+
+
+def test_a_long_missing_member_that_shows_life_is_not_to_be_forgotten():
+    silent, running = troubles(missing={"cal": 1.0, "dan": 1.0}, missing_with_life={"dan"})
+    assert (silent.members, running.members) == (("cal",), ("dan",))
+    assert "forget cal" in silent.advice and "forget" not in running.advice
+
+
+def test_missing_members_have_been_gone_since_the_last_of_them_failed():
+    silent, running = troubles(missing={"cal": 3.0, "dan": 7.0, "eve": 5.0}, missing_with_life={"dan"})
+    assert (silent.since, running.since) == (5.0, 7.0)
+
+
+def test_equal_troubles_of_several_members_are_combined_and_get_local_advice():
+    reported = [Trouble(TroubleCause.HANDLER, (name,), at, "it fails", "") for name, at in (("bea", 5.0), ("ann", 7.0))]
+    (trouble,) = troubles(reported=reported)
+    assert (trouble.members, trouble.since) == (("ann", "bea"), 5.0) and trouble.advice.startswith("on ann, run: ")

@@ -1,0 +1,139 @@
+"""Tests for members that failed or left while this node was down."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.core.serf.members.missed_departures import ALONE_MAX_S, SETTLE_S
+from gossipd.core.serf.messages import LeaveIntent, encode_leave
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.tags import decode_tags, encode_tags
+from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON
+from tests.support.serf import SerfBench, replay
+
+WEB = encode_tags({"role": "web"}, 5)
+
+
+def make_bench(**settings: object) -> SerfBench:
+    """Return a restarted node. In its snapshot a and b are alive, c has failed, and d has stopped for a while."""
+    return SerfBench(
+        **settings,
+        restored=RestoredState(
+            {"me": "127.0.47.1:7946", "a": "10.0.0.1:7946", "b": "10.0.0.2:7946"},
+            {"c": "10.0.0.3:7946", "d": "10.0.0.4:7946"},
+            {"a": WEB, "b": WEB, "c": WEB},
+        ),
+    )
+
+
+@pytest.mark.parametrize("coalescing", [{}, {"member_period_s": 3.0, "member_quiescent_s": 1.0}])
+def test_a_member_that_is_not_found_again_is_reported_and_listed_as_failed(coalescing):
+    bench = make_bench(**coalescing)
+    bench.run_until(bench.now + 5.0)
+    bench.member_joins("a")
+    bench.take_summaries()
+    bench.run_until(bench.now + SETTLE_S + 5.0)
+    assert bench.take_summaries() == ["member-failed:b/failed"]
+    b = bench.member("b")
+    assert (bench.tags("b"), b.reason, b.port, [bench.status(name) for name in "abcd"]) == (
+        {"role": "web"},
+        MISSED_DEPARTURE_REASON,
+        7946,
+        ["alive", "failed", "failed", ""],
+    )
+    bench.member_joins("b")
+    bench.run_until(bench.now + 5.0)
+    assert bench.take_summaries() == ["member-join:b/alive"]
+
+
+def test_a_member_that_left_meanwhile_is_listed_as_left():
+    bench = make_bench()
+    bench.member_joins("a")
+    bench.receive_message(encode_leave(LeaveIntent(7, "b")))
+    bench.take_summaries()
+    bench.run_until(bench.now + 20.0)
+    assert bench.take_summaries() == ["member-leave:b/left"]
+
+
+def test_a_renamed_member_is_listed_as_left():
+    bench = make_bench()
+    bench.member_joins("new").move(bytes([10, 0, 0, 2]), 7946)
+    bench.member_joins("a")
+    bench.take_summaries()
+    bench.run_until(bench.now + 20.0)
+    assert bench.take_summaries() == ["member-leave:b/left"]
+
+
+def test_alone_it_waits_longer_and_the_next_start_does_not_repeat_the_event():
+    bench = make_bench()
+    bench.run_until(bench.now + ALONE_MAX_S - 1.0)
+    assert bench.take_summaries() == []
+    bench.run_until(bench.now + 2.0)
+    assert bench.take_summaries() == ["member-failed:a/failed", "member-failed:b/failed"]
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
+    again.run_until(again.now + 100.0)
+    assert again.take_summaries() == [] and [again.status(name) for name in "abcd"] == [
+        "failed",
+        "failed",
+        "failed",
+        "",
+    ]
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+@pytest.mark.parametrize("killed_after_s", [0.5, 1.5])
+def test_a_departure_is_reported_once_whether_the_process_is_killed_while_it_is_held_or_later(leaves, killed_after_s):
+    bench = SerfBench(member_period_s=3.0, member_quiescent_s=1.0)
+    bench.member_joins("a")
+    bench.run_until(bench.now + 5.0)
+    bench.member_updates("a", {"starts": "a burst"})
+    bench.take_summaries()
+    if leaves:
+        bench.receive_message(encode_leave(LeaveIntent(7, "a")))
+    bench.member_goes_down("a")
+    bench.run_until(bench.now + killed_after_s)
+    before = bench.take_summaries()
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
+    again.run_until(again.now + 100.0)
+    assert (len(before), len(again.take_summaries())) == ((0, 1) if killed_after_s < 1.0 else (1, 0))
+
+
+def test_a_reaped_member_does_not_come_back_as_failed():
+    bench = make_bench(reconnect_timeout_s=100.0, reap_interval_s=5.0)
+    bench.member_joins("a")
+    bench.run_until(bench.now + 200.0)
+    assert sorted(bench.take_summaries())[-2:] == ["member-reap:b/failed", "member-reap:c/failed"]
+    restored = replay(bench.serf.snapshot.serializer()())
+    assert not {"b", "c"} & restored.tags.keys()
+
+
+def test_after_a_restart_those_that_are_not_alive_are_known_at_once_with_their_tags():
+    bench = SerfBench()
+    for name in "alive", "crashes", "stops", "leaves":
+        bench.member_joins(name, {"role": name}).move(bytes([10, 0, 0, len(name) + ord(name[0])]), 7946)
+        bench.member_updates(name, {"role": name})
+    bench.receive_message(encode_leave(LeaveIntent(7, "stops", returns=True)))
+    bench.receive_message(encode_leave(LeaveIntent(8, "leaves")))
+    for name in "crashes", "stops", "leaves":
+        bench.member_goes_down(name)
+    again = SerfBench(restored=replay(bench.serf.snapshot.serializer()()))
+    again.member_joins("alive")
+
+    def unlisted():
+        return {one.name: (one.status, decode_tags(one.meta)["role"]) for one in again.serf.unlisted()}
+
+    assert unlisted() == {"crashes": ("failed", "crashes"), "stops": ("left", "stops")}
+    again.run_until(again.now + SETTLE_S + 5.0)
+    assert unlisted() == {"stops": ("left", "stops")} and again.status("crashes") == "failed"
+    again.member_joins("stops")
+    assert unlisted() == {}
+
+
+def test_members_that_were_alive_are_awaited_until_they_are_back_or_reported():
+    bench = make_bench()
+    awaited = bench.serf.missed_departures.awaited
+    assert [(member.name, member.meta) for member in awaited()] == [("a", WEB), ("b", WEB)]
+    bench.member_joins("a")
+    assert [member.name for member in awaited()] == ["b"]
+    bench.run_until(bench.now + SETTLE_S + 5.0)
+    assert awaited() == []

@@ -1,0 +1,289 @@
+"""Tests for conflicts between two nodes with the same name."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.core.effects import NameLost, Notice
+from gossipd.core.serf.members.name_conflict import (
+    CHALLENGE_COPIES,
+    CHALLENGES_BURST,
+    COOLDOWN_S,
+    RELAYED_MEMBERS_MAX,
+    SIGHTING_KEPT_S,
+    VOTE_RELAYS,
+)
+from gossipd.core.serf.messages import (
+    QueryMessage,
+    QueryResponse,
+    decode,
+    encode_conflict_response,
+    encode_query,
+    encode_response,
+)
+from gossipd.core.swim.config import VERSIONS
+from gossipd.core.wire.messages import Alive
+from tests.support.members import build_member
+from tests.support.serf import SerfBench, Unexpected, broken
+from tests.unit.core.serf.vectors import load
+
+OURS, LOWER, HIGHER = bytes([127, 0, 47, 1]), bytes([127, 0, 46, 1]), bytes([127, 0, 48, 1])
+ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustness.json")["cases"]}
+
+
+def claim_name(bench: SerfBench, addr: bytes = HIGHER, name: str = "me") -> None:
+    existing = bench.memberlist.members.get(name)
+    bench.serf.on_conflict(existing, Alive(9, name, addr, 7946, b"", VERSIONS), bench.now, bench.out)
+
+
+def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> None:
+    """Send one vote for each of these addresses, and run until the vote has ended."""
+    query = decode(bench.drain_broadcasts()[0])
+    assert isinstance(query, QueryMessage) and (query.name, query.payload) == ("_serf_conflict", b"me")
+    for number, addr in enumerate(addresses):
+        if members:
+            bench.member_joins(f"n{number}")
+        payload = encode_conflict_response(addr and build_member("me", addr))
+        bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, f"n{number}", 0, payload)))
+    bench.run_until(bench.now + 3.3)
+
+
+@pytest.mark.parametrize(
+    ("known", "stays"),
+    [
+        ([OURS], True),
+        ([HIGHER], False),
+        ([OURS, OURS, HIGHER], True),
+        ([OURS, HIGHER], False),  # no majority
+        ([OURS, OURS, None, None], False),  # A member that does not list this node votes against it.
+        ([bytes(10) + b"\xff\xff" + OURS], True),
+    ],
+    ids=str,
+)
+def test_the_majority_decides(known, stays):
+    bench = SerfBench()
+    claim_name(bench)
+    votes(bench, *known)
+    assert (bench.take_effects(NameLost) == []) is stays and (bench.serf.name_conflict.lost_reason == "") is stays
+
+
+@pytest.mark.parametrize(
+    ("members", "relays"), [(1, 0), (3, 2), (RELAYED_MEMBERS_MAX, VOTE_RELAYS), (RELAYED_MEMBERS_MAX + 1, 0)]
+)
+def test_votes_are_relayed_in_a_small_cluster(members, relays):
+    bench = SerfBench()
+    for number in range(members - 1):
+        bench.member_joins(f"n{number}")
+    claim_name(bench)
+    assert decode(bench.drain_broadcasts()[0]).relay_factor == relays
+
+
+def test_the_loser_says_why():
+    bench = SerfBench()
+    claim_name(bench)
+    votes(bench, HIGHER, HIGHER, OURS)
+    assert bench.take_effects(NameLost) == [NameLost("lost the name 'me' to 127.0.48.1:7946: 1 of 3 votes")]
+
+
+def test_a_loser_that_stays_has_another_vote_when_it_meets_the_conflicting_node_again():
+    bench = SerfBench()
+    claim_name(bench)
+    votes(bench, HIGHER)
+    claim_name(bench)
+    assert len(bench.take_effects(NameLost)) == 1 and bench.drain_broadcasts() == []
+    bench.run_until(bench.now + 121.0)
+    assert bench.serf.name_conflict.lost_reason != ""
+    claim_name(bench)
+    votes(bench, OURS)
+    assert bench.serf.name_conflict.lost_reason == ""
+
+
+def test_a_loser_that_stays_has_its_name_again_when_the_conflicting_node_is_gone():
+    bench = SerfBench()
+    claim_name(bench)
+    votes(bench, HIGHER)
+    bench.run_until(bench.now + 121.0)
+    assert (
+        bench.serf.name_conflict.lost_reason == "" and "the other node is gone" in bench.take_effects(Notice)[-1].text
+    )
+
+
+def test_unreadable_responses_are_no_votes():
+    bench = SerfBench()
+    claim_name(bench)
+    query = decode(bench.drain_broadcasts()[0])
+    bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, "n", 0, b"garbage")))
+    bench.run_until(bench.now + 3.3)
+    assert bench.take_effects(NameLost) == []
+
+
+def test_without_voters_the_node_with_the_lower_address_stays():
+    for addr, stays in ((HIGHER, True), (LOWER, False)):
+        bench = SerfBench()
+        for _ in range(3):
+            claim_name(bench, addr)
+            bench.run_until(bench.now + 10.0)
+        assert (bench.take_effects(NameLost) == []) is stays
+
+
+def test_without_voters_a_node_stays_if_the_conflicting_node_stops_by_itself():
+    bench = SerfBench()
+    for _ in range(4):
+        claim_name(bench, LOWER)
+        bench.run_until(bench.now + 1.2)  # such a rival is gone once its vote of 3.2 s has ended
+    bench.run_until(bench.now + 3600.0)
+    assert bench.take_effects(NameLost) == []
+
+
+def test_votes_without_voters_that_are_far_apart_do_not_add_up():
+    bench = SerfBench()
+    for _ in range(4):
+        claim_name(bench, LOWER)
+        bench.run_until(bench.now + 3600.0)
+    assert bench.take_effects(NameLost) == []
+
+
+def test_a_conflicting_node_that_does_not_answer_a_ping_starts_no_vote():
+    bench = SerfBench()
+    bench.memberlist.acks_pings = False
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
+
+
+def test_only_members_vote():
+    for members in (True, False):
+        bench = SerfBench()
+        claim_name(bench)
+        votes(bench, HIGHER, HIGHER, HIGHER, members=members)
+        assert bool(bench.serf.name_conflict.lost_reason) is members
+
+
+def test_one_vote_at_a_time():
+    bench = SerfBench()
+    for _ in range(5):
+        claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1
+    votes_before = bench.serf.clocks.query.time
+    bench.run_until(bench.now + 3.3)
+    claim_name(bench)
+    assert bench.serf.clocks.query.time == votes_before + 1
+
+
+def test_a_conflicting_node_that_does_not_answer_is_asked_again_later(monkeypatch):
+    bench = SerfBench()
+    bench.memberlist.acks_pings = False
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
+    with monkeypatch.context() as patch, pytest.raises(Unexpected):
+        patch.setattr(bench.memberlist, "ping", broken)
+        bench.run_until(bench.now + COOLDOWN_S)
+        claim_name(bench)
+    bench.memberlist.acks_pings = True
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []  # not at once
+    bench.run_until(bench.now + COOLDOWN_S)
+    claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1
+
+
+def test_the_conflicts_of_others_are_only_logged():
+    bench = SerfBench()
+    bench.member_joins("bea")
+    claim_name(bench, name="bea")
+    assert "name='bea'" in bench.take_effects(Notice)[0].text and bench.drain_broadcasts() == []
+
+
+def test_resolution_can_be_switched_off():
+    bench = SerfBench(resolve_name_conflicts=False)
+    claim_name(bench)
+    assert bench.drain_broadcasts() == []
+
+
+# the challenge
+
+
+@pytest.mark.parametrize(
+    ("known", "copies"),
+    [([OURS, OURS, HIGHER], CHALLENGE_COPIES), ([OURS, OURS, LOWER], 0), ([OURS], 0), ([HIGHER], 0), ([], 0)],
+    ids=str,
+)
+def test_the_winner_challenges_the_other_node_only_if_a_member_has_voted_for_that_node(known, copies):
+    bench = SerfBench()
+    claim_name(bench)
+    assert bench.memberlist.alive_sent_to == []
+    votes(bench, *known)
+    bench.run_until(bench.now + 600.0)
+    assert bench.memberlist.alive_sent_to == [("127.0.48.1", 7946)] * copies
+
+
+def test_a_challenge_ends_when_its_sender_loses_a_later_vote():
+    bench = SerfBench()
+    for known in (OURS, HIGHER):
+        claim_name(bench)
+        votes(bench, OURS, known, HIGHER)
+    sent = len(bench.memberlist.alive_sent_to)
+    bench.run_until(bench.now + 600.0)
+    assert 0 < len(bench.memberlist.alive_sent_to) == sent < CHALLENGE_COPIES
+
+
+def test_challenges_are_rate_limited():
+    bench = SerfBench()
+    for number in range(CHALLENGES_BURST + 2):
+        other = bytes([127, 0, 48, 1 + number])
+        claim_name(bench, other)
+        votes(bench, OURS, OURS, other)
+    bench.run_until(bench.now + 600.0)
+    assert len(bench.memberlist.alive_sent_to) == CHALLENGES_BURST * CHALLENGE_COPIES
+
+
+# the voters
+
+
+def asked_about(bench: SerfBench, name: bytes) -> list[bytes]:
+    record = bench.memberlist.members.get("bea")
+    bench.receive_message(encode_query(QueryMessage(1, 1, record.addr, 7946, "bea", "_serf_conflict", name, 10**9)))
+    return [response.payload for _, response in bench.take_datagrams()]
+
+
+def test_a_voter_tells_the_member_that_it_knows():
+    bench = SerfBench()
+    bench.member_joins("bea")
+    bench.member_joins("cal", {"role": "db"})
+    bench.out.clear()
+    (payload,) = asked_about(bench, b"cal")
+    known = build_member("cal", bytes([127, 0, 47, 3]), {"role": "db"})
+    assert payload == encode_conflict_response(known)
+
+
+def test_a_voter_that_knows_nobody_of_that_name_says_so():
+    bench = SerfBench()
+    bench.receive_message(ROBUSTNESS["conflict_query_unknown_node"])
+    assert [response.payload for _, response in bench.take_datagrams() if not response.is_ack] == [b"\x06\xc0"]
+
+
+def test_a_contender_stays_silent():
+    bench = SerfBench()
+    bench.member_joins("bea")
+    bench.out.clear()
+    assert asked_about(bench, b"me") == []
+
+
+def test_a_conflicting_host_is_reported_with_its_first_claim_until_its_last_claim_is_old():
+    bench = SerfBench()
+    bench.member_joins("a")
+    first_claim = bench.now
+    claim_name(bench, name="a")
+    bench.now += 30.0
+    claim_name(bench, name="a")
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S - 1) == {
+        "127.0.48.1": ("a", first_claim)
+    }
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S) == {}
+
+
+def test_a_vote_for_another_port_on_the_same_host_counts_against_this_node():
+    bench = SerfBench()
+    bench.memberlist.local.move(OURS, 7000)
+    claim_name(bench, OURS)
+    votes(bench, OURS)
+    assert len(bench.take_effects(NameLost)) == 1

@@ -1,0 +1,421 @@
+"""Risky claims are verified with the node that they are about before they are applied."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.core.addresses import pack_ip, unpack_ip
+from gossipd.core.effects import Effect, Rejected
+from gossipd.core.swim.claim_verification import NEW_MEMBER_PINGS, OLD_ADDRESS_PINGS, RETRY_BURST, TRUSTED_AT_ONCE
+from gossipd.core.swim.pings import PINGS_MAX
+from gossipd.core.swim.push_pull import CHECKS_AT_ONCE, CHECKS_PER_S
+from gossipd.core.swim.state import INCARNATION_MAX
+from gossipd.core.swim.table import ALIVE, INCARNATION_LEAP, LEFT, SUSPECT, Member, MemberState
+from gossipd.core.wire.messages import Ack, Alive, Dead, Ping, PushPull, PushPullEntry, Suspect
+from tests.support.swim import NON_MEMBER, Bench, addr_for, alive
+
+ELSEWHERE = bytes([10, 9, 9, 9])
+
+
+class ClaimBench(Bench):
+    """A bench with the members bea and cal, on which neither probes nor periodic push/pulls run."""
+
+    def __init__(self) -> None:
+        super().__init__(probe_interval_s=1000, push_pull_interval_s=0)
+        self.bea, _ = self.add("bea", "cal")
+        self.claim_checks = self.memberlist.claim_checks
+
+    def receive(self, message: Alive | Suspect | Dead, now: float = 10.0) -> None:
+        checks = self.claim_checks
+        handlers = {Alive: checks.accept, Suspect: checks.on_suspect, Dead: checks.on_dead}
+        handlers[type(message)](message, NON_MEMBER, now, self.out)  # type: ignore[operator]
+
+    def acknowledge_last_ping(self, address: tuple[str, int], now: float) -> None:
+        ping = self.sent(Ping, address)[-1]
+        assert isinstance(ping, Ping)
+        self.prober.on_ack(Ack(ping.seq), address, now, self.out)
+
+    def reply_with_own_entry(
+        self, member: Member, incarnation: int, meta: bytes = b"", addr: bytes | None = None, port: int = 7946
+    ) -> None:
+        """Complete the push/pull that the bench has started with a reply that holds the member's entry about itself."""
+        (exchange,) = self.exchanges("sync")
+        assert exchange.to == member.address
+        entry = PushPullEntry(member.name, addr or member.addr, port, meta, incarnation, ALIVE, member.vsn)
+        self.memberlist.exchanges.on_finished(exchange.id, PushPull(False, [entry]), None, 11.0, self.out)
+        self.out.clear()
+
+
+def mark_bea_left(bench: ClaimBench) -> None:
+    bench.bea.set_state(LEFT, 5.0, "left")
+    bench.clear_broadcasts()
+
+
+# New addresses
+
+
+def test_a_name_moves_when_its_old_address_does_not_answer() -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    before = bench.bea.address
+    bench.receive(alive("bea", 1, addr=ELSEWHERE))
+    assert bench.bea.state == LEFT
+    bench.run(11.0)
+    assert len(bench.sent(Ping, before)) == OLD_ADDRESS_PINGS
+    assert bench.bea.state == ALIVE and bench.bea.addr == ELSEWHERE
+
+
+def test_a_name_does_not_move_while_its_old_address_acknowledges_pings() -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    bench.receive(alive("bea", 1, addr=ELSEWHERE))
+    bench.run(10.2)  # the first ping is lost
+    bench.acknowledge_last_ping(bench.bea.address, 10.2)
+    bench.run(12.0)
+    assert bench.bea.state == LEFT and bench.bea.addr != ELSEWHERE
+
+
+@pytest.mark.parametrize("state", [ALIVE, LEFT])
+def test_a_member_that_acknowledges_at_its_old_address_decides_its_address_itself(state: MemberState) -> None:
+    for moved in (False, True):
+        bench = ClaimBench()
+        before = bench.bea.addr
+        bench.bea.set_state(state, 5.0, "")
+        bench.receive(alive("bea", 1, addr=ELSEWHERE))
+        if state == LEFT:
+            bench.acknowledge_last_ping(bench.bea.address, 10.01)
+        bench.run(11.0)
+        assert bench.bea.addr == before
+        bench.reply_with_own_entry(bench.bea, 1, addr=ELSEWHERE if moved else None, port=0)
+        assert bench.bea.addr == (ELSEWHERE if moved else before) and bench.bea.port == 7946
+        assert bench.bea.state == (ALIVE if moved else state)
+
+
+def test_a_flood_of_pings_gives_no_name_away() -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    bench.receive(alive("bea", 1, addr=ELSEWHERE))
+    for number in range(PINGS_MAX):
+        bench.memberlist.claim_checks.on_alive(alive(f"x{number}"), NON_MEMBER, 10.0, bench.out)
+    bench.run(12.0)
+    assert bench.bea.state == LEFT
+
+
+# Far incarnations
+
+
+@pytest.mark.parametrize("forged", [INCARNATION_LEAP + 2, INCARNATION_MAX], ids=str)
+def test_a_far_incarnation_counts_only_if_the_member_itself_says_so(forged: int) -> None:
+    for own in (1, forged):
+        bench = ClaimBench()
+        bench.receive(alive("bea", forged, meta=b"forged"))
+        assert bench.bea.incarnation == 1 and bench.bea.meta == b""
+        bench.run(11.0)
+        bench.reply_with_own_entry(bench.bea, own, b"true" if own > 1 else b"")
+        assert bench.bea.incarnation == own and bench.bea.meta != b"forged"
+
+
+def test_a_member_may_go_back_to_a_low_incarnation() -> None:
+    bench = ClaimBench()
+    bench.bea.incarnation = INCARNATION_MAX
+    bench.receive(alive("bea", 1, meta=b"new"))
+    bench.run(11.0)
+    bench.reply_with_own_entry(bench.bea, 1, b"new")
+    assert (bench.bea.incarnation, bench.bea.meta) == (1, b"new")
+
+
+def test_a_checking_push_pull_applies_only_the_peers_own_entry() -> None:
+    bench = ClaimBench()
+    bench.receive(alive("bea", 5000))
+    bench.run(11.0)
+    (exchange,) = bench.exchanges("sync")
+    state = PushPull(
+        False,
+        [
+            PushPullEntry(name, addr_for(name), 7946, b"new", 5000, ALIVE, bench.bea.vsn)
+            for name in ("bea", "cal", "dan")
+        ],
+        b"upper",
+    )
+    bench.memberlist.exchanges.on_finished(exchange.id, state, None, 11.0, bench.out)
+    assert bench.bea.meta == b"new" and bench.member("cal").meta == b""
+    assert bench.states.members.get("dan") is None and bench.delegate.states == []
+
+
+def test_forged_incarnations_make_us_ask_few_members() -> None:
+    bench = ClaimBench()
+    names = [f"x{number}" for number in range(3 * CHECKS_AT_ONCE)]
+    bench.add(*names)
+    for name in names:
+        bench.receive(alive(name, 5000))
+    bench.run(12.0)
+    assert CHECKS_AT_ONCE <= len(bench.exchanges("sync")) <= CHECKS_AT_ONCE + 2 * CHECKS_PER_S
+    bench.receive(alive("bea", 5000), 13.0)
+    bench.run(15.0)
+    assert bench.exchanges("sync")[-1].to == bench.bea.address
+
+
+def test_the_list_of_another_member_does_not_decide_a_far_incarnation() -> None:
+    bench = ClaimBench()
+    cal = bench.member("cal")
+    bench.memberlist.push_pulls.start(cal.address, False, lambda failure, now, out: None, 10.0, bench.out)
+    (exchange,) = bench.exchanges("sync")
+    entry = PushPullEntry("bea", bench.bea.addr, 7946, b"forged", 5000, ALIVE, bench.bea.vsn)
+    bench.memberlist.exchanges.on_finished(exchange.id, PushPull(False, [entry]), None, 10.0, bench.out)
+    assert bench.bea.incarnation == 1
+
+
+@pytest.mark.parametrize("message", [Suspect(5000, "bea", "cal"), Dead(5000, "bea", "cal"), Dead(5000, "bea", "bea")])
+def test_a_suspect_or_dead_message_with_a_far_incarnation_only_starts_a_probe(message: Suspect | Dead) -> None:
+    bench = ClaimBench()
+    bench.receive(message)
+    assert bench.bea.state == ALIVE and len(bench.sent(Ping, bench.bea.address)) == 1
+
+
+# Leave messages
+
+
+def test_a_leave_message_counts_unless_the_member_refutes_it() -> None:
+    for refuted in (False, True):
+        bench = ClaimBench()
+        bench.receive(Dead(1, "bea", "bea"))
+        assert bench.sent(Dead, bench.bea.address) == [Dead(1, "bea", "bea")], "it hears that it left"
+        bench.run(10.2)
+        if refuted:
+            bench.receive(alive("bea", 2), 10.2)
+        assert bench.delegate.events.count("leave bea") == 0
+        bench.run(10.5)
+        assert bench.bea.state == (ALIVE if refuted else LEFT)
+        assert bench.delegate.events.count("leave bea") == (not refuted)
+
+
+def test_a_suspect_that_leaves_is_marked_left_rather_than_dead() -> None:
+    bench = ClaimBench()
+    bench.receive(Suspect(1, "bea", "cal"))
+    assert bench.bea.state == SUSPECT
+    bench.receive(Dead(1, "bea", "bea"))
+    bench.run(10.5)
+    assert bench.bea.state == LEFT
+
+
+def test_a_leave_message_counts_even_if_an_earlier_one_is_being_refuted() -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "bea"))
+    bench.receive(alive("bea", 2), 10.01)
+    bench.receive(Dead(2, "bea", "bea"), 10.02)
+    bench.run(10.5)
+    assert bench.bea.state == LEFT
+
+
+# New members
+
+
+def receive_alive(bench: Bench, message: Alive, now: float = 1.0) -> None:
+    bench.memberlist.claim_checks.on_alive(message, NON_MEMBER, now, bench.out)
+
+
+def pings(bench: Bench) -> list[Ping]:
+    return [m for m in bench.sent(Ping) if isinstance(m, Ping)]
+
+
+def acknowledge(bench: Bench, ping: Ping, now: float = 1.001) -> None:
+    bench.prober.on_ack(Ack(ping.seq), NON_MEMBER, now, bench.out)
+
+
+def quiet_bench() -> Bench:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=0)
+    bench.clear_broadcasts()
+    return bench
+
+
+def test_a_new_member_is_accepted_and_broadcast_when_it_acknowledges() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"))
+    assert len(bench.states.members) == 1 and len(bench.states.queue) == 0
+    (ping,) = pings(bench)
+    assert ping.node == "bea"
+    acknowledge(bench, ping)
+    assert bench.member("bea").state == ALIVE and len(bench.states.queue) == 1
+
+
+def test_repeated_alive_messages_cost_one_ping_and_the_newest_is_applied() -> None:
+    bench = quiet_bench()
+    for incarnation in (3, 7, 5):
+        receive_alive(bench, alive("bea", incarnation))
+    (ping,) = pings(bench)
+    acknowledge(bench, ping)
+    assert bench.member("bea").incarnation == 7
+
+
+def test_a_claim_to_a_name_at_another_address_does_not_hide_the_true_one() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea", addr=bytes([10, 9, 9, 9])))
+    receive_alive(bench, alive("bea"))
+    acknowledge(bench, pings(bench)[1])
+    assert bench.member("bea").addr == addr_for("bea")
+
+
+def test_a_lost_ping_is_repeated_and_silence_is_reported_in_the_end() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"))
+    bench.run(10.0)
+    assert len(pings(bench)) == NEW_MEMBER_PINGS and len(bench.states.members) == 1
+    assert [e.detail for e in bench.out if isinstance(e, Rejected)] == ["bea"]
+    receive_alive(bench, alive("bea"), 11.0)
+    acknowledge(bench, pings(bench)[-1], 11.001)
+    assert bench.member("bea").state == ALIVE
+
+
+def test_the_ack_of_the_first_ping_counts_until_the_last_one_has_timed_out() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"), 1.0)
+    late = 1.0 + (NEW_MEMBER_PINGS - 0.5) * bench.config.probe_timeout_s
+    bench.run(late)
+    acknowledge(bench, pings(bench)[0], late)
+    assert bench.member("bea").state == ALIVE
+
+
+def test_a_member_that_left_keeps_its_name_if_its_old_address_is_slow_to_acknowledge() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    bench.states.on_dead(Dead(1, "bea", "bea"), NON_MEMBER, 1.0, bench.out)
+    receive_alive(bench, alive("bea", 2, addr=ELSEWHERE), 1.0)
+    acknowledge(bench, pings(bench)[-1], 1.0)
+    first_to_old_address = pings(bench)[-1]
+    late = 1.0 + 0.9 * bench.config.probe_timeout_s
+    bench.run(late)
+    acknowledge(bench, first_to_old_address, late)
+    bench.run(5.0)
+    assert bea.addr == addr_for("bea")
+
+
+def test_a_forged_port_refusal_does_not_keep_a_new_member_out() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"))
+    bench.prober.on_port_refused((unpack_ip(addr_for("bea")), 7946), 1.0, bench.out)
+    acknowledge(bench, pings(bench)[0])
+    assert bench.member("bea").state == ALIVE
+
+
+def test_hosts_that_are_named_in_a_flood_get_hardly_more_than_one_ping_for_each_message() -> None:
+    bench = quiet_bench()
+    for number in range(PINGS_MAX):
+        receive_alive(bench, alive(f"x{number}"))
+    bench.run(5.0)
+    assert len(pings(bench)) <= PINGS_MAX + RETRY_BURST + 5 * 50
+
+
+def test_a_genuine_new_member_is_accepted_during_a_flood_of_forged_ones() -> None:
+    bench = quiet_bench()
+    receive_alive(bench, alive("bea"))
+    for number in range(PINGS_MAX - 1):
+        receive_alive(bench, alive(f"x{number}"))
+    acknowledge(bench, pings(bench)[0])
+    assert bench.member("bea").state == ALIVE
+    for number in range(PINGS_MAX + 1):
+        receive_alive(bench, alive(f"y{number}"))
+    assert len(bench.memberlist.claim_checks._candidates) == PINGS_MAX  # noqa: SLF001
+
+
+def test_a_new_member_is_accepted_although_the_callback_of_another_ping_raises() -> None:
+    def fails(answered: bool, now: float, out: list[Effect]) -> None:
+        raise ZeroDivisionError
+
+    bench = quiet_bench()
+    bench.memberlist.ping("x", NON_MEMBER, fails, 1.0, bench.out)
+    for number in range(PINGS_MAX - 1):
+        receive_alive(bench, alive(f"x{number}"))
+    with pytest.raises(ZeroDivisionError):
+        receive_alive(bench, alive("bea"))
+    acknowledge(bench, pings(bench)[-1])
+    assert bench.member("bea").state == ALIVE
+
+
+def test_a_member_that_left_has_to_answer_at_its_new_address() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    bench.states.on_dead(Dead(1, "bea", "bea"), NON_MEMBER, 1.0, bench.out)
+    receive_alive(bench, alive("bea", 2, addr=bytes([10, 9, 9, 9])))
+    acknowledge(bench, pings(bench)[-1])
+    assert bea.state == LEFT, "the old address might answer too"
+    bench.run(2.0)
+    assert bea.state == ALIVE and bea.addr == bytes([10, 9, 9, 9])
+
+
+def test_names_in_a_push_pull_are_believed_only_by_a_node_that_starts_it_and_is_alone() -> None:
+    bench = quiet_bench()
+    state = PushPull(True, [PushPullEntry("bea", addr_for("bea"), 7946, b"", 1, ALIVE, bench.config.versions)])
+    bench.memberlist.push_pulls.respond(state, NON_MEMBER, 1.0, bench.out)
+    assert bench.states.members.get("bea") is None and [ping.node for ping in pings(bench)] == ["bea"]
+    bench.pull(state, 1.0)
+    assert bench.member("bea").state == ALIVE
+    state.entries[0].name = "cal"
+    bench.pull(state, 1.0)
+    assert bench.states.members.get("cal") is None and pings(bench)[-1].node == "cal"
+
+
+def test_a_node_that_we_join_is_a_member_at_once_and_others_in_its_list_after_a_ping() -> None:
+    bench = quiet_bench()
+    bench.add("bea")
+    host, port = NON_MEMBER
+    bench.pull(
+        PushPull(
+            True,
+            [
+                PushPullEntry("cal", pack_ip(host), port, b"", 1, ALIVE, bench.config.versions),
+                PushPullEntry("dan", addr_for("dan"), 7946, b"", 1, ALIVE, bench.config.versions),
+            ],
+        ),
+        1.0,
+    )
+    assert bench.member("cal").state == ALIVE
+    assert bench.states.members.get("dan") is None and pings(bench)[-1].node == "dan"
+
+
+def test_a_node_that_connects_from_its_advertised_host_is_accepted_without_a_ping() -> None:
+    bench = quiet_bench()
+    entries = [
+        PushPullEntry(name, addr_for(name), 7946, b"", 1, ALIVE, bench.config.versions) for name in ("bea", "cal")
+    ]
+    source = unpack_ip(addr_for("bea")), 40000
+    bench.memberlist.push_pulls.respond(PushPull(True, entries), source, 1.0, bench.out)
+    assert bench.member("bea").state == ALIVE
+    assert bench.states.members.get("cal") is None and [ping.node for ping in pings(bench)] == ["cal"]
+
+
+def test_only_a_limited_number_of_reported_members_are_accepted_without_a_ping() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    for number in range(2 * TRUSTED_AT_ONCE):
+        bench.memberlist.claim_checks.on_alive(alive("x%d" % number), bea.address, 1.0, bench.out)
+    assert len(bench.states.members) == 2 + TRUSTED_AT_ONCE
+    assert len(pings(bench)) == TRUSTED_AT_ONCE
+
+
+def test_a_member_without_the_clusters_name_cannot_introduce_new_members_without_a_ping() -> None:
+    bench = quiet_bench()
+    (bea,) = bench.add("bea")
+    bench.memberlist.claim_checks.on_alive(alive("cal"), bea.address, 1.0, bench.out, vouched=False)
+    assert bench.states.members.get("cal") is None and [ping.node for ping in pings(bench)] == ["cal"]
+
+
+@pytest.mark.parametrize(("vouched", "state"), [(True, ALIVE), (False, LEFT)])
+def test_a_member_that_returns_at_its_address_needs_a_ping_only_if_the_sender_lacks_the_clusters_name(
+    vouched: bool, state: MemberState
+) -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    bench.claim_checks.on_alive(alive("bea", 2), NON_MEMBER, 10.0, bench.out, vouched=vouched)
+    assert bench.bea.state == state
+
+
+def test_repeated_claims_cause_only_one_check() -> None:
+    bench = ClaimBench()
+    for _ in range(3):
+        bench.receive(Dead(1, "bea", "bea"))
+    assert len(bench.sent(Dead, bench.bea.address)) == 1
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    for _ in range(3):
+        bench.receive(alive("bea", 1, addr=ELSEWHERE))
+    assert len(bench.sent(Ping, bench.bea.address)) == 1

@@ -1,0 +1,276 @@
+"""`gossipctl events`: past events from the journal, the layout of live ones, and when it stops reconnecting."""
+
+from __future__ import annotations
+
+import json
+import os
+from itertools import count
+from time import mktime
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.core.events import MemberEvent, UserEvent
+from gossipd.ctl import journal
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.commands.events import command as events
+from gossipd.ctl.commands.events import lines as event_lines
+from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
+from tests.unit.daemon.rpc.fakes import a_member
+
+LOCAL_MORNING = mktime((2023, 11, 14, 9, 8, 7, 0, 0, -1))
+
+
+def an_entry(moment: float, event: str, member: object, **more: str) -> dict[str, object]:
+    return {"__REALTIME_TIMESTAMP": str(int(moment * 1e6)), "GOSSIPD_EVENT": event, "GOSSIPD_MEMBER": member, **more}
+
+
+def test_a_past_event_is_one_printable_line_with_its_local_time(ctl, machine):
+    machine.journal(
+        an_entry(LOCAL_MORNING, "member-join", "ann"),
+        an_entry(LOCAL_MORNING + 1, "trouble", ["ann", list(b"b\x1b\xff")], GOSSIPD_REASON="late"),
+    )
+    assert ctl("events", "--since=2h") == (
+        0,
+        "Nov 14 09:08:07  member-join    ann\nNov 14 09:08:08  trouble        ann, b\\x1b\\xff  late\n",
+        "",
+    )
+
+
+def test_past_events_as_json_stop_at_the_count(ctl, machine):
+    machine.journal(
+        an_entry(1.7e9, "member-failed", "ann", GOSSIPD_REASON="silent"),
+        *[an_entry(1.7e9 + 1, "member-join", ["bea", "cy"])] * 2,
+    )
+    code, out, _ = ctl("events", "--since=2h", "--json", "--count=2")
+    assert code == 0
+    assert list(map(json.loads, out.splitlines())) == [
+        {"time": "2023-11-14T22:13:20.000Z", "event": "member-failed", "names": ["ann"], "reason": "silent"},
+        {"time": "2023-11-14T22:13:21.000Z", "event": "member-join", "names": ["bea", "cy"], "reason": None},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "kinds"),
+    [
+        (["--type=member-join,isolated", "--type=trouble"], "member-join isolated trouble"),
+        (
+            [],
+            "member-join member-leave member-failed member-update member-reap "
+            "isolated reconnected trouble trouble-over",
+        ),
+    ],
+)
+def test_the_journal_is_asked_for_whole_entries_of_the_daemons_user_and_the_chosen_kinds(ctl, machine, options, kinds):
+    machine.journal()
+    ctl("events", "--since=2h", *options)
+    matches = [f"_UID={os.geteuid()}", *(f"GOSSIPD_EVENT={kind}" for kind in kinds.split())]
+    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--since=-2h", *matches]]
+
+
+@pytest.mark.parametrize(
+    ("script", "options", "code", "said"),
+    [
+        ("exit 0", [], 3, "no matching event in this machine's journal"),
+        (None, [], 1, "option --since needs journalctl, which is not installed"),
+        ("exit 0", ["--type=trouble,user"], 2, "the journal has no user events, only member-join, "),
+    ],
+)
+def test_a_history_without_events_says_why(ctl, machine, script, options, code, said):
+    if script:
+        machine.journal(then=script)
+    found, out, err = ctl("events", "--since=2h", *options)
+    assert (found, out) == (code, "") and said in err
+
+
+def test_a_failure_of_journalctl_exits_with_1_and_adds_no_message(ctl, machine):
+    machine.journal(then="exit 1")
+    assert ctl("events", "--since=never") == (1, "", "")
+
+
+@pytest.mark.parametrize(("silent", "shown"), [(False, "bad time\n"), (True, "")])
+def test_journalctl_prints_its_own_error_unless_it_is_silenced(machine, capfd, silent, shown):
+    machine.journal(then="echo bad time >&2; exit 2")
+    with pytest.raises(ValueError, match="journalctl exited with status 2"):
+        list(journal.read_events(silent=silent))
+    assert capfd.readouterr().err == shown
+
+
+@pytest.mark.parametrize(
+    ("user", "entries", "lacks"),
+    [(0, [], False), (77, [], False), (1000, [], True), (1000, [{}], False)],
+    ids=["root", "the daemon's user", "another user", "a reader of the system journal"],
+)
+def test_who_lacks_access_to_the_daemons_journal(machine, monkeypatch, user, entries, lacks):
+    machine.journal(*entries)
+    monkeypatch.setattr(journal, "os", SimpleNamespace(getuid=lambda: user, stat=lambda _: SimpleNamespace(st_uid=77)))
+    assert journal.lacks_journal_access(parse(["events", "--rpc-socket=./rpc.sock"])) is lacks
+    assert all("--system" in call for call in machine.calls("journalctl"))
+
+
+def test_a_user_without_access_to_the_journal_is_told_how_to_get_it(ctl, machine, monkeypatch):
+    machine.journal()
+    monkeypatch.setattr("os.getuid", lambda: os.geteuid() + 1)
+    assert ctl("events", "--since=2h") == (1, "", f"gossipctl: {journal.NO_ACCESS}\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "users", "uid"), [("system", ["_gossipd"], 77), ("system", [], 1000), ("own", ["_gossipd"], 1000)]
+)
+def test_the_events_of_a_stopped_daemon_are_those_of_the_user_that_would_run_it(
+    tmp_path, monkeypatch, name, users, uid
+):
+    monkeypatch.setattr(journal, "SYSTEM_SOCKET", f"{tmp_path}/system")
+    monkeypatch.setattr("pwd.getpwnam", dict.fromkeys(users, SimpleNamespace(pw_uid=77)).__getitem__)
+    monkeypatch.setattr("os.getuid", lambda: 1000)
+    assert journal.daemon_match(parse(["events", f"--rpc-socket={tmp_path}/{name}"])) == f"_UID={uid}"
+
+
+@pytest.mark.parametrize(
+    ("typed", "passed"), [("2023-11-14t22:13:20z", "@1700000000.000000"), ("2023-13-14T22:13Z", "2023-13-14T22:13Z")]
+)
+def test_a_timestamp_may_be_in_lower_case_and_an_invalid_one_is_left_to_journalctl(typed, passed):
+    assert journal.since_option(typed) == f"--since={passed}"
+
+
+@pytest.mark.parametrize(("color", "kind"), [(False, "member-leave "), (True, "\x1b[33mmember-leave \x1b[0m")])
+def test_live_events_are_aligned_with_one_line_for_each_member_or_payload(ctl, daemon, monkeypatch, color, kind):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    monkeypatch.setattr(events, "colors_wanted", lambda: color)
+    daemon.events = [
+        MemberEvent("member-leave", [a_member("ann", 1, "left", reason="stopped"), a_member("bea", 2, "left")]),
+        UserEvent("deploy", b"one\ntwo\n", 1, True),
+        UserEvent("ping", None, 2, True),
+    ]
+    assert ctl("events", "--count=3")[1].splitlines() == [
+        f"09:08:07  {kind}  ann  192.0.2.1:7946  stopped",
+        f"09:08:07  {kind}  bea  192.0.2.2:7946",
+        "09:08:07  user           deploy  one\\ntwo",
+        "09:08:07  user           ping",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("lasting_s", "code", "connections"),
+    [([0.9] * 12, 6, 6), ([1.0] * 12, 0, 12), ([0.0] * 5 + [1.0] + [0.0] * 6, 0, 12)],
+    ids=["short", "long", "a long one among short ones"],
+)
+def test_events_gives_up_only_after_six_short_connections_in_a_row(
+    ctl, daemon, monkeypatch, lasting_s, code, connections
+):
+    starts = count(0, 10)
+    moments = [moment for start, span in zip(starts, lasting_s, strict=False) for moment in (start, start + span)]
+    monkeypatch.setattr(events, "monotonic", iter(moments).__next__)
+    monkeypatch.setattr("gossipd.ctl.connection.monotonic", lambda: 0.0)
+    daemon.events = [UserEvent("deploy", None, 1, True)]
+    found, out, _ = ctl("events", "--count=12")
+    assert (found, out.count("deploy")) == (code, connections)
+
+
+DOMAIN = ".eu-central-1.compute.internal"
+SILENT = f"declared dead by ip-10-0-1-1{DOMAIN}: no response for 4.1 s, suspected by ip-10-0-1-2{DOMAIN}"
+
+
+def test_on_a_terminal_a_failed_rack_in_the_journal_is_one_range(ctl, machine, terminal):
+    rack = [f"ip-10-0-7-{number}{DOMAIN}" for number in range(1, 26)]
+    machine.journal(
+        an_entry(LOCAL_MORNING - 3600, "member-failed", "ann", GOSSIPD_REASON="late"),
+        *(an_entry(LOCAL_MORNING, "member-failed", name, GOSSIPD_REASON=SILENT) for name in rack[:20]),
+        an_entry(LOCAL_MORNING + 5, "member-failed", rack[20:]),
+        an_entry(LOCAL_MORNING + 6, "member-join", "ann"),
+    )
+    terminal(80, 24)
+    assert ctl("events", "--since=2h")[1].splitlines() == [
+        "Nov 14 08:08:07  member-failed  ann  late",
+        "Nov 14 09:08:07  member-failed  25 members in 5s: no response (20 of them)",
+        f"    ip-10-0-7-[1-25]{DOMAIN}",
+        "Nov 14 09:08:13  member-join    ann",
+        "details are cut; to see all, run: gossipctl events --since 2h | cat",
+    ]
+
+
+def test_a_full_entry_of_the_journal_gives_only_a_lower_bound_and_takes_few_lines(ctl, machine, terminal):
+    machine.journal(
+        an_entry(LOCAL_MORNING, "member-join", [f"n{7**number % 10**9:x}" for number in range(SUMMARY_FIELDS_MAX)])
+    )
+    terminal(80, 24)
+    heading, *ranges, more, note = ctl("events", "--since=2h")[1].splitlines()
+    assert heading.endswith("at least 200 members") and len(ranges) == event_lines.RANGE_LINES_MAX
+    assert more.endswith(" more") and note.startswith("details are cut")
+
+
+def test_on_a_terminal_live_events_that_do_not_fit_are_combined(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
+    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    rack = [a_member(f"ip-10-0-7-{host}{DOMAIN}", host, "failed", reason=SILENT) for host in range(1, 4)]
+    updated = a_member(f"db{DOMAIN}", 9, tags={"v": "2", "x": "y" * 40}, previous={"tags": {"v": "1", "x": "y" * 40}})
+    daemon.events = [
+        *(MemberEvent("member-failed", [member]) for member in rack),
+        UserEvent("ping", None, 2, True),
+        MemberEvent("member-update", [updated]),
+    ]
+    terminal(80, 24)
+    assert ctl("events", "--count=5")[1].splitlines() == [
+        "09:08:07  member-failed  3 members: no response",
+        f"    ip-10-0-7-[1-3]{DOMAIN}",
+        "09:08:07  user           ping",
+        "details are cut; to see all, run: gossipctl events --count 5 | cat",
+        f"09:08:07  member-update  db{DOMAIN}  v=2 (was 1)",
+    ]
+
+
+def test_on_a_terminal_the_last_events_are_shown_before_a_lost_connection(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "SHORT_CONNECTIONS_MAX", -1)
+    daemon.events = [MemberEvent("member-failed", [a_member(f"db{DOMAIN}", 1, "failed", reason=SILENT)])]
+    terminal(80, 24)
+    code, out, _ = ctl("events")
+    assert code == 6 and f"db{DOMAIN}  no response\n" in out
+
+
+def test_on_a_terminal_the_changes_of_one_member_stay_in_order(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
+    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    daemon.events = [
+        MemberEvent("member-update", [a_member(f"db{DOMAIN}", 9, tags={"v": new}, previous={"tags": {"v": old}})])
+        for old, new in ("12", "21", "12")
+    ]
+    terminal(72, 24)
+    changes = [line.rpartition("  ")[2] for line in ctl("events", "--count=3")[1].splitlines() if "(was" in line]
+    assert changes == ["v=2 (was 1)", "v=1 (was 2)", "v=2 (was 1)"]
+
+
+def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    payload = "release 2.14.1 of the checkout service, built from main; run: deploy; then  wait"
+    daemon.events = [UserEvent("deploy", payload.encode(), 1, True)]
+    assert ctl("events", "--count=1")[1] == f"09:08:07  user           deploy  {payload}\n"
+    terminal(80, 24)
+    assert ctl("events", "--count=1")[1].splitlines() == [
+        "09:08:07  user           deploy  release 2.14.1 of the checkout service, built",
+        "                         from main; run: deploy; then  wait",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("typed", "dated"),
+    [
+        ("Nov 14 08:08:07", "2023-11-14 08:08:07"),
+        ("Nov 14 23:30", "2023-11-14 23:30"),
+        ("nov  3", "2023-11-03"),
+        ("Dec 26 23:30", "2022-12-26 23:30"),
+        ("Feb 29 00:00", "2020-02-29 00:00"),
+        ("Feb 30 00:00", "Feb 30 00:00"),
+        ("2h", "2h"),
+    ],
+)
+def test_a_time_without_a_year_is_on_the_latest_such_date(typed, dated):
+    assert journal.with_date(typed, LOCAL_MORNING) == dated
+
+
+def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatch):
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
+    passed = []
+    monkeypatch.setattr(journal, "read_events", lambda since, *_, kinds: passed.append(since) or [])
+    ctl("events", "--since", journal.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
+    assert passed == ["--since=2023-11-14 09:08:07"]

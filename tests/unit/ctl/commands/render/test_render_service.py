@@ -1,0 +1,126 @@
+"""`gossipctl render --service` writes the instances that are used, and protects a file from a mistyped name."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import pytest
+
+from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from tests.support.members import build_member
+from tests.unit.ctl.commands.render.test_render import NAMES, failed, render
+from tests.unit.daemon.rpc.fakes import a_member
+
+__all__ = ["render"]
+
+SERVERS = "backend\n{% for m in members %}\n{{ m.name }} {{ m.service.address }}\n{% endfor %}\n"
+WEB = ("--service", "web")
+UP = {"service:web": "8080"}
+DOWN = {"service:web": "8080:down:refused"}
+DRAINED = UP | {"drain": "yes"}
+
+
+@pytest.fixture
+def members(daemon):
+    daemon.backend.member_list[:] = [
+        a_member("a", 1, tags=UP | {"dc": "east"}),
+        a_member("b", 2, tags=DOWN | {"dc": "west"}),
+        a_member("c", 3, tags=DRAINED),
+        a_member("lb", 9),
+    ]
+    return daemon.backend.member_list
+
+
+def test_the_template_gets_the_used_instances_as_services_lists_them(render, ctl, members):
+    members.append(build_member("d", b"\xfd" + bytes(14) + b"\x05", UP))
+    assert render(SERVERS, *WEB) == (0, "", "backend\na 192.0.2.1:8080\nd [fd00::5]:8080\n")
+    members += [failed("e", 5, 100, tags=UP), a_member("f", 6, "left", tags=UP)]
+    everything = render("{{ members | map(attribute='service') | list | tojson }}", *WEB, "--failed")[2]
+    assert json.loads(everything) == json.loads(ctl("services", "--json")[1])["services"]
+
+
+def test_the_rule_applies_to_the_members_that_match_the_tag(render, members):
+    assert render(NAMES, *WEB, "--tag", "dc=west") == (0, "", "b")
+    code, err, text = render(NAMES, *WEB, "--tag", "dc=north")
+    assert (code, text) == (0, "") and "no instance of web that matches --tag is in use" in err
+
+
+def test_the_panic_threshold_counts_the_members_with_the_service(render, members, monkeypatch):
+    monkeypatch.setenv("SERF_EVENT", "members")
+    members[1:3] = [a_member(f"other{host}", host) for host in range(20, 30)]
+    members += [failed("x", 4, 100, tags=UP), failed("y", 5, 101, tags=UP)]
+    _, err, text = render(NAMES, *WEB)
+    assert text == "a,x,y" and err.startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
+    members[-1] = a_member("y", 5, tags=UP)
+    assert render(NAMES, *WEB) == (0, "", "a,y")
+
+
+def test_failed_members_whose_instances_are_not_used_are_not_reported_as_kept(render, members, monkeypatch):
+    monkeypatch.setenv("SERF_EVENT", "members")
+    members[1:3] = [failed("x", 4, 100, tags=DRAINED), failed("y", 5, 101, tags=DOWN)]
+    assert render(NAMES, *WEB) == (0, "", "a")
+
+
+@pytest.mark.parametrize("name", ["Web", "web,api", "web.service", "-", "w" * 33, " "])
+def test_an_invalid_name_is_a_usage_error(render, members, name):
+    code, err, text = render(SERVERS, f"--service={name}")
+    assert (code, text) == (2, "") and "option --service" in err
+
+
+@pytest.mark.parametrize("existing", [None, "# the distribution's example\n"])
+def test_the_first_file_is_written_before_any_backend_exists(render, tmp_path, existing):
+    if existing:
+        (tmp_path / "etc/file").write_text(existing)
+    for _ in range(2):
+        code, err, text = render(SERVERS, *WEB)
+        assert (code, text) == (0, "backend\n") and "no member has the service 'web'" in err
+
+
+@pytest.mark.parametrize("gone", [[], [a_member("a", 1)], [a_member("a", 1, "left", tags=UP)]])
+def test_the_file_becomes_empty_when_the_last_backend_is_gone(render, members, tmp_path, gone):
+    render(SERVERS, *WEB)
+    members[:3] = gone
+    for _ in range(2):
+        code, err, text = render(SERVERS, *WEB)
+        assert (code, text) == (0, "backend\n") and err
+    assert ".file.service-name" not in os.listdir(tmp_path / "etc")
+
+
+def test_a_mistyped_name_does_not_empty_the_file(render, members):
+    template = "{% for m in members %}{{ m.tags.dc }}{% endfor %}"
+    render(template, *WEB)
+    code, err, text = render(template, "--service", "wbe")
+    assert (code, text) == (1, "east") and "would lose the instances of 'web'" in err and "did you mean 'web'?" in err
+    code, err, text = render(template, "--service", "wbe", "--diff")
+    assert (code, text) == (0, "east") and "would not be updated" in err
+
+
+@pytest.mark.parametrize("line", ["server alpha", "server 192.0.2.11:80"])
+def test_a_file_with_other_servers_is_kept_until_the_service_exists_or_it_is_emptied(render, tmp_path, line):
+    (tmp_path / "etc/file").write_text(line)
+    code, err, text = render(SERVERS, *WEB)
+    assert (code, text) == (1, line) and "would lose alpha" in err
+    (tmp_path / "etc/file").write_text("")
+    assert render(SERVERS, *WEB)[::2] == (0, "backend\n")
+
+
+def test_a_member_that_the_template_itself_names_does_not_block_the_file(render, tmp_path):
+    (tmp_path / "etc/file").write_text("bind 192.0.2.11:80\n")
+    assert render("bind 192.0.2.11:443\n" + SERVERS, *WEB)[0] == 0
+
+
+def test_a_template_that_needs_a_member_names_the_missing_service(render):
+    code, err, _ = render("{{ members[0].name }}", *WEB)
+    assert code == 1 and "no member has the service 'web'" in err
+
+
+def test_the_field_without_the_option_names_the_cause(render, members):
+    code, err, _ = render(SERVERS)
+    assert code == 1 and "exists only with the option --service NAME" in err
+
+
+def test_a_reason_cannot_add_words_to_the_file(render, members):
+    members[1] = a_member("b", 2, tags={"service:web": "80:down:a;\nb c"})
+    code, err, text = render("{% for m in members %}{{ m.name }}={{ m.service.reason }} {% endfor %}", *WEB, "--failed")
+    assert (code, text) == (0, "a=None c=None ") and "b is left out" in err

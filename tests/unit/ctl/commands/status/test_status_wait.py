@@ -1,0 +1,213 @@
+"""How `gossipctl status` has the daemon run its tests, and how it waits. Time is virtual."""
+
+from __future__ import annotations
+
+import errno
+import json
+
+import pytest
+
+from gossipd.client.blocking import Client, ConnectionLost, TimedOut, Unreachable
+from gossipd.core.commands import CheckPaths
+from gossipd.ctl.commands.status import health_watch
+from gossipd.ctl.commands.status.health_watch import OVERTIME_S, POLL_INTERVAL_S, RETEST_INTERVAL_S, STARTING_WAIT_S
+from gossipd.daemon.rpc.session import COMMANDS
+from tests.unit.ctl.commands.status.test_status import CRASHED, FAILED, OVERLOADED
+from tests.unit.daemon.rpc.fakes import a_member
+
+STARTING = CRASHED | {"Cause": "starting", "Members": [], "Reason": "no member lists this node yet", "Advice": ""}
+WELL = (0, "3 members, all is well\n", "")
+
+
+class Clock:
+    """Virtual time for the command. `actions` maps a time to a function that is called once it has passed."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.actions = {}
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+        assert self.now < 1000
+        for moment in sorted(self.actions):
+            if moment <= self.now:
+                self.actions.pop(moment)()
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch, machine):
+    clock = Clock()
+    monkeypatch.setattr(health_watch, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(health_watch, "sleep", clock.sleep)
+    return clock
+
+
+def fail_to_connect(monkeypatch, error, when=lambda: True):
+    def connect(address, **options):
+        if when():
+            raise error
+        return Client(address, **options)
+
+    monkeypatch.setattr("gossipd.ctl.connection.Client", connect)
+
+
+def let_tests_time_out(monkeypatch, clock):
+    def check(client):
+        clock.now += client.timeout_s
+        raise TimedOut("no reply")
+
+    monkeypatch.setattr(Client, "check", check)
+
+
+@pytest.mark.parametrize(("options", "code"), [([], 4), (["--nagios"], 1), (["--wait", "0"], 4)])
+def test_the_status_includes_what_the_tests_find(ctl, daemon, clock, options, code):
+    def submit(command, done):
+        assert command == CheckPaths()
+        daemon.backend.troubles = [OVERLOADED]
+        done([], "")
+
+    daemon.backend.submit = submit
+    found, out, _ = ctl("status", *options)
+    assert (found, clock.now) == (code, 0) and "alpha: responds late" in out
+
+
+def test_an_earlier_daemon_is_not_sent_a_command_that_it_would_log_as_an_error(ctl, daemon, monkeypatch):
+    body = {"Cluster": "", "Node": "alpha", "Members": 3, "Failed": [], "Troubles": []}
+    daemon.backend.health_body = lambda: body
+    monkeypatch.delitem(COMMANDS, "check")
+    assert ctl("status") == ctl("status", "--wait", "5s", "--members", "3") == WELL
+
+
+def test_a_node_that_is_starting_is_waited_for(ctl, daemon, clock):
+    daemon.backend.troubles = [STARTING]
+    clock.actions[1.5] = daemon.backend.troubles.clear
+    assert ctl("status") == WELL and clock.now < 1.5 + POLL_INTERVAL_S
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "waited_s"),
+    [([], 4, STARTING_WAIT_S), (["--timeout=1"], 4, 0.5), (["--wait=0"], 4, 0), (["--nagios"], 1, 2.5)],
+)
+def test_a_node_that_is_still_starting_is_not_well(ctl, daemon, clock, options, code, waited_s):
+    daemon.backend.troubles = [STARTING]
+    found, out, err = ctl("status", *options)
+    assert (found, err, clock.now) == (code, "", pytest.approx(waited_s)) and "3 members, still starting" in out
+
+
+def test_tests_that_do_not_finish_prove_nothing(ctl, daemon, clock, monkeypatch):
+    let_tests_time_out(monkeypatch, clock)
+    code, out, err = ctl("status", "--timeout=1")
+    assert (code, out, clock.now) == (5, "", 1) and "did not finish in time" in err
+    assert ctl("status", "--nagios")[0] == 3
+    assert 6 < clock.now - 1 < 10, "tests take up to 6 s with the wan profile, and NRPE gives a plug-in 10 s"
+    daemon.backend.troubles = [CRASHED]
+    code, out, _ = ctl("status")
+    assert code == 4 and "web2: gossipd is not running" in out
+
+
+def test_tests_that_hang_prolong_the_wait_only_a_little(ctl, clock, monkeypatch):
+    let_tests_time_out(monkeypatch, clock)
+    assert ctl("status", "--wait=12")[:2] == (5, "") and clock.now == pytest.approx(12 + OVERTIME_S)
+
+
+def test_the_wait_ends_as_soon_as_all_is_well_and_tests_are_rare_until_then(ctl, daemon, clock):
+    daemon.backend.troubles = [CRASHED]
+    clock.actions[10.1] = daemon.backend.troubles.clear
+    assert ctl("status", "--wait", "1m") == WELL and clock.now < 10.1 + POLL_INTERVAL_S
+    assert 5 < len(daemon.backend.commands) <= 10 / RETEST_INTERVAL_S + 2
+
+
+def test_a_plug_in_waits_only_until_its_state_is_ok(ctl, daemon, clock):
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED, OVERLOADED]
+    clock.actions[10.1] = daemon.backend.troubles.pop
+    code, out, _ = ctl("status", "--wait=1m", "--nagios", "--warn-failed=2")
+    assert code == 0 and out.startswith("OK: 4 members, 1 failed") and 10.1 < clock.now < 10.1 + POLL_INTERVAL_S
+
+
+@pytest.mark.parametrize("options", [["--warn-failed=1"], ["--crit-failed=2"], ["--warn-failed=2", "--members=4"]])
+def test_a_plug_in_keeps_waiting_while_its_state_is_a_warning(ctl, daemon, clock, options):
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED]
+    assert ctl("status", "--wait=2s", "--nagios", *options)[0] == 1 and clock.now == pytest.approx(2)
+
+
+def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, clock, monkeypatch):
+    let_tests_time_out(monkeypatch, clock)
+    daemon.backend.member_list.append(FAILED)
+    daemon.backend.troubles = [CRASHED]
+    code, out, _ = ctl("status", "--nagios", "--warn-failed=2")
+    assert code == 3 and "did not finish in time" in out
+
+
+def test_only_live_members_count_towards_the_required_number(ctl, daemon, clock):
+    daemon.backend.member_list.append(a_member("delta", 14, "leaving"))
+    clock.actions[5] = lambda: daemon.backend.member_list.append(a_member("omega", 15))
+    assert ctl("status", "--wait=30", "--members=4")[0] == 0 and 5 <= clock.now < 6
+
+
+@pytest.mark.parametrize(
+    ("troubles", "options", "headline", "goal"),
+    [
+        ([CRASHED], [], "1 trouble", "1 trouble to end"),
+        ([], ["--members=5"], "2 more needed", "5 live members (3 so far)"),
+        ([STARTING], ["--members=4"], "still starting, 1 more needed", "4 live members (3 so far) and for this node"),
+    ],
+)
+def test_a_timeout_shows_the_last_status_and_the_goal(ctl, daemon, clock, troubles, options, headline, goal):
+    daemon.backend.troubles = troubles
+    code, out, err = ctl("status", "--wait=2s", *options)
+    assert (code, out.splitlines()[0], clock.now) == (4, f"3 members, {headline}", pytest.approx(2))
+    assert err.startswith(f"gossipctl: timed out after 2 s while waiting for {goal}")
+
+
+def test_too_few_members_are_reported_at_once_without_wait(ctl, clock):
+    assert ctl("status", "--members=3") == WELL
+    assert ctl("status", "--members=4") == (4, "3 members, 1 more needed\n", "")
+    assert ctl("status", "--members=4", "--nagios")[1].startswith("WARNING: 3 members, 1 more needed | ")
+    document = json.loads(ctl("status", "--members=4", "--json")[1])
+    assert (document["ok"], document["members_needed"], clock.now) == (False, 1, 0)
+
+
+@pytest.mark.parametrize("error", [Unreachable("absent", errno=errno.ENOENT), ConnectionLost("gone"), TimedOut("slow")])
+def test_the_wait_outlasts_a_daemon_that_is_not_there(ctl, clock, monkeypatch, error):
+    fail_to_connect(monkeypatch, error, when=lambda: clock.now < 4)
+    assert ctl("status", "--wait=30s") == WELL and clock.now < 5
+
+
+def test_a_daemon_that_does_not_return_is_reported_after_its_last_status(ctl, daemon, clock, monkeypatch):
+    daemon.backend.troubles = [CRASHED]
+    fail_to_connect(monkeypatch, Unreachable("absent", errno=errno.ENOENT), when=lambda: clock.now > 1)
+    code, out, err = ctl("status", "--wait=3s")
+    assert code == 6 and out.startswith("3 members, 1 trouble\n")
+    assert err.startswith("gossipctl: timed out after 3 s while waiting for gossipd to respond\n")
+    assert ctl("status", "--wait=3s", "--nagios") == (2, "CRITICAL: gossipd is not running\n", "")
+
+
+def test_errors_that_will_not_go_away_end_the_wait_at_once(ctl, clock, monkeypatch):
+    assert ctl("status", "--wait=30s", "--rpc-addr=localhost:port")[0] == 6
+    monkeypatch.delitem(COMMANDS, "health")
+    assert ctl("status", "--wait=30s")[0] == 1
+    fail_to_connect(monkeypatch, Unreachable("denied", errno=errno.EACCES))
+    code, _, err = ctl("status", "--wait=30s")
+    assert (code, clock.now) == (6, 0) and "timed out" not in err
+
+
+def test_an_interrupted_wait_prints_nothing(ctl, daemon, clock):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    clock.actions[1] = interrupt
+    assert ctl("status", "--wait=30s", "--members=9") == (130, "", "")
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("2", 2), ("1.5", 1.5), ("500ms", 0.5), ("0.1m", 6), ("0s", 0)])
+def test_the_time_to_wait_may_have_a_unit(ctl, clock, text, seconds):
+    assert ctl("status", "--wait", text, "--members=9")[0] == 4 and clock.now == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize(
+    "option", ["--wait=", "--wait=-1", "--wait=soon", "--wait=inf", "--wait=nan", "--members=", "--members=0"]
+)
+def test_invalid_values_are_usage_errors(ctl, option):
+    assert ctl("status", option)[:2] == (2, "")

@@ -1,0 +1,118 @@
+"""The words that completion offers at each position. tests/processes/test_completion.py tests real shells."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from gossipd.config.flags import FLAGS
+from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
+from gossipd.ctl.cli.spec_types import FILES, FLAG
+from gossipd.ctl.commands.completion import FILE_METAVARS, SHELLS, daemon_options
+from gossipd.ctl.main import main
+from tests.support.require import need_program
+from tests.unit.daemon.rpc.fakes import a_member
+
+
+@pytest.fixture
+def offered(ctl):
+    """Return the words, without their descriptions, that are offered in place of the last word."""
+
+    def offered(*words: str) -> set[str]:
+        code, out, err = ctl("__complete", "fish", *words)
+        assert (code, err) == (0, "")
+        return {line.partition("\t")[0] for line in out.splitlines()}
+
+    return offered
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_each_shell_can_parse_its_completion_script(shell, capsys, tmp_path):
+    assert main(["completion", shell]) == 0
+    script = tmp_path / shell
+    script.write_text(capsys.readouterr().out)
+    subprocess.run([need_program(shell, f"completion in {shell}"), "-n", str(script)], check=True, timeout=20)
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_a_command_offers_its_own_and_the_global_options(offered, name):
+    options = {word for option in (*COMMANDS[name].options, *GLOBAL_OPTIONS) for word in option.names}
+    assert offered("gossipctl", name, "-") == options
+
+
+def test_the_options_offered_for_gossipd_match_its_parser(offered):
+    options = daemon_options()
+    assert offered("/usr/sbin/gossipd", "--") == options.keys()
+    assert options.keys() >= FLAGS.keys() | {"-h", "--help", "--version", "--config", "--check", "--event-handler"}
+    assert options["--log-level"].hint == ("debug", "info", "warning", "error")
+    assert (options["--check"].kind == FLAG) and (options["--join"].kind != FLAG)
+    of_files = [name for name, option in options.items() if option.hint == FILES]
+    assert of_files == ["--config", "--rpc-socket", "--snapshot", "--event-handler"]
+    assert {FLAGS[name][2] for name in of_files if name in FLAGS} <= set(FILE_METAVARS)
+
+
+MEMBERS, ANY_FILE = {"alpha", "beta"}, {""}
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("", set(COMMANDS)),
+        ("help ", set()),
+        ("--timeout 5 ", set(COMMANDS)),
+        ("rtt ", MEMBERS),
+        ("rtt alpha ", MEMBERS),
+        ("rtt alpha beta ", set()),
+        ("force-leave --prune ", MEMBERS),
+        ("migrate a ", ANY_FILE),
+        ("event ", set()),
+        ("tags ", {"list", "set", "unset"}),
+        ("tags set ", set()),
+        ("invite ", {"list", "revoke"}),
+        ("accept ", set()),
+        ("completion ", set(SHELLS)),
+        ("completion zsh ", set()),
+        ("query --node ", MEMBERS),
+        ("query --node=", {"--node=alpha", "--node=beta"}),
+        ("members --rpc-socket ", ANY_FILE),
+        ("members --name ", set()),
+        ("keygen --bytes ", {"16", "24", "32"}),
+    ],
+)
+def test_words_are_offered_only_at_valid_positions(offered, daemon, line, words):
+    daemon.backend.member_list = [a_member(name, number) for number, name in enumerate(MEMBERS)]
+    daemon.backend.members_version += 1
+    assert offered("gossipctl", *line.split(" ")) == words
+
+
+def test_names_that_need_more_than_quotes_are_not_offered(offered, daemon):
+    names = ["a b", "$(x)", "ü", "-x", "~x", "a\nb", "\x1b[0m", "\udcff", ""]
+    daemon.backend.member_list = [a_member(name, number) for number, name in enumerate(names)]
+    daemon.backend.members_version += 1
+    assert offered("gossipctl", "rtt", "") == {"$(x)", "a b", "ü"}
+
+
+@pytest.mark.parametrize(
+    ("line", "inserted"),
+    [
+        ("gossipctl members --output=w", "wide"),
+        ("gossipctl rtt x", "x:y\\ \\$z"),
+        ("gossipctl rtt x:", "y\\ \\$z"),
+        ("gossipctl rtt x\\:", "x:y\\ \\$z"),
+        ("gossipctl rtt 'x", "x:y $z"),
+        ('gossipctl rtt "x:', "x:y \\$z"),
+        ("gossipctl query --node='x", "x:y $z"),
+        ("gossipctl rtt x:y\\ \\$", "y\\ \\$z"),
+    ],
+)
+def test_bash_gets_only_the_text_after_its_last_word_break(ctl, daemon, line, inserted):
+    daemon.backend.member_list = [a_member("x:y $z", 1), a_member("beta", 2)]
+    daemon.backend.members_version += 1
+    assert ctl("__complete", "bash", line, " \t\n\"'><=;|&(:") == (0, inserted + "\n", "")
+
+
+def test_completion_scripts_saved_from_earlier_versions_still_work(ctl, daemon):
+    """Earlier versions had one script for each program, and these asked gossipctl for the names of members."""
+    assert ctl("completion", "members") == (0, "alpha\nbeta\ngamma\n", "")
+    assert ctl("completion", "zsh", "gossipd") == ctl("completion", "zsh", "gossipctl") == ctl("completion", "zsh")

@@ -1,0 +1,155 @@
+"""Progress messages while gossipctl waits, and errors in text and JSON form."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.core.commands import QueryAnswer
+from gossipd.core.events import UserEvent
+from gossipd.ctl.commands.events import command as events
+from gossipd.ctl.main import main
+from tests.support.jsondocs import schema_problems
+from tests.support.paths import ROOT
+from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
+from tests.unit.daemon.rpc.fakes import FakeBackend
+
+LAUNCHER = ROOT / "packaging/bin/gossipctl"
+CLEAR = "\r\x1b[K"
+
+
+@pytest.fixture
+def slow_daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
+    """A daemon that accepts commands and never finishes them."""
+    with running_fake_daemon(tmp_path / "slow.sock", FakeBackend(slow=True)) as daemon:
+        yield daemon
+
+
+def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[int, str]:
+    """Run gossipctl with a terminal as its stderr, and return its exit status and the terminal's output."""
+    ours, theirs = pty.openpty()
+    argv = [sys.executable, "-I", str(LAUNCHER), "--rpc-socket", daemon.path, *words]
+    process = subprocess.Popen(
+        argv, stdout=subprocess.DEVNULL, stderr=theirs, env={**os.environ, "TERM": "xterm", **environment}
+    )
+    os.close(theirs)
+    said = b""
+    try:
+        while data := os.read(ours, 4096):
+            said += data
+    except OSError:
+        pass  # the terminal's other side is closed
+    os.close(ours)
+    return process.wait(10), said.decode().replace("\r\n", "\n")
+
+
+@pytest.mark.parametrize(
+    ("words", "progress"),
+    [
+        (["leave"], "leaving the cluster"),
+        (["keys", "list"], "waiting for all members"),
+        (["join", "a"], "joining"),
+        (["tags", "set", "a=b"], "updating the cluster"),
+    ],
+)
+def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, progress):
+    code, said = on_a_terminal(slow_daemon, "--timeout", "0.9", *words)
+    assert code == 5
+    assert f"{CLEAR}{progress}, 0 s " in said
+    last = said.rpartition(CLEAR)[2]
+    assert " ".join(last.split()) == f"gossipctl: no reply from {slow_daemon.path} within 0.9 s"
+
+
+def test_a_query_shows_how_many_members_have_ended(slow_daemon):
+    slow_daemon.backend.parts = [QueryAnswer("beta", b"0.5")]
+    assert f"{CLEAR}1 of 3 ended, 0 s " in on_a_terminal(slow_daemon, "--timeout", "0.9", "query", "load")[1]
+
+
+def test_a_query_that_never_starts_shows_progress_too(tmp_path):
+    path = str(tmp_path / "hung.sock")
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path)
+        listener.listen()
+        code, said = on_a_terminal(SimpleNamespace(path=path), "--timeout", "1", "query", "load")
+    assert code == 5 and said.startswith(f"{CLEAR}sending query, 0 s ")
+    assert said.rpartition(CLEAR)[2].startswith("gossipctl: ")
+
+
+@pytest.mark.parametrize("words", [["query", "x"], ["reachability"], ["members"], ["keys", "list"], ["monitor"]])
+def test_gossipctl_gives_up_on_a_hung_daemon_at_the_deadline(tmp_path, capsys, words):
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "hung.sock"))
+        listener.listen()
+        begun = time.monotonic()
+        assert main(["--timeout", "0.2", "--rpc-socket", str(tmp_path / "hung.sock"), *words]) == 5
+    assert time.monotonic() - begun < 3.0 and capsys.readouterr().err.startswith("gossipctl: no reply from ")
+
+
+def test_completion_gives_up_on_a_hung_daemon(tmp_path):
+    path = str(tmp_path / "hung.sock")
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path)
+        listener.listen()
+        words = ["__complete", "fish", "gossipctl", "--rpc-socket", path, "force-leave", ""]
+        done = subprocess.run([sys.executable, "-I", str(LAUNCHER), *words], capture_output=True, timeout=8)
+    assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGALRM, b"", b"")
+
+
+def test_a_quick_command_shows_no_progress(daemon):
+    assert on_a_terminal(daemon, "tags", "set", "a=b") == (0, "")
+
+
+def test_pipes_and_terminals_that_cannot_erase_get_no_progress(slow_daemon):
+    assert on_a_terminal(slow_daemon, "--timeout", "0.6", "leave", TERM="dumb")[1].startswith("gossipctl: no reply")
+    done = subprocess.run(
+        [sys.executable, "-I", str(LAUNCHER), "--rpc-socket", slow_daemon.path, "--timeout", "0.6", "leave"],
+        capture_output=True,
+        text=True,
+        timeout=20,
+    )
+    assert done.returncode == 5 and "leaving" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "error"),
+    [
+        (["members", "-o", "json", "--name", "("], 1, "expression '(': missing closing )"),
+        (["info", "--output=json", "--xyz"], 2, "unknown option '--xyz'"),
+        (["events", "--json", "--count", "x"], 2, "option --count: 'x' is not an integer from 1 to 1000000000"),
+        (
+            ["query", "-ojsonl", "load", "--relay-factor", "-1"],
+            2,
+            "option --relay-factor: '-1' is not an integer from 0 to 255",
+        ),
+        (["rtt", "-o", "json", "nobody"], 3, "no coordinate for 'nobody': unknown member, or not measured yet"),
+        (["force-leave", "-o", "json", "nobody"], 3, "no member is named 'nobody'"),
+        (["event", "-o=json", "x", "y", "z"], 2, "event: unexpected argument 'z'"),
+        (["rtt", "--output", "json"], 2, "rtt needs NODE [NODE]"),
+    ],
+)
+def test_errors_are_json_if_json_output_was_requested(ctl, words, code, error):
+    got, out, said = ctl(*words)
+    assert (got, out) == (code, "")
+    assert json.loads(said) == {"error": error, "exit_status": code} and said.count("\n") == 1
+    assert schema_problems(json.loads(said), "ERROR") == []
+
+
+def test_connection_errors_are_json_too(ctl, daemon, monkeypatch):
+    monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.0)
+    code, _, said = ctl("members", "-o", "jsonl", "--rpc-socket", "/nowhere/rpc.sock")
+    assert code == 6 and json.loads(said)["error"] == "/nowhere/rpc.sock: No such file or directory"
+    daemon.events = [UserEvent("deploy", None, 1, True)]
+    code, out, said = ctl("events", "--json")
+    assert code == 6 and json.loads(out)["name"] == "deploy"
+    assert json.loads(said)["error"].endswith("the daemon closed the connection")

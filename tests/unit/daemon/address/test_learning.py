@@ -1,0 +1,202 @@
+"""When a node gives up an address that it chose itself. tests/processes has the same with real networks."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config, NetworkSection
+from gossipd.core.addresses import pack_ip
+from gossipd.core.commands import CheckPaths, Command, PathResult, PathTest
+from gossipd.core.effects import Reply
+from gossipd.core.swim.table import ALIVE, DEAD
+from gossipd.core.wire.messages import PushPullEntry
+from gossipd.daemon.address.advertise import Advertised
+from gossipd.daemon.address.learning import ALTERNATIVES_MAX, BACKOFF_MAX_S, GRACE_S, REVIEW_INTERVAL_S, AddressLearner
+from gossipd.daemon.net.contacts import Contact
+from gossipd.model.troubles import Trouble, TroubleCause
+from tests.support.addresses import fake_interfaces
+from tests.support.virtual import in_virtual_time
+
+CHOSEN, OTHER, PEER = "10.0.2.15", "192.168.56.2", "192.168.56.1"
+
+
+class Machine:
+    """The engine and the address monitor of a node at CHOSEN, on a machine that also has OTHER."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, **network: str) -> None:
+        self.addresses = [("eth0", CHOSEN), ("eth1", OTHER)]
+        fake_interfaces(monkeypatch, lambda: self.addresses)
+        self.members = {(PEER, 7946)}
+        self.troubles: list[Trouble] = []
+        self.node = SimpleNamespace(
+            name="me",
+            address=(CHOSEN, 7946),
+            is_confirmed=False,
+            knows_others=False,
+            live_addresses=lambda: self.members,
+            observed_hosts=lambda now: [OTHER],
+            troubles=lambda foreign, now: self.troubles,
+        )
+        self.port = SimpleNamespace(address=("::", 7946))
+        self.clock = trio.current_time
+        self.reached_by = ""  # This is the name of the incoming test that passes.
+        self.out_of_reach: set[tuple[str, int]] = set()
+        self.checks = 0
+        self.moves: list[str] = []
+        self.listener: Callable[[Contact], None] = lambda contact: None
+        self.learner = AddressLearner(self, Config(network=NetworkSection(**network)), self)
+
+    @contextmanager
+    def watching_contacts(self, listener: Callable[[Contact], None]) -> Iterator[None]:
+        self.listener = listener
+        yield
+
+    async def run_command(self, command: Command) -> Reply:
+        self.checks += isinstance(command, CheckPaths)
+        results = []
+        for address in self.members:
+            tests = (PathTest("ping", address not in self.out_of_reach, ""), PathTest(self.reached_by, True, ""))
+            results.append(PathResult("peer", address, tests, False, ""))
+        return Reply(1, results)
+
+    def settle_at(self, advertised: Advertised) -> None:
+        self.node.address = advertised.address
+        self.moves.append(advertised.address[0])
+
+    async def is_dialled(self, at: str = OTHER, by: str = PEER, listing: str = PEER, state: int = ALIVE) -> list[str]:
+        """Receive a push/pull whose list has one node at `listing`. Return all moves, after time for the checks."""
+        entry = PushPullEntry("peer", pack_ip(listing), 7946, b"", 1, state, b"")
+        self.listener(Contact(at, (by, 40000), dialled=False, entries=[entry]))
+        await trio.sleep(2 * GRACE_S)
+        return self.moves
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Machine]:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.learner.run)
+            await trio.sleep(0.1)
+            yield self
+            nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_node_that_no_member_reaches_moves_once_and_never_back(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        assert await machine.is_dialled() == [OTHER]
+        assert await machine.is_dialled(at=CHOSEN, by="10.0.2.2") == [OTHER]
+
+
+@pytest.mark.parametrize(("is_confirmed", "out_of_reach"), [(False, 2), (True, 2), (True, 1)])
+@in_virtual_time
+async def test_an_outage_of_the_network_moves_no_node(monkeypatch, is_confirmed, out_of_reach):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = is_confirmed
+        machine.members.add(("10.0.2.99", 7946))
+        machine.out_of_reach = set(sorted(machine.members)[:out_of_reach])
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+        await trio.sleep(2 * GRACE_S)
+        assert machine.checks and machine.moves == []
+
+
+@in_virtual_time
+async def test_a_node_returns_at_once_to_the_address_at_which_the_members_know_it(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members.clear()
+        entry = PushPullEntry("me", pack_ip(OTHER), 7946, b"", 1, ALIVE, b"")
+        machine.listener(Contact(OTHER, (PEER, 40000), dialled=False, entries=[entry]))
+        assert machine.moves == [OTHER] and not machine.checks
+
+
+@pytest.mark.parametrize("test", ["incoming udp", "incoming tcp"])
+@in_virtual_time
+async def test_a_node_stays_if_a_member_reaches_it_within_the_grace_period(monkeypatch, test):
+    async with Machine(monkeypatch).running() as machine, trio.open_nursery() as nursery:
+        nursery.start_soon(machine.is_dialled)
+        await trio.sleep(GRACE_S - 0.1)
+        machine.reached_by = test
+    assert machine.checks > 1 and machine.moves == []
+
+
+@in_virtual_time
+async def test_checks_back_off_while_they_find_the_address_usable(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.reached_by = "incoming udp"
+        for _ in range(2):
+            machine.checks = 0
+            began = trio.current_time()
+            while trio.current_time() < began + 3 * BACKOFF_MAX_S:
+                await machine.is_dialled()
+        assert machine.checks == 3
+
+
+@in_virtual_time
+async def test_a_confirmed_node_checks_nothing_until_a_member_lists_it_as_failed(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = True
+        assert await machine.is_dialled(listing=CHOSEN) == [] and machine.checks == 0
+        machine.node.name = "peer"
+        assert await machine.is_dialled(listing=CHOSEN, state=DEAD) == [OTHER]
+
+
+@in_virtual_time
+async def test_a_confirmed_node_is_checked_if_a_member_that_it_dials_no_longer_lists_it(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = True
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+        await trio.sleep(2 * GRACE_S)
+        assert machine.moves == [OTHER]
+
+
+@pytest.mark.parametrize("cause", [TroubleCause.ADVERTISE, TroubleCause.UNLISTED])
+@pytest.mark.parametrize(("observed", "moves"), [(OTHER, [OTHER]), ("198.51.100.1", [])])
+@in_virtual_time
+async def test_reports_of_members_move_a_node_unless_the_address_is_translated(monkeypatch, cause, observed, moves):
+    monkeypatch.setattr("gossipd.daemon.address.learning.route_source", lambda host: OTHER)
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.observed_hosts = lambda now: [observed]
+        machine.learner.review()
+        machine.troubles = [Trouble(cause, (), 0.0, "", "")]
+        for expected in ([], moves):
+            machine.learner.review()
+            await trio.sleep(REVIEW_INTERVAL_S + 0.1)
+            assert machine.moves == expected
+
+
+@pytest.mark.parametrize(("state", "moves"), [(ALIVE, [OTHER]), (DEAD, [])])
+@in_virtual_time
+async def test_a_node_without_members_leaves_an_address_that_a_running_node_has_too(monkeypatch, state, moves):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members = set()
+        assert await machine.is_dialled(listing=CHOSEN, state=state) == moves
+
+
+@pytest.mark.parametrize(("at", "by"), [("127.0.0.1", "127.0.0.1"), ("198.51.100.1", PEER), ("fe80::1%2", "fe80::2%2")])
+@in_virtual_time
+async def test_an_address_that_cannot_be_advertised_is_never_adopted(monkeypatch, at, by):
+    async with Machine(monkeypatch).running() as machine:
+        assert await machine.is_dialled(at, by) == []
+
+
+@pytest.mark.parametrize("network", [{"advertise": CHOSEN}, {"bind": CHOSEN}, {"interface": "eth0"}], ids=str)
+@in_virtual_time
+async def test_a_configured_address_stays(monkeypatch, network):
+    async with Machine(monkeypatch, **network).running() as machine:
+        machine.members = set()
+        machine.learner.on_admitted((PEER, 7946), [CHOSEN, PEER])
+        assert await machine.is_dialled(listing=CHOSEN) == [] and machine.learner.alternative_hosts() == []
+
+
+@in_virtual_time
+async def test_only_a_node_without_members_offers_a_few_addresses_of_other_interfaces(monkeypatch):
+    machine = Machine(monkeypatch)
+    assert machine.learner.alternative_hosts() == []
+    machine.members = set()
+    machine.addresses += [("eth0", "10.5.0.1"), ("eth1", "fd00::1"), ("docker0", "172.17.0.1")]
+    assert machine.learner.alternative_hosts() == [OTHER]
+    machine.addresses += [(f"vlan{number}", f"10.6.{number}.1") for number in range(ALTERNATIVES_MAX)]
+    assert len(machine.learner.alternative_hosts()) == ALTERNATIVES_MAX

@@ -1,0 +1,139 @@
+"""How a node follows the addresses of a fake machine. address/test_advertise.py covers the detection itself."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.config.schema import Config, NetworkSection
+from gossipd.daemon.address import watcher as address_monitor
+from gossipd.daemon.address.advertise import Advertised
+from gossipd.errors import GossipdError
+from tests.support.virtual import in_virtual_time
+
+FIRST, SECOND, BRIDGE = "10.0.0.1", "10.0.0.2", "172.17.0.1"
+
+
+class Machine:
+    """A machine and its engine, whose node starts at FIRST. Every address except BRIDGE has a default route."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, bound: str = "0.0.0.0", **network: str) -> None:
+        self.ips, self.moves, self.error = [FIRST], [], None
+        self.node, self.port = SimpleNamespace(address=(FIRST, 7946)), SimpleNamespace(address=(bound, 7946))
+        self.members: set[tuple[str, int]] = set()
+        self.node.live_addresses = lambda: self.members
+        self.has_address = trio.Event()
+        self.has_address.set()
+        self.monitor = address_monitor.AddressMonitor(self, Config(network=NetworkSection(**network)), self.rebind)
+        monkeypatch.setattr(address_monitor, "is_local_ip", lambda ip: ip in self.ips)
+        monkeypatch.setattr(address_monitor, "own_hosts", lambda: set(self.ips))
+        monkeypatch.setattr(address_monitor, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
+        monkeypatch.setattr(address_monitor, "advertised_address", self.detect)
+
+    def detect(self, config, bound):
+        return Advertised((self.ips[0], 7946), "the first", is_makeshift=self.ips[0] == BRIDGE) if self.ips else None
+
+    def rebind(self, address) -> None:
+        if self.error:
+            raise self.error
+        self.port.address = address
+
+    def on_address_changed(self, packed: bytes, port: int) -> None:
+        self.node.address = ".".join(map(str, packed[-4:])), port
+        self.moves.append((self.node.address[0], len(packed)))
+
+    async def has(self, *ips: str) -> None:
+        """Change the machine's addresses and wait for two polls."""
+        self.ips = ips
+        await trio.sleep(2)
+
+    @asynccontextmanager
+    async def monitored(self):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.monitor.run)
+            await trio.sleep(0.5)
+            yield self
+            nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_node_leaves_a_fallback_address_for_one_with_a_route_and_then_stays(monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "gossipd")
+    async with Machine(monkeypatch).monitored() as machine:
+        for ips in ((SECOND, FIRST), (BRIDGE,), (SECOND, BRIDGE), (FIRST, SECOND)):
+            await machine.has(*ips)
+    assert machine.moves == [(BRIDGE, 16), (SECOND, 16)]
+    assert machine.port.address == ("0.0.0.0", 7946)
+    assert caplog.messages[0] == f"this node's address changed to {BRIDGE}:7946 (was {FIRST}:7946): the first"
+
+
+@in_virtual_time
+async def test_a_lost_address_is_logged_once_and_announced_again_when_it_returns(monkeypatch, caplog):
+    async with Machine(monkeypatch).monitored() as machine:
+        await machine.has()
+        assert machine.monitor.waiting_for == "a network address"
+        await machine.has(FIRST)
+    assert (machine.monitor.waiting_for, machine.moves) == ("", [(FIRST, 16)])
+    assert caplog.text.count("waiting for a network address") == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "waiting_for"), [(GossipdError("in use"), "a network address: in use"), (OSError("no descriptors"), "")]
+)
+@in_virtual_time
+async def test_the_node_moves_only_when_its_sockets_have_moved(monkeypatch, error, waiting_for):
+    async with Machine(monkeypatch, bound=FIRST).monitored() as machine:
+        machine.error = error
+        await machine.has(SECOND)
+        assert (machine.monitor.waiting_for, machine.moves) == (waiting_for, [])
+        machine.error = None
+        await machine.has(SECOND)
+    assert (machine.port.address, machine.moves) == ((SECOND, 7946), [(SECOND, 4)])
+
+
+@pytest.mark.parametrize("has_members", [False, True])
+@in_virtual_time
+async def test_a_makeshift_address_is_given_up_for_a_better_one_unless_members_use_it(monkeypatch, has_members):
+    machine = Machine(monkeypatch)
+    machine.ips = []
+    async with machine.monitored():
+        await machine.has(BRIDGE)
+        machine.members = {("172.17.0.2", 7946)} if has_members else set()
+        await machine.has(FIRST, BRIDGE)
+    assert [host for host, _ in machine.moves] == ([BRIDGE] if has_members else [BRIDGE, FIRST])
+
+
+@pytest.mark.parametrize(("bound", "setting"), [("0.0.0.0", "advertise"), (FIRST, "bind")])
+@in_virtual_time
+async def test_a_configured_address_is_a_trouble_while_the_machine_has_lost_it(monkeypatch, bound, setting):
+    async with Machine(monkeypatch, bound, **{setting: FIRST}).monitored() as machine:
+        await machine.has(SECOND)
+        [trouble] = machine.monitor.troubles(5.0)
+        assert (trouble.cause, trouble.members) == ("address", ())
+        assert trouble.reason == f"no longer has the address {FIRST}, which network.{setting} names"
+        await machine.has(FIRST)
+        assert (machine.monitor.troubles(6.0), machine.moves) == ([], [])
+
+
+@in_virtual_time
+async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(monkeypatch):
+    machine = Machine(monkeypatch, advertise=FIRST)
+    machine.ips = [SECOND]
+    async with machine.monitored():
+        assert machine.monitor.troubles(5.0) == []
+
+
+@pytest.mark.parametrize(("is_confirmed", "moves"), [(False, [SECOND]), (True, [])])
+@in_virtual_time
+async def test_the_snapshots_address_is_resumed_unless_members_reach_the_new_one(monkeypatch, is_confirmed, moves):
+    machine = Machine(monkeypatch)
+    machine.monitor = address_monitor.AddressMonitor(machine, Config(), machine.rebind, former_host=SECOND)
+    vars(machine.node).update(is_confirmed=is_confirmed, members=list, rejoiner=SimpleNamespace(known={}))
+    monkeypatch.setattr(address_monitor, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
+    async with machine.monitored():
+        await machine.has(FIRST, SECOND)
+    assert [host for host, _ in machine.moves] == moves

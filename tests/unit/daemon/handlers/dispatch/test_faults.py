@@ -1,0 +1,243 @@
+"""Which behaviour of a handler is a trouble, and when that ends."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipd.daemon.handlers.dispatch.dispatcher import EVENTS_MAX
+from gossipd.daemon.handlers.dispatch.faults import (
+    EVENTS_TEXT_MAX,
+    FAILURE_KEPT_S,
+    PILE_MIN,
+    RECHECK_S,
+    SERVICE_GRACE_S,
+    WAIT_MAX_S,
+)
+from gossipd.daemon.handlers.dispatch.reconciler import CHANGE_WAIT_MAX_S, DEFERRED_MAX_S
+from gossipd.daemon.handlers.dispatch.service_launcher import RETRY_S, ServiceLauncher
+from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S
+from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.daemon.handlers.service import protocol
+from gossipd.daemon.health.faults import QUIET_MIN_S
+from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from tests.support.members import build_member
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_handler
+from tests.unit.daemon.handlers.dispatch.test_service_launcher import serve
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, query, running, table, user
+
+ON_USER = table("secret", ("user", ""))
+PATIENT = table("secret", ("user", ""), timeout_s=1e6)
+
+
+def reasons(engine) -> list[str]:
+    troubles = engine.faults.troubles()
+    assert all(trouble.cause == "handler" and "secret" not in trouble.reason for trouble in troubles)
+    return [trouble.reason for trouble in troubles]
+
+
+async def after(engine, seconds: float, *events) -> list[str]:
+    """Emit the events, wait, and return the reasons of the troubles."""
+    emit(engine, *events)
+    await trio.sleep(seconds)
+    return reasons(engine)
+
+
+@pytest.mark.parametrize(
+    ("script", "outcome"),
+    [
+        (Script(status=3, output=b"secret"), "exited with status 3"),
+        (Script(status=-9), "was killed by signal 9"),
+        (Script(duration_s=61), "timed out after 60 s"),
+        (Script(error=HandlerError("secret")), "could not be carried out"),
+    ],
+)
+@in_virtual_time
+async def test_a_handler_for_events_is_a_trouble_from_its_second_failure_until_it_succeeds(script, outcome):
+    engine, launcher = an_engine(), FakeLauncher(secret=script)
+    async with running(engine, table("other", ("query", "")), ON_USER, launcher=launcher) as dispatcher:
+        assert await after(engine, 100, user("a")) == []
+        assert await after(engine, 100, user("a")) == [f"handler 2 (user) keeps failing: its last run {outcome}"]
+        assert "'secret'" in engine.faults.troubles()[0].advice
+        launcher.scripts = {}
+        assert await after(engine, 100, user("a")) == []
+        launcher.scripts = {"secret": script}
+        assert await after(engine, 100, user("a")) == []
+        assert dispatcher.failure_counts() == {"1 query": "0", "2 user": "3"}
+
+
+@in_virtual_time
+async def test_failures_end_when_the_handler_has_not_run_for_long_or_is_removed_but_not_with_any_reload():
+    engine = an_engine()
+    async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(status=1))) as dispatcher:
+        assert await after(engine, FAILURE_KEPT_S, user("a"), user("b"))
+        assert not await after(engine, 3)
+        dispatcher.replace([table("other", ("query", "")), ON_USER])
+        assert await after(engine, 2, user("a"))
+        emit(engine, user("a"), user("b"))
+        dispatcher.replace([])
+        assert not reasons(engine) and not await after(engine, 5)
+
+
+@pytest.mark.parametrize(
+    ("script", "is_trouble"), [(Script(status=1), False), (Script(status=127), True), (Script(duration_s=61), True)]
+)
+@in_virtual_time
+async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is_trouble):
+    engine, launcher = an_engine(), FakeLauncher(secret=script)
+    async with running(engine, table("secret", ("query", "")), launcher=launcher):
+        assert bool(await after(engine, 200, query(1), query(2))) == is_trouble
+        launcher.scripts = {"secret": Script(status=2)}
+        assert not await after(engine, 2, query(3))
+
+
+@in_virtual_time
+async def test_a_long_list_of_events_is_cut_in_the_reason():
+    engine, name = an_engine(), "x" * 300
+    async with running(engine, table("secret", ("user", name)), launcher=FakeLauncher(secret=Script(status=1))):
+        (reason,) = await after(engine, 3, user(name), user(name))
+    assert reason.startswith(f"handler 1 ({f'user:{name}'[:EVENTS_TEXT_MAX]}...) keeps failing")
+
+
+@in_virtual_time
+async def test_a_handler_that_cannot_be_started_is_a_trouble_before_any_event_and_until_it_can():
+    def no_user(handler):
+        raise HandlerError("there is no user ann")
+
+    engine, launcher = an_engine(), FakeLauncher()
+    launcher.check = no_user
+    async with running(engine, ON_USER, launcher=launcher):
+        assert reasons(engine) == ["handler 1 (user) cannot be started"]
+        del launcher.check
+        assert not await after(engine, RECHECK_S)
+
+
+@pytest.mark.parametrize(
+    ("waiting", "limit_s", "words"), [(PILE_MIN, LONG_WAIT_S, "does not move"), (PILE_MIN - 1, WAIT_MAX_S, "so slow")]
+)
+@in_virtual_time
+async def test_a_script_that_hangs_is_a_trouble_while_runs_wait_for_it(waiting, limit_s, words):
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(1000))
+    async with running(engine, PATIENT, launcher=launcher):
+        assert not await after(engine, limit_s - 1, *[user("a")] * (1 + waiting))
+        assert words in (await after(engine, 2))[0]
+        launcher.scripts = {}
+        assert not await after(engine, 1000)
+
+
+@in_virtual_time
+async def test_the_script_that_holds_up_a_shared_queue_is_named_and_not_those_that_wait():
+    engine = an_engine()
+    handlers = table("waits", ("user", "a"), queue="q"), table("secret", ("user", "b"), queue="q", timeout_s=1e6)
+    async with running(engine, *handlers, launcher=FakeLauncher(secret=Script(1000))) as dispatcher:
+        (reason,) = await after(engine, LONG_WAIT_S + 1, user("b"), *[user("a")] * PILE_MIN)
+        assert reason.startswith("handler 2 (user:b) ")
+        dispatcher.replace(handlers[1:])
+        assert not reasons(engine)
+
+
+@in_virtual_time
+async def test_a_long_script_is_no_trouble_if_nothing_waits_or_if_it_has_taken_as_long_before():
+    engine = an_engine()
+    async with running(engine, PATIENT, launcher=FakeLauncher(secret=Script(1000))):
+        assert not await after(engine, 999, user("a"))
+        assert not await after(engine, 2)
+        assert not await after(engine, 999, *[user("a")] * (1 + PILE_MIN))
+
+
+@in_virtual_time
+async def test_dropped_events_are_a_trouble_for_a_while():
+    engine = an_engine()
+    async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(0.001))):
+        assert "events are dropped" in (await after(engine, 1, *[user("a")] * (EVENTS_MAX + 2)))[0]
+        assert not await after(engine, QUIET_MIN_S)
+
+
+# Files
+
+
+@in_virtual_time
+async def test_one_failure_of_a_members_handler_is_a_trouble_until_a_retry_succeeds():
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(status=1))
+    async with running(engine, members_handler("secret"), launcher=launcher):
+        (reason,) = await after(engine, 2)
+        assert reason == "handler 1 (members) has left its file out of date: its last run exited with status 1"
+        launcher.scripts = {}
+        assert not await after(engine, 10)  # The retry follows the interval and a pause of the same length.
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@in_virtual_time
+async def test_a_members_handler_that_is_deferred_for_long_is_a_trouble(is_removed):
+    engine, readiness = an_engine(), SimpleNamespace(not_ready_reason=lambda: "another member is found")
+    async with running(engine, members_handler(), launcher=FakeLauncher(), readiness=readiness) as dispatcher:
+        assert not await after(engine, DEFERRED_MAX_S - 1)
+        assert await after(engine, 2) == ["handler 1 (members) does not update its file until another member is found"]
+        if is_removed:
+            dispatcher.replace([])
+        else:
+            readiness.not_ready_reason = str
+        assert not await after(engine, 1)
+
+
+@pytest.mark.parametrize(("changes", "limit_s"), [([], WAIT_MAX_S), ([JOIN], 5 + CHANGE_WAIT_MAX_S)])
+@in_virtual_time
+async def test_a_members_handler_that_hangs_is_a_trouble_sooner_if_a_change_waits(changes, limit_s):
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(1000))
+    async with running(engine, members_handler("secret", timeout_s=1e6), launcher=launcher):
+        await trio.sleep(0.1)
+        assert not await after(engine, limit_s - 1, *changes)
+        assert "does not finish" in (await after(engine, 2))[0]
+        launcher.scripts = {}
+        assert not await after(engine, 1000)
+
+
+@pytest.mark.parametrize(
+    ("script", "output", "is_trouble"),
+    [("update", "", True), ("gossipctl render --failed a b", "", False), ("gossipctl render a b", "kept", True)],
+)
+@in_virtual_time
+async def test_a_file_that_keeps_failed_members_is_a_trouble_until_they_are_back(script, output, is_trouble):
+    engine = an_engine()
+    launcher = FakeLauncher(**{script: Script(output=(output and KEEPS_FAILED_MEMBERS).encode())})
+    members = [build_member(name, name.encode() * 4, status="failed", incarnation=1) for name in "bc"]
+    engine.node.members = lambda: [build_member("a", b"aaaa"), *members]
+    async with running(engine, members_handler(script), launcher=launcher):
+        assert ["keeps failed members" in reason for reason in await after(engine, 2)] == [True] * is_trouble
+        members.clear()
+        launcher.scripts = {}
+        assert not await after(engine, 10, JOIN)
+
+
+# The handler service
+
+
+@pytest.mark.parametrize("handlers", [[], [ON_USER]])
+@in_virtual_time
+async def test_a_missing_socket_of_the_service_is_a_trouble_if_there_are_handlers(tmp_path, handlers):
+    engine, path = an_engine(), tmp_path / "handlers.sock"
+    async with running(engine, *handlers, launcher=ServiceLauncher(str(path), "")):
+        assert not await after(engine, 5, user("a"), user("b"))
+        assert len(await after(engine, SERVICE_GRACE_S)) == len(handlers)
+        path.touch()
+        with pytest.MonkeyPatch.context() as patch:
+            serve(patch, {(protocol.TOKENS, b""): protocol.encode_tokens(())})
+            assert not await after(engine, RETRY_S + 0.1)
+
+
+@in_virtual_time
+async def test_a_service_that_does_not_reply_is_a_trouble_and_is_asked_again_only_until_it_does(tmp_path, monkeypatch):
+    engine, replies = an_engine(), {}
+    connections = serve(monkeypatch, replies)
+    async with running(engine, ON_USER, launcher=ServiceLauncher(str(tmp_path), "")) as dispatcher:
+        with pytest.raises(HandlerError):
+            await dispatcher.confirm_handlers()
+        assert not reasons(engine)
+        assert "service is unreachable" in (await after(engine, SERVICE_GRACE_S))[0]
+        replies[protocol.TOKENS, b""] = protocol.encode_tokens(())
+        assert not await after(engine, 20)
+        count = len(connections)
+        assert not await after(engine, 1000) and len(connections) == count

@@ -1,0 +1,120 @@
+"""The order in which runs of scripts start."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+import trio
+
+from gossipd.config.handlers import Handler
+from gossipd.daemon.handlers.launch.ordering import RunOrder
+from tests.support.virtual import in_virtual_time
+
+
+@pytest.mark.parametrize("seed", range(20))
+@in_virtual_time
+async def test_runs_that_share_a_key_keep_their_order_even_if_some_are_cancelled(seed):
+    rng = Random(seed)
+    order = RunOrder(lambda waiting, running: None)
+    ran = {}  # This maps the number of each run to its keys, its start and its end.
+
+    async def run(number, shared, ticket, wait_limit_s):
+        with trio.move_on_after(wait_limit_s) as waiting:
+            async with ticket:
+                waiting.shield = True
+                start = trio.current_time()
+                await trio.sleep(1)
+                ran[number] = shared, start, trio.current_time()
+
+    async with trio.open_nursery() as nursery:
+        for number in range(30):
+            script, queue, members = rng.choice("abcdef"), rng.choice(("", "", "q", "r")), rng.choices("xyz", k=2)
+            ticket = order.enqueue(Handler((), script, queue=queue), members)
+            nursery.start_soon(run, number, {script, *(queue or members)}, ticket, rng.choice((0.5, 2.5, 100, 100)))
+    assert 5 < len(ran) < 30
+    for first, (shared, _, end) in ran.items():
+        assert all(start >= end for later, (others, start, _) in ran.items() if later > first and shared & others)
+
+
+class Timeline:
+    """Executes runs through a `RunOrder`, and records when each starts and which long waits are reported."""
+
+    def __init__(self, nursery):
+        self._nursery = nursery
+        self._order = RunOrder(lambda *scripts: self.long_waits.append((trio.current_time(), *scripts)))
+        self.starts = {}
+        self.long_waits = []
+
+    def add(self, label, script, members=(), queue="", duration_s=10):
+        ticket = self._order.enqueue(Handler((), script, queue=queue), members)
+        self._nursery.start_soon(self._run, label, ticket, duration_s)
+
+    async def _run(self, label, ticket, duration_s):
+        async with ticket:
+            self.starts[label] = trio.current_time()
+            await trio.sleep(duration_s)
+
+
+@pytest.mark.parametrize(
+    "runs",
+    [
+        [("a", (), "")] * 4,
+        [(script, (), "q") for script in "abcd"],
+        [(script, ("ann",), "") for script in "abcd"],
+    ],
+    ids=["script", "queue", "member"],
+)
+@in_virtual_time
+async def test_a_run_that_arrives_after_the_first_has_finished_waits_for_the_second(runs):
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add(1, *runs[0])
+        timeline.add(2, *runs[1])
+        await trio.sleep(15)
+        timeline.add(3, *runs[2])
+        await trio.sleep(20)
+        timeline.add(4, *runs[3])
+    assert timeline.starts == {1: 0, 2: 10, 3: 20, 4: 35}
+    assert not timeline._order._queues
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "waits"),
+    [
+        (("a", ["ann"], ""), ("b", ["bea"], ""), False),
+        (("a", ["ann"], "q"), ("b", ["ann"], "r"), False),
+        (("a", [], "q"), ("b", None, "q"), False),
+        (("a", [], "q"), ("a", None, "q"), True),
+        (("a", ["b"], ""), ("b", [], "a"), False),
+        (("a", ["ann", "ann"], ""), ("b", ["bea", "ann"], ""), True),
+    ],
+)
+@in_virtual_time
+async def test_a_run_waits_only_for_runs_with_which_it_shares_a_key(first, second, waits):
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add(1, *first)
+        timeline.add(2, *second)
+    assert timeline.starts == {1: 0, 2: 10 if waits else 0}
+
+
+@in_virtual_time
+async def test_a_run_waits_for_the_last_of_several_predecessors():
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add(1, "a", ["ann"], duration_s=5)
+        timeline.add(2, "b", ["bea"], duration_s=20)
+        timeline.add(3, "c", ["ann", "bea"])
+    assert timeline.starts[3] == 20 and not timeline.long_waits
+
+
+@in_virtual_time
+async def test_a_long_wait_is_reported_once_with_the_script_that_is_running():
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add(1, "stuck", ["ann"], duration_s=100)
+        timeline.add(2, "direct", ["ann", "bea"])
+        timeline.add(3, "indirect", ["bea"])
+    assert sorted(timeline.long_waits) == [(30, "direct", "stuck"), (30, "indirect", "stuck")]
+    assert timeline.starts == {1: 0, 2: 100, 3: 110}

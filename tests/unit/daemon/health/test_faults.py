@@ -1,0 +1,133 @@
+"""When a recorded fault is shown, and the faults that the engine and the listening sockets record."""
+
+from __future__ import annotations
+
+import errno
+import os
+
+import pytest
+
+from gossipd.core.guard import Guard
+from gossipd.daemon.engine import INTERNAL_ERRORS_MIN
+from gossipd.daemon.health.faults import (
+    ACCEPT_GRACE_S,
+    QUIET_MIN_S,
+    RECURRENCE_WINDOW_S,
+    RECURRENCES_KEPT,
+    Fault,
+    Faults,
+    report_accept_failure,
+)
+from gossipd.daemon.listening import ListeningSockets
+from gossipd.daemon.system.systemd import SocketStore
+from gossipd.model.troubles import Trouble, TroubleCause
+from tests.support.virtual import in_real_time
+from tests.unit.daemon.test_app import a_config
+from tests.unit.daemon.test_engine import an_engine
+
+FULL = Fault(TroubleCause.DISK, "full", "make room")
+
+
+class Bench:
+    """Faults with a clock that the test sets."""
+
+    def __init__(self) -> None:
+        self.now, self.errors = 0.0, []
+        self.faults = Faults(lambda: self.now, Guard(self.errors.append))
+
+    def shown_at(self, now: float) -> list[str]:
+        self.now = now
+        return [trouble.reason for trouble in self.faults.troubles()]
+
+    def recur_at(self, *moments: float) -> None:
+        for self.now in moments:
+            self.faults.recur("key", FULL, times=3)
+
+
+def test_a_fault_keeps_its_start_until_it_is_cleared():
+    bench = Bench()
+    for bench.now in (1.0, 2.0):
+        bench.faults.report("key", FULL)
+    assert bench.faults.troubles() == [Trouble(TroubleCause.DISK, (), 1.0, "full", "make room")]
+    bench.faults.clear("key")
+    assert bench.faults.troubles() == []
+
+
+def test_identical_faults_are_shown_once():
+    bench = Bench()
+    bench.faults.report("a", FULL)
+    bench.faults.report("b", FULL)
+    assert bench.shown_at(0) == ["full"]
+
+
+def test_an_operation_is_a_fault_from_its_deadline_until_it_ends():
+    bench = Bench()
+    with pytest.raises(OSError), bench.faults.unless_finished(FULL, 10):
+        assert (bench.shown_at(9.9), bench.shown_at(10)) == ([], ["full"])
+        raise OSError
+    assert bench.shown_at(10) == []
+
+
+@pytest.mark.parametrize(
+    ("moments", "ends_at"),
+    [
+        ((0, 1), 1),
+        ((0, 1, 2), 2 + QUIET_MIN_S),
+        ((0, 100, 110), 310),
+        ((0, 1, RECURRENCE_WINDOW_S + 0.5), RECURRENCE_WINDOW_S + 0.5),
+        ((0, *range(200, 200 + RECURRENCES_KEPT)), 199 + RECURRENCES_KEPT + QUIET_MIN_S),
+    ],
+)
+def test_recurring_failures_are_a_fault_until_they_have_stayed_away_for_twice_their_longest_pause(moments, ends_at):
+    bench = Bench()
+    bench.recur_at(*moments)
+    if ends_at > moments[-1]:
+        assert bench.shown_at(ends_at - 0.1) == ["full"]
+    assert bench.shown_at(ends_at) == []
+
+
+def test_a_check_that_raises_does_not_hide_the_other_faults():
+    bench = Bench()
+    bench.faults.add_check(lambda: 1 / 0)
+    bench.faults.add_check(lambda: bench.faults.report("key", FULL))
+    assert bench.shown_at(0) == ["full"] and len(bench.errors) == 1
+
+
+def test_a_listener_is_a_fault_only_while_it_keeps_failing():
+    bench, shown = Bench(), []
+    for bench.now in (0.0, 10.0, 11.0, 10.0 + ACCEPT_GRACE_S):
+        report_accept_failure(bench.faults, "clients", OSError(errno.EINVAL, "Invalid argument"))
+        shown.append(bench.shown_at(bench.now))
+    assert shown == [[], [], [], ["cannot accept clients: Invalid argument"]]
+    assert bench.shown_at(bench.now + ACCEPT_GRACE_S) == []
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"),
+    [(KeyError("secret"), "subsystem"), (MemoryError(), "resources"), (OSError(errno.EMFILE, ""), "resources")],
+)
+def test_internal_errors_are_a_fault_only_if_they_recur(error, cause):
+    engine = an_engine()
+    for _ in range(INTERNAL_ERRORS_MIN):
+        assert engine.faults.troubles() == []
+        engine.guard.report(error)
+    (trouble,) = engine.faults.troubles()
+    assert trouble.cause == cause and "secret" not in trouble.reason
+
+
+@in_real_time
+async def test_an_rpc_socket_is_a_fault_while_its_file_is_missing_or_replaced(tmp_path):
+    bench, config = Bench(), a_config(tmp_path)
+    path = config.rpc.socket
+    sockets = ListeningSockets(config, SocketStore(), True)
+    bench.faults.add_check(lambda: sockets.check(bench.faults))
+    try:
+        assert bench.shown_at(0) == []
+        os.rename(path, tmp_path / "away")
+        assert path in bench.shown_at(0)[0]
+        open(path, "w").close()
+        assert path in bench.shown_at(0)[0]
+        os.rename(tmp_path / "away", path)
+        assert bench.shown_at(0) == []
+    finally:
+        sockets.close()

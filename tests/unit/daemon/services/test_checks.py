@@ -1,0 +1,174 @@
+"""Single checks against servers and commands that behave well or badly."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from dataclasses import replace
+
+import pytest
+import trio
+
+from gossipd.config.services import Service
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.services.checks import (
+    DETAIL_LENGTH_MAX,
+    RESPONSE_BYTES_MAX,
+    RESPONSE_END_S,
+    RESULT_GRACE_S,
+    CannotCheck,
+    CheckResult,
+    check_command,
+    check_port,
+)
+from tests.support.virtual import in_real_time, in_virtual_time
+
+WEB = Service("web", 80, http="/health?token=secret")
+OK = b"HTTP/1.1 200 OK\r\n\r\n"
+
+
+class Server(trio.abc.Stream):
+    """Sends `pieces` with a pause before each, and then closes, hangs, or repeats the last piece."""
+
+    def __init__(self, *pieces, then="close", pause_s=0.0):
+        self.pieces, self.then, self.pause_s = list(pieces), then, pause_s
+        self.request = b""
+        self.sent_bytes = 0
+        self.is_closed = False
+
+    async def connect(self, to):
+        return self
+
+    async def send_all(self, data):
+        self.request += data
+
+    async def receive_some(self, max_bytes=None):
+        await trio.sleep(self.pause_s)
+        if not self.pieces:
+            if self.then == "hang":
+                await trio.sleep_forever()
+            if self.then == "reset":
+                raise trio.BrokenResourceError from ConnectionResetError(errno.ECONNRESET, "")
+            return b""
+        piece = self.pieces[0] if self.then == "repeat" and len(self.pieces) == 1 else self.pieces.pop(0)
+        self.sent_bytes += len(piece[:max_bytes])
+        return piece[:max_bytes]
+
+    async def wait_send_all_might_not_block(self):
+        pass
+
+    async def aclose(self):
+        self.is_closed = True
+
+
+@pytest.mark.parametrize(
+    ("server", "reason", "within_s"),
+    [
+        (Server(OK), "", 0.0),
+        (Server(b"HTTP/1.0 399\n"), "", 0.0),
+        (Server(*(bytes([byte]) for byte in OK)), "", 0.0),
+        (Server(b"HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r", b"\nHTTP/1.1 100\r\n\r\n" + OK), "", 0.0),
+        (Server(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 500 No\r\n"), "http-500", 0.0),
+        (Server(b"HTTP/1.1 400 Bad Request\r\n"), "http-400", 0.0),
+        (Server(b"HTTP/1.1 101 Switching Protocols\r\n"), "http-101", 0.0),
+        (Server(OK, then="reset"), "", 0.0),
+        (Server(OK, then="hang"), "", RESPONSE_END_S),
+        (Server(OK, b"x" * 5000, then="repeat"), "", 0.0),
+        (Server(OK, b"x", then="repeat", pause_s=0.01), "", RESPONSE_END_S + 0.02),
+        (Server(), "not-http", 0.0),
+        (Server(b"HTTP/1.1 2000 OK\r\n"), "not-http", 0.0),
+        (Server(b"SSH-2.0-OpenSSH", then="hang"), "not-http", 0.0),
+        (Server(b"\xff\x00" * 999, then="repeat"), "not-http", 0.0),
+        (Server(b"HTTP/", b"1" * 999, then="repeat"), "not-http", 0.0),
+        (Server(b"HTTP/1.1 100 Continue\r\n\r\n" * 40, then="repeat"), "not-http", 0.0),
+        (Server(then="reset"), "network", 0.0),
+        (Server(then="hang"), "timeout", 2.0),
+        (Server(b"HTTP/", b" ", then="repeat", pause_s=0.5), "timeout", 2.0),
+    ],
+)
+@in_virtual_time
+async def test_any_response_gets_a_result_in_bounded_time_and_memory(server, reason, within_s):
+    started_at = trio.current_time()
+    result = await check_port(WEB, "10.0.0.2", server.connect)
+    assert result.reason == reason and "secret" not in result.detail
+    assert trio.current_time() - started_at <= within_s + 1e-6
+    assert server.sent_bytes <= RESPONSE_BYTES_MAX and server.is_closed
+
+
+@in_virtual_time
+async def test_the_request_names_an_ipv6_host_in_brackets_and_a_tcp_check_sends_nothing():
+    server = Server(OK)
+    await check_port(WEB, "fd00::2", server.connect)
+    assert server.request.startswith(b"GET /health?token=secret HTTP/1.1\r\nHost: [fd00::2]:80\r\n")
+    server = Server(then="hang")
+    assert await check_port(Service("db", 5432), "fd00::2", server.connect) == CheckResult("")
+    assert server.request == b"" and server.is_closed
+
+
+def failing(number):
+    async def connect(to):
+        raise OSError(number, "")
+
+    return connect
+
+
+@in_virtual_time
+async def test_a_shortage_of_this_daemon_is_not_blamed_on_the_service():
+    assert (await check_port(WEB, "10.0.0.2", failing(errno.ECONNREFUSED))).reason == "refused"
+    assert (await check_port(WEB, "10.0.0.2", failing(errno.EHOSTUNREACH))).reason == "network"
+    with pytest.raises(CannotCheck, match="Too many open files"):
+        await check_port(WEB, "10.0.0.2", failing(errno.EMFILE))
+
+
+@in_real_time
+async def test_a_socket_that_has_connected_to_itself_is_no_service():
+    with trio.socket.socket(socket.AF_INET, socket.SOCK_STREAM) as sock:
+        await sock.bind(("127.0.0.1", 0))
+
+        async def connect(to):
+            await sock.connect(to)
+            return trio.SocketStream(sock)
+
+        assert (await check_port(Service("db", sock.getsockname()[1]), "127.0.0.1", connect)).reason == "refused"
+
+
+class Impatient(Service):
+    timeout_s = 0.05
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("echo fine", CheckResult("")),
+        (
+            'echo "x\n$SERF_EVENT $SERF_SELF_NAME $SERF_SERVICE_NAME $SERF_SERVICE_HOST $SERF_SERVICE_PORT"; exit 3',
+            CheckResult("exit-3", "check me db 10.0.0.2 5432"),
+        ),
+        ("kill -9 $$", CheckResult("exit-137")),
+        (r"printf '\033[2J\377\n'; exit 1", CheckResult("exit-1", " [2J\\xff")),
+        ("head -c 300000 /dev/zero | tr '\\0' y; exit 1", CheckResult("exit-1", "y" * DETAIL_LENGTH_MAX)),
+    ],
+)
+@in_real_time
+async def test_a_command_gives_its_status_and_a_short_printable_last_line(command, expected):
+    assert await check_command(Service("db", 5432, run=command), "10.0.0.2", "me", LocalLauncher()) == expected
+
+
+@pytest.mark.parametrize("command", ["exec sleep 600", "exec yes"])
+@in_real_time
+async def test_a_command_that_never_ends_times_out(command):
+    assert (await check_command(Impatient("db", 1, run=command), "10.0.0.2", "me", LocalLauncher())).reason == "timeout"
+
+
+@in_virtual_time
+async def test_a_command_that_cannot_be_started_or_gets_no_reply_says_nothing_about_the_service():
+    service = Service("db", 5432, run="true")
+    with pytest.raises(CannotCheck, match="no-such-user"):
+        await check_command(replace(service, user="no-such-user"), "10.0.0.2", "me", LocalLauncher())
+
+    class Stuck:
+        async def start(self, *arguments):
+            await trio.sleep_forever()
+
+    with trio.fail_after(service.timeout_s + RESULT_GRACE_S + 0.1), pytest.raises(CannotCheck, match="does not reply"):
+        await check_command(service, "10.0.0.2", "me", Stuck())

@@ -1,0 +1,174 @@
+"""The warnings about settings that are valid but probably unintended, and `gossipd --check`."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.config.flags import Arguments
+from gossipd.config.handlers import Handler
+from gossipd.config.schema import Config
+from gossipd.config.source import ConfigSource
+from gossipd.daemon.settings import check
+from gossipd.errors import ConfigError
+
+KEY = "AAECAwQFBgcICQoLDA0ODw=="
+WINDOWS = "cannot be executed: save it with Unix line endings and without a byte order mark"
+
+
+@pytest.fixture(autouse=True)
+def without_the_package(monkeypatch, tmp_path):
+    """Keep the tests away from the user, the settings and the credentials of an installed service."""
+    monkeypatch.setattr(check, "SERVICE_USER", "no-such-user")
+    monkeypatch.setattr(check, "SERVICE_SETTINGS", str(tmp_path))
+    monkeypatch.setattr(check, "CREDENTIAL_STORE", str(tmp_path / "credstore"))
+    monkeypatch.delenv("CREDENTIALS_DIRECTORY", raising=False)
+
+
+def write(path: Path, text: str, mode: int = 0o600) -> str:
+    path.write_bytes(text.encode())
+    path.chmod(mode)
+    return str(path)
+
+
+def warnings(tmp_path: Path, text: str, mode: int = 0o600) -> list[str]:
+    return [*check.read_settings([write(tmp_path / "a.toml", text, mode)], ConfigSource({})).notices]
+
+
+@pytest.mark.parametrize("user", ["", "ann"])
+@pytest.mark.parametrize(
+    ("text", "mode", "problem"),
+    [
+        ("#!/bin/sh\necho\r\n", 0o700, ""),
+        ("#!/bin/sh\n", 0o600, "is not an executable file"),
+        ("#!/bin/sh\r\n", 0o700, WINDOWS),
+        ("\ufeff#!/bin/sh\n", 0o700, WINDOWS),
+    ],
+)
+def test_a_program_that_the_kernel_would_not_execute_is_reported(tmp_path, user, text, mode, problem):
+    path = write(tmp_path / "run", text, mode)
+    assert check.check_program(f" {path} --now", user) == (problem and f"{path}: {problem}")
+
+
+def test_a_directory_is_no_program_and_a_command_that_the_shell_resolves_is_not_checked(tmp_path):
+    assert check.check_program(str(tmp_path)) == f"{tmp_path}: is not an executable file"
+    assert check.check_program("missing") == check.check_program(f"{tmp_path}/missing$N") == ""
+
+
+def test_handlers_with_the_same_script_and_user_are_reported_once(tmp_path):
+    script = f"{tmp_path}/missing"
+    handlers = [Handler(((kind, ""),), script, user="no-such-user") for kind in ("user", "query")]
+    assert [*check.handler_warnings(handlers)] == [
+        f"handler {script}: there is no user no-such-user",
+        f"handler {script}: No such file or directory",
+    ]
+
+
+@pytest.mark.parametrize(("count", "rest"), [(3, []), (5, ["invalid addresses not shown: 2"])])
+def test_only_the_first_invalid_addresses_of_a_seed_file_are_shown(tmp_path, count, rest):
+    path = write(tmp_path / "seeds", "10.0.0.1\n" + "a:b\n" * count)
+    assert [*check.seed_warnings([f"file:{path}"])] == [
+        *(f"seeds {path}:{line}: 'a:b' is not an address" for line in (2, 3, 4)),
+        *(f"seeds {path}: {text}" for text in rest),
+    ]
+
+
+def test_seeds_that_are_empty_or_missing_are_warnings(tmp_path):
+    path = write(tmp_path / "seeds", "")
+    empty, no_file, no_program = warnings(tmp_path, f'join.seeds = ["file:{path}", "file:{path}2", "exec:{path}3"]')
+    assert empty == f"seeds {path}: contains no addresses"
+    assert no_file.startswith(f"seeds {path}2")
+    assert no_program == f"seeds {path}3: No such file or directory"
+
+
+def test_a_tag_or_an_interface_that_looks_like_a_list_gets_a_suggestion(tmp_path):
+    tag, interface = warnings(tmp_path, 'node.tags = {a = "1,b=2"}\ndiscovery.interfaces = ["eth0,eth1", "eth2"]')
+    assert 'a is one tag with the value "1,b=2"' in tag
+    assert interface.endswith('"eth0,eth1" is treated as one name; for several, write ["eth0", "eth1"]')
+
+
+def test_the_names_in_a_filter_with_commas_inherit_its_kind_unless_they_have_their_own():
+    config = replace(Config(), handlers=(Handler((("user", "a, b,query:c"), ("user", "d")), "x"),))
+    (warning,) = check.comma_warnings(config)
+    assert warning.startswith("handler x: ") and warning.endswith('["user:a", "user:b", "query:c"]')
+
+
+@pytest.mark.parametrize(
+    ("text", "mode", "count"),
+    [
+        (f'encryption.key = "{KEY}"', 0o604, 1),
+        ('rpc.auth_key = "sesame"', 0o604, 1),
+        (f'encryption.key = "{KEY}"\nrpc.auth_key = "sesame"', 0o644, 1),
+        (f'encryption.key = "{KEY}"', 0o640, 0),
+        ('rpc.auth_key = ""', 0o644, 0),
+    ],
+)
+def test_a_file_with_a_key_that_everyone_can_read_is_reported_once(tmp_path, text, mode, count):
+    assert sum("every user can read the key" in warning for warning in warnings(tmp_path, text, mode)) == count
+
+
+def test_only_the_service_warns_of_a_file_that_others_can_change_and_only_if_it_has_handlers(tmp_path, monkeypatch):
+    text = '[[handler]]\non = ["user"]\nrun = "true"\n'
+    assert warnings(tmp_path, text, 0o666) == []
+    monkeypatch.setattr(check, "getpwnam", lambda name: SimpleNamespace(pw_uid=os.getuid()))
+    assert warnings(tmp_path, "", 0o666) == []
+    (warning,) = warnings(tmp_path, text, 0o666)
+    assert warning.startswith("the handlers in this file will not run: ")
+
+
+def test_a_check_without_arguments_reads_the_files_of_the_service_and_counts_the_warnings(tmp_path, capsys):
+    write(tmp_path / "a.toml", f'join.seeds = ["exec:{tmp_path}/missing"]')
+    write(tmp_path / "b.toml", "")
+    check.run_check(Arguments([], True, ConfigSource({})))
+    assert capsys.readouterr() == (
+        "2 settings files read: no errors, 1 warning\n",
+        f"gossipd: warning: seeds {tmp_path}/missing: No such file or directory\n",
+    )
+    check.run_check(Arguments([], True, ConfigSource({"node": {"name": "ann"}})))
+    assert capsys.readouterr().out == "no settings files read: no errors, no warnings\n"
+
+
+def test_a_check_fails_for_an_unknown_rpc_user():
+    with pytest.raises(ConfigError, match="stranger-here"):
+        check.run_check(Arguments([], True, ConfigSource({"rpc": {"read": ["stranger-here"]}})))
+
+
+def test_an_invalid_credential_fails_the_check_only_for_root_and_only_if_no_key_replaces_it(monkeypatch):
+    def invalid(directory):
+        raise ConfigError("not a key")
+
+    monkeypatch.setattr(check, "credential_key", invalid)
+    keyless = Arguments([], True, ConfigSource({"node": {"name": "ann"}}))
+    monkeypatch.setattr(os, "getuid", lambda: 1001)
+    check.run_check(keyless)
+    monkeypatch.setattr(os, "getuid", lambda: 0)
+    check.run_check(Arguments([], True, ConfigSource({"encryption": {"key": KEY}})))
+    with pytest.raises(ConfigError, match="credstore: not a key"):
+        check.run_check(keyless)
+
+
+@pytest.mark.parametrize("user", ["", 'user = "root"'])
+def test_a_check_compiles_each_template_once_runs_nothing_and_fails_if_one_is_invalid(tmp_path, capsys, user):
+    template = write(tmp_path / "t.j2", "{{ members | length }}")
+    handler = f'[[handler]]\non = ["members"]\n{user}\nrun = "gossipctl render {template} a; touch {tmp_path}/ran'
+    write(tmp_path / "a.toml", f'{handler}"\n{handler}; gossipctl render $T b"\n')
+    check.run_check(Arguments([], True, ConfigSource({})))
+    assert capsys.readouterr().out.splitlines() == [
+        "not checked: template $T, because the shell computes its path",
+        "1 settings file read, 1 template compiled: no errors, no warnings",
+    ]
+    write(tmp_path / "t.j2", "\n{% if %}")
+    with pytest.raises(ConfigError, match=f"^{template}:2: [^\n]*$"):
+        check.run_check(Arguments([], True, ConfigSource({})))
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_template_that_the_handlers_user_cannot_read_is_a_warning(tmp_path, capsys):
+    template = write(tmp_path / "t.j2", "")
+    write(tmp_path / "a.toml", f'[[handler]]\nuser = "nobody"\nrun = "gossipctl render {template} a"')
+    check.run_check(Arguments([], True, ConfigSource({})))
+    assert "does not let the handler's user, nobody, read it" in capsys.readouterr().err

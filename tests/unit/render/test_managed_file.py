@@ -1,0 +1,139 @@
+"""The files that `gossipctl render` creates, replaces and removes, and their permissions."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+
+import pytest
+
+from gossipd.render import managed_file
+from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory, replace_state_file
+from gossipd.render.permissions import FilePermissions
+
+
+def contents(directory):
+    return {path.name: path.read_text() for path in directory.iterdir()}
+
+
+def failing_with(number):
+    def fail(*arguments):
+        raise OSError(number, os.strerror(number))
+
+    return fail
+
+
+def test_a_second_run_says_that_it_waits_and_then_holds_the_lock_until_it_ends(tmp_path, monkeypatch, capsys):
+    other = os.open(tmp_path, os.O_RDONLY)
+    fcntl.flock(other, fcntl.LOCK_SH)
+
+    def flock(descriptor, operation):
+        if not operation & fcntl.LOCK_NB:  # the other run ends as soon as this one waits
+            fcntl.flock(other, fcntl.LOCK_UN)
+        fcntl.flock(descriptor, operation)
+
+    monkeypatch.setattr(managed_file, "flock", flock)
+    with lock_directory(str(tmp_path)), pytest.raises(BlockingIOError):
+        fcntl.flock(other, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    os.close(other)
+    assert capsys.readouterr().err == f"gossipctl: waiting for another gossipctl that writes in {tmp_path}\n"
+
+
+def test_a_rejected_text_leaves_no_copy_and_is_checked_only_once(tmp_path):
+    with ManagedFile(f"{tmp_path}/a file", f"cat {{}} >>{tmp_path}/checked; false", "") as file:
+        for _ in range(2):
+            with pytest.raises(Rejected):
+                file.check(b"new")
+    assert contents(tmp_path) == {"checked": "new"}
+
+
+def test_the_current_text_is_checked_only_after_another_was(tmp_path):
+    (tmp_path / "file").write_text("old")
+    with ManagedFile(f"{tmp_path}/file", "false {}", "") as file:
+        file.check(b"old")
+        for text in (b"new", b"old"):
+            with pytest.raises(Rejected):
+                file.check(text)
+
+
+def test_the_reload_of_an_interrupted_run_stays_due_after_a_rejected_text(tmp_path):
+    (tmp_path / "file").write_text("unchecked")
+    (tmp_path / ".file.old").write_text("good")
+    with pytest.raises(Rejected), ManagedFile(f"{tmp_path}/file", "false", "") as file:
+        file.check(b"new")
+    assert contents(tmp_path) == {"file": "good", ".file.old": "good"}
+    with ManagedFile(f"{tmp_path}/file", "", f"printf yes >{tmp_path}/reloaded") as file:
+        assert file.update(b"good")
+    assert contents(tmp_path) == {"file": "good", "reloaded": "yes"}
+
+
+def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standard_error(tmp_path, capfd, request):
+    before = os.umask(0)
+    request.addfinalizer(lambda: os.umask(before))
+    with ManagedFile(f"{tmp_path}/file", "", "echo reloaded") as file:
+        file.update(b"new")
+    assert FilePermissions.of(f"{tmp_path}/file").mode == 0o644 and capfd.readouterr() == ("", "reloaded\n")
+
+
+def test_a_copy_stays_private_if_it_cannot_get_the_permissions_of_the_file(tmp_path, monkeypatch):
+    (tmp_path / "file").write_text("old")
+    monkeypatch.setattr(os, "fchown", failing_with(errno.EPERM))
+    with ManagedFile(f"{tmp_path}/file", "true {}", "") as file:
+        file.check(b"secret")
+        assert FilePermissions.of(f"{tmp_path}/.file.new").mode == 0o600
+
+
+def test_a_mount_point_is_overwritten_in_place_with_a_shorter_text(tmp_path, monkeypatch):
+    (tmp_path / "file").write_text("a long text")
+    monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
+    with ManagedFile(f"{tmp_path}/file", "", "") as file:
+        file.update(b"short")
+        assert contents(tmp_path) == {"file": "short", ".file.orig": "a long text"}
+
+
+def test_any_other_failure_to_rename_changes_nothing(tmp_path, monkeypatch):
+    (tmp_path / "file").write_text("old")
+    monkeypatch.setattr(os, "replace", failing_with(errno.EIO))
+    with pytest.raises(OSError), ManagedFile(f"{tmp_path}/file", "", "") as file:
+        file.update(b"new")
+    assert contents(tmp_path) == {"file": "old"}
+
+
+def test_a_state_file_is_written_only_if_it_changes_and_can_be_removed(tmp_path):
+    path = f"{tmp_path}/state"
+    replace_state_file(path, b"one")
+    inode = os.stat(path).st_ino
+    replace_state_file(path, b"one")
+    assert os.stat(path).st_ino == inode
+    replace_state_file(path, b"")
+    assert contents(tmp_path) == {"state": ""}
+    replace_state_file(path, None)
+    assert contents(tmp_path) == {}
+
+
+@pytest.mark.parametrize(
+    ("change", "difference"),
+    [
+        ({}, ""),
+        ({"uid": 9}, "its owner and group (1:2)"),
+        ({"gid": 9}, "its owner and group (1:2)"),
+        ({"mode": 0o600}, "its mode"),
+        ({"attributes": {"user.note": b"other"}}, "its ACL and extended attributes"),
+    ],
+)
+def test_a_difference_in_permissions_is_named(change, difference):
+    permissions = FilePermissions(1, 2, 0o640, {"user.note": b"mine"})
+    assert permissions.describe_difference(permissions._replace(**change)) == difference
+
+
+def test_attributes_that_the_kernel_computes_or_does_not_support_are_left_out(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "listxattr", lambda file: ["security.ima", "security.evm", "security.selinux"])
+    monkeypatch.setattr(os, "getxattr", lambda file, name: b"value")
+    assert FilePermissions.of(str(tmp_path)).attributes == {"security.selinux": b"value"}
+    monkeypatch.setattr(os, "listxattr", failing_with(errno.ENOTSUP))
+    assert FilePermissions.of(str(tmp_path)).attributes == {}
+    monkeypatch.setattr(os, "listxattr", failing_with(errno.EIO))
+    with pytest.raises(OSError):
+        FilePermissions.of(str(tmp_path))
