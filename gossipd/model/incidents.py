@@ -1,0 +1,39 @@
+"""Decides which members failed together. The daemon, the commands and the web page all use this one definition.
+
+An incident is a series of failures, or of other changes, in which each follows the previous one within GAP_MAX_S and
+the first one within LENGTH_MAX_S. A later failure never changes the incidents before it.
+
+`gossipctl members` loads this module, which therefore imports nothing.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import TypeVar
+
+    Item = TypeVar("Item")
+
+GAP_MAX_S = 30.0  # The failures of one rack are detected one by one, but not further apart than this.
+LENGTH_MAX_S = 120.0  # Without this limit, steady turnover would be one endless incident.
+NOTABLE_MEMBERS_MIN = 3  # An incident with fewer members may be chance, so it is not singled out.
+
+
+def continues_incident(first: float, latest: float, moment: float) -> bool:
+    """Return True if a failure at `moment` belongs to the incident that has lasted from `first` to `latest`.
+
+    The times are in seconds, on any one clock.
+    """
+    return first <= moment <= min(latest + GAP_MAX_S, first + LENGTH_MAX_S)
+
+
+def find_incidents(items: Iterable[Item], time_of: Callable[[Item], float]) -> list[list[Item]]:
+    """Divide `items` into incidents. Both the incidents and the items in each are in chronological order."""
+    incidents: list[list[Item]] = []
+    for item in sorted(items, key=time_of):
+        if incidents and continues_incident(time_of(incidents[-1][0]), time_of(incidents[-1][-1]), time_of(item)):
+            incidents[-1].append(item)
+        else:
+            incidents.append([item])
+    return incidents
