@@ -14,7 +14,7 @@ from gossipd.ctl.commands.invite.command import _systemctl
 from gossipd.ctl.commands.invite.pasted_text import extract_invitation
 from gossipd.daemon.rpc.session import COMMANDS
 from tests.unit.ctl.conftest import Ctl
-from tests.unit.ctl.test_cluster_commands import stdin
+from tests.unit.ctl.stdin import stdin
 
 LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
 SYSTEMCTL = """#!/bin/sh

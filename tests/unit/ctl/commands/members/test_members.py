@@ -1,0 +1,111 @@
+"""gossipctl members."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from tests.unit.daemon.rpc.fakes import a_member, three_members
+
+SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0, reason="beta: no ack", rtt_s=0.00042)
+ISOLATED = "gossipctl: alpha is isolated: no member has responded for 3m12s; the list may be out of date\n"
+
+
+@pytest.mark.parametrize(
+    ("backend", "line", "code", "out", "err"),
+    [
+        (
+            {"member_list": three_members()[::-1]},
+            "members",
+            0,
+            (
+                "NAME   ADDRESS          STATUS  TAGS\n"
+                "alpha  192.0.2.11:7946  alive   dc=east,role=web\n"
+                "beta   192.0.2.12:7946  alive   role=db\n"
+                "gamma  192.0.2.13:7946  alive\n"
+            ),
+            "",
+        ),
+        ({}, "members alpha typo -o name", 4, "alpha\n", "gossipctl: no member is named typo\n"),
+        ({}, "members --status alive --name (x", 1, "", "gossipctl: expression '(x': missing closing )\n"),
+        ({"numbers": {"isolated_s": "192"}}, "members --name beta -o name", 0, "beta\n", ISOLATED),
+        (
+            {"numbers": {"isolated_s": "192"}},
+            "members --status failed",
+            3,
+            "",
+            ISOLATED + "gossipctl: no member matches\n",
+        ),
+    ],
+)
+def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, code, out, err):
+    vars(daemon.backend).update(backend)
+    assert ctl(*line.split()) == (code, out, err)
+
+
+def test_a_suspect_is_shown_and_found_as_suspect(ctl, daemon):
+    daemon.backend.member_list.append(SUSPECT)
+    assert "delta  192.0.2.14:7946  suspect\n" in ctl("members")[1]
+    assert ctl("members", "--status", "suspect", "-o", "name") == (0, "delta\n", "")
+
+
+def test_wide_output_adds_the_columns_that_only_gossipd_provides(ctl, daemon):
+    daemon.backend.member_list[:] = [SUSPECT]
+    heading, row = ctl("members", "-o", "wide")[1].splitlines()
+    assert heading.split() == ["NAME", "ADDRESS", "STATUS", "SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
+    assert row.split()[:3] == ["delta", "192.0.2.14:7946", "suspect"]
+    assert row.split()[4:] == ["7", "0.4ms", "5", "-", "beta:", "no", "ack"]
+
+
+def test_filters_are_sent_to_the_daemon(ctl):
+    assert ctl("members", "--tag", "role=web|db", "--tag=dc=.*", "-oname")[1] == "alpha\nbeta\n"
+    assert ctl("-o", "name", "members")[0] == 2
+    assert ctl("members", "--name", "g.*", "-o=name")[1] == "gamma\n"
+    assert ctl("members", "--name", "alph|eta", "-o=name")[0] == ctl("members", "--tag=role=we|b", "-o=name")[0] == 3
+
+
+def test_no_match_exits_with_3_and_still_prints_json(ctl):
+    assert ctl("members", "--name", "nobody") == (3, "", "gossipctl: no member matches\n")
+    assert ctl("members", "--name", "") == ctl("members", "--name=") == ctl("members"), "an empty variable of a script"
+    code, out, _ = ctl("members", "--name", "nobody", "-o", "json")
+    assert (code, json.loads(out)) == (3, {"members": []})
+
+
+def test_json_has_every_key_with_serf_and_gossipd(ctl, daemon):
+    daemon.backend.member_list[:] = [SUSPECT]
+    assert json.loads(ctl("members", "-o", "json")[1]) == {
+        "members": [
+            {
+                "name": "delta",
+                "host": "192.0.2.14",
+                "port": 7946,
+                "address": "192.0.2.14:7946",
+                "status": "alive",
+                "tags": {},
+                "protocol": {"min": 2, "max": 5, "version": 5},
+                "state": "suspect",
+                "since": "2023-11-14T21:13:20.000Z",
+                "reason": "beta: no ack",
+                "incarnation": 7,
+                "rtt_ms": 0.42,
+                "previous": None,
+            }
+        ]
+    }
+    assert [json.loads(line)["name"] for line in ctl("members", "-o", "jsonl")[1].splitlines()] == ["delta"]
+
+
+@pytest.mark.parametrize(
+    ("environment", "colored"),
+    [({"TERM": "xterm"}, True), ({"TERM": "xterm", "NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)],
+)
+def test_colors_are_used_only_on_terminals_that_allow_them(ctl, daemon, monkeypatch, environment, colored):
+    daemon.backend.member_list.append(a_member("omega", 15, "failed"))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    for key, value in environment.items():
+        monkeypatch.setenv(key, value)
+    shown = ctl("members")[1]
+    assert ("\x1b[31mfailed" in shown) == ("\x1b" in shown) == colored
