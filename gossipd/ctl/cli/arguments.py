@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, Command, Option
+from gossipd.text import format_duration
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -16,8 +17,8 @@ if TYPE_CHECKING:
 
 Values = dict[str, str | bool | list[str]]
 
-SECONDS_MAX = 1e9  # rejects infinity, and durations too long for the system's timers
-SPELLED_UNITS = "sec(?:ond)?s?|min(?:ute)?s?|h(?:ou)?rs?"  # in a duration, each stands for its first letter
+TIMEOUT_MIN_S = 0.001  # a time limit of 0 would mean that there is none
+DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's timers
 
 # Commands that do harm if they select the wrong members. Their filters are checked more strictly.
 STRICT_FILTER_COMMANDS = ("query", "exec", "render")
@@ -85,48 +86,40 @@ class Arguments:
             return default
         return parse_integer(text, f"option --{key.replace('_', '-')}", minimum, maximum)
 
-    def seconds(self, key: str, default: float, minimum: float = 0.001) -> float:
-        """Return the option `key`, such as "1.5" or "2s", in seconds, or `default` if absent. Raises UsageError."""
-        text = self.text(key)
-        try:
-            value = float(text.removesuffix("s")) if text else default
-        except ValueError:
-            value = -1.0
-        if text and not minimum <= value < SECONDS_MAX:
-            raise UsageError(f"option --{key}: {text!r} is not a number of seconds")
-        return value
+    def seconds(
+        self,
+        key: str,
+        default: float,
+        *,
+        minimum: float = TIMEOUT_MIN_S,
+        maximum: float = DURATION_MAX_S,
+        require_unit: bool = False,
+    ) -> float:
+        """Return the option `key`, a duration such as "1.5", "2m" or "1h 30min", in seconds, or `default` if absent.
 
-    def duration(self, key: str, default_s: int, max_s: int) -> int:
-        """Return the option `key`, such as "90s", "10m" or "1h", in whole seconds, or `default_s` if absent.
-
-        Raises UsageError unless the duration is between one second and `max_s`.
+        Raises UsageError if it is malformed or out of range. `require_unit` is as for `parse_duration`.
         """
-        from gossipd.config.value_types import read_duration
-
-        text = self.text(key)
-        value = int(read_duration(text) or 0) if text else default_s
-        if not 0 < value <= max_s:
-            raise UsageError(
-                f"option --{key}: {text!r} is not a duration such as 90s, 10m or 1h, up to {max_s // 3600}h"
-            )
-        return value
-
-    def time_span(self, key: str, default_s: float) -> float:
-        """Return the option `key`, such as "30", "30s" or "2 min", in seconds, or `default_s`. Raises UsageError."""
         text = self.text(key)
         if not text:
-            return default_s
-        import re
+            return default
+        from gossipd.model.durations import parse_duration
 
-        from gossipd.config.value_types import read_duration
+        value_s = parse_duration(text, require_unit=require_unit)
+        if value_s is None:
+            error = f"is not a duration{' with a unit,' if require_unit else ''} such as 90s, 5m, 1h30m or 2d"
+        elif value_s < minimum:
+            error = f"is too short; the minimum is {minimum:g}s"
+        elif value_s > maximum:
+            error = f"is too long; the maximum is {format_duration(maximum)}"
+        else:
+            return value_s
+        raise UsageError(f"option --{key.replace('_', '-')}: {text!r} {error}")
 
-        short = re.sub(rf" *({SPELLED_UNITS}|[hms])(?![a-z]) *", lambda unit: unit[1][0], text.strip())
-        seconds = read_duration(short)
-        if seconds is None and short[-1].isdecimal():
-            seconds = read_duration(f"{short}s")
-        if seconds is None or not 0 <= seconds < SECONDS_MAX:
-            raise UsageError(f"option --{key}: {text!r} is not a duration such as 30s, 2m or 1h")
-        return seconds
+    def duration(self, key: str, default_s: int, max_s: int) -> int:
+        return int(self.seconds(key, default_s, minimum=1, maximum=max_s))
+
+    def time_span(self, key: str, default_s: float) -> float:
+        return self.seconds(key, default_s, minimum=0)
 
     def service(self) -> str:
         """Return the value of --service, or "" if it was not given. Raises UsageError if no service can have it."""
@@ -200,7 +193,7 @@ class Arguments:
 
 
 def _is_plain(word: str) -> bool:
-    """Return True if `word` has no character that `argument_checks` looks for, so that module need not be loaded."""
+    """Return True if `word` has no character that `mistakes` looks for, so that module need not be loaded."""
     return word.isascii() and word.isprintable() and "--" not in word and not set(word) & set(" ,'\"`")
 
 

@@ -12,7 +12,7 @@ import sys
 from gossipd.ctl.text.output import INDENT
 from gossipd.ctl.text.short_names import ellipsis
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
-from gossipd.model.ranges import expand, fold_within
+from gossipd.model.ranges import expand, fold, fold_within, name_order
 from gossipd.text import display_width, printable
 
 TYPE_CHECKING = False
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from typing import TextIO
 
+PLAIN_NAMES_MAX = 10  # a longer list of names is written as ranges
 NAMES_WIDTH_MAX = 400  # a list of names is cut after this many characters; the JSON output has all names
 PLAIN_WIDTH_MAX = 40  # on a terminal, a list that is no wider than this is not folded
 MESSAGE_LINES_MAX = 2  # how many lines of a terminal the names in a message may fill
@@ -30,6 +31,62 @@ BESIDE_LABEL_WIDTH_MIN = 50  # with less room beside their label, names that do 
 BEGINNING_LENGTH_MIN = 16
 DOMAIN_LENGTH_MIN = 8
 SHARED_GROUPS_MAX = 8  # a beginning or domain counts as shared if at least one name in so many has it
+
+
+def names_in_sentence(names: Collection[str], width: int | None = None, *, stream: TextIO | None = None) -> str:
+    """Return the names as a phrase for a message: "web1, web2", or ranges if there are many: "web[1-47,49],db1".
+
+    Names that do not fit `width` are replaced with "and 12 more", which comes on top of the width. Without a `width`,
+    they may fill two lines if `stream`, by default standard error, is a terminal. Otherwise the phrase is complete.
+    """
+    distinct = set(names)
+    lines_max = 1
+    if width is None and (size := terminal_size(stream or sys.stderr)):
+        width = size[0] - MESSAGE_MARGIN
+        lines_max = MESSAGE_LINES_MAX
+    if len(distinct) <= PLAIN_NAMES_MAX:
+        plain = printable(", ".join(sorted(distinct, key=name_order)))
+        if width is None or display_width(plain) <= width:
+            return plain
+    if width is None:
+        return printable(fold(distinct))
+    lines, omitted = _range_lines(distinct, width, lines_max, ", ")
+    return ", ".join(lines) + (f" and {omitted} more" if omitted else "")
+
+
+def names_in_lines(
+    names: Collection[str], columns: int, lines_max: int | None = None, *, prefix: str = "", remark: str = ""
+) -> tuple[list[str], int]:
+    """Return the names as lines of ranges, each a valid value for --node, and the number of names that are left out.
+
+    The first line begins with `prefix`, a label or an indentation, and the others are aligned with it. If the names
+    need more than `lines_max` lines, "and 12 more" and the `remark` follow, on a further line if necessary.
+    """
+    indent = " " * display_width(prefix)
+    ranges, omitted = _range_lines(set(names), columns - len(indent), lines_max, ",")
+    lines = [(indent if number else prefix) + line for number, line in enumerate(ranges)]
+    if omitted:
+        more = f"and {omitted} more{remark}"
+        if lines and display_width(f"{lines[-1]} {more}") <= columns:
+            lines[-1] += f" {more}"
+        else:
+            lines.append(indent + more)
+    return lines, omitted
+
+
+def _range_lines(names: set[str], columns: int, lines_max: int | None, separator: str) -> tuple[list[str], int]:
+    """Lay out the names as whole ranges in at most `lines_max` lines. Return those, and how many names are left out.
+
+    If not all names fit, the largest ranges come first. A name that is wider than `columns` is not cut: its line counts
+    as the rows that it fills, and if it is the first, it is returned even if those are too many.
+    """
+    columns = max(columns, 1)
+    lines_max = sys.maxsize if lines_max is None else lines_max
+    ranges = fold_within(names, columns, _width)
+    lines, shown = _pack(ranges, columns, lines_max, separator)
+    if shown < len(names):
+        lines, shown = _pack(sorted(ranges, key=lambda item: -item[1]), columns, lines_max, separator)
+    return lines, len(names) - shown
 
 
 def describe_names(
