@@ -1,13 +1,23 @@
-"""The troubles that `gossipctl status` reports. diagnosis/ finds those of the cluster, and the daemon adds its own."""
+"""The troubles that `gossipctl status` reports: their causes, and the table of what each cause implies.
+
+core/diagnosis/ finds the troubles of the cluster, and the daemon adds its own.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
+
+from gossipd.model.advice import advise
 
 NAMES_SHOWN = 3
 """The text of a trouble names at most this many members or addresses."""
+
+# Both the daemon and gossipctl combine members that have failed together, and describe them in the same words.
+SPLIT_REASON = "stopped responding at about the same time"
+SPLIT_ADVICE = advise("check what they have in common, such as a switch, a router or a power supply")
 
 
 class TroubleCause(StrEnum):
@@ -51,6 +61,87 @@ class TroubleCause(StrEnum):
     UNKNOWN = "unknown"
     UNLISTED = "unlisted"
     UNREACHABLE = "unreachable"
+
+
+class CauseTraits(NamedTuple):
+    """What a cause implies. Every rule that treats some causes alike reads this, instead of listing them."""
+
+    is_harmless: bool = False
+    """The trouble is shown, but the cluster still counts as healthy."""
+    cuts_off: bool = False
+    """If the trouble is with this machine, no member reaches it or none lists it."""
+    is_searching: bool = False
+    """If the trouble is with this machine, it has yet to find its place in the cluster."""
+    prevents_joining: bool = False
+    """The trouble is enough to explain why this node is alone, so failing seeds are not reported as well."""
+    concerns_service: bool = False
+    may_be_gone: bool = False
+    """Nothing shows that the members still run."""
+    is_logged: bool = True
+    """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
+    common_reason: str = ""
+    """A reason that is true of all members with this cause, whose own reasons differ in details such as an address.
+    "{service}" stands for the name of their service. Without one, only troubles with equal reasons are alike."""
+
+    @property
+    def hides_cluster(self) -> bool:
+        """If the trouble is with this machine, its member list says nothing about the present state of the cluster."""
+        return self.cuts_off or self.is_searching
+
+
+_MACHINES_DOWN = "their machines or their networks are down"
+
+CAUSES: dict[str, CauseTraits] = {
+    TroubleCause.ADDRESS: CauseTraits(prevents_joining=True),
+    TroubleCause.ADVERTISE: CauseTraits(
+        cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
+    ),
+    TroubleCause.CHECK: CauseTraits(concerns_service=True),
+    TroubleCause.CRASH: CauseTraits(may_be_gone=True, is_logged=False, common_reason="gossipd is not running"),
+    TroubleCause.DISK: CauseTraits(),
+    TroubleCause.DOWN: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
+    TroubleCause.DRAINED: CauseTraits(is_harmless=True, concerns_service=True, is_logged=False),
+    TroubleCause.FLAPPING: CauseTraits(common_reason="have stopped responding repeatedly"),
+    TroubleCause.HANDLER: CauseTraits(),
+    TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
+    TroubleCause.KEY: CauseTraits(prevents_joining=True),
+    TroubleCause.LOSS: CauseTraits(common_reason="packets are lost"),
+    TroubleCause.MISSING: CauseTraits(may_be_gone=True),
+    TroubleCause.NAME: CauseTraits(common_reason="other machines use the same names"),
+    TroubleCause.OUTAGE: CauseTraits(
+        concerns_service=True, is_logged=False, common_reason="{service} is down; no instance is up"
+    ),
+    TroubleCause.OVERLOAD: CauseTraits(common_reason="gossipd is overloaded or stalls"),
+    TroubleCause.OWN_FIREWALL: CauseTraits(cuts_off=True, prevents_joining=True),
+    TroubleCause.OWN_KEY: CauseTraits(cuts_off=True, prevents_joining=True),
+    TroubleCause.OWN_OVERLOAD: CauseTraits(),
+    TroubleCause.PACKET_SIZE: CauseTraits(common_reason="small packets arrive, but large ones do not"),
+    TroubleCause.REJECTED: CauseTraits(cuts_off=True, prevents_joining=True),
+    TroubleCause.RENAMED: CauseTraits(may_be_gone=True, common_reason="their addresses now belong to other members"),
+    TroubleCause.RESOURCES: CauseTraits(),
+    TroubleCause.RESTART: CauseTraits(is_harmless=True),
+    TroubleCause.SEEDS: CauseTraits(is_searching=True, is_logged=False),
+    TroubleCause.SERVICE: CauseTraits(concerns_service=True, is_logged=False, common_reason="{service} is down"),
+    TroubleCause.SETTINGS: CauseTraits(),
+    TroubleCause.SLOW: CauseTraits(common_reason="round trips take longer than the probe timeout"),
+    TroubleCause.SPLIT: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
+    TroubleCause.STARTING: CauseTraits(is_searching=True, is_logged=False),
+    TroubleCause.STRANGER: CauseTraits(is_harmless=True),
+    TroubleCause.SUBSYSTEM: CauseTraits(),
+    TroubleCause.TCP: CauseTraits(common_reason="UDP works, but TCP does not"),
+    TroubleCause.UDP_HERE: CauseTraits(),
+    TroubleCause.UDP_THERE: CauseTraits(),
+    TroubleCause.UNKNOWN: CauseTraits(is_logged=False),
+    TroubleCause.UNLISTED: CauseTraits(cuts_off=True, prevents_joining=True),
+    TroubleCause.UNREACHABLE: CauseTraits(
+        cuts_off=True, prevents_joining=True, common_reason="cannot be reached at their addresses"
+    ),
+}
+
+
+def traits_of(cause: str) -> CauseTraits:
+    """Return the row of `CAUSES` for `cause`. A cause that only a later version knows is an ordinary trouble."""
+    return CAUSES.get(cause, CauseTraits())
 
 
 MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
