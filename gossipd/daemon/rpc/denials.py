@@ -13,42 +13,6 @@ from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import how_to_get_access
 
-ACTIONS = {
-    "event": "send events",
-    "force-leave": "force members to leave",
-    "join": "join this node to a cluster",
-    "members": "list members",
-    "members-filtered": "list members",
-    "tags": "change tags",
-    "stream": "follow events",
-    "monitor": "read the log",
-    "stop": "stop streams",
-    "leave": "make this node leave the cluster",
-    "query": "send queries",
-    "outputs": "fetch the outputs of queries",
-    "rolling": "send queries",
-    "respond": "respond to queries",
-    "install-key": "install encryption keys",
-    "use-key": "change the primary encryption key",
-    "remove-key": "remove encryption keys",
-    "list-keys": "list encryption keys",
-    "stats": "read statistics",
-    "get-coordinate": "read network coordinates",
-    "discovered": "list discovered nodes",
-    "health": "read the cluster's status",
-    "check": "check the cluster's status",
-    "forget": "forget members",
-    "forget-many": "forget members",
-    "failure-ages": "list members",
-    "invite": "create invitations",
-    "invitations": "list invitations",
-    "revoke": "revoke invitations",
-    "accept": "accept invitations",
-    "reload": "reload the settings",
-    "settings": "read the settings",
-}
-"""For each RPC command that needs a permission, the phrase that completes "user deploy may not ..."."""
-
 LOOKUP_WAIT_S = 1.0
 """How long clients wait for a lookup, counted from its start. A directory service such as LDAP may never reply."""
 LOOKUP_KEPT_S = 60.0
@@ -57,13 +21,13 @@ LOOKUPS_MAX = 64
 """The limit on running and remembered lookups together. It also bounds the threads that can hang in a lookup."""
 
 
-def permission_denied(command: str, needed: Permission, user: str = "this user", group: str = "") -> str:
-    """Return the error text for a client that has sent `command` without the permission `needed`.
+def permission_denied(action: str, needed: Permission, user: str = "this user", group: str = "") -> str:
+    """Return the error text for a client that lacks the permission `needed` for `action`, such as "send events".
 
     `user` is a phrase such as "user deploy". `group` names a Unix group that grants the permission, if there is one.
     """
     # The prefix is part of the protocol: it tells gossipd.client that the reply has no body.
-    return f"Permission denied: {user} may not {ACTIONS[command]}: {how_to_get_access(needed.setting, group)}"
+    return f"Permission denied: {user} may not {action}: {how_to_get_access(needed.setting, group)}"
 
 
 @dataclass(slots=True)

@@ -19,7 +19,6 @@ from gossipd.core.serf.timers import Timer
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.gossiper import PUSH_PULL
 from gossipd.core.swim.prober import TICK
-from gossipd.daemon.access import Permission
 from gossipd.daemon.gossip import join
 from gossipd.daemon.handlers.dispatch.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
@@ -227,7 +226,7 @@ async def test_an_rpc_client_whose_request_raises_is_closed_and_no_other(tmp_pat
         victim, other = await daemon.caller(), await daemon.caller()
         await victim.ask("stream", {"Type": "*"})
         with monkeypatch.context() as patch:
-            patch.setitem(COMMANDS, "members", (Permission.READ, None, broken))
+            patch.setitem(COMMANDS, "members", COMMANDS["members"]._replace(handler=broken))
             patch.setattr(Session, "_send_event", broken)
             if method_name == "_members":
                 await victim.send("members")

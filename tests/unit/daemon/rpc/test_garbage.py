@@ -28,7 +28,7 @@ VALUES = st.recursive(
     ),
     max_leaves=8,
 )
-KEYS = sorted({name.decode() for _, schema, _ in COMMANDS.values() for name, _ in schema or ()})
+KEYS = sorted({name.decode() for spec in COMMANDS.values() for name, _ in spec.schema or ()})
 BODIES = st.dictionaries(st.sampled_from(KEYS), VALUES, max_size=6) | VALUES
 HEADERS = st.fixed_dictionaries({"Command": st.sampled_from(sorted(COMMANDS)), "Seq": st.integers(0, 3)}) | VALUES
 STEPS = st.lists(

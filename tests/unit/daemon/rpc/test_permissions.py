@@ -6,7 +6,6 @@ import pytest
 
 from gossipd.core.events import QueryEvent
 from gossipd.daemon.access import Permission
-from gossipd.daemon.rpc.denials import ACTIONS
 from gossipd.daemon.rpc.session import COMMANDS
 from gossipd.errors import how_to_get_access
 from tests.unit.daemon.rpc.fakes import Client
@@ -36,17 +35,17 @@ CHANGING = [
 
 
 def call(client: Client, command: str) -> list[object]:
-    body: list[object] = [{}] if COMMANDS[command][1] is not None else []
+    body: list[object] = [{}] if COMMANDS[command].schema is not None else []
     return client.ask({"Command": command, "Seq": 7}, *body)
 
 
 def denied(command: str, setting: str) -> list[object]:
-    error = f"Permission denied: this user may not {ACTIONS[command]}: {how_to_get_access(setting, '')}"
+    error = f"Permission denied: this user may not {COMMANDS[command].action}: {how_to_get_access(setting, '')}"
     return [{"Error": error, "Seq": 7}]
 
 
 def test_every_command_that_needs_a_permission_has_a_phrase():
-    assert sorted(ACTIONS) == sorted([*READING, *SENDING, *CHANGING])
+    assert sorted(name for name, spec in COMMANDS.items() if spec.action) == sorted([*READING, *SENDING, *CHANGING])
 
 
 def test_every_command_belongs_to_one_level():
@@ -60,7 +59,7 @@ def test_every_command_belongs_to_one_level():
 )
 def test_a_level_allows_its_commands_and_the_level_below_does_not(commands, needed):
     for command in commands:
-        assert COMMANDS[command][0] is needed
+        assert COMMANDS[command].permission is needed
         refused = Client(permission=Permission(needed - 1))
         assert call(refused, command) == denied(command, needed.setting)
         assert refused.backend.commands == [] and not refused.session.closed
