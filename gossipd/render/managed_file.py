@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from errno import EBUSY
 from fcntl import LOCK_EX, LOCK_NB, flock
@@ -21,7 +21,6 @@ from io import FileIO
 from shlex import quote
 
 from gossipd.client.blocking import ClientError
-from gossipd.ctl.text.output import warn
 from gossipd.render.permissions import FilePermissions
 
 STDERR_FD = 2
@@ -33,7 +32,7 @@ class Rejected(ClientError):
 
 
 @contextmanager
-def lock_directory(directory: str) -> Iterator[None]:
+def lock_directory(directory: str, warn: Callable[[str], None]) -> Iterator[None]:
     """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it does not exist."""
     try:
         descriptor = os.open(directory, os.O_RDONLY)
@@ -59,16 +58,18 @@ class ManagedFile:
     """A context manager for one attempt to change a file. Unless `update` commits a text, the file is restored.
 
     `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
-    Without {}, the command can read only the real file, so the text is installed there for the check.
+    Without {}, the command can read only the real file, so the text is installed there for the check. `warn` gets
+    the sentences that the user should see although nothing has failed.
     """
 
-    def __init__(self, path: str, check: str, reload: str) -> None:
+    def __init__(self, path: str, check: str, reload: str, warn: Callable[[str], None]) -> None:
         """Read the file and the state of earlier runs. Raises Rejected or OSError."""
         if os.path.exists(path) and not os.path.isfile(path):
             raise Rejected("it is not a regular file")
         self._path = path
         self._check_command = check
         self._reload_command = reload
+        self._warn = warn
         self._new_path = hidden_sibling(path, "new")
         self._old_path = hidden_sibling(path, "old")
         self._original_path = hidden_sibling(path, "orig")
@@ -125,7 +126,7 @@ class ManagedFile:
             )
         _remove_if_exists(self._old_path)
         if self._saves_original and os.path.exists(self._original_path):
-            warn(f"the original content is saved in {self._original_path}")
+            self._warn(f"the original content is saved in {self._original_path}")
         return True
 
     def _install(self, text: bytes) -> None:
@@ -138,14 +139,14 @@ class ManagedFile:
                 _create_file(self._original_path, self._before or b"", self._path)
         if text != read_if_exists(self._path):
             _create_file(self._new_path, text, self._path)
-            _replace(self._path, self._new_path)
+            _replace(self._path, self._new_path, self._warn)
 
     def _roll_back(self) -> None:
         """Restore the saved text, or remove the file if it did not exist, and delete the backup copies."""
         if self._before is None:
             _remove_if_exists(self._path)
         elif read_if_exists(self._old_path) != read_if_exists(self._path):
-            _replace(self._path, self._old_path)
+            _replace(self._path, self._old_path, self._warn)
         _remove_if_exists(self._old_path)
         if self._saves_original:
             _remove_if_exists(self._original_path)
@@ -198,7 +199,7 @@ def _create_file(path: str, text: bytes, like: str) -> None:
         raise
 
 
-def _replace(path: str, source: str) -> None:
+def _replace(path: str, source: str, warn: Callable[[str], None]) -> None:
     """Move the content of `source` into `path`, and remove `source`.
 
     This is an atomic rename if `source` has the same permissions and `path` is not a mount point. Otherwise `path` is

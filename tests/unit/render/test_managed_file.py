@@ -13,6 +13,11 @@ from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory, r
 from gossipd.render.permissions import FilePermissions
 
 
+@pytest.fixture
+def warnings():
+    return []
+
+
 def contents(directory):
     return {path.name: path.read_text() for path in directory.iterdir()}
 
@@ -24,7 +29,7 @@ def failing_with(number):
     return fail
 
 
-def test_a_second_run_says_that_it_waits_and_then_holds_the_lock_until_it_ends(tmp_path, monkeypatch, capsys):
+def test_a_second_run_says_that_it_waits_and_then_holds_the_lock_until_it_ends(tmp_path, monkeypatch, warnings):
     other = os.open(tmp_path, os.O_RDONLY)
     fcntl.flock(other, fcntl.LOCK_SH)
 
@@ -34,69 +39,72 @@ def test_a_second_run_says_that_it_waits_and_then_holds_the_lock_until_it_ends(t
         fcntl.flock(descriptor, operation)
 
     monkeypatch.setattr(managed_file, "flock", flock)
-    with lock_directory(str(tmp_path)), pytest.raises(BlockingIOError):
+    with lock_directory(str(tmp_path), warnings.append), pytest.raises(BlockingIOError):
         fcntl.flock(other, fcntl.LOCK_SH | fcntl.LOCK_NB)
     fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
     os.close(other)
-    assert capsys.readouterr().err == f"gossipctl: waiting for another gossipctl that writes in {tmp_path}\n"
+    assert warnings == [f"waiting for another gossipctl that writes in {tmp_path}"]
 
 
-def test_a_rejected_text_leaves_no_copy_and_is_checked_only_once(tmp_path):
-    with ManagedFile(f"{tmp_path}/a file", f"cat {{}} >>{tmp_path}/checked; false", "") as file:
+def test_a_rejected_text_leaves_no_copy_and_is_checked_only_once(tmp_path, warnings):
+    with ManagedFile(f"{tmp_path}/a file", f"cat {{}} >>{tmp_path}/checked; false", "", warnings.append) as file:
         for _ in range(2):
             with pytest.raises(Rejected):
                 file.check(b"new")
     assert contents(tmp_path) == {"checked": "new"}
 
 
-def test_the_current_text_is_checked_only_after_another_was(tmp_path):
+def test_the_current_text_is_checked_only_after_another_was(tmp_path, warnings):
     (tmp_path / "file").write_text("old")
-    with ManagedFile(f"{tmp_path}/file", "false {}", "") as file:
+    with ManagedFile(f"{tmp_path}/file", "false {}", "", warnings.append) as file:
         file.check(b"old")
         for text in (b"new", b"old"):
             with pytest.raises(Rejected):
                 file.check(text)
 
 
-def test_the_reload_of_an_interrupted_run_stays_due_after_a_rejected_text(tmp_path):
+def test_the_reload_of_an_interrupted_run_stays_due_after_a_rejected_text(tmp_path, warnings):
     (tmp_path / "file").write_text("unchecked")
     (tmp_path / ".file.old").write_text("good")
-    with pytest.raises(Rejected), ManagedFile(f"{tmp_path}/file", "false", "") as file:
+    with pytest.raises(Rejected), ManagedFile(f"{tmp_path}/file", "false", "", warnings.append) as file:
         file.check(b"new")
     assert contents(tmp_path) == {"file": "good", ".file.old": "good"}
-    with ManagedFile(f"{tmp_path}/file", "", f"printf yes >{tmp_path}/reloaded") as file:
+    with ManagedFile(f"{tmp_path}/file", "", f"printf yes >{tmp_path}/reloaded", warnings.append) as file:
         assert file.update(b"good")
     assert contents(tmp_path) == {"file": "good", "reloaded": "yes"}
 
 
-def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standard_error(tmp_path, capfd, request):
+def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standard_error(
+    tmp_path, capfd, request, warnings
+):
     before = os.umask(0)
     request.addfinalizer(lambda: os.umask(before))
-    with ManagedFile(f"{tmp_path}/file", "", "echo reloaded") as file:
+    with ManagedFile(f"{tmp_path}/file", "", "echo reloaded", warnings.append) as file:
         file.update(b"new")
     assert FilePermissions.of(f"{tmp_path}/file").mode == 0o644 and capfd.readouterr() == ("", "reloaded\n")
 
 
-def test_a_copy_stays_private_if_it_cannot_get_the_permissions_of_the_file(tmp_path, monkeypatch):
+def test_a_copy_stays_private_if_it_cannot_get_the_permissions_of_the_file(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "fchown", failing_with(errno.EPERM))
-    with ManagedFile(f"{tmp_path}/file", "true {}", "") as file:
+    with ManagedFile(f"{tmp_path}/file", "true {}", "", warnings.append) as file:
         file.check(b"secret")
         assert FilePermissions.of(f"{tmp_path}/.file.new").mode == 0o600
 
 
-def test_a_mount_point_is_overwritten_in_place_with_a_shorter_text(tmp_path, monkeypatch):
+def test_a_mount_point_is_overwritten_in_place_with_a_shorter_text(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("a long text")
     monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
-    with ManagedFile(f"{tmp_path}/file", "", "") as file:
+    with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
         file.update(b"short")
         assert contents(tmp_path) == {"file": "short", ".file.orig": "a long text"}
+    assert warnings == [f"the original content is saved in {tmp_path}/.file.orig"]
 
 
-def test_any_other_failure_to_rename_changes_nothing(tmp_path, monkeypatch):
+def test_any_other_failure_to_rename_changes_nothing(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "replace", failing_with(errno.EIO))
-    with pytest.raises(OSError), ManagedFile(f"{tmp_path}/file", "", "") as file:
+    with pytest.raises(OSError), ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
         file.update(b"new")
     assert contents(tmp_path) == {"file": "old"}
 

@@ -90,7 +90,7 @@ def run(arguments: Arguments) -> int:
         return Exit.OK
     try:
         # Lock before fetching the members, so that an older list can never overwrite a newer one.
-        with lock_directory(os.path.dirname(path)):
+        with lock_directory(os.path.dirname(path), warn):
             _update_file(arguments, Template(source), path)
     except (TemplateBug, Rejected, OSError) as error:
         raise ClientError(f"{path} not updated: {getattr(error, 'strerror', error)}") from None
@@ -119,7 +119,7 @@ def _update_file(arguments: Arguments, template: Template, path: str) -> None:
         file.check(text.encode())
         return text
 
-    with ManagedFile(path, arguments.text("check"), arguments.text("reload")) as file:
+    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn) as file:
         selection = _select_members(arguments, path)
         members, failures, _ = selection
         _check_service_exists(arguments.service(), selection, template, path)

@@ -15,7 +15,7 @@ from tests.project.test_layers import MODULES, within
 from tests.support.paths import ROOT
 from tests.support.virtual import in_virtual_time
 
-OTHER_PROGRAMS = ("ctl", "client", "render", "serfcli")
+OTHER_PROGRAMS = ("ctl", "client", "serfcli")
 ALLOWED_LATE_IMPORTS = {
     # These run while the program starts.
     ("gossipd.__main__", "gossipd.serfcli.main"),
@@ -23,6 +23,7 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
+    ("gossipd.render.validation", "gossipd.render.template"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # The only version of cryptography that needs this module loads it together with the ciphers.
     ("gossipd.core.wire.secure", "cryptography.hazmat.primitives.serialization"),
