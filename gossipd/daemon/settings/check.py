@@ -17,7 +17,6 @@ from gossipd.config.keyring import add_credential, credential_key
 from gossipd.config.loader import config_files, handlers_in, load
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
-from gossipd.config.signatures import EXEC_QUERY
 from gossipd.config.source import ConfigSource, read_text
 from gossipd.config.value_types import (
     Tags,
@@ -36,6 +35,7 @@ from gossipd.daemon.services.units import unit_warnings
 from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.system.sandbox import sandbox_warnings
 from gossipd.errors import ConfigError
+from gossipd.model.handlers import EXEC_QUERY
 from gossipd.paths import SERVICE_USER
 
 SERVICE_SETTINGS = "/etc/gossipd"

@@ -7,13 +7,13 @@ import re
 import sys
 import termios
 
-from gossipd.config.signatures import EXEC_QUERY
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.spec_types import FOLD
 from gossipd.ctl.commands.query import command
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.payload import read_payload
+from gossipd.model.handlers import EXEC_QUERY
 from gossipd.text import to_bytes, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}

@@ -13,14 +13,15 @@ from time import time
 from gossipd.client.blocking import Client
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.client.filters import anchored
-from gossipd.config.signatures import CLOCK_SKEW_S, NAMESPACE, VALID_MAX_S, VALID_S
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.signing_key import SigningKey, cannot_sign, key_file_advice, select_key, sudo_advice
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 from gossipd.ctl.text.progress import Progress
+from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, VALID_MAX_S
 from gossipd.text import to_text
 
+VALID_S = 300
 ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt
 NONCE_BYTES = 16
 TOUCH_PROMPT = "Confirm user presence"  # ssh-keygen writes this to standard error, and other prompts to the terminal

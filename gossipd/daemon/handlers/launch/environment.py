@@ -10,6 +10,7 @@ from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import MEMBER_JOIN, Event, MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
+from gossipd.model.handlers import script_input
 from gossipd.text import to_bytes
 
 RPC_VARIABLE = b"GOSSIPCTL_RPC"
@@ -82,8 +83,7 @@ def standard_input(event: Event) -> bytes:
     """Return a script's input: a line for each member, or the payload, which ends in a newline unless it is empty."""
     if isinstance(event, MemberEvent):
         return b"".join(map(member_line, event.members))
-    payload = event.payload or b""
-    return payload if not payload or payload.endswith(b"\n") else payload + b"\n"
+    return script_input(event.payload or b"")
 
 
 def member_line(member: Member) -> bytes:

@@ -1,7 +1,7 @@
 """Decides, just before a script starts, whether a signer has allowed this run: on this machine, now, and once.
 
-A signature is one line, the statement (statement.py), followed by the output of `ssh-keygen -Y sign` for that line. All
-cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The checks that
+model/statement.py has the format of a signature, and conditions.py compares its statement with the query. All
+cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps that
 cost least come first, and queries are verified one at a time in the order of their arrival, because any member can send
 them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
 """
@@ -20,11 +20,11 @@ from contextlib import contextmanager
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.config.signatures import EXEC_QUERY, NAMESPACE
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import check_owner
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
+from gossipd.daemon.handlers.signatures.conditions import verify_statement
 from gossipd.daemon.handlers.signatures.signers_file import (
     Signer,
     SignersFile,
@@ -32,11 +32,12 @@ from gossipd.daemon.handlers.signatures.signers_file import (
     read_signers,
     split_field,
 )
-from gossipd.daemon.handlers.signatures.statement import parse_statement
 from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
+from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.statement import NAMESPACE, split_signature
 from gossipd.text import to_bytes, to_text
 
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
@@ -109,7 +110,7 @@ class Verifier:
 
     async def _verify(self, handler: Handler, query_name: str, stdin: bytes, claim: Claim) -> Signer:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
-        line, _, armored = claim.signature.partition(b"\n")
+        line, armored = split_signature(claim.signature)
         key, signature = _key_and_signature(armored)
         file = await in_thread(self.check_setup, handler.signers)
         signer = file.signers.get(key)
@@ -119,10 +120,7 @@ class Verifier:
         if signer.key_type.startswith(_FIDO_PREFIX):
             _require_touch(signature)
 
-        statement = parse_statement(line)
-        statement.check_query(query_name, stdin)
-        statement.check_target(claim)
-        statement.check_time(self._wall_clock())
+        statement = verify_statement(line, query_name, stdin, claim, self._wall_clock())
         await in_thread(self._used.use, line, statement.signed, handler)
 
         command = to_text(stdin).removesuffix("\n")[:LOGGED_CHARACTERS_MAX]

@@ -20,10 +20,11 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
-from gossipd.config.signatures import NAMESPACE, VALID_MAX_S, VALID_S
 from gossipd.ctl.commands.completion import candidates
 from gossipd.ctl.commands.query import runner, signer, signing_key
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
+from gossipd.ctl.commands.query.signer import VALID_S
+from gossipd.model.statement import NAMESPACE, VALID_MAX_S
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, die_with_parent, wait_until
 from tests.support.require import need_program
