@@ -1,7 +1,8 @@
 """Classifies the error texts of Serf's RPC protocol.
 
-That protocol reports errors only as English text, which gossipd reproduces. This is the only module of gossipctl that
-looks inside such a text. Commands import it only after an error, because `enum` is slow to import.
+That protocol reports errors only as English text, which gossipd reproduces. The few texts that gossipd has added for
+clients to act on are fixed in the same way. This is the only module of the clients and of gossipctl that looks inside
+such a text. The common path of gossipctl imports it only after an error, because `enum` is slow to import.
 """
 
 from __future__ import annotations
@@ -26,6 +27,17 @@ _JOIN_FAILURES = {
     ": EOF": JoinFailure.CONNECTION_CLOSED,
     "connection reset by peer": JoinFailure.CONNECTION_CLOSED,
 }
+
+
+def is_unsupported_command(error: str) -> bool:
+    """Return True if the daemon does not know the command."""
+    return error == "Unsupported command"
+
+
+def is_rejection(error: str) -> bool:
+    """Return True if the daemon did not run the command, so that no body follows the header with this error."""
+    is_denied = error.startswith("Permission denied: ")  # gossipd's reply to a Unix user who may not make the request
+    return is_denied or error == "Authentication required" or is_unsupported_command(error)
 
 
 def classify_join_failure(error: Exception) -> JoinFailure | None:
@@ -57,3 +69,13 @@ def is_query_unknown_to_serf(error: Exception) -> bool:
     gossipd sends a more specific error instead.
     """
     return str(error) == "No pending queries matching ID"
+
+
+def is_member_alive(error: Exception, name: str) -> bool:
+    """Return True if gossipd refused to forget the member `name` because it is alive."""
+    return str(error).startswith(f"{name!r} is alive")
+
+
+def is_member_unknown(error: Exception) -> bool:
+    """Return True if gossipd refused to forget a member because it does not know the name."""
+    return str(error).startswith("no member is named")

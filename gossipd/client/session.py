@@ -20,18 +20,6 @@ if TYPE_CHECKING:  # importing these would take longer than the call
 
 WAITING_MAX = 1 << 16
 """How many unread records a stream queues. Further ones are dropped, because each may take 1 KB of memory."""
-HEADER_ONLY = ("Authentication required", "Unsupported command")
-"""Serf's errors for rejected requests. Their replies never have a body."""
-DENIED = "Permission denied: "
-"""The start of gossipd's error for a request that this Unix user may not make. Its reply has no body either."""
-
-
-def _is_rejection(error: str) -> bool:
-    """Return True if `error` means that the daemon did not run the command, and so sends no body.
-
-    These texts are part of the protocol, which has no error codes.
-    """
-    return error in HEADER_ONLY or error.startswith(DENIED)
 
 
 class Reply:
@@ -142,10 +130,14 @@ class Session:
             # An error with an unknown sequence number is ignored. Serf sends one when it reads the body of a rejected
             # request as another request.
             return self._streams.get(seq)
-        if error:
-            self._streams.pop(seq, None)
         reply.error = error
-        if reply.has_body and not _is_rejection(error):
+        has_body = reply.has_body
+        if error:
+            from gossipd.client.serf_errors import is_rejection
+
+            self._streams.pop(seq, None)
+            has_body = has_body and not is_rejection(error)
+        if has_body:
             return reply
         reply.done = True
         return None

@@ -9,7 +9,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut
-from gossipd.client.calls import FORGET_NAMES_MAX
+from gossipd.client.calls import FORGET_NAMES_MAX, Unsupported
+from gossipd.client.reasons import shows_daemon_ended
 from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
@@ -21,7 +22,6 @@ from gossipd.ctl.text.names import (
 )
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.reasons import shows_daemon_ended
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.ranges import RangeError, fold, name_order, names_for
@@ -145,9 +145,8 @@ def _read_view(members: dict[str, Member], arguments: Arguments) -> View:
     with connect(arguments) as client:
         try:
             return View(members, {**client.failure_ages()}, forgets_many=True)
-        except ClientError as error:
-            if type(error) is not ClientError:
-                raise
+        except Unsupported:
+            pass
     with connect(arguments) as client:  # the daemon has closed the first connection
         failed_s: dict[str, float | None] = {
             member.name: None if member.since is None else time.time() - member.since
@@ -162,9 +161,7 @@ def _troubles(client: Client) -> list[Trouble]:
     """Return the daemon's troubles, or nothing if it does not report troubles."""
     try:
         return client.health().troubles
-    except ClientError as error:
-        if type(error) is not ClientError:
-            raise
+    except Unsupported:
         return []
 
 

@@ -20,7 +20,7 @@ from tests.sim.host import HostState
 from tests.sim.real import real_world
 from tests.sim.recorders import restart_from_disk
 from tests.sim.world import World
-from tests.unit.ctl.test_cluster_commands import stdin
+from tests.unit.ctl.stdin import stdin
 from tests.unit.daemon.rpc.fakes import FakeBackend
 
 OLD, NEW = bytes(range(16)), bytes(range(100, 132))

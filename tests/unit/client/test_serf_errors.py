@@ -1,0 +1,31 @@
+"""The error texts on which clients act, compared with the texts that the daemon sends."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.client import serf_errors
+from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, Unsupported, no_body, result
+from gossipd.core.serf.local_node import TAGS_NOT_SENT, still_alive_error
+
+
+@pytest.mark.parametrize(("command", "text"), [("health", UNKNOWN_TO_SERF["health"]), ("new", "Unsupported command")])
+def test_an_unknown_command_has_an_exception_of_its_own(command, text):
+    with pytest.raises(Unsupported) as raised:
+        result(command, "Unsupported command", {}, no_body)
+    assert str(raised.value) == text
+
+
+def test_an_error_of_a_command_that_has_run_is_not_a_rejection():
+    assert not serf_errors.is_rejection("no member is named 'Permission denied: '")
+
+
+def test_a_broadcast_timeout_with_details_means_that_nothing_was_changed():
+    assert serf_errors.is_broadcast_timeout(ClientError(TAGS_NOT_SENT))
+    assert not serf_errors.is_broadcast_timeout(ClientError(f"{TAGS_NOT_SENT}: this node is leaving or has left"))
+
+
+def test_the_refusals_to_forget_a_member_are_told_apart():
+    alive, unknown = ClientError(still_alive_error("it's")), ClientError("no member is named 'x is alive'")
+    assert serf_errors.is_member_alive(alive, "it's") and not serf_errors.is_member_unknown(alive)
+    assert serf_errors.is_member_unknown(unknown) and not serf_errors.is_member_alive(unknown, "x")
