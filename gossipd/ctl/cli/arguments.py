@@ -27,7 +27,16 @@ STRICT_FILTER_COMMANDS = ("query", "exec", "render")
 FREE_TEXT_COMMANDS = ("accept", "respond", "tags")
 
 
-class UsageError(Exception):
+class CommandLineError(Exception):
+    """An error that ends gossipctl. The `command` that it recommends, if any, follows its `text` in one piece."""
+
+    def __init__(self, text: str, command: str = "") -> None:
+        super().__init__(f"{text} {command}" if command else text)
+        self.text = text
+        self.command = command
+
+
+class UsageError(CommandLineError):
     """The command line is invalid."""
 
 
@@ -45,7 +54,7 @@ class Arguments:
         command: Command | None,
         words: list[str],
         values: Values,
-        on_warning: Callable[[str], None] | None,
+        on_warning: Callable[[str, str], None] | None,
     ) -> None:
         self.command = command
         self.words = words
@@ -163,12 +172,16 @@ class Arguments:
         `key` is the tag name, or "" for other filters. For the commands in STRICT_FILTER_COMMANDS, raises UsageError if
         the key or the expression begins or ends with a stray space or quote.
         """
-        from gossipd.ctl.cli.mistakes import filter_advice, stray_character
+        from gossipd.ctl.cli.mistakes import filters_for_list, stray_character
 
         if self.name in STRICT_FILTER_COMMANDS and (stray := stray_character(key) or stray_character(expression)):
             raise UsageError(f"option {option}: {f'{key}={expression}'!r} begins or ends with a stray {stray!a}")
-        if advice := filter_advice(option, key, expression):
-            self.warn(advice)
+        if corrected := filters_for_list(option, key, expression):
+            given = f"{key}={expression}" if key else expression
+            self.warn(
+                f"{option} {given!r} is one regular expression, not a list. For a comma, write \\, and for a list:",
+                corrected,
+            )
 
     def check_names(self, names: Iterable[str], option: str = "") -> None:
         """Warn about each of the unmatched `names` that looks like a comma-separated list.
@@ -177,19 +190,20 @@ class Arguments:
         quote.
         """
         for name in sorted(name for name in names if not _is_plain(name)):
-            from gossipd.ctl.cli.mistakes import list_advice, stray_character
+            from gossipd.ctl.cli.mistakes import separate_names, stray_character
 
             if option and (stray := stray_character(name)):
                 raise UsageError(f"option {option}: {name!r} begins or ends with a stray {stray!a}")
-            if advice := list_advice(name, option):
-                self.warn(advice)
+            if several := separate_names(name, option):
+                self.warn(f"{name!r} is treated as one name; for several, write:", several)
 
-    def warn(self, text: str) -> None:
+    def warn(self, text: str, command: str = "") -> None:
         """Report a probable error in the command line, unless the same warning was already reported."""
-        if text not in self.warnings:
-            self.warnings.append(text)
+        warning = f"{text} {command}" if command else text
+        if warning not in self.warnings:
+            self.warnings.append(warning)
             if self._on_warning is not None:
-                self._on_warning(f"warning: {text}")
+                self._on_warning(f"warning: {text}", command)
 
 
 def _is_plain(word: str) -> bool:
@@ -197,7 +211,7 @@ def _is_plain(word: str) -> bool:
     return word.isascii() and word.isprintable() and "--" not in word and not set(word) & set(" ,'\"`")
 
 
-def parse(argv: list[str], on_warning: Callable[[str], None] | None = None) -> Arguments:
+def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None) -> Arguments:
     """Parse the command line `argv`, without the program name. Raises UsageError if it is invalid.
 
     With --help or --version, the command and its arguments are not checked and may be missing. `on_warning` is as for
@@ -219,7 +233,8 @@ def parse(argv: list[str], on_warning: Callable[[str], None] | None = None) -> A
             # In `exec reboot --node web1` or `exec df -h`, the option could belong to either program.
             raise UsageError(
                 f"exec: unexpected argument {word!a}; write -- before the command, and gossipctl's own options "
-                "before that, as in: gossipctl exec --node web1 -- uptime"
+                "before that, as in:",
+                "gossipctl exec --node web1 -- uptime",
             )
         else:
             arguments.words.append(word)
@@ -294,7 +309,7 @@ def _check_argument_count(arguments: Arguments) -> None:
     count = len(arguments.words)
     if command is None:
         if count:
-            raise UsageError(unknown_command_message(arguments.words))
+            raise unknown_command_error(arguments.words)
         raise UsageError("no command given")
     if count < command.min_arguments:
         raise UsageError(f"{command.name} needs {command.arguments}")
@@ -302,14 +317,13 @@ def _check_argument_count(arguments: Arguments) -> None:
         raise UsageError(f"{command.name}: unexpected argument {arguments.words[command.max_arguments]!r}")
 
 
-def unknown_command_message(words: list[str]) -> str:
-    """Return the error message for an unknown command, with a suggestion if possible.
-
-    `words` holds the command and its arguments.
-    """
+def unknown_command_error(words: list[str]) -> UsageError:
+    """Return the error for an unknown command, with a suggestion if possible. `words` includes its arguments."""
     from gossipd.ctl.cli.suggestions import suggest_command
 
-    return suggest_command(words) or _unknown_word_message("command", words[0], list(COMMANDS))
+    if command := suggest_command(words):
+        return UsageError(f"unknown command {words[0]!r}; run:", command)
+    return UsageError(_unknown_word_message("command", words[0], list(COMMANDS)))
 
 
 def _unknown_word_message(noun: str, word: str, known: list[str]) -> str:

@@ -83,16 +83,15 @@ def _split_list(text: str) -> list[str]:
     return [item.strip() for item in re.split(f"[{COMMAS}]", text) if item.strip()]
 
 
-def list_advice(text: str, option: str = "") -> str:
-    """Return a warning if `text`, an argument or the value of `option`, looks like a list of names; otherwise ""."""
+def separate_names(text: str, option: str = "") -> str:
+    """Return the correct arguments if `text`, an argument or the value of `option`, looks like a list; otherwise ""."""
     if not any(comma in text for comma in COMMAS) or _COMMA_IN_BRACKETS.search(text):
         return ""
-    several = " ".join(f"{option} {quote(item)}".lstrip() for item in _split_list(text))
-    return f"{text!r} is treated as one name; for several, write: {several}"
+    return " ".join(f"{option} {quote(item)}".lstrip() for item in _split_list(text))
 
 
-def filter_advice(option: str, key: str, expression: str) -> str:
-    """Return a warning with the correct form if the regular expression looks like a list; otherwise "".
+def filters_for_list(option: str, key: str, expression: str) -> str:
+    """Return the correct options if the regular expression looks like a list; otherwise "".
 
     `key` is the tag name if `option` is --tag, and "" for other filters.
     """
@@ -111,8 +110,4 @@ def filter_advice(option: str, key: str, expression: str) -> str:
             filters.append(item)
         else:  # role=web,db
             filters[-1] += f"|{item}"
-    suggestion = " ".join(f"{option} {quote(value)}" for value in filters or [prefix])
-    return (
-        f"{option} {prefix + expression!r} is one regular expression, not a list. For a list, write {suggestion}; "
-        "for a comma, write \\,"
-    )
+    return " ".join(f"{option} {quote(value)}" for value in filters or [prefix])

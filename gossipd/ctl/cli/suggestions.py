@@ -39,9 +39,6 @@ SUGGESTIONS = {
 
 
 def suggest_command(words: list[str]) -> str:
-    """Return an error message that suggests a replacement for the unknown command in `words`, or "" if none fits."""
+    """Return the command line to use instead of the unknown command and its arguments in `words`, or ""."""
     word, *arguments = words
-    command = SUGGESTIONS.get(word)
-    if command is None:
-        return ""
-    return f"unknown command {word!r}; run: {command.replace(ARGUMENTS, join(arguments)).strip()}"
+    return SUGGESTIONS.get(word, "").replace(ARGUMENTS, join(arguments)).strip()

@@ -6,10 +6,10 @@ from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
+from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.names import describe_names, list_names
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn, wrap_prose
 from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.services import instance_json, suggest_service
 from gossipd.ctl.text.tables import (
     KEEP,
     NAMES,
@@ -126,3 +126,17 @@ def _explain_fallback(instances: list[ServiceInstance]) -> None:
     for name, members in fallback.items():
         cause = f"most members with {name} have failed together" if name in up else f"no instance of {name} is up"
         warn(f"{cause}, so clients may still be sent to: {describe_names(members, list_names(members))}")
+
+
+def instance_json(instance: ServiceInstance) -> dict[str, object]:
+    """Return the INSTANCE object of docs/json.md. Keys may be added, but never removed."""
+    return {
+        "name": instance.name,
+        "member": instance.member,
+        "host": instance.host,
+        "port": instance.port,
+        "address": instance.address,
+        "state": instance.state,
+        "reason": instance.reason,
+        "used": instance.used,
+    }

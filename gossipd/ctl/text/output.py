@@ -10,7 +10,7 @@ import os
 import sys
 from time import monotonic
 
-from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments, CommandLineError
 from gossipd.text import display_width, printable, to_bytes
 
 
@@ -56,17 +56,17 @@ COLORS = {
 }
 
 
-class CommandFailed(Exception):
+class CommandFailed(CommandLineError):
     """Ends a command with the exit status `code` and a one-line error message."""
 
-    def __init__(self, code: int, error: str) -> None:
-        super().__init__(error)
+    def __init__(self, code: int, error: str, command: str = "") -> None:
+        super().__init__(error, command)
         self.code = code
 
 
-def warn(text: str) -> None:
-    """Write `text` as `warn_verbatim` does, with whitespace collapsed and control characters escaped."""
-    warn_verbatim(printable(" ".join(text.split())))
+def warn(text: str, command: str = "") -> None:
+    """Write a message as `warn_verbatim` does, with control characters escaped and whitespace in `text` collapsed."""
+    warn_verbatim(printable(" ".join(text.split())), printable(command))
 
 
 def warn_verbatim(text: str, command: str = "") -> None:

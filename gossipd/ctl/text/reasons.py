@@ -1,42 +1,33 @@
-"""Reads the reason for a state. For a member that has failed, the protocol fixes its first words."""
+"""Shortens the reason for the state of a member or a service to its gist, for a terminal that lacks the room."""
 
 from __future__ import annotations
 
-# The gist for the first words of each cause in core/swim/causes.py. Each fits the narrowest column of a table.
+from gossipd.model import failure_reasons
+from gossipd.model.failure_reasons import shows_daemon_ended as shows_daemon_ended
+
 _GISTS = {
-    "has another encryption key": "key mismatch",
-    "gossipd there responds late": "overloaded",
-    "port refused": "port refused",
-    "gossipd there was stopped": "stopped",
-    "no response": "no response",
-    "gone since this node last ran": "missing",
+    failure_reasons.KEY_MISMATCH: "key mismatch",
+    failure_reasons.OVERLOADED: "overloaded",
+    failure_reasons.PORT_REFUSED: "port refused",
+    failure_reasons.STOPPED: "stopped",
+    failure_reasons.NO_RESPONSE: "no response",
+    failure_reasons.MISSED_DEPARTURE: "missing",
 }
-_DAEMON_ENDED = ("port refused", "gossipd there was stopped")
-# The daemon's reasons name the members that noticed a failure, which takes most of their length.
-_DECLARATION = "declared dead by "
+# The remaining phrases are not part of the protocol. If the daemon words them differently, more text is shown.
+_SUSPECTED = "suspected by "
 _EVIDENCE_PHRASES = ("; no response", ", seen by ", ", suspected by ")
-_CHECK_EXITED = "the check exited with status "  # the reason why an instance of a service is down
-
-
-def shows_daemon_ended(reason: str) -> bool:
-    """Return True if a member failed because its machine refused the port, or its daemon said that it was stopping."""
-    return _without_declaration(reason).startswith(_DAEMON_ENDED)
+_CHECK_EXITED = "the check exited with status "
 
 
 def gist_of(reason: str) -> str:
     """Return what happened, without who noticed it and after how long. An unknown reason is its own gist."""
-    reason = _without_declaration(reason)
-    for words, gist in _GISTS.items():
-        if reason.startswith(words):
-            return gist
-    if reason.startswith("suspected by "):
+    reason = failure_reasons.without_declaration(reason)
+    if sentence := failure_reasons.sentence_of(reason):
+        return _GISTS[sentence]
+    if reason.startswith(_SUSPECTED):
         return "suspected"
     if reason.startswith(_CHECK_EXITED):
         return f"exit {reason.removeprefix(_CHECK_EXITED)}"
     for phrase in _EVIDENCE_PHRASES:
         reason = reason.partition(phrase)[0]
     return reason
-
-
-def _without_declaration(reason: str) -> str:
-    return (reason.partition(": ")[2] or "declared dead") if reason.startswith(_DECLARATION) else reason
