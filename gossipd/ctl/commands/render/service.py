@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
-from gossipd.ctl.text.names import describe_names, list_names
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.services import suggest_service
 from gossipd.model.services.catalog import instances_of, undrained
 from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
@@ -55,8 +55,7 @@ def endangered_servers(service: str, path: str, disappearing: Collection[str]) -
     recorded = (read_if_exists(_record_path(path)) or b"").decode(errors="replace").strip()
     if recorded == service or not read_if_exists(path):
         return ""
-    names = sorted(disappearing)
-    return f"the instances of {recorded!r}" if recorded else describe_names(names, list_names(names))
+    return f"the instances of {recorded!r}" if recorded else names_in_sentence(disappearing)
 
 
 def record_service(path: str, service: str) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gossipd.client.blocking import Client
-from gossipd.ctl.commands.invite.command import _systemctl
+from gossipd.ctl.commands.invite.autostart import _systemctl
 from gossipd.ctl.commands.invite.pasted_text import extract_invitation
 from gossipd.daemon.rpc.session import COMMANDS
 from tests.unit.ctl.conftest import Ctl

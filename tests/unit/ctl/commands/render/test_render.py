@@ -82,7 +82,7 @@ def test_a_member_that_failed_long_ago_stays_out_when_the_live_ones_lose_their_t
     web = {"role": "web"}
     daemon.backend.member_list[:] = [a_member("a", 1, tags=web), failed("b", 2, 100, tags=web)]
     assert render(NAMES, "--tag", "role=web")[2] == "a"
-    monkeypatch.setattr("gossipd.ctl.commands.render.command.time", lambda: time.time() + 16)
+    monkeypatch.setattr("gossipd.ctl.commands.render.selection.time", lambda: time.time() + 16)
     daemon.backend.member_list[0] = a_member("a", 1)
     assert render(NAMES, "--tag", "role=web")[2] == ""
     daemon.backend.member_list[1] = a_member("b", 2, tags=web)
@@ -139,7 +139,7 @@ def test_the_file_is_written_only_when_a_half_merged_list_is_whole(render, daemo
         del daemon.backend.numbers["adding_members"]
 
     daemon.backend.numbers["adding_members"] = "true"
-    monkeypatch.setattr("gossipd.ctl.commands.render.command.sleep", finish_merge)
+    monkeypatch.setattr("gossipd.ctl.commands.render.selection.sleep", finish_merge)
     assert "delta" in render(LINES)[2]
 
 
@@ -158,7 +158,7 @@ def test_a_list_that_grew_while_it_was_fetched_is_fetched_again(render, daemon):
 
 def test_endless_merges_do_not_prevent_the_update(render, daemon, monkeypatch):
     daemon.backend.numbers["adding_members"] = "true"
-    monkeypatch.setattr("gossipd.ctl.commands.render.command.sleep", lambda seconds: None)
+    monkeypatch.setattr("gossipd.ctl.commands.render.selection.sleep", lambda seconds: None)
     assert "alpha" in render(LINES)[2]
 
 

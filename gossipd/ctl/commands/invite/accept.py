@@ -1,0 +1,76 @@
+"""`gossipctl accept`: joins a cluster with an invitation from `gossipctl invite`."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import Accepted, Client, ClientError
+from gossipd.client.daemon_state import DaemonState
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.commands.invite.autostart import connect_or_start_service
+from gossipd.ctl.commands.invite.pasted_text import extract_invitation
+from gossipd.ctl.text.output import Exit, show_message, warn
+from gossipd.ctl.text.payload import read_payload
+from gossipd.ctl.text.progress import Progress
+from gossipd.text import pluralize, printable, to_text
+
+
+def run(arguments: Arguments) -> int:
+    """Pass the invitation to the daemon, show the result, and return the exit status."""
+    line = _read_invitation(arguments)
+    if "/" not in line:
+        raise ClientError("expected ADDRESS/SECRET, as printed by gossipctl invite")
+    with connect_or_start_service(arguments) as client, Progress(lambda: "joining"):
+        accepted = client.accept(_readable_by(client, line))
+    return _show_accepted(arguments, accepted)
+
+
+def _read_invitation(arguments: Arguments) -> str:
+    """Return ADDRESS/SECRET from the pasted arguments, or from standard input if the last is "-". Raises UsageError."""
+    if arguments.words[-1] != "-":
+        return extract_invitation(" ".join(arguments.words))
+    return extract_invitation(to_text(read_payload(arguments, len(arguments.words) - 1) or b""))
+
+
+def _readable_by(client: Client, line: str) -> str:
+    """Return `line`, with only its last address if the daemon is of an earlier version that reads no list of them."""
+    if "," not in line:
+        return line
+    state = DaemonState(client.stats())
+    reads_lists = state.address or state.waiting_for  # the versions that read lists report one of these
+    return line if reads_lists else line.rpartition(",")[2]
+
+
+def _show_accepted(arguments: Arguments, accepted: Accepted) -> int:
+    """Print the result of `accept`, with warnings about what remains to be done, and return the exit status."""
+    show_message(
+        arguments,
+        {
+            "cluster": accepted.cluster or None,
+            "members": accepted.members,
+            "encrypted": accepted.encrypted,
+            "already": accepted.already,
+            "udp": accepted.udp,
+            "kept": accepted.kept,
+        },
+        _accepted_summary(accepted) + "\n",
+    )
+    if accepted.unused_key:
+        warn(f"{accepted.unused_key} is no longer used: remove it from the settings")
+    if not accepted.kept:
+        warn("gossipd has no state directory, so it will not rejoin the cluster after a restart")
+    if not accepted.udp:
+        warn(
+            f"no UDP packets arrive from {accepted.peer}: open UDP port {accepted.peer.rpartition(':')[2]} on "
+            f"both machines, or this one will be declared failed. Then run: gossipctl status"
+        )
+        return Exit.PARTIAL
+    return Exit.OK
+
+
+def _accepted_summary(accepted: Accepted) -> str:
+    """Return the one-line result of `accept`, such as "joined shop: 3 members, encrypted"."""
+    result = "already a member" if accepted.already else "joined"
+    if accepted.cluster:
+        cluster = printable(accepted.cluster)
+        result += f" of {cluster}" if accepted.already else f" {cluster}"
+    encryption = "encrypted" if accepted.encrypted else "NOT encrypted"
+    return f"{result}: {pluralize(accepted.members, 'member')}, {encryption}"

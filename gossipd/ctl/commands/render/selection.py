@@ -1,0 +1,152 @@
+"""Selects the members that go into a generated file, and remembers between runs which of them have failed."""
+
+from __future__ import annotations
+
+import json
+import re
+from time import sleep, time
+from typing import NamedTuple
+
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.daemon_state import DaemonState
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.commands.members.command import check_expressions, member_json
+from gossipd.ctl.commands.render.service import all_instances, providers_of, undrained_providers, used_instances
+from gossipd.ctl.connection import connect
+from gossipd.ctl.text.output import json_line, warn
+from gossipd.ctl.text.services import instance_json
+from gossipd.model.panic_threshold import Failure, serving_members, without_left_or_displaced
+from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
+from gossipd.render.template import Record
+
+MERGE_POLL_S = 0.1
+MERGE_POLLS_MAX = 100
+"""While the daemon merges a peer's list, it is asked again at that interval, at most this many times."""
+FETCHES_MAX = 3
+"""The most times that the list is fetched. It is fetched again if the number of members has changed meanwhile."""
+
+# Members with any other name are left out, because HAProxy would reject the whole file.
+HOST_NAME = re.compile(r"[\w.-]+", re.ASCII)
+
+# The suffix of the hidden file that records, between runs, which failed members are still in the generated file.
+FAILURES_SUFFIX = "failed"
+
+
+class Selection(NamedTuple):
+    """The members for one version of the file."""
+
+    records: list[Record]  # what the template gets as `members`
+    misnamed: list[str]  # the members that are left out because their names are not host names
+    failures: dict[str, Failure]  # to be recorded for the next run
+    everyone: list[Member]  # as from `_fetch_members`
+
+
+def select_members(arguments: Arguments, path: str) -> Selection:
+    """Return the members for the file at `path`. Raises ClientError or UsageError."""
+    service = arguments.service()
+    selected, everyone = _fetch_members(arguments)
+    if arguments.warnings and not selected:
+        raise UsageError("no member matches --tag, which looks like a list")
+    if service:
+        selected = providers_of(service, selected)
+    if arguments.flag("failed"):
+        chosen = without_left_or_displaced(selected, everyone)
+        failures: dict[str, Failure] = {}
+    else:
+        before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
+        counted = undrained_providers(service, selected) if service else selected
+        chosen, failures = serving_members(counted, everyone, before, time(), _failed_members_in_file(path, counted))
+    instances = {}
+    if service:
+        is_all = arguments.flag("failed")
+        instances = all_instances(service, everyone) if is_all else used_instances(service, selected, chosen)
+        chosen = [member for member in chosen if member.name in instances]
+        if not chosen and providers_of(service, everyone):
+            among = " that matches --tag" if arguments.texts("tag") else ""
+            warn(f"no instance of {service}{among} is in use; see: gossipctl services {service}")
+    elif arguments.texts("tag") and not chosen:
+        warn("no member matches --tag")
+    records = []
+    for member in chosen:
+        if HOST_NAME.fullmatch(member.name):
+            record = member_json(member) | ({"service": instance_json(instances[member.name])} if service else {})
+            # The round trip escapes the bytes in tags that are not UTF-8, which could not be written to the file.
+            records.append(json.loads(json_line(record)))
+    misnamed = [member.name for member in chosen if not HOST_NAME.fullmatch(member.name)]
+    return Selection(records, misnamed, failures, everyone)
+
+
+def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
+    """Return the members that match --tag, and the list against which to check their addresses for reuse.
+
+    The second list is the whole cluster with --service, or if a filter is given and a selected member has failed, and
+    otherwise the first list again. Raises ClientError if the daemon's member list is not ready.
+    """
+    tags = arguments.tag_filters()
+    with connect(arguments) as client:
+        state = _state_between_merges(client)
+        for _ in range(FETCHES_MAX):
+            count_before = state.members
+            try:
+                selected = client.members(tags=tags, unlisted=True)
+            except ConnectionLost:
+                check_expressions([*tags.values()])
+                raise
+            has_failed_member = any(member.status == "failed" for member in selected)
+            if tags and arguments.service():
+                everyone = client.members(unlisted=True)
+            else:
+                everyone = client.members() if tags and has_failed_member else selected
+            state = _state_between_merges(client)
+            if state.members == count_before:
+                break
+    if condition := state.files_wait_until:
+        raise ClientError(
+            f"this node has lost its cluster or has not found it yet: files are not updated until {condition}"
+        )
+    return selected, everyone
+
+
+def _state_between_merges(client: Client) -> DaemonState:
+    """Return the daemon's state once it has no half-merged list, or when the wait for that has timed out."""
+    state = DaemonState(client.stats())
+    for _ in range(MERGE_POLLS_MAX):
+        if not state.is_adding_members:
+            break
+        sleep(MERGE_POLL_S)
+        state = DaemonState(client.stats())
+    return state
+
+
+def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:
+    """Return the names of the failed `members` whose name or IP address appears as a word in the file at `path`."""
+    failed = [member for member in members if member.status == "failed"]
+    return members_in_text(read_text(path), failed) if failed else set()
+
+
+def members_in_text(text: str, members: list[Member]) -> set[str]:
+    """Return the names of the `members` whose name or IP address appears as a word in `text`."""
+    words = {*HOST_NAME.findall(text), *re.findall(r"[0-9a-f:]+", text)}
+    return {member.name for member in members if member.name in words or member.host in words}
+
+
+def read_text(path: str) -> str:
+    """Return the text of the file at `path`, or "" if it does not exist."""
+    return (read_if_exists(path) or b"").decode(errors="replace")
+
+
+def _read_failures(path: str) -> dict[str, Failure]:
+    """Return the failures that the previous run recorded at `path`, or none if that file is missing or damaged."""
+    try:
+        return {
+            name: Failure(*(None if moment is None else float(moment) for moment in moments))
+            for name, moments in json.loads(read_if_exists(path) or b"{}").items()
+        }
+    except (ValueError, TypeError, AttributeError, RecursionError):
+        warn(f"{path} is damaged; ignoring it")
+        return {}
+
+
+def record_failures(path: str, failures: dict[str, Failure]) -> None:
+    """Record the `failures` for the next run on the file at `path`. Raises Rejected or OSError."""
+    replace_state_file(hidden_sibling(path, FAILURES_SUFFIX), json.dumps(failures).encode() if failures else None)
