@@ -90,6 +90,11 @@ class DaemonState:
         """The number of members that have neither failed nor left, or None if it is not reported."""
         return None if self.members is None else self.members - self.failed - self.left
 
+    def has_joined(self, seed: str) -> bool:
+        """Return True if nothing remains to be joined at one of the `seeds`: it leads to members, or to this node."""
+        text = self.seeds[seed]
+        return text in ("member", "this node") or text.removesuffix(" members").isdecimal()
+
 
 def _integers(section: Mapping[str, str]) -> dict[str, int]:
     """Return the entries of `section` whose values are whole numbers."""

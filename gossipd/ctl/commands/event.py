@@ -1,4 +1,4 @@
-"""`gossipctl event`: sends a user event to all members. The command that follows events is in `events.py`."""
+"""`gossipctl event`: sends a user event to all members. The command that follows events is in `events/`."""
 
 from __future__ import annotations
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Client
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show
@@ -17,12 +18,12 @@ def run(arguments: Arguments) -> int:
     coordinates = []
     with connect(arguments) as client:
         if len(names) == 1:
-            names.append(client.stats()["agent"]["name"])
+            names.append(DaemonState(client.stats()).name)
         for name in names:
             coordinate = client.coordinate(name)
             if coordinate is None:
-                problem = f"no coordinate for {name!r}: unknown member, or not measured yet"
-                raise CommandFailed(Exit.NO_MATCH, problem + _suggest_member(client, name, arguments))
+                error = f"no coordinate for {name!r}: unknown member, or not measured yet"
+                raise CommandFailed(Exit.NO_MATCH, error + _suggest_member(client, name, arguments))
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
     show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)}, _format_estimate(names, rtt_ms))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 
 from gossipd.client.blocking import SettingInfo
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import Exit, show, wrap_prose
@@ -28,9 +29,9 @@ def run(arguments: Arguments) -> int:
     if size:
         from gossipd.ctl.commands.info.summary import summary
 
-        name = stats.get("agent", {}).get("name")
-        own = next((member for member in members if member.name == name), None)
-        sys.stdout.write(summary(stats, own, size[0]))
+        state = DaemonState(stats)
+        own = next((member for member in members if member.name == state.name), None)
+        sys.stdout.write(summary(state, own, size[0]))
         return Exit.OK
     lines = []
     for section, values in stats.items():

@@ -1,17 +1,14 @@
-"""What `gossipctl info` shows on a terminal: the part of the daemon's statistics that an administrator needs.
-
-Serf's agent and earlier daemons lack some sections and keys, so every one of them is optional.
-"""
+"""What `gossipctl info` shows on a terminal: the part of the daemon's state that an administrator needs."""
 
 from __future__ import annotations
 
-import re
-
 from gossipd.client.blocking import Member
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.short_names import ellipsis
 from gossipd.ctl.text.table_columns import cut_end
 from gossipd.ctl.text.wrapping import wrap
+from gossipd.model.services.tags import DRAIN_ALL, YES
 from gossipd.text import display_width, format_duration, printable
 
 LABEL_WIDTH = 12  # the longest label and two spaces
@@ -20,41 +17,34 @@ VALUE_WIDTH_MIN = 20  # a terminal that leaves less room has to wrap the lines i
 TAG_LINES_MAX = 4
 SEED_LINES_MAX = 3
 ERROR_LINES_MAX = 3
-# Each other number in the section `gossipd` counts a kind of error. Durations end in _s.
-HARMLESS_COUNTERS = ("handler runs", "invitations used")
-QUEUES = {"intent_queue": "joins and leaves", "event_queue": "events", "query_queue": "queries"}
+HARMLESS_COUNTERS = ("handler runs", "invitations used")  # each other counter counts a kind of error
+BUG_COUNTER = "internal error"
 FOOTER = "For runtime statistics, clocks and all counters, run: gossipctl info -o json"
 
-Stats = dict[str, dict[str, str]]
 
-
-def summary(stats: Stats, own: Member | None, columns: int) -> str:
+def summary(state: DaemonState, own: Member | None, columns: int) -> str:
     """Return the text for a terminal with so many `columns`. `own` is the daemon's entry in its member list."""
-    daemon = stats.get("gossipd", {})
-    serf = stats.get("serf", {})
     width = max(columns - LABEL_WIDTH, VALUE_WIDTH_MIN)
 
     def prose(text: str) -> list[str]:
         return wrap(printable(text), width) if text else []
 
-    tags = [f"{key}={value}" for key, value in stats.get("tags", {}).items()]
-    handlers = [events.removesuffix(":") for events in stats.get("event_handlers", {})]
     essentials = {
-        "name": [printable(stats.get("agent", {}).get("name", "unknown"))],
-        "address": prose(_address(daemon, own)),
-        "state": prose(_state(stats, own)),
-        "encryption": prose({"true": "on", "false": "off"}.get(serf.get("encrypted", ""), "unknown")),
-        "version": prose(_version(stats)),
+        "name": [printable(state.name or "unknown")],
+        "address": prose(_address(state, own)),
+        "state": prose(_condition(state, own)),
+        "encryption": prose({True: "on", False: "off", None: "unknown"}[state.encrypted]),
+        "version": prose(_version(state)),
     }
     details = {
-        "cluster": prose(serf.get("cluster", "")),
-        "members": prose(_member_counts(serf)),
-        "waiting": prose(_waiting(daemon)),
-        "seeds": _fill(_seeds(stats.get("seeds", {})), "; ", width, SEED_LINES_MAX),
-        "tags": _fill(tags, " ", width, TAG_LINES_MAX),
-        "handlers": _fill(handlers, ", ", width, 1),
-        "queued": prose(", ".join(f"{noun}: {serf[key]}" for key, noun in QUEUES.items() if _number(serf, key))),
-        "errors": _fill(_errors(stats), ", ", width, ERROR_LINES_MAX),
+        "cluster": prose(state.cluster),
+        "members": prose(_member_counts(state)),
+        "waiting": prose(_waiting(state)),
+        "seeds": _fill(_seeds(state), "; ", width, SEED_LINES_MAX),
+        "tags": _fill([f"{key}={value}" for key, value in state.tags.items()], " ", width, TAG_LINES_MAX),
+        "handlers": _fill(state.handlers, ", ", width, 1),
+        "queued": prose(_queued(state)),
+        "errors": _fill(_errors(state), ", ", width, ERROR_LINES_MAX),
     }
     paragraphs = [_labeled(essentials), _labeled(details), wrap(FOOTER, columns)]
     return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
@@ -93,78 +83,71 @@ def _fill(items: list[str], separator: str, width: int, lines_max: int) -> list[
     return lines
 
 
-def _number(section: dict[str, str], key: str) -> int:
-    """Return a value as a number, or 0 if it is missing or is text."""
-    value = section.get(key, "")
-    return int(value) if value.isdecimal() else 0
-
-
-def _address(daemon: dict[str, str], own: Member | None) -> str:
+def _address(state: DaemonState, own: Member | None) -> str:
     """Return the advertised address, and the reason for it if that is known."""
-    if "waiting_for" in daemon:
+    if state.waiting_for:
         return "none"
-    address = daemon.get("advertise") or (own.address if own else "unknown")
-    reason = daemon.get("advertise_reason")
-    return f"{address} ({reason})" if reason else address
+    address = state.address or (own.address if own else "unknown")
+    return f"{address} ({state.address_reason})" if state.address_reason else address
 
 
-def _state(stats: Stats, own: Member | None) -> str:
+def _condition(state: DaemonState, own: Member | None) -> str:
     """Describe this node: whatever is unusual about it, or else its status as a member."""
-    daemon = stats.get("gossipd", {})
-    states = []
-    if "waiting_for" in daemon:
-        states.append(f"waiting for {daemon['waiting_for']}")
-    if "name_conflict" in daemon:
-        states.append(daemon["name_conflict"])
-    if "isolated_s" in daemon:
-        states.append(f"isolated: no member has responded for {format_duration(_number(daemon, 'isolated_s'))}")
-    if not states or (own and own.status != "alive"):
-        states.insert(0, own.status if own else "running")
-    if _live_count(stats.get("serf", {})) == 1:
-        states.append("no other member is alive")
-    if stats.get("tags", {}).get("drain") == "yes":
-        states.append("drained")
-    if score := _number(stats.get("serf", {}), "health_score"):
-        states.append(f"health score {score} (0 is best)")
-    return "; ".join(states)
+    phrases = []
+    if state.waiting_for:
+        phrases.append(f"waiting for {state.waiting_for}")
+    if state.name_conflict:
+        phrases.append(state.name_conflict)
+    if state.isolated_s is not None:
+        phrases.append(f"isolated: no member has responded for {format_duration(state.isolated_s)}")
+    if not phrases or (own and own.status != "alive"):
+        phrases.insert(0, own.status if own else "running")
+    if state.live == 1:
+        phrases.append("no other member is alive")
+    if state.tags.get(DRAIN_ALL) == YES:
+        phrases.append("drained")
+    if state.health_score:
+        phrases.append(f"health score {state.health_score} (0 is best)")
+    return "; ".join(phrases)
 
 
-def _version(stats: Stats) -> str:
+def _version(state: DaemonState) -> str:
     """Return the daemon's version. In its place, Serf's agent reports only that of its compiler."""
-    version = stats.get("runtime", {}).get("version", "unknown")
-    return f"Serf agent, built with {version}" if re.match(r"go\d", version) else version
+    if not state.version:
+        return "unknown"
+    return state.version if state.is_gossipd else f"Serf agent, built with {state.version}"
 
 
-def _member_counts(serf: dict[str, str]) -> str:
+def _member_counts(state: DaemonState) -> str:
     """Return a text such as "268 live, 32 failed"."""
-    if "members" not in serf:
+    if state.live is None:
         return ""
-    gone = [f"{serf[status]} {status}" for status in ("failed", "left") if _number(serf, status)]
-    return ", ".join([f"{_live_count(serf)} live", *gone])
+    gone = {"failed": state.failed, "left": state.left}
+    return ", ".join([f"{state.live} live", *(f"{count} {status}" for status, count in gone.items() if count)])
 
 
-def _live_count(serf: dict[str, str]) -> int:
-    return _number(serf, "members") - _number(serf, "failed") - _number(serf, "left")
-
-
-def _waiting(daemon: dict[str, str]) -> str:
+def _waiting(state: DaemonState) -> str:
     """Say what the daemon has put off."""
-    if "files_wait_until" in daemon:
-        return f"generated files are not updated until {daemon['files_wait_until']}"
-    return "more members are still being added" if "adding_members" in daemon else ""
+    if state.files_wait_until:
+        return f"generated files are not updated until {state.files_wait_until}"
+    return "more members are still being added" if state.is_adding_members else ""
 
 
-def _seeds(seeds: dict[str, str]) -> list[str]:
+def _seeds(state: DaemonState) -> list[str]:
     """Return each seed with its state. Those that have not been joined come first."""
-    order = sorted(seeds, key=lambda seed: bool(re.fullmatch(r"member|\d+ members|this node", seeds[seed])))
-    return [f"{seed}: {seeds[seed]}" for seed in order]
+    order = sorted(state.seeds, key=state.has_joined)
+    return [f"{seed}: {state.seeds[seed]}" for seed in order]
 
 
-def _errors(stats: Stats) -> list[str]:
+def _queued(state: DaemonState) -> str:
+    """Return the lengths of the broadcast queues that are not empty."""
+    queues = {"joins and leaves": state.intent_queue, "events": state.event_queue, "queries": state.query_queue}
+    return ", ".join(f"{noun}: {length}" for noun, length in queues.items() if length)
+
+
+def _errors(state: DaemonState) -> list[str]:
     """Return the error counters that are not zero: bugs first, and then the largest."""
-    daemon = stats.get("gossipd", {})
-    counts = {key: _number(daemon, key) for key in daemon if key not in HARMLESS_COUNTERS and not key.endswith("_s")}
-    handlers = stats.get("handler_failures", {})
-    counts |= {f"failures of handler {key}": _number(handlers, key) for key in handlers}
-    order = sorted(counts, key=lambda key: (key != "internal error", -counts[key]))
+    counts = {key: count for key, count in state.counters.items() if key not in HARMLESS_COUNTERS}
+    counts |= {f"failures of handler {key}": count for key, count in state.handler_failures.items()}
+    order = sorted(counts, key=lambda key: (key != BUG_COUNTER, -counts[key]))
     return [f"{key}: {counts[key]}" for key in order if counts[key]]

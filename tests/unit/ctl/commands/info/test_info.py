@@ -7,7 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.ctl.commands.info.summary import FOOTER, summary
+from gossipd.client.daemon_state import DaemonState
+from gossipd.ctl.commands.info import summary as layout
+from gossipd.ctl.commands.info.summary import FOOTER
 from gossipd.text import display_width
 
 OWN = SimpleNamespace(address="192.0.2.1:7946", status="alive")
@@ -35,6 +37,10 @@ GOSSIPD = SERF | {
     "serf": SERF["serf"] | {"cluster": "shop", "encrypted": "true", "event_queue": "4"},
     "tags": {"rack": "r7", "role": "web"},
 }
+
+
+def summary(stats, own, columns):
+    return layout.summary(DaemonState(stats), own, columns)
 
 
 def test_the_essentials_come_first_and_only_useful_details_follow():
