@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import runpy
 import sys
+from dataclasses import replace
 from math import inf
 from pathlib import Path
 
@@ -39,6 +40,8 @@ def give_history(ages_file: Path) -> None:
         on_leave(self, member, now, out)
         failed_at[member.name] = now
         member.since = member.changed = now - json.loads(ages_file.read_text()).get(member.name, 0.0)
+        if entry := self.departures.failed.get(member.name) or self.departures.left.get(member.name):
+            self.departures.put(replace(entry, since=member.since))
 
     def latest_sign_since_failure(self: Signs, name: str, address: Address) -> Sign:
         sign = latest_sign(self, name, address)

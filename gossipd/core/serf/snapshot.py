@@ -32,6 +32,7 @@ from functools import partial
 from gossipd.core.addresses import Address, format_address, parse_address
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
 from gossipd.core.serf.lamport import ADOPTED_MAX
+from gossipd.core.serf.members.departures import Departure, Stage
 from gossipd.text import to_bytes, to_text
 
 LTIME_BITS = 64  # Larger Lamport times are invalid.
@@ -109,9 +110,22 @@ class RestoredState:
                 addresses[name] = address
         return addresses
 
-    def peer_address(self, name: str) -> Address | None:
-        """Return the address that `peers` has for this member, or None."""
-        return _parse_member_address(self.failed.get(name, "")) or self.address_of(name)
+    def departures(self, local_name: str, now: float) -> list[Departure]:
+        """Return an entry for each member in `peers`. The snapshot has no times, so each entry dates from `now`."""
+        entries = []
+        for name, address in self.peers(local_name).items():
+            meta = self.tags.get(name, b"")
+            if name in self.alive:
+                stage = Stage.WAS_ALIVE
+            elif name in self.tags:
+                stage = Stage.WAS_FAILED
+            elif name in self.stopped:
+                stage = Stage.WAS_STOPPED
+                meta = self.stopped[name]
+            else:
+                stage = Stage.ADDRESS_ONLY
+            entries.append(Departure(name, stage, address, meta, now))
+        return entries
 
     def address_of(self, name: str) -> Address | None:
         """Return the address at which the snapshot lists this member as alive, or None."""

@@ -71,7 +71,7 @@ class StateSync:
             PushPullState(
                 ltime=clocks.member.time,
                 status_ltimes={name: member.ltime for name, member in roster.table.items()},
-                left=list(roster.left),
+                left=list(roster.departures.left),
                 event_ltime=clocks.event.time,
                 query_ltime=clocks.query.time,
                 events=self._events.slots(),

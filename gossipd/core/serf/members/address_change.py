@@ -23,12 +23,13 @@ as failed.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable
 from math import inf
 
 from gossipd.core.addresses import Address, format_address, unpack_ip
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.departures import Departure
 from gossipd.core.serf.members.roster import Roster, ignore_join_result
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
@@ -269,9 +270,9 @@ class OldNames:
         self._timers = timers
         self._names: dict[str, None] = {}  # An ordered set of the names that have not left yet.
 
-    def start(self, peers: Mapping[str, Address]) -> None:
+    def start(self, restored: Iterable[Departure]) -> None:
         """Collect the old names among the members of the snapshot. They leave after another member has joined."""
-        self._names = {name: None for name, address in peers.items() if address == self._memberlist.local.address}
+        self._names = {entry.name: None for entry in restored if entry.address == self._memberlist.local.address}
 
     def on_join(self, member: Member, now: float) -> None:
         """Collect the name of a new member at this node's address, and schedule the leave of all collected names."""

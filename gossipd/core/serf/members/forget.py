@@ -18,7 +18,6 @@ from gossipd.core.addresses import Address
 from gossipd.core.commands import Forget, ForgetOutcome, QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import INFO, Effect, Notice, Reply
 from gossipd.core.serf.local_node import LocalNode, still_alive_error
-from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import PING, LeaveIntent, decode
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
@@ -70,7 +69,7 @@ class Forgetter:
         responder: Responder,
         timers: Timers,
         rng: Random,
-        rejoiner: Rejoiner,
+        remove_from_snapshot: Callable[[str], None],
         receive_message: Callable[[bytes, Address, float, list[Effect]], None],
     ) -> None:
         self._roster = roster
@@ -79,7 +78,7 @@ class Forgetter:
         self._responder = responder
         self._timers = timers
         self._rng = rng
-        self._rejoiner = rejoiner
+        self._remove_from_snapshot = remove_from_snapshot
         self._receive_message = receive_message
         self._missed_prunes: dict[str, int] = {}  # The names to prune again, with the Lamport time of the last prune.
 
@@ -90,7 +89,7 @@ class Forgetter:
 
         Raise CommandError if the member is alive or unknown.
         """
-        if command.name not in self._roster.table and command.name not in self._rejoiner.known:
+        if command.name not in self._roster.table and command.name not in self._roster.departures:
             raise CommandError(f"no member is named {command.name!r}")
         if self._is_alive(command.name):
             raise CommandError(still_alive_error(command.name))
@@ -138,13 +137,10 @@ class Forgetter:
             out.append(Reply(request.command_id, error=error.full))
 
     def end_search(self, name: str, ltime: int, now: float, out: list[Effect]) -> None:
-        """Stop searching for a member that was pruned at this Lamport time.
-
-        A member that only the snapshot knows is recorded as pruned, or missed_departures.py would list it again.
-        """
-        if name in self._rejoiner.known and name not in self._roster.table:
+        """Forget a member that was pruned at this Lamport time, if it has departed and the roster does not list it."""
+        if self._roster.departures.is_unlisted(name):
             self._roster.prune_departed(name, ltime, now, out)
-        self._rejoiner.forget(name)
+            self._remove_from_snapshot(name)
 
     def _is_alive(self, name: str) -> bool:
         """Return True if the roster lists the member `name` as alive."""

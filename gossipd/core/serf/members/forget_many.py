@@ -23,9 +23,8 @@ from gossipd.core.effects import Effect, Reply
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.members.forget import FORGOTTEN
+from gossipd.core.serf.members.forget import FORGOTTEN, Forgetter
 from gossipd.core.serf.members.packed_names import pack_names, unpack_names
-from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import PING, LeaveIntent, decode_push_pull, encode_leave
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
@@ -105,7 +104,7 @@ class BulkForgetter:
         queries: Queries,
         responder: Responder,
         timers: Timers,
-        rejoiner: Rejoiner,
+        forgetter: Forgetter,
     ) -> None:
         self._config = config
         self._memberlist = memberlist
@@ -115,7 +114,7 @@ class BulkForgetter:
         self._queries = queries
         self._responder = responder
         self._timers = timers
-        self._rejoiner = rejoiner
+        self._forgetter = forgetter
         self._running = 0
 
     def forget(self, command: ForgetMany, id: int, now: float, out: list[Effect]) -> None:
@@ -171,9 +170,9 @@ class BulkForgetter:
         ltime = self._clock.increment()
         self._clock.note_broadcast(ltime)  # All nodes advance their clocks in this way.
         for name in names:
-            if not self._roster.is_active(name) and (name in self._roster.table or name in self._rejoiner.known):
+            self._forgetter.end_search(name, ltime, now, out)
+            if name in self._roster.departures:
                 self._roster.prune_departed(name, ltime, now, out)
-                self._rejoiner.forget(name)
 
     def _on_response(
         self, forgetting: Forgetting, names: list[str], answer: QueryAnswer, now: float, out: list[Effect]

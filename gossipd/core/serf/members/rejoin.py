@@ -1,8 +1,9 @@
 """Finds the cluster and keeps it together, by retrying every address where a member may run until one is alive there.
 
 Addresses come from sources. The daemon offers one source for each seed and one for mDNS. The rejoiner keeps one itself,
-the known members: those in the snapshot after a restart, and those that were reaped while they were unreachable. The
-snapshot of a node that left for good has no members, unless `rejoin_after_leave` is set (see snapshot.py).
+the known members. These are the entries of departures.py that have a search: the members in the snapshot after a
+restart, and those that were reaped while they were unreachable. The snapshot of a node that left for good has no
+members, unless `rejoin_after_leave` is set (see snapshot.py).
 
 An address is vacant while no member is alive at it. Each source tries one vacant address at a time with a push/pull,
 and picks the one that has failed least often. The pause between attempts doubles with each failure, up to the source's
@@ -20,19 +21,20 @@ snapshot. A node that is alone never gives up on a member.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.commands import Join
 from gossipd.core.effects import DEBUG, INFO, WARNING, Effect, Notice
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.members.roster import FAILED, Change, Roster, ignore_join_result
+from gossipd.core.serf.members.departures import Departure
+from gossipd.core.serf.members.roster import Change, Roster, ignore_join_result
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
@@ -55,12 +57,6 @@ PINGS_PER_ROUND = 64
 
 SHARED_AFTER_S = 600.0
 """For this long after its start, a node in a cluster skips no attempts. Nodes that start later search for this one."""
-
-REAPED_KEPT_S = 3 * 86400.0
-"""How long a member that was reaped while unreachable is retried. A network may be down over a long weekend."""
-
-REAPED_MAX = 1024
-"""No more reaped members are remembered while this many members are known."""
 
 QUIET_ATTEMPTS = 3
 """The number of failures in a row before the first warning. Nodes that start together need a moment to meet."""
@@ -92,14 +88,7 @@ class AddressSource:
     current_attempt: Address | None = None  # The address of the attempt in progress.
 
 
-@dataclass(slots=True)
-class KnownMember:
-    """A former member that the rejoiner searches for."""
-
-    address: Address
-    expires_at: float  # When it is forgotten, in monotonic seconds, unless this node is alone.
-    reaped: bool = False  # True if this process reaped it, False if it comes from the snapshot or an invitation.
-    failed_at: float = 0.0  # If it was reaped, when it had failed.
+KnownMember = Departure  # TEMP
 
 
 class Rejoiner:
@@ -125,7 +114,7 @@ class Rejoiner:
         self._timers = timers
         self._rng = rng
         self._remove_from_snapshot = remove_from_snapshot
-        self.known: dict[str, KnownMember] = {}
+        self._departures = roster.departures
         self._known_source = AddressSource(
             success_text="rejoined a previously known node",
             failure_text="Failed to re-join any previously known node",  # These are Serf's words.
@@ -133,54 +122,45 @@ class Rejoiner:
         self._sources: dict[AddressSource, None] = {self._known_source: None}  # An ordered set.
         self._started_at = 0.0
         self._warning_backoff = LogBackoff()
-        self._departures = 0  # How many times a member has failed or left.
+        self._departure_count = 0  # How many times a member has failed or left.
         self.replay = False  # The setting `join.replay`: the first join also delivers earlier user events.
         self.has_met_member = False  # True once any other member has joined.
 
     # Known members
 
-    def start(self, peers: dict[str, Address], now: float) -> None:
-        """Start to search for the members of the snapshot, except any at this node's own address."""
+    def start(self, restored: Iterable[Departure], now: float) -> None:
+        """Record the members of the snapshot, and start to search for those that are not at this node's own address."""
         self._started_at = now
-        for name, address in peers.items():
-            if address != self._memberlist.local.address:
-                self.known[name] = KnownMember(address, now + self._config.reconnect_timeout_s)
-        if self.known:
+        for entry in restored:
+            is_elsewhere = entry.address != self._memberlist.local.address
+            search_until = now + self._config.reconnect_timeout_s if is_elsewhere else None
+            self._departures.put(replace(entry, search_until=search_until))
+        if self._departures.searched:
             self.retry_all(now)
 
-    def missing_count(self) -> int:
-        """Return the number of known members that are not in the roster."""
-        return sum(1 for name in self.known if name not in self._roster.table)
+    @property
+    def known(self) -> Mapping[str, Departure]:  # TEMP
+        return self._departures.searched
 
-    def reaped_names(self) -> list[str]:
-        """Return the names of the members that were reaped while unreachable and are still searched for."""
-        return [name for name, known in self.known.items() if known.reaped and name not in self._roster.table]
+    def missing_count(self) -> int:  # TEMP
+        return self._departures.unlisted_count()
 
-    def failure_times(self) -> dict[str, float]:
-        """Return when each failed member failed, including those that were reaped and are still searched for."""
-        reaped = {name: self.known[name].failed_at for name in self.reaped_names()}
-        return reaped | {name: member.since for name, member in self._roster.failed.items()}
+    def reaped_names(self) -> list[str]:  # TEMP
+        return list(self._departures.missing)
 
-    def forget(self, name: str) -> None:
-        """Stop searching for a known member, and remove it from the snapshot. Ignore other names."""
-        if self.known.pop(name, None) is not None:
-            self._remove_from_snapshot(name)
+    def failure_times(self) -> dict[str, float]:  # TEMP
+        return self._departures.failure_times()
 
     def add(self, name: str, address: Address, now: float) -> None:
-        """Add a known member. The search starts after a short pause, in case it joins by other means."""
-        self.known[name] = KnownMember(address, now + self._config.reconnect_timeout_s)
+        """Search for a member unless it is up. The search starts after a short pause, in case it joins by itself."""
+        if not self._roster.is_active(name):
+            self._departures.start_search(name, address, now + self._config.reconnect_timeout_s, now)
         self.retry_all(now + FIRST_PAUSE_S)
-
-    def forget_all(self) -> None:
-        """Stop searching for all known members, and remove them from the snapshot."""
-        for name in tuple(self.known):
-            self.forget(name)
 
     def on_member_change(self, change: Change, now: float) -> None:
         """Adapt the search to a change of the roster.
 
-        A failed member becomes a known member when it is reaped, and a member that left stops being one. Pings start if
-        the last other member has failed, and stop when a member joins.
+        Pings start if the last other member has failed, and stop when a member joins.
         """
         kind = change.kind
         member = change.member
@@ -191,29 +171,23 @@ class Rejoiner:
                 self._timers.cancel(Timer.REJOIN_PING)
                 self.retry_all(now + FIRST_PAUSE_S)
         if kind in (MEMBER_FAILED, MEMBER_LEAVE):
-            self._departures += 1
-        if kind == MEMBER_REAP and change.status is FAILED:
-            # A record with incarnation 0 is from the snapshot (missed_departures.py), and was searched for already.
-            if member.incarnation and len(self.known) < REAPED_MAX:
-                self.known[member.name] = KnownMember(member.address, now + REAPED_KEPT_S, True, member.since)
-        elif kind in (MEMBER_LEAVE, MEMBER_REAP):
-            self.known.pop(member.name, None)
-        if kind == MEMBER_FAILED or self.known:
+            self._departure_count += 1
+        if kind == MEMBER_FAILED or self._departures.searched:
             self._activate(self._known_source, now + FIRST_PAUSE_S)
 
     def _refresh_known_source(self, now: float) -> None:
-        """Drop the known members that are back, replaced or expired, and give their source the others' addresses."""
+        """Give up on the known members that are replaced or expired, and give their source the others' addresses."""
         source = self._known_source
         source.pause_max_s = self._config.reconnect_interval_s
-        for name, known in tuple(self.known.items()):
-            if self._roster.is_active(name):
-                del self.known[name]
-                continue
-            is_replaced = self._memberlist.members.is_up_at(known.address)
-            if is_replaced or (known.expires_at <= now and not self._is_alone()):
-                self.forget(name)
+        searched = self._departures.searched
+        for entry in tuple(searched.values()):
+            assert entry.search_until is not None
+            is_replaced = self._memberlist.members.is_up_at(entry.address)
+            if is_replaced or (entry.search_until <= now and not self._is_alone()):
+                self._departures.end_search(entry.name)
+                self._remove_from_snapshot(entry.name)
         source.addresses = {
-            known.address: source.addresses.get(known.address) or Attempts() for known in self.known.values()
+            entry.address: source.addresses.get(entry.address) or Attempts() for entry in searched.values()
         }
 
     # Sources
@@ -237,12 +211,14 @@ class Rejoiner:
         return [
             address
             for address, attempts in source.addresses.items()
-            if not self._memberlist.members.is_up_at(address) and attempts.departures_at_success != self._departures
+            if not self._memberlist.members.is_up_at(address)
+            and attempts.departures_at_success != self._departure_count
         ]
 
     def searched_addresses(self) -> dict[Address, JoinFailure | None]:
         """Return the vacant addresses of all sources, each with its last failure, or None before the first one."""
-        searched: dict[Address, JoinFailure | None] = {known.address: None for known in self.known.values()}
+        known = self._departures.searched.values()
+        searched: dict[Address, JoinFailure | None] = {entry.address: None for entry in known}
         for source in self._sources:
             for address in self.vacant_addresses(source):
                 if source is not self._known_source or address in searched:
@@ -319,7 +295,7 @@ class Rejoiner:
         else:
             attempts.last_failure = None
             attempts.failures = 0
-            attempts.departures_at_success = self._departures
+            attempts.departures_at_success = self._departure_count
             source.failures = 0
             out.append(Notice(INFO, f"{source.success_text} address={format_address(address)}"))
         source.current_attempt = None
@@ -334,7 +310,7 @@ class Rejoiner:
         return (
             self._is_alone()
             or now < self._started_at + SHARED_AFTER_S
-            or self._rng.random() * self._memberlist.up_count() <= len(self.known)
+            or self._rng.random() * self._memberlist.up_count() <= len(self._departures.searched)
         )
 
     def _schedule_next_attempt(self, source: AddressSource, now: float) -> None:
@@ -348,7 +324,7 @@ class Rejoiner:
 
     def ping_addresses(self, now: float, out: list[Effect]) -> None:
         """Ping the addresses of failed members and sources, and join some that respond. Repeat while alone."""
-        addresses = dict.fromkeys(member.address for member in self._roster.failed.values())
+        addresses = dict.fromkeys(entry.address for entry in self._departures.failed.values())
         for source in self._sources:
             if source.pinged:
                 addresses |= dict.fromkeys(source.addresses)
@@ -366,7 +342,7 @@ class Rejoiner:
         Only a node's first contact with a cluster sends a join intent. Later joins work like reconnects to failed
         members: they send no intent, and deliver the user events that this node has missed.
         """
-        is_rejoin = self.has_met_member or bool(self.known)
+        is_rejoin = self.has_met_member or bool(self._departures.searched)
         command = Join(addresses, replay=self.replay or is_rejoin, intent=not is_rejoin, ping=ping)
         self._local_node.start_join(command, on_done, now, out)
 

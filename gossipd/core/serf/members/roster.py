@@ -20,7 +20,7 @@ that is not leaving refutes a leave intent about itself with a later join intent
 
 Failed members are retried until `reconnect_timeout_s` has passed, and are then reaped, that is, removed. Left members
 are reaped after `tombstone_timeout_s`. A prune is a leave intent that removes the member at once. If the member may
-still be alive, it first gets a short time to refute the prune.
+still be alive, it first gets a short time to refute the prune. The roster records all departures in departures.py.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ from gossipd.core.failures import JoinFailure
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.coordinates import Coordinates
 from gossipd.core.serf.lamport import LamportClock
+from gossipd.core.serf.members.departures import Departures
 from gossipd.core.serf.messages import MEMBERS_MAX, NAMES_BYTES_MAX, JoinIntent, encode_join
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
@@ -122,9 +123,8 @@ class Roster:
         self._coordinates = coordinates
         self._on_change = on_change
         self.local_name = memberlist.config.name
-        self.table = table  # All members by name, including this node and those in `failed` and `left`.
-        self.failed: dict[str, Member] = {}  # In the order in which they failed.
-        self.left: dict[str, Member] = {}  # In the order in which they left.
+        self.table = table  # All members by name, including this node and those that have failed or left.
+        self.departures = Departures()
         self._table_bytes = 0  # The size of the table's names and status times in a push/pull.
         self.intents: dict[str, Intent] = {}  # An entry stays after its member has appeared, until it expires.
         self.returning: set[str] = set()  # Members that announced that their leave is temporary.
@@ -132,6 +132,18 @@ class Roster:
         self.leaving = False  # True once this node starts to leave. It then stops refuting leave intents about itself.
         self.flaps = 0  # How many times a member came back within `flap_timeout_s` of its failure.
         self.version = 0  # Increases with every change of the table.
+
+    @property
+    def failed(self) -> dict[str, Member]:  # TEMP
+        return {name: self.table[name] for name in self.departures.failed}
+
+    @property
+    def left(self) -> dict[str, Member]:  # TEMP
+        return {name: self.table[name] for name in self.departures.left}
+
+    def failed_members(self) -> list[Member]:
+        """Return the records of the failed members, in the order in which they failed."""
+        return [self.table[name] for name in self.departures.failed]
 
     def is_active(self, name: str) -> bool:
         """Return True if the member `name` is alive or leaving."""
@@ -154,6 +166,7 @@ class Roster:
 
     def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
         """Add a new member or revive a known one, and report that it has joined."""
+        self.departures.remove(member.name)
         known = self.table.get(member.name)
         if known is None:
             self._make_room(now, out)
@@ -232,7 +245,6 @@ class Roster:
         if member.status is ALIVE:
             self._mark_leaving(member, now)
         elif member.status is FAILED:
-            del self.failed[name]
             self._mark_left(member, now, out)
         if prune and name != self.local_name:
             self._prune(member, now, out)
@@ -242,6 +254,7 @@ class Roster:
         """Prune a member that has failed or left, whatever its status time is, or that is no longer in the table."""
         member = self.table.get(name)
         if member is None:
+            self.departures.remove(name)
             self._remember_prune(name, ltime, now)
         else:
             self.apply_leave_intent(name, max(ltime, member.ltime + 1), now, out, prune=True)
@@ -272,13 +285,15 @@ class Roster:
     def reap(self, now: float, out: list[Effect]) -> None:
         """Remove the failed and left members whose timeouts have passed, and expired intents."""
         config = self._config
-        if self.failed or self.left or self.intents or self.pruned:
+        failed = self.departures.failed
+        left = self.departures.left
+        if failed or left or self.intents or self.pruned:
             # Set the timer first, so that reaping continues even if this run raises.
             self._start_timer(Timer.REAP, config.reap_interval_s, now)
-        for table, keep_s in ((self.failed, config.reconnect_timeout_s), (self.left, config.tombstone_timeout_s)):
-            expired = [member for member in table.values() if now - member.since > keep_s]
-            for member in expired:
-                self._remove(member, now, out)
+        for entries, keep_s in ((failed, config.reconnect_timeout_s), (left, config.tombstone_timeout_s)):
+            expired = [entry.name for entry in entries.values() if now - entry.since > keep_s]
+            for name in expired:
+                self._remove(self.table[name], now, out)
         self._expire_intents(now)
 
     def _expire_intents(self, now: float) -> None:
@@ -319,13 +334,14 @@ class Roster:
         The cluster as a whole thus tries each failed member about once per interval. If the member responds, the
         membership layer reports it alive. No join intent is sent.
         """
-        if not self.failed:
+        failed = self.departures.failed
+        if not failed:
             return
         self._start_timer(Timer.RECONNECT, self._config.reconnect_interval_s, now)
-        alive = max(1, len(self.table) - len(self.failed) - len(self.left))
-        if self._rng.random() <= len(self.failed) / alive and not self.leaving:
-            member = self._rng.choice(list(self.failed.values()))
-            self._memberlist.join([member.address], ignore_join_result, now, out)
+        alive = max(1, len(self.table) - len(failed) - len(self.departures.left))
+        if self._rng.random() <= len(failed) / alive and not self.leaving:
+            entry = self._rng.choice(list(failed.values()))
+            self._memberlist.join([entry.address], ignore_join_result, now, out)
 
     # Changes of the table
 
@@ -337,11 +353,12 @@ class Roster:
 
     def _make_room(self, now: float, out: list[Effect]) -> None:
         """Remove the members that failed or left earliest, until the table fits a push/pull with one more member."""
+        departures = self.departures
         while len(self.table) >= MEMBERS_MAX or self._table_bytes > NAMES_BYTES_MAX - NAME_MAX:
-            oldest = [next(iter(departed.values())) for departed in (self.failed, self.left) if departed]
+            oldest = [next(iter(entries.values())) for entries in (departures.failed, departures.left) if entries]
             if not oldest:
                 return
-            self._remove(min(oldest, key=lambda member: member.since), now, out)
+            self._remove(self.table[min(oldest, key=lambda entry: entry.since).name], now, out)
 
     def _insert(self, member: Member, now: float) -> None:
         """Add a member to the table as alive, and apply an intent that arrived before it. Report no change."""
@@ -374,8 +391,6 @@ class Roster:
         if known.status is FAILED and now - known.since < self._config.flap_timeout_s:
             self.flaps += 1
         name = member.name
-        self.failed.pop(name, None)
-        self.left.pop(name, None)
         self._timers.cancel(SubjectTimer(Timer.PRUNE, name))
         self.returning.discard(name)
         self.table[name] = member
@@ -389,14 +404,14 @@ class Roster:
     def _mark_failed(self, member: Member, now: float, out: list[Effect]) -> None:
         """Set a member's status to failed, report the change, and make sure that the reap timer runs."""
         member.set_status(FAILED, now)
-        self.failed[member.name] = member
+        self.departures.mark_failed(member, now)
         self._start_timer(Timer.REAP, self._config.reap_interval_s, now)
         self._report_change(MEMBER_FAILED, member, now, out)
 
     def _mark_left(self, member: Member, now: float, out: list[Effect]) -> None:
         """Set a member's status to left, report the change, and make sure that the reap timer runs."""
         member.set_status(LEFT, now)
-        self.left[member.name] = member
+        self.departures.mark_left(member, now)
         self._start_timer(Timer.REAP, self._config.reap_interval_s, now)
         self._report_change(MEMBER_LEAVE, member, now, out)
 
@@ -423,8 +438,8 @@ class Roster:
         """Remove a member and its coordinate, and report it as reaped."""
         name = member.name
         self._table_bytes -= _push_pull_bytes(member)
-        for table in (self.table, self.failed, self.left):
-            table.pop(name, None)
+        del self.table[name]
+        self.departures.mark_reaped(member, now)
         self._timers.cancel(SubjectTimer(Timer.PRUNE, name))
         self.returning.discard(name)
         self._coordinates.forget(name)

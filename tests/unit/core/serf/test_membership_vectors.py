@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -97,8 +98,8 @@ def apply(bench: SerfBench, op: dict[str, Any]) -> bool | None:
             )
         case {"reap_after": age}:
             roster = bench.serf.roster
-            for member in (*roster.failed.values(), *roster.left.values()):
-                member.since = bench.now - seconds(age)
+            for entry in tuple(roster.departures):
+                roster.departures.put(replace(entry, since=bench.now - seconds(age)))
             for intent in roster.intents.values():
                 intent.received = bench.now - seconds(age)
             roster.reap(bench.now, bench.out)
@@ -125,8 +126,8 @@ def state(bench: SerfBench) -> dict[str, Any]:
         "event_min": serf.events.recent.minimum,
         "query_min": serf.responder.recent.minimum,
         "members": {name: [bench.status(name), member.ltime] for name, member in roster.table.items()},
-        "failed": list(roster.failed),
-        "left": list(roster.left),
+        "failed": list(roster.departures.failed),
+        "left": list(roster.departures.left),
         "recent_intents": {name: ["leave" if i.is_leave else "join", i.ltime] for name, i in roster.intents.items()},
         "intent_queue": sum(
             queue is serf.queues()[0] and source is None for queue, _, source in bench.memberlist.queued

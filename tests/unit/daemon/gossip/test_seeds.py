@@ -131,7 +131,9 @@ async def test_a_node_without_an_address_or_without_live_members_reports_no_seed
 
 @in_virtual_time
 async def test_halves_that_have_forgotten_each_other_merge_again_through_their_seeds(monkeypatch):
-    monkeypatch.setattr("gossipd.core.serf.members.rejoin.REAPED_MAX", 0)  # they would find each other without seeds
+    monkeypatch.setattr(
+        "gossipd.core.serf.members.departures.SEARCHED_MAX", 0
+    )  # they would find each other without seeds
     serf = SerfConfig(reconnect_timeout_s=20.0, reap_interval_s=5.0)
     async with daemons(4, "127.0.0.1", "127.0.0.4", serf=serf) as made:
         await seconds_until(lambda: whole(made))

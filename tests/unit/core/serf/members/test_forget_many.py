@@ -10,8 +10,8 @@ import pytest
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome
 from gossipd.core.serf.members import forget_many
+from gossipd.core.serf.members.departures import Departure, Stage
 from gossipd.core.serf.members.forget_many import COMMANDS_MAX, NAMES_MAX
-from gossipd.core.serf.members.rejoin import KnownMember
 from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, encode_query
 from gossipd.core.swim.table import ALIVE, DEAD, Member
 from gossipd.core.wire.codec import NAME_MAX
@@ -154,10 +154,10 @@ def test_a_missing_member_is_no_longer_searched_for(has_earlier_version: bool):
     if has_earlier_version:
         act_as_serf(world, "n3")
     for host in world.hosts.values():
-        host.core.serf.rejoiner.known["missing"] = KnownMember(("192.0.2.1", 7946), 1e9, reaped=True)
+        host.core.serf.departures.put(Departure("missing", Stage.MISSING, ("192.0.2.1", 7946), b"", 0.0, 1e9))
     assert forget(world, ["missing"], 1.0) == ForgetManyOutcome(confirmed=NODES)
     world.run_for(0.1)
-    assert not any(host.core.serf.rejoiner.known for host in world.hosts.values())
+    assert not any(host.core.serf.departures.searched for host in world.hosts.values())
 
 
 @pytest.mark.parametrize("command", [Forget("n3"), ForgetMany(["n3"])], ids=["one", "many"])
@@ -169,22 +169,11 @@ def test_a_member_that_is_forgotten_right_after_a_restart_stays_gone(command: Fo
     for node in ("n0", "n1"):
         world.restart(node, snapshot=write_snapshot(world.hosts[node]))
     world.run_for(3.0)
-    assert all("n3" in world.hosts[node].core.serf.rejoiner.known for node in ("n0", "n1"))
+    assert all("n3" in world.hosts[node].core.serf.departures.searched for node in ("n0", "n1"))
     world.command("n0", command)
     for _ in range(15):
         world.run_for(1.0)
         assert all(world.hosts[node].core.member("n3") is None for node in NODES[:3])
-
-
-def test_the_time_of_a_failure_outlasts_the_reaping_of_the_member():
-    bench = SerfBench()
-    bench.member_joins("a")
-    bench.member_joins("gone").incarnation = 1
-    bench.run_until(100.0)
-    bench.member_goes_down("gone")
-    assert bench.serf.rejoiner.failure_times() == {"gone": 100.0}
-    bench.serf.roster.reap(100.0 + 25 * 3600, bench.out)
-    assert bench.status("gone") == "" and bench.serf.rejoiner.failure_times() == {"gone": 100.0}
 
 
 @pytest.mark.parametrize("names", [[], [""], ["x" * (NAME_MAX + 1)], fleet_names(NAMES_MAX + 1)], ids=range(4))

@@ -120,7 +120,9 @@ def test_after_a_restart_those_that_are_not_alive_are_known_at_once_with_their_t
     again.member_joins("alive")
 
     def unlisted():
-        return {one.name: (one.status, decode_tags(one.meta)["role"]) for one in again.serf.unlisted()}
+        return {
+            one.name: (one.status, decode_tags(one.meta)["role"]) for one in again.serf.departures.restored_members()
+        }
 
     assert unlisted() == {"crashes": ("failed", "crashes"), "stops": ("left", "stops")}
     again.run_until(again.now + SETTLE_S + 5.0)

@@ -7,7 +7,8 @@ from itertools import pairwise
 from gossipd.core.commands import AdoptCluster, ForceLeave, Leave
 from gossipd.core.effects import INFO, WARNING, Notice, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
-from gossipd.core.serf.members.rejoin import PING_PAUSE_S, PINGS_PER_ROUND, REAPED_KEPT_S, AddressSource
+from gossipd.core.serf.members.departures import MISSING_KEPT_S
+from gossipd.core.serf.members.rejoin import PING_PAUSE_S, PINGS_PER_ROUND, AddressSource
 from gossipd.core.serf.messages import EventSlot, PushPullState, encode_push_pull
 from gossipd.core.serf.snapshot import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
@@ -114,7 +115,7 @@ def test_members_reaped_while_unreachable_are_tried_for_days_and_those_that_left
     while bench.member("far") is not None or bench.member("gone") is not None:
         attempts_within(bench, 5.0)  # the usual reconnects
     assert set(attempts_within(bench, 600.0)) == {far}
-    bench.now += REAPED_KEPT_S
+    bench.now += MISSING_KEPT_S
     attempts_within(bench, 60.0)
     assert attempts_within(bench, 600.0) == []
 
@@ -245,17 +246,24 @@ def test_a_node_that_returns_to_its_own_cluster_forgets_nobody():
     bench.member_joins("d")
     bench.member_goes_down("d")
     assert adopt_cluster(bench).alive["web1"] == "10.0.0.2:7946"
-    assert bench.status("d") == "failed" and len(bench.serf.rejoiner.known) == 4
+    assert bench.status("d") == "failed" and len(bench.serf.departures.searched) == 4
+
+
+def test_a_member_that_is_up_is_not_searched_for_after_its_invitation():
+    bench = SerfBench()
+    bench.member_joins("web1")
+    adopt_cluster(bench)
+    assert list(bench.serf.departures) == []
 
 
 def test_nothing_changes_until_the_keys_are_written():
     disk = SlowDisk()
     bench = SerfBench(restored=RestoredState({"a": "10.0.0.1:7946"}), save_keys=disk.save)
     bench.run_command(AdoptCluster([bytes(32)], "shop", "web1", B))
-    assert bench.out == [] and list(bench.serf.rejoiner.known) == ["a"] and bench.memberlist.config.cluster == ""
+    assert bench.out == [] and list(bench.serf.departures.searched) == ["a"] and bench.memberlist.config.cluster == ""
     disk.writes[0][1]("No space left on device", bench.now, bench.out)
     assert bench.out == [Reply(1, error="No space left on device")]
-    assert list(bench.serf.rejoiner.known) == ["a"] and bench.memberlist.config.cluster == ""
+    assert list(bench.serf.departures.searched) == ["a"] and bench.memberlist.config.cluster == ""
 
 
 # Back-off, pings and replay
