@@ -1,13 +1,14 @@
-"""The causes of a member's failure, and the sentences that stand for them on the wire.
+"""The causes of a member's failure.
 
-Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, and other
-nodes, including those that run earlier versions, recognize the cause by these words. The sentences in `CAUSE_TEXT` are
-therefore part of the protocol and must not change. `gossipctl status` displays the wording in diagnosis/rules/rules.py.
+Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, which are
+part of the protocol and are defined in model/failure_reasons.py.
 """
 
 from __future__ import annotations
 
 from enum import Enum, auto
+
+from gossipd.model import failure_reasons
 
 
 class Cause(Enum):
@@ -30,13 +31,12 @@ class Cause(Enum):
 
 
 CAUSE_TEXT = {
-    Cause.KEY_MISMATCH: "has another encryption key, or none",
-    Cause.OVERLOADED: "gossipd there responds late or not at all, but its machine does",
-    Cause.PORT_REFUSED: "port refused",
-    Cause.STOPPED: "gossipd there was stopped",
-    Cause.NO_RESPONSE: "no response",
-    # The last cause holds only for the node that observes it, so gossipd recognizes but never sends it.
-    Cause.MISSED_DEPARTURE: "gone since this node last ran",
+    Cause.KEY_MISMATCH: failure_reasons.KEY_MISMATCH,
+    Cause.OVERLOADED: failure_reasons.OVERLOADED,
+    Cause.PORT_REFUSED: failure_reasons.PORT_REFUSED,
+    Cause.STOPPED: failure_reasons.STOPPED,
+    Cause.NO_RESPONSE: failure_reasons.NO_RESPONSE,
+    Cause.MISSED_DEPARTURE: failure_reasons.MISSED_DEPARTURE,
 }
 """The words with which `Dead.why` begins for each cause."""
 
@@ -51,7 +51,5 @@ def classify(why: str) -> Cause:
     """
     if not why:
         return Cause.NO_RESPONSE
-    for cause, text in CAUSE_TEXT.items():
-        if why.startswith(text):
-            return cause
-    return Cause.UNKNOWN
+    sentence = failure_reasons.sentence_of(why)
+    return next((cause for cause, text in CAUSE_TEXT.items() if text == sentence), Cause.UNKNOWN)

@@ -40,6 +40,7 @@ from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberTa
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Alive, Dead, Suspect
+from gossipd.model.failure_reasons import DECLARED_DEAD
 
 INCARNATION_MAX = 2**32 - 1
 """The highest incarnation that the wire format can carry."""
@@ -487,7 +488,7 @@ class MemberStates:
         if dead.source == dead.node:
             member.set_state(LEFT, now, "left")
         else:
-            declared = f"declared dead by {dead.source}"
+            declared = f"{DECLARED_DEAD} by {dead.source}"
             member.set_state(DEAD, now, f"{declared}: {why}" if why else declared, cause)
         self.delegate.on_leave(member, now, out)
 
