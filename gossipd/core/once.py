@@ -61,7 +61,7 @@ SharedEvent = MemberEvent | UserEvent
 """The events that every member receives, and for which a handler can therefore have `once`."""
 
 
-class Verdict(Enum):
+class OnceDecision(Enum):
     """What this node does with an event."""
 
     RUN = auto()
@@ -79,12 +79,12 @@ class Verdict(Enum):
 
 
 @dataclass(slots=True)
-class Decision:
-    """A verdict on an event, or on some of its members, for the handlers with one `once` name."""
+class DecidedEvent:
+    """An event, or some of its members, with the decision for the handlers that have one `once` name."""
 
     once: str
     event: SharedEvent
-    verdict: Verdict
+    decision: OnceDecision
     runner: str  # The other member that runs the handler or, for TAKE_OVER, that should have run it. It may be "".
 
 
@@ -121,8 +121,8 @@ class _Group:
     old_joins: set[str] = field(default_factory=set)  # The next join events of these members are not news.
 
 
-_Outcome = tuple[_Item, Verdict, str]
-"""An item, the verdict on it, and the value for `Decision.runner`."""
+_Outcome = tuple[_Item, OnceDecision, str]
+"""An item, the decision on it, and the value for `DecidedEvent.runner`."""
 
 
 class Once:
@@ -239,7 +239,7 @@ class Once:
 
     # Events
 
-    def on_event(self, once: str, event: SharedEvent, now: float) -> list[Decision]:
+    def on_event(self, once: str, event: SharedEvent, now: float) -> list[DecidedEvent]:
         """Decide about an event that matches a handler with this `once` name. At most one decision is RUN.
 
         Call `advance` first, so that earlier events that are due run before this one.
@@ -247,16 +247,16 @@ class Once:
         group = self._groups[once]
         outcomes = []
         for item in self._split(event, now):
-            verdict = self._decide(group, item, now)
-            outcomes.append((item, verdict, item.runner or ""))
-            if verdict in (Verdict.HOLD, Verdict.WAIT):
+            decision = self._decide(group, item, now)
+            outcomes.append((item, decision, item.runner or ""))
+            if decision in (OnceDecision.HOLD, OnceDecision.WAIT):
                 group.held.append(item)
                 group.held_bytes += item.size
                 self._deadline = min(self._deadline, item.expires)
         while len(group.held) > HELD_MAX or group.held_bytes > HELD_BYTES_MAX:
             oldest = group.held.popleft()
             group.held_bytes -= oldest.size
-            outcomes.append((oldest, Verdict.OVERFLOW, oldest.runner or ""))
+            outcomes.append((oldest, OnceDecision.OVERFLOW, oldest.runner or ""))
         return _merge(once, outcomes)
 
     def _split(self, event: SharedEvent, now: float) -> list[_Item]:
@@ -284,20 +284,20 @@ class Once:
         # A node that joins does not learn of the members that are suspect or dead.
         return self._suspected_at.get(member.name, member.changed) - LEAD_S
 
-    def _decide(self, group: _Group, item: _Item, now: float) -> Verdict:
+    def _decide(self, group: _Group, item: _Item, now: float) -> OnceDecision:
         """Pick the runner of an item. If that is another member, or if it is too early, set the item's expiry."""
         if not self._has_met and now < self._joining_until and (self._first_list or self._expects_cluster()):
             item.expires = self._joining_until
-            return Verdict.WAIT
+            return OnceDecision.WAIT
         event = item.event
         if isinstance(event, MemberEvent) and event.kind == MEMBER_JOIN and event.members[0].name in group.old_joins:
-            return Verdict.SKIP
+            return OnceDecision.SKIP
         runner = self._pick(group, item)
         if runner == self._node.name:
-            return Verdict.RUN if item.runner is None else Verdict.TAKE_OVER
+            return OnceDecision.RUN if item.runner is None else OnceDecision.TAKE_OVER
         item.runner = runner
         item.expires = now + max(HOLD_S, HOLD_PROBES * self._node.config.swim.probe_interval_s)
-        return Verdict.HOLD
+        return OnceDecision.HOLD
 
     def _pick(self, group: _Group, item: _Item) -> str:
         """Return the first candidate that sees the item, or this node if there is none."""
@@ -316,7 +316,7 @@ class Once:
         """Return when `advance` next has work, in monotonic seconds. This is inf while no event is held."""
         return -inf if self._has_first_list() else self._deadline
 
-    def advance(self, now: float) -> list[Decision]:
+    def advance(self, now: float) -> list[DecidedEvent]:
         """Decide again about the events whose runner is gone or that have waited for the join, and drop old ones."""
         if self._has_first_list():
             self._end_joining(now)
@@ -342,10 +342,10 @@ class Once:
                 if now < item.expires or is_in_doubt(runner):
                     kept.append(item)
                 continue
-            verdict = self._decide(group, item, now)
-            if verdict is not Verdict.WAIT:
-                outcomes.append((item, verdict, item.runner or ""))
-            if verdict in (Verdict.HOLD, Verdict.WAIT):
+            decision = self._decide(group, item, now)
+            if decision is not OnceDecision.WAIT:
+                outcomes.append((item, decision, item.runner or ""))
+            if decision in (OnceDecision.HOLD, OnceDecision.WAIT):
                 kept.append(item)
         group.held = deque(kept)
         group.held_bytes = sum(item.size for item in kept)
@@ -358,13 +358,13 @@ class Once:
         table = self._roster.table
         return lambda name: table[name].state == SUSPECT or table[name].status is Status.LEAVING
 
-    def stop(self, now: float) -> list[Decision]:
+    def stop(self, now: float) -> list[DecidedEvent]:
         """Take over the events whose runner is in doubt, because this node stops and cannot do so later."""
         decisions = self.advance(now)
         is_in_doubt = self._doubt_test()
         for group in self._groups.values():
             doubtful = [
-                (item, Verdict.TAKE_OVER, item.runner)
+                (item, OnceDecision.TAKE_OVER, item.runner)
                 for item in group.held
                 if item.runner is not None and is_in_doubt(item.runner) and self._is_last_resort(group, item)
             ]
@@ -397,18 +397,20 @@ def _sees(candidate: _Candidate, item: _Item) -> bool:
     return candidate.since < item.cutoff
 
 
-def _merge(once: str, outcomes: Iterable[_Outcome]) -> list[Decision]:
+def _merge(once: str, outcomes: Iterable[_Outcome]) -> list[DecidedEvent]:
     """Return one decision for all items that come from the same event and have the same outcome."""
-    decisions: list[Decision] = []
+    decisions: list[DecidedEvent] = []
     for _, same_event in groupby(outcomes, key=lambda outcome: outcome[0].number):
-        merged: dict[tuple[Verdict, str], Decision] = {}
-        for item, verdict, runner in same_event:
+        merged: dict[tuple[OnceDecision, str], DecidedEvent] = {}
+        for item, decision, runner in same_event:
             event = item.event
             if isinstance(event, UserEvent):
-                decisions.append(Decision(once, event, verdict, runner))
+                decisions.append(DecidedEvent(once, event, decision, runner))
                 continue
-            decision = merged.setdefault((verdict, runner), Decision(once, MemberEvent(event.kind), verdict, runner))
-            assert isinstance(decision.event, MemberEvent)
-            decision.event.members += event.members
+            decided = merged.setdefault(
+                (decision, runner), DecidedEvent(once, MemberEvent(event.kind), decision, runner)
+            )
+            assert isinstance(decided.event, MemberEvent)
+            decided.event.members += event.members
         decisions += merged.values()
     return decisions

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from gossipd.core.addresses import Address
-from gossipd.core.swim.claim_verification import ClaimChecks
+from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.wire.messages import Alive
 from gossipd.daemon.engine import Engine
 from tests.fuzz.rounds import SLOW, feed_all, run_round, shortened
@@ -36,14 +36,14 @@ def test_no_exception_escapes(mode: str) -> None:
 
 
 def test_an_exception_is_found_and_reduced_to_one_input(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_alive = ClaimChecks.on_alive
+    on_alive = ClaimVerifier.on_alive
 
-    def fragile(self: ClaimChecks, alive: Alive, *others: object, **more: object) -> None:
+    def fragile(self: ClaimVerifier, alive: Alive, *others: object, **more: object) -> None:
         if alive.port > 7946:
             raise KeyError(alive.port)
         on_alive(self, alive, *others, **more)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(ClaimChecks, "on_alive", fragile)
+    monkeypatch.setattr(ClaimVerifier, "on_alive", fragile)
     finding = next(
         finding for finding in run_round("datagram", SEED, 0).findings if finding.kind.startswith("KeyError")
     )

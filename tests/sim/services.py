@@ -71,7 +71,7 @@ class Dependency:
         announcer.record(service, "" if self.works else FAILURE, world.now)
         if announcer.next_deadline() < deadline:
             world.at(announcer.next_deadline(), self._advance, host, announcer)
-        if (recheck_at := announcer.verdict(service).recheck_at) < world.now + CHECK_INTERVAL_S:
+        if (recheck_at := announcer.health(service).recheck_at) < world.now + CHECK_INTERVAL_S:
             world.at(recheck_at, self._check, host, announcer, service)
 
     def _advance(self, host: Host, announcer: Announcer) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from gossipd.core.commands import SendEvent, SetTags
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE, Event, MemberEvent, UserEvent
-from gossipd.core.once import HOLD_S, JOINING_MAX_S, Decision, Once, Verdict
+from gossipd.core.once import HOLD_S, JOINING_MAX_S, DecidedEvent, Once, OnceDecision
 from gossipd.core.serf.members.missed_departures import ALONE_MAX_S
 from tests.sim.host import Host, HostState
 from tests.sim.real import MEMBERLIST_RULES, acquaint
@@ -59,10 +59,10 @@ class Cluster:
             self._record(host.name, once.advance(self.world.now))
             self._record(host.name, once.on_event("alert", event, self.world.now))  # type: ignore[arg-type]
 
-    def _record(self, host: str, decisions: list[Decision]) -> None:
-        for decision in decisions:
-            if decision.verdict in (Verdict.RUN, Verdict.TAKE_OVER):
-                event = decision.event
+    def _record(self, host: str, decisions: list[DecidedEvent]) -> None:
+        for decided in decisions:
+            if decided.decision in (OnceDecision.RUN, OnceDecision.TAKE_OVER):
+                event = decided.event
                 if isinstance(event, UserEvent):
                     self.runs.append((host, "user", event.name))
                 else:

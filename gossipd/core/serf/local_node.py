@@ -15,7 +15,7 @@ from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
-from gossipd.core.serf.tags import check_room, encode_tags
+from gossipd.core.serf.tags import encode_tags, require_room
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.broadcasts import BroadcastDone
@@ -80,7 +80,7 @@ class LocalNode:
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
         self.tags: Mapping[str, str] = dict(config.tags)  # The tags of the settings and of clients, which are saved.
         self.managed_tags: Mapping[str, str] = dict(config.managed_tags)
-        check_room(self.tags, self.managed_tags, config.protocol)
+        require_room(self.tags, self.managed_tags, config.protocol)
         self.published_tags = published_tags(self.tags, self.managed_tags)  # The tags that members see.
         self.meta = encode_tags(self.published_tags, config.protocol)
 
@@ -245,7 +245,7 @@ class LocalNode:
 
         A service that this node already announces on the same port keeps its state.
         """
-        check_room(self.tags, managed, self._config.protocol)
+        require_room(self.tags, managed, self._config.protocol)
         self._announce_managed_tags(with_states_from(managed, {**self.tags, **self.managed_tags}), now, out)
 
     def _announce_managed_tags(self, managed: Mapping[str, str], now: float, out: list[Effect]) -> None:
@@ -275,7 +275,7 @@ class LocalNode:
         for key in (*command.tags, *(key for key in command.deleted if key not in self.tags)):
             if key in self.managed_tags:
                 raise CommandError(f"gossipd sets the tag {key} itself, from its settings")
-        check_room(tags, self.managed_tags, self._config.protocol)
+        require_room(tags, self.managed_tags, self._config.protocol)
         return tags
 
     def _announce_tags(self, command: SetTags, id: int, now: float, out: list[Effect]) -> None:

@@ -36,7 +36,7 @@ class Queues:
         self._query = memberlist.new_queue(limit)
         self._event = memberlist.new_queue(limit)
         self._by_clock = {clocks.member: self._intent, clocks.query: self._query, clocks.event: self._event}
-        self._dropped: Counter[BroadcastQueue] = Counter()  # The messages dropped since the last check.
+        self._dropped: Counter[BroadcastQueue] = Counter()  # The messages dropped since the last report.
         self.dropped_total = 0
 
     def draining_order(self) -> list[BroadcastQueue]:
@@ -89,17 +89,17 @@ class Queues:
         on_done: BroadcastDone | None = None,
         delay_s: float = 0.0,
     ) -> None:
-        """Add a message to the queue of `clock`, trim that queue to its limit, and start the periodic depth check."""
+        """Add a message to the queue of `clock`, trim that queue to its limit, and start the periodic depth report."""
         queue = self._by_clock[clock]
-        if Timer.QUEUE_CHECK not in self._timers:
-            self._timers.set(Timer.QUEUE_CHECK, now + self._config.queue_check_interval_s)
+        if Timer.QUEUE_REPORT not in self._timers:
+            self._timers.set(Timer.QUEUE_REPORT, now + self._config.queue_check_interval_s)
         self._memberlist.queue_user(queue, message, now, source=source, on_done=on_done, delay_s=delay_s)
         dropped = queue.prune(self._config.queue_depth_limit(len(self._members)), now)
         self._dropped[queue] += dropped
         self.dropped_total += dropped
 
-    def check_depths(self, now: float, out: list[Effect]) -> None:
-        """Log warnings about deep queues and dropped messages. The check repeats while any queue has messages."""
+    def report_depths(self, now: float, out: list[Effect]) -> None:
+        """Log warnings about deep queues and dropped messages. This repeats while any queue has messages."""
         config = self._config
         for name, queue in (("Intent", self._intent), ("Event", self._event), ("Query", self._query)):
             depth = len(queue)
@@ -108,4 +108,4 @@ class Queues:
             if dropped := self._dropped.pop(queue, 0):
                 out.append(Notice(WARNING, f"{name} queue too deep: dropped {dropped} messages"))
         if any(self.draining_order()):
-            self._timers.set(Timer.QUEUE_CHECK, now + config.queue_check_interval_s)
+            self._timers.set(Timer.QUEUE_REPORT, now + config.queue_check_interval_s)

@@ -22,7 +22,7 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """Try to reach a failed member. Periodic."""
     PRUNE = auto()
     """A pruned member has had its time to refute. Subject: the member's name."""
-    LEAVING_CHECK = auto()
+    LEAVING_REVIEW = auto()
     """A member has been leaving for longer than a leave takes. Subject: the member's name."""
 
     # local_node.py
@@ -34,7 +34,7 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """This node's leave message has had time to spread."""
 
     # queues.py
-    QUEUE_CHECK = auto()
+    QUEUE_REPORT = auto()
     """Warn about deep broadcast queues. Periodic."""
 
     # coalesce.py
@@ -73,7 +73,7 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
 
     # missed_departures.py
     MISSED_DEPARTURES_POLL = auto()
-    """Check whether this node has found another member since it started. Periodic."""
+    """Look whether this node has found another member since it started. Periodic."""
     MISSED_DEPARTURES_REPORT = auto()
     """Report the members of the snapshot that have not been found."""
 

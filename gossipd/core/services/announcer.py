@@ -1,4 +1,4 @@
-"""Announces the verdicts about this machine's services in its tags, without flooding a large cluster.
+"""Announces the health of this machine's services in its tags, without flooding a large cluster.
 
 Theory of operation
 -------------------
@@ -12,7 +12,7 @@ forward all of it. The members therefore share a budget of updates (`UpdateRate`
 3. Otherwise the node draws its turn, within the time that an update from every member would take at the budget's rate.
    It sends the update at its turn, or earlier if it finds that the cluster is no longer busy.
 
-An update has the verdicts of the moment at which it is sent. It thus combines the changes of all services, and is not
+An update has the states of the moment at which it is sent. It thus combines the changes of all services, and is not
 sent at all if they have been undone.
 
 A planned stop and a drain never wait, because clients have only seconds to follow. They are also broadcast a second
@@ -28,7 +28,7 @@ from typing import Protocol
 
 from gossipd.core.effects import Effect
 from gossipd.core.serf.update_rate import UPDATES_PER_S
-from gossipd.core.services.service_health import Verdict
+from gossipd.core.services.service_health import ServiceHealth
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, announcements, service_value
 
 JITTER_PER_MEMBER_S = 0.001
@@ -45,7 +45,7 @@ class Publisher(Protocol):
 
 
 class Announcer:
-    """Holds the verdict about each service of this machine, and publishes their changes. It is a state machine."""
+    """Holds the health of each service of this machine, and publishes its changes. It is a state machine."""
 
     def __init__(
         self, publisher: Publisher, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
@@ -56,39 +56,39 @@ class Announcer:
         self._is_busy = is_busy
         self._rng = rng
         self._ports: dict[str, int] = {}
-        self._verdicts: dict[str, Verdict] = {}
+        self._health: dict[str, ServiceHealth] = {}
         self._announced: dict[str, str] = {}  # The reason that was last published for each service, or "" for up.
         self._due_at = inf
         self._repeat_at = inf
         self._turn_at: float | None = None  # The pending update is sent at this time even if the cluster is busy.
 
     def replace(self, managed_tags: Mapping[str, str]) -> None:
-        """Adopt the services in the tags that the node announces now. Known ones keep their verdicts."""
+        """Adopt the services in the tags that the node announces now. Known ones keep their health."""
         services = list(announcements(managed_tags))
-        kept = {name: self._verdicts[name] for name, port, _, _ in services if self._ports.get(name) == port}
-        self._verdicts = {name: kept.get(name) or Verdict(reason) for name, _, _, reason in services}
+        kept = {name: self._health[name] for name, port, _, _ in services if self._ports.get(name) == port}
+        self._health = {name: kept.get(name) or ServiceHealth(reason) for name, _, _, reason in services}
         self._ports = {name: port for name, port, _, _ in services}
         self._announced = {name: reason for name, _, _, reason in services}
 
-    def verdict(self, service: str) -> Verdict:
-        """Return the verdict about a service, which may not have been announced yet."""
-        return self._verdicts[service]
+    def health(self, service: str) -> ServiceHealth:
+        """Return the health of a service, which may not have been announced yet."""
+        return self._health[service]
 
     def record(self, service: str, reason: str, now: float) -> None:
         """Take the result of a check into account. `reason` is "" for a pass."""
-        verdict = self._verdicts[service]
-        verdict.record(reason, now)
-        if verdict.reason != self._announced[service] and self._due_at == inf:
+        health = self._health[service]
+        health.record(reason, now)
+        if health.reason != self._announced[service] and self._due_at == inf:
             self._due_at = now + self._rng.uniform(0.0, min(self._member_count() * JITTER_PER_MEMBER_S, JITTER_MAX_S))
 
     def record_planned_stop(self, service: str, now: float) -> None:
         """Note that the failure that was just recorded is intended. It neither waits nor counts as flapping."""
-        self._verdicts[service].forget_failures()
+        self._health[service].forget_failures()
         self._announce_now(now)
 
     def reset(self, service: str, now: float) -> None:
         """Discard all results for a service that is drained, so that only a new check can bring it back."""
-        self._verdicts[service] = Verdict(STARTING)
+        self._health[service] = ServiceHealth(STARTING)
         self._announce_now(now)
 
     def _announce_now(self, now: float) -> None:
@@ -109,9 +109,9 @@ class Announcer:
             self._attempt_update(now, out)
 
     def _attempt_update(self, now: float, out: list[Effect]) -> None:
-        """Publish all verdicts if they have changed, unless this node has to wait for its turn."""
+        """Publish the states of all services if they have changed, unless this node has to wait for its turn."""
         self._due_at = inf
-        reasons = {name: verdict.reason for name, verdict in self._verdicts.items()}
+        reasons = {name: health.reason for name, health in self._health.items()}
         if reasons != self._announced and self._is_busy(now):
             if self._turn_at is None:
                 self._turn_at = now + self._rng.uniform(0.0, self._member_count() / UPDATES_PER_S)

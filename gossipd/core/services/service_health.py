@@ -1,6 +1,6 @@
 """Decides from the results of its checks whether a service is up.
 
-Each change costs a broadcast, and an event on every member, so the verdict changes less often than the results do:
+Each change costs a broadcast, and an event on every member, so the state changes less often than the results do:
 
 * A refused connection and a stopped unit count immediately. Any other failure counts only if a second check, CONFIRM_S
   later, fails too.
@@ -26,12 +26,12 @@ REASON_INTERVAL_S = 10.0
 _CONCLUSIVE = (REFUSED, STOPPED)
 
 
-class Verdict:
+class ServiceHealth:
     """The state of one service of this machine. A reason of "" means up, or that a check has passed."""
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
-        self.recheck_at = inf  # A check at this time could change the verdict, so it should not wait for its interval.
+        self.recheck_at = inf  # A check at this time could change the state, so it should not wait for its interval.
         self._is_in_doubt = False  # The last check has failed, but the service is still up.
         self._changed_at = -inf
         self._passing_since = inf

@@ -51,9 +51,9 @@ TRUSTED_AT_ONCE = 512
 """The burst size of that rate limit. It is large enough for a whole cluster that starts at once."""
 OLD_ADDRESS_PINGS = 3
 """The number of pings to a member's old address, so that a single lost packet does not give its name away."""
-CHECK_SPREAD_S = 0.02
-"""The longest random delay before a checking push/pull, per member of the cluster. All members receive a claim at about
-the same time, and must not all connect at once."""
+VERIFY_SPREAD_S = 0.02
+"""The longest random delay before a verifying push/pull, per member of the cluster. All members receive a claim at
+about the same time, and must not all connect at once."""
 
 PingsEnded = Callable[[float, list[Effect]], None]
 """Called with (now, out) when a would-be member has been accepted or rejected."""
@@ -82,8 +82,8 @@ class _PendingLeave:
     sent_twice: bool = False
 
 
-class ClaimChecks:
-    """Receives all claims from peers, and passes them to `MemberStates` at once or after a check.
+class ClaimVerifier:
+    """Receives all claims from peers, and passes them to `MemberStates` at once or after verifying them.
 
     The entry that `fetch_own_entry` obtains must be delivered to `on_self_reported_alive`.
     """
@@ -112,7 +112,7 @@ class ClaimChecks:
         return self._timers.next_deadline()
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Start the checking push/pulls that are due, and resend or apply the leave messages whose wait has ended."""
+        """Start the verifying push/pulls that are due, and resend or apply the leave messages whose wait has ended."""
         while (timer := self._timers.pop_due(now)) is not None:
             match timer:
                 case FetchTimer(name):
@@ -208,14 +208,14 @@ class ClaimChecks:
             del self.unanswered[next(iter(self.unanswered))]
 
     def accept(self, alive: Alive, source: Address | None, now: float, out: list[Effect]) -> None:
-        """Apply an alive message whose node needs no ping, unless a new address or far incarnation needs a check."""
+        """Apply an alive message whose node needs no ping, unless a new address or far incarnation needs verifying."""
         states = self._states
         member = states.members.get(alive.node)
         if member is None or member is states.local:
             states.on_alive(alive, source, now, out)
         elif not member.is_at(alive.addr, alive.port or self._config.bind_port):
             if (states.may_take_over_name(member, now) or self._follows_pending_leave(alive)) and is_usable(alive):
-                self._check_move(member, alive, source, now, out)
+                self._verify_move(member, alive, source, now, out)
             else:
                 states.on_alive(alive, source, now, out)  # This reports the name conflict.
                 if member.is_up:
@@ -226,14 +226,14 @@ class ClaimChecks:
             states.on_alive(alive, source, now, out)
 
     def _follows_pending_leave(self, alive: Alive) -> bool:
-        """Return True if `alive` is newer than a leave message of the same member that is still being checked.
+        """Return True if `alive` is newer than a leave message of the same member that is still being verified.
 
-        Checking a move takes longer than checking a leave, so the leave is settled before the new address is applied.
+        A move takes longer to verify than a leave, so the leave is settled before the new address is applied.
         """
         leave = self._pending_leaves.get(alive.node)
         return leave is not None and leave.dead.incarnation < alive.incarnation
 
-    def _check_move(self, member: Member, alive: Alive, source: Address | None, now: float, out: list[Effect]) -> None:
+    def _verify_move(self, member: Member, alive: Alive, source: Address | None, now: float, out: list[Effect]) -> None:
         """Ping a member's old address, and apply `alive` if it is silent. If it acknowledges, ask the member itself.
 
         The new address has already acknowledged a ping.
@@ -257,7 +257,7 @@ class ClaimChecks:
         """Schedule a push/pull that fetches the member's entry about itself, unless one is already scheduled."""
         timer = FetchTimer(member.name)
         if timer not in self._timers:
-            self._timers.set(timer, now + CHECK_SPREAD_S * len(self._states.members) * self._rng.random())
+            self._timers.set(timer, now + VERIFY_SPREAD_S * len(self._states.members) * self._rng.random())
 
     def _on_fetch_timer(self, name: str, now: float, out: list[Effect]) -> None:
         """Ask the member `name` for its entry about itself, if it is still in the table."""
@@ -329,7 +329,7 @@ class ClaimChecks:
             self._forward_leave(member, dead, now, out)
 
     def _is_leave_pending(self, dead: Dead) -> bool:
-        """Return True if this leave message, or a later one of the same member, is already being checked."""
+        """Return True if this leave message, or a later one of the same member, is already being verified."""
         leave = self._pending_leaves.get(dead.node)
         return leave is not None and leave.dead.incarnation >= dead.incarnation
 

@@ -10,7 +10,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue
-from gossipd.core.swim.claim_verification import ClaimChecks
+from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.exchanges import Exchanges
@@ -58,9 +58,12 @@ class Memberlist:
         self.exchanges = Exchanges()
         self.outbox = Outbox(config, envelope, self.states.members, [self.states.queue])
         self.prober = Prober(config, self.states, self.outbox, self.exchanges, rng, self._fetch_own_entry)
-        self.claim_checks = ClaimChecks(config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry)
-        self.push_pulls = PushPulls(config, self.states, self.claim_checks, self.outbox, self.exchanges)
-        self.gossiper = Gossiper(config, self.states, self.claim_checks, self.outbox, self.push_pulls, rng)
+        self.claim_verifier = ClaimVerifier(
+            config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry
+        )
+        self.claim_checks = self.claim_verifier  # TEMP
+        self.push_pulls = PushPulls(config, self.states, self.claim_verifier, self.outbox, self.exchanges)
+        self.gossiper = Gossiper(config, self.states, self.claim_verifier, self.outbox, self.push_pulls, rng)
 
     def start(self, delegate: Delegate, now: float, out: list[Effect]) -> None:
         """Bind the layer above, create the local member, and start the timers."""
@@ -76,8 +79,8 @@ class Memberlist:
         self.prober.verify_suspicion(member, now, out)
 
     def _send_last_chance(self, member: Member, now: float, out: list[Effect]) -> None:
-        """Let the claim checks ping a suspect member, before it is declared dead."""
-        self.claim_checks.ping_suspect(member, now, out)
+        """Let the claim verifier ping a suspect member, before it is declared dead."""
+        self.claim_verifier.ping_suspect(member, now, out)
 
     def _fetch_own_entry(self, to: Address, now: float, out: list[Effect]) -> None:
         """Start the push/pull that asks the member at `to` for its entry about itself."""

@@ -14,8 +14,8 @@ An alive message needs a higher incarnation than the known one, whereas suspect 
 incarnation. Every change is broadcast. The local node refutes claims about itself with a higher incarnation.
 
 A member becomes suspect when this node's probe of it fails (prober.py), or when another node suspects it. suspicion.py
-computes how long it then has to refute. Messages from peers arrive through claim_checks.py, which verifies the risky
-ones first.
+computes how long it then has to refute. Messages from peers arrive through claim_verification.py, which verifies the
+risky ones first.
 """
 
 from __future__ import annotations
@@ -606,7 +606,7 @@ def _join_evidence(*parts: str) -> str:
 def _next_incarnation(incarnation: int) -> int:
     """Return the incarnation that follows `incarnation`.
 
-    It wraps to 1 after `INCARNATION_MAX`. Peers accept such a jump only from the node itself (claim_checks.py).
+    It wraps to 1 after `INCARNATION_MAX`. Peers accept such a jump only from the node itself (claim_verification.py).
     """
     return incarnation + 1 if incarnation < INCARNATION_MAX else 1
 

@@ -15,7 +15,7 @@ from gossipd.core.swim.causes import Cause
 ADDRESS_CACHE = 16384
 """The number of results that `address_of` caches."""
 INCARNATION_LEAP = 1000
-"""The largest plausible difference between incarnations, which grow by one with each refutation (claim_checks.py)."""
+"""The largest plausible difference between incarnations, which grow by one with each refutation."""
 NAMES_AT_ADDRESS_MAX = 8
 """The most members that may be up at one address and port. A node that restarts under a new name needs more than 1."""
 RECENTLY_DEAD_MAX = 128

@@ -178,7 +178,7 @@ class Checker:
                             starting_until = -inf
                         elif trio.current_time() < starting_until:
                             next_at = min(next_at, trio.current_time() + RETRY_S)
-                        next_at = min(next_at, self._announcer.verdict(service.name).recheck_at)
+                        next_at = min(next_at, self._announcer.health(service.name).recheck_at)
                 await trio.sleep_until(next_at)
 
     def _next_multiple(self, interval_s: float) -> float:
@@ -194,15 +194,15 @@ class Checker:
         return await check_port(service, node.address[0], self._connect)
 
     def _record(self, service: Service, result: CheckResult) -> None:
-        """Pass a result to the announcer, and log it if it changes the verdict."""
-        verdict = self._announcer.verdict(service.name)
-        previous_reason = verdict.reason
+        """Pass a result to the announcer, and log it if it changes the service's state."""
+        health = self._announcer.health(service.name)
+        previous_reason = health.reason
         self._results[service.name] = result
         self._engine.run_in_core(lambda now, out: self._announcer.record(service.name, result.reason, now))
-        if verdict.reason == previous_reason:
+        if health.reason == previous_reason:
             return
-        if verdict.reason:
-            log.warning("service down name=%s why=%s detail=%r", service.name, verdict.reason, result.detail)
+        if health.reason:
+            log.warning("service down name=%s why=%s detail=%r", service.name, health.reason, result.detail)
         else:
             log.info("service up name=%s port=%d", service.name, service.port)
 
@@ -231,7 +231,7 @@ class Checker:
         return {
             service.name: self._explain(service, self._results.get(service.name, CheckResult(STARTING)))
             for service in self._services
-            if self._announcer.verdict(service.name).reason
+            if self._announcer.health(service.name).reason
         }
 
     def _explain(self, service: Service, result: CheckResult) -> Explanation:

@@ -6,7 +6,7 @@ import os
 
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import check_room
+from gossipd.core.serf.tags import require_room
 from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
 
@@ -15,7 +15,7 @@ def validate(config: Config) -> None:
     """Raise ConfigError if the tags are too large to send, or if the keyring file is unreadable or invalid."""
     serf = config.serf_config()
     try:
-        check_room(serf.tags, config.managed_tags(), serf.protocol)
+        require_room(serf.tags, config.managed_tags(), serf.protocol)
     except CommandError as error:
         raise ConfigError(f"{_tags_location(config)}: {error.full}") from None
     if config.encryption.keyring_file:

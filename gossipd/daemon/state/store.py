@@ -32,7 +32,7 @@ from gossipd.core.effects import Effect
 from gossipd.core.serf.change_queue import OnSaved, save_nothing
 from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
-from gossipd.core.serf.tags import check_room
+from gossipd.core.serf.tags import require_room
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.state.files import replace_file, state_file, try_replacing
 from gossipd.daemon.state.write_faults import VERIFY_S, removal_fault, write_fault, writing
@@ -324,7 +324,7 @@ class StateStore:
         changed, deleted = tag_changes(applied, serf_config.tags)
         tags = {name: value for name, value in stored.items() if name not in deleted and name not in managed} | changed
         try:
-            check_room(tags, managed, serf_config.protocol)
+            require_room(tags, managed, serf_config.protocol)
         except CommandError as error:
             if managed:
                 raise ConfigError(

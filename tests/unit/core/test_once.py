@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.core import once as once_module
 from gossipd.core.events import MEMBER_FAILED, MemberEvent, UserEvent
-from gossipd.core.once import EXPIRY_STEP_S, HELD_BYTES_MAX, HELD_MAX, HOLD_S, Once, Verdict
+from gossipd.core.once import EXPIRY_STEP_S, HELD_BYTES_MAX, HELD_MAX, HOLD_S, Once, OnceDecision
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.swim.table import ALIVE, DEAD, Member
 from tests.sim.world import World
@@ -35,17 +35,17 @@ class Standby:
         self.node.serf.on_leave(member, now, [])
         return member
 
-    def send(self, ltime: int, payload: bytes = b"", now: float = NOW) -> list[Verdict]:
-        return [decision.verdict for decision in self.once.on_event("alert", UserEvent("", payload, ltime, False), now)]
+    def send(self, ltime: int, payload: bytes = b"", now: float = NOW) -> list[OnceDecision]:
+        return [decided.decision for decided in self.once.on_event("alert", UserEvent("", payload, ltime, False), now)]
 
 
 @pytest.mark.parametrize(("payload_bytes", "kept"), [(0, HELD_MAX), (8192, HELD_BYTES_MAX // 8192)])
 def test_the_oldest_held_events_make_room_and_the_others_are_taken_over_in_order(payload_bytes, kept):
     standby = Standby("a")
-    verdicts = [standby.send(ltime, bytes(payload_bytes)) for ltime in range(kept + 5)]
-    assert verdicts == [[Verdict.HOLD]] * kept + [[Verdict.HOLD, Verdict.OVERFLOW]] * 5
+    decisions = [standby.send(ltime, bytes(payload_bytes)) for ltime in range(kept + 5)]
+    assert decisions == [[OnceDecision.HOLD]] * kept + [[OnceDecision.HOLD, OnceDecision.OVERFLOW]] * 5
     standby.fail("a")
-    assert [decision.event.ltime for decision in standby.once.advance(NOW)] == list(range(5, kept + 5))
+    assert [decided.event.ltime for decided in standby.once.advance(NOW)] == list(range(5, kept + 5))
 
 
 def test_there_is_a_deadline_only_while_events_are_held_and_expiries_are_batched():
@@ -65,12 +65,12 @@ def test_the_members_of_a_held_event_are_taken_over_in_one_run():
     event = MemberEvent(MEMBER_FAILED, [standby.fail("b"), standby.fail("c")])
     standby.once.on_event("alert", event, NOW)
     standby.fail("a")
-    [decision] = standby.once.advance(NOW)
-    assert (decision.event, decision.verdict, decision.runner) == (event, Verdict.TAKE_OVER, "a")
+    [decided] = standby.once.advance(NOW)
+    assert (decided.event, decided.decision, decided.runner) == (event, OnceDecision.TAKE_OVER, "a")
 
 
 def test_a_tag_with_another_value_makes_no_candidate():
-    assert Standby("a", value="no").send(1) == [Verdict.RUN]
+    assert Standby("a", value="no").send(1) == [OnceDecision.RUN]
 
 
 def test_events_and_failures_decode_no_tags_among_a_thousand_members(monkeypatch):
@@ -78,5 +78,7 @@ def test_events_and_failures_decode_no_tags_among_a_thousand_members(monkeypatch
     monkeypatch.delattr(once_module, "decode_tags")
     standby.send(1)
     standby.fail("n0000")
-    assert [(decision.verdict, decision.runner) for decision in standby.once.advance(NOW)] == [(Verdict.HOLD, "n0001")]
+    assert [(decided.decision, decided.runner) for decided in standby.once.advance(NOW)] == [
+        (OnceDecision.HOLD, "n0001")
+    ]
     assert standby.once.first("alert") == "n0001"

@@ -118,7 +118,7 @@ class Blobs:
             to = member.address
 
             def on_reply(reply: Message | None, failure: ExchangeFailure | None, now: float, out: list[Effect]) -> None:
-                on_fetched(_checked(reference, reply, failure, f"TCP port {to[1]}"), now, out)
+                on_fetched(_verified(reference, reply, failure, f"TCP port {to[1]}"), now, out)
 
             request = self._memberlist.outbox.stream_bytes(encode_user(FETCH + reference))
             self._memberlist.exchanges.open(
@@ -126,7 +126,7 @@ class Blobs:
             )
 
 
-def _checked(
+def _verified(
     reference: bytes, reply: Message | None, failure: ExchangeFailure | None, port: str
 ) -> bytes | FetchFailure:
     """Return the blob in `reply` if it matches `reference`, and otherwise what went wrong at `port`."""

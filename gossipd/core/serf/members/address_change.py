@@ -63,7 +63,7 @@ SYNC_MEMBERS = 16
 """The number of members in each of these rounds."""
 
 FIRST_SYNC_S = 1.0
-"""The delay before the first round, and between checks while there are no other members."""
+"""The delay before the first round, and between attempts while there are no other members."""
 
 NEXT_SYNC_S = 5.0
 """The pause between two rounds."""
@@ -94,7 +94,7 @@ class AddressChange:
         self._local_node = local_node
         self._timers = timers
         # For each former address, the last time when no node with our name was known to run there, in monotonic
-        # seconds. It is -inf if the address has not been checked.
+        # seconds. It is -inf if the address has not been pinged.
         self._former: dict[Address, float] = {} if snapshot_address is None else {snapshot_address: -inf}
         self._pinging: set[Address] = set()
         self._pending_record: Alive | None = None  # An old record that waits for the result of the pings.
@@ -177,7 +177,7 @@ class AddressChange:
         return True
 
     def _ping_former_address(self, address: Address, now: float, out: list[Effect]) -> None:
-        """Check whether another node with this node's name runs at a former address.
+        """Find out whether another node with this node's name runs at a former address.
 
         If one responds, the address no longer counts as a former one. Otherwise a pending old record starts a handover.
         """

@@ -67,8 +67,8 @@ RELAYED_MEMBERS_MAX = 64
 """The largest cluster in which votes are relayed. With more voters, losses even out and the copies would be a flood."""
 
 CHALLENGE_COPIES = 8
-"""How often a challenge is sent. A copy works if it, the ping that checks it and the ack all arrive, so at 20 % packet
-loss one challenge in 300 fails."""
+"""How often a challenge is sent. A copy works if it, the ping that verifies it and the ack all arrive, so at 20 %
+packet loss one challenge in 300 fails."""
 
 CHALLENGE_PAUSE_S = COOLDOWN_S + 0.5
 """The pause between two copies. It lets the other node ping again if its last ping was lost."""

@@ -313,10 +313,10 @@ class Roster:
         if member is not None and member.status in (LEAVING, LEFT):
             self._remove_pruned(member, now, out)
 
-    def check_leaving(self, name: str, now: float, out: list[Effect]) -> None:
+    def review_leaving(self, name: str, now: float, out: list[Effect]) -> None:
         """Make a member alive again if it has been leaving for too long and is still up.
 
-        A member that is suspected or being pruned is checked again later. Becoming "leaving" caused no event, so the
+        A member that is suspected or being pruned is reviewed again later. Becoming "leaving" caused no event, so the
         correction causes none either.
         """
         member = self.table.get(name)
@@ -326,7 +326,7 @@ class Roster:
             member.set_status(ALIVE, now)
             self.version += 1
         else:
-            self._timers.set(SubjectTimer(Timer.LEAVING_CHECK, name), now + LEAVING_MAX_S)
+            self._timers.set(SubjectTimer(Timer.LEAVING_REVIEW, name), now + LEAVING_MAX_S)
 
     def reconnect(self, now: float, out: list[Effect]) -> None:
         """Push/pull with a random failed member, with a probability of failed members divided by live ones.
@@ -376,11 +376,11 @@ class Roster:
                 self._mark_leaving(member, now)
 
     def _mark_leaving(self, member: Member, now: float) -> None:
-        """Set a member's status to leaving, and schedule a check that it really leaves. This causes no event."""
+        """Set a member's status to leaving, and schedule a review of whether it has left. This causes no event."""
         member.set_status(LEAVING, now)
         self.version += 1
         if member.name != self.local_name:
-            self._timers.set(SubjectTimer(Timer.LEAVING_CHECK, member.name), now + LEAVING_MAX_S)
+            self._timers.set(SubjectTimer(Timer.LEAVING_REVIEW, member.name), now + LEAVING_MAX_S)
 
     def _revive(self, known: Member, member: Member, now: float) -> None:
         """Make a listed member alive again, and count a flap if it failed recently.

@@ -227,7 +227,7 @@ class AnswerSender:
         return False
 
     def _is_member_address(self, name: str, address: Address) -> bool:
-        """Return True if any member has this address. The member called `name` is checked first, to avoid a search."""
+        """Return True if any member has this address. The member called `name` is tried first, to avoid a search."""
         member = self._roster.table.get(name)
         if member is not None and member.address == address:
             return True

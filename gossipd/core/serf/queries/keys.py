@@ -120,7 +120,7 @@ class Keys:
         self.replace(lambda: keys_after(USE, key, keys_after(INSTALL, key, self._keyring.keys)), on_done, now, out)
 
     def _start_change(self, received: ReceivedQuery, action: str, now: float, out: list[Effect]) -> KeyResponse | None:
-        """Check and queue the change that a query asks for. Return the response if it is rejected, otherwise None."""
+        """Validate and queue the change in a query. Return the response if it is rejected, or else None."""
         try:
             key = decode_key_request(received.query.payload or b"")
         except WireError:
@@ -173,7 +173,7 @@ class Keys:
         """Send a user's key command to all members, and reply with a `KeyOutcome` when the query has ended.
 
         Raise CommandError if the action is unknown, or if the key does not fit a query or would be sent in plaintext.
-        Each node checks the key itself, so an invalid key is reported in the responses.
+        Each node validates the key itself, so an invalid key is reported in the responses.
         """
         if command.action not in QUERY_BY_ACTION:
             raise CommandError(f"unknown key action {command.action!r}")

@@ -168,13 +168,13 @@ class Repeater:
         copies_until = now + min(COPY_FRACTION * (deadline - now), COPY_MAX_S) if may_copy else -inf
         follow_up = _FollowUp(query, awaited, now, deadline, waits_for_scripts, copies_until, now, is_split)
         self._follow_ups[query.ltime] = follow_up
-        self._timers.set(_check_timer(query.ltime), follow_up.begins_at)
+        self._timers.set(_due_timer(query.ltime), follow_up.begins_at)
 
     def stop(self, ltime: int) -> None:
         """Send no more requests for a query."""
         self._follow_ups.pop(ltime, None)
         self._turns.pop(ltime, None)
-        self._timers.cancel(_check_timer(ltime))
+        self._timers.cancel(_due_timer(ltime))
 
     def on_answer(self, ltime: int, name: str, now: float, *, scripts_run: bool) -> None:
         """Note an answer of a member that was awaited until now. If it still is, put off the next request to it."""
@@ -191,14 +191,14 @@ class Repeater:
         if now < follow_up.deadline and not (scripts_run and follow_up.waits_for_scripts):
             pause_s = min(pause_s, (follow_up.deadline - now) / 2)
         due = follow_up.not_before[name] = now + max(pause_s, follow_up.retry_s)
-        if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(_check_timer(ltime)):
-            self._timers.set(_check_timer(ltime), due)
+        if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(_due_timer(ltime)):
+            self._timers.set(_due_timer(ltime), due)
 
     def queue_due(self, ltime: int, now: float, out: list[Effect]) -> None:
-        """Queue a request to each member of a query that is due. If none is, check again when the first one will be."""
+        """Queue a request to each member of a query that is due. If none is, look again when the first one will be."""
         follow_up = self._follow_ups[ltime]
         if not follow_up.has_begun and now < follow_up.begins_at:
-            self._timers.set(_check_timer(ltime), follow_up.begins_at)
+            self._timers.set(_due_timer(ltime), follow_up.begins_at)
             return
         follow_up.has_begun = True
         not_before = follow_up.not_before
@@ -208,7 +208,7 @@ class Repeater:
             self._timers.set(Timer.QUERY_REQUESTS, max(now, self._next_batch_at))
         elif follow_up.awaited:
             first_due = min(not_before[name] for name in follow_up.awaited)
-            self._timers.set(_check_timer(ltime), max(first_due, now + follow_up.retry_s))
+            self._timers.set(_due_timer(ltime), max(first_due, now + follow_up.retry_s))
 
     def send_batch(self, now: float, out: list[Effect]) -> None:
         """Send the next batch of queued requests. The queries take turns."""
@@ -222,7 +222,7 @@ class Repeater:
             room -= self._send_queued(follow_up, room, now, out)
             if not follow_up.queue:
                 del self._turns[ltime]
-                self._timers.set(_check_timer(ltime), now + follow_up.retry_s)
+                self._timers.set(_due_timer(ltime), now + follow_up.retry_s)
 
     def _send_queued(self, follow_up: _FollowUp, limit: int, now: float, out: list[Effect]) -> int:
         """Send up to `limit` of a query's queued requests, and return their number."""
@@ -257,5 +257,5 @@ class Repeater:
         return replace(query, flags=query.flags | NO_BROADCAST_FLAG, timeout_ns=remaining_ns)
 
 
-def _check_timer(ltime: int) -> SubjectTimer:
+def _due_timer(ltime: int) -> SubjectTimer:
     return SubjectTimer(Timer.MISSING_ANSWERS, ltime)

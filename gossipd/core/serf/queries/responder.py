@@ -61,7 +61,7 @@ def report_token(query: QueryMessage) -> bytes:
 
 
 def _always_may_respond(query: QueryEvent) -> bool:
-    """Return True. Without a check of its own, a node assumes that any query may get a response."""
+    """Return True. By default, a node assumes that any query may get a response."""
     return True
 
 
@@ -185,7 +185,7 @@ class Responder:
         return now < self._young_until and (origin is None or origin.since > self._synced_at)
 
     def _passes_filters(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
-        """Return True if this node passes the query's filters. Return False if the rate limit prevents the check."""
+        """Return True if this node passes the query's filters, and False if the rate limit prevents applying them."""
         filters = Filters(query.filters)
         if filters.has_expressions and not self._filter_steps.take(now):
             out.append(Notice(DEBUG, f"query ignored: rate limit for tag filters reached name={query.name!r}"))

@@ -38,7 +38,7 @@ REPORT_TIMEOUT_S = 16.0
 """How long a query waits for the next report that a member's scripts still run. Three reports are missing by then."""
 
 OVERTIME_POLL_S = 1.0
-"""The interval between checks of a query that is past its deadline and waits for running scripts."""
+"""The interval between polls of a query that is past its deadline and waits for running scripts."""
 
 WORK_MAX = 100_000
 """The regular expression steps for applying a query's filters to all members. They take about 25 ms."""
@@ -64,7 +64,7 @@ class RunningQuery:
     ltime: int
     id: int
     request: StartQuery
-    recipients: dict[str, None] | None  # The members that pass the filters or are `unchecked`. None if not known.
+    recipients: dict[str, None] | None  # The members that pass the filters or are `unfiltered`. None if not known.
     awaited: dict[str, None]  # The recipients that may still respond.
     sources_max: int  # The limit for each collection below, because the names in responses can be forged.
     on_response: OnResponse
@@ -72,7 +72,9 @@ class RunningQuery:
     deadline: float  # Running scripts extend the query beyond it, unless the request has its own timeout.
     has_body: bool = False
     is_split: bool = False
-    unchecked: list[Member] = field(default_factory=list)  # The members to which the tag filters are yet to be applied.
+    unfiltered: list[Member] = field(
+        default_factory=list
+    )  # The members to which the tag filters are yet to be applied.
     acked: dict[str, None] = field(default_factory=dict)
     responded: dict[str, None] = field(default_factory=dict)
     sent_result: dict[str, None] = field(default_factory=dict)  # The nodes that reported how their scripts ended.
@@ -94,7 +96,7 @@ class RunningQuery:
 
     def is_finished(self, now: float) -> bool:
         """Return True if no recipient is awaited, or if the deadline has passed and no running script extends it."""
-        if self.unchecked:
+        if self.unfiltered:
             return False
         if self.request.early and self.recipients is not None and not self.awaited:
             return True
@@ -134,7 +136,7 @@ class Queries:
         self._repeater = repeater
         self._blobs = blobs
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
-        self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unchecked members.
+        self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unfiltered members.
 
     def default_timeout_s(self) -> float:
         """Return the timeout of a query that sets none. It grows with the logarithm of the cluster's size."""
@@ -203,9 +205,9 @@ class Queries:
         running.is_split = packed.is_split
         self._follow_up(running, query, now)
         if filters.has_expressions or filters.uncertain:
-            running.unchecked = members
+            running.unfiltered = members
             self._apply_tag_filters(running, filters)
-        if running.unchecked:
+        if running.unfiltered:
             self._selecting.append((running, filters))
             self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
         if packed.is_split:
@@ -291,25 +293,25 @@ class Queries:
         return [member for member in members if (names is None or member.name in names) and _can_respond(member)]
 
     def select_recipients(self, now: float, out: list[Effect]) -> None:
-        """Apply the tag filters of the oldest query that has unchecked members to the next slice of them."""
+        """Apply the tag filters of the oldest query that has unfiltered members to the next slice of them."""
         self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
         running, filters = self._selecting[0]
         self._apply_tag_filters(running, filters)
-        if not running.unchecked:
+        if not running.unfiltered:
             self._selecting.popleft()
             self._schedule_end_if_finished(running.ltime, running, now)
         if not self._selecting:
             self._timers.cancel(Timer.QUERY_RECIPIENTS)
 
     def _apply_tag_filters(self, running: RunningQuery, filters: Filters) -> None:
-        """Check a slice of the unchecked members, and remove those that do not pass from the query's recipients.
+        """Filter a slice of the unfiltered members, and remove those that do not pass from the query's recipients.
 
         The recipients become unknown if other nodes may evaluate the filters differently.
         """
         assert running.recipients is not None
         work_limit = filters.work_done + SLICE_WORK
-        for _ in range(min(SLICE_MEMBERS, len(running.unchecked))):
-            member = running.unchecked.pop()
+        for _ in range(min(SLICE_MEMBERS, len(running.unfiltered))):
+            member = running.unfiltered.pop()
             is_local = member.name == self._memberlist.config.name
             tags = self._local_node.published_tags if is_local else decode_tags(member.meta)
             if not filters.match(member.name, tags):
@@ -319,7 +321,7 @@ class Queries:
                 break
         if filters.uncertain:
             running.recipients = None
-            running.unchecked.clear()
+            running.unfiltered.clear()
             if not running.is_split:  # Otherwise these members are yet to be sent the query.
                 running.awaited.clear()
 
@@ -414,7 +416,7 @@ class Queries:
             self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now)
 
     def end_if_finished(self, ltime: int, now: float, out: list[Effect]) -> None:
-        """End the query with this Lamport time and report its outcome, or check again soon if scripts still run."""
+        """End the query with this Lamport time and report its outcome, or poll again soon if scripts still run."""
         running = self._running[ltime]
         if running.is_finished(now):
             del self._running[ltime]

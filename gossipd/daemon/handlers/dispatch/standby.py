@@ -11,7 +11,7 @@ import trio
 from gossipd.core.effects import Effect
 from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import MemberEvent
-from gossipd.core.once import Decision, Once, SharedEvent, Verdict
+from gossipd.core.once import DecidedEvent, Once, OnceDecision, SharedEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
@@ -21,11 +21,11 @@ NAMES_LOGGED = 5  # A log line has at most this many members of an event.
 LOGGED_NAME_MAX = 200  # It has at most this many characters of each name.
 
 _LOG_LINES = {
-    Verdict.TAKE_OVER: (logging.INFO, "once handler taken over from a member that may not have run it"),
-    Verdict.HOLD: (logging.DEBUG, "once handler left to another member"),
-    Verdict.WAIT: (logging.DEBUG, "once handler deferred until another member is found"),
-    Verdict.SKIP: (logging.DEBUG, "once handler skipped for members that joined before this node"),
-    Verdict.OVERFLOW: (logging.INFO, "once handler has too many held events, the oldest cannot be taken over"),
+    OnceDecision.TAKE_OVER: (logging.INFO, "once handler taken over from a member that may not have run it"),
+    OnceDecision.HOLD: (logging.DEBUG, "once handler left to another member"),
+    OnceDecision.WAIT: (logging.DEBUG, "once handler deferred until another member is found"),
+    OnceDecision.SKIP: (logging.DEBUG, "once handler skipped for members that joined before this node"),
+    OnceDecision.OVERFLOW: (logging.INFO, "once handler has too many held events, the oldest cannot be taken over"),
 }
 
 log = logging.getLogger("gossipd.handlers")
@@ -71,8 +71,8 @@ class Standby:
         now = self._engine.clock()
         self._apply(self._once.advance(now))  # Earlier events must run first.
         decisions = self._once.on_event(once, event, now)
-        self._apply([decision for decision in decisions if decision.verdict is not Verdict.RUN])
-        return next((decision.event for decision in decisions if decision.verdict is Verdict.RUN), None)
+        self._apply([decided for decided in decisions if decided.decision is not OnceDecision.RUN])
+        return next((decided.event for decided in decisions if decided.decision is OnceDecision.RUN), None)
 
     def stop(self) -> None:
         """Run the held events that would otherwise be lost when the daemon stops, and drop the others."""
@@ -87,24 +87,24 @@ class Standby:
         if self._once is not None:
             self._apply(self._once.advance(now))
 
-    def _apply(self, decisions: list[Decision]) -> None:
-        for decision in decisions:
+    def _apply(self, decisions: list[DecidedEvent]) -> None:
+        for decided in decisions:
             with self._engine.guard:
-                if decision.verdict in (Verdict.RUN, Verdict.TAKE_OVER):
-                    self._run(decision.once, decision.event)
-                if decision.verdict is not Verdict.RUN:
-                    self._log(decision)
+                if decided.decision in (OnceDecision.RUN, OnceDecision.TAKE_OVER):
+                    self._run(decided.once, decided.event)
+                if decided.decision is not OnceDecision.RUN:
+                    self._log(decided)
 
-    def _log(self, decision: Decision) -> None:
+    def _log(self, decided: DecidedEvent) -> None:
         """Log a decision. Peers can cause any number of them, so the lines above debug level are rate-limited."""
-        level, phrase = _LOG_LINES[decision.verdict]
+        level, phrase = _LOG_LINES[decided.decision]
         if not log.isEnabledFor(level):
             return
         suppressed = self._info_lines.admit(phrase, self._engine.clock()) if level > logging.DEBUG else 0
         if suppressed is not None:
-            runner = f" member={decision.runner[:LOGGED_NAME_MAX]!r}" if decision.runner else ""
-            event = _describe(decision.event)
-            log.log(level, "%s once=%s%s %s%s", phrase, decision.once, runner, event, suppressed_suffix(suppressed))
+            runner = f" member={decided.runner[:LOGGED_NAME_MAX]!r}" if decided.runner else ""
+            event = _describe(decided.event)
+            log.log(level, "%s once=%s%s %s%s", phrase, decided.once, runner, event, suppressed_suffix(suppressed))
 
 
 def _describe(event: SharedEvent) -> str:

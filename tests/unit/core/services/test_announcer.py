@@ -88,12 +88,12 @@ def test_a_planned_stop_is_sent_at_once_also_in_a_busy_cluster_and_repeated_in_a
         assert bench.sent == [(0.0, UP | {"service:web": "80:down:stopped"})] and bench.repeats == repeats
 
 
-def test_a_service_keeps_its_verdict_unless_its_port_changes():
+def test_a_service_keeps_its_health_unless_its_port_changes():
     announcer = Bench(3).announcer
-    web, db = announcer.verdict("web"), announcer.verdict("db")
+    web, db = announcer.health("web"), announcer.health("db")
     announcer.replace({"service:web": "80", "service:db": "5433:down:starting"})
-    assert announcer.verdict("web") is web
-    assert announcer.verdict("db") is not db and announcer.verdict("db").reason == "starting"
+    assert announcer.health("web") is web
+    assert announcer.health("db") is not db and announcer.health("db").reason == "starting"
 
 
 def test_the_cluster_is_busy_after_a_burst_until_that_is_paid_for_but_not_for_ever():

@@ -8,7 +8,7 @@ from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.effects import Effect, Rejected
 from gossipd.core.swim.claim_verification import NEW_MEMBER_PINGS, OLD_ADDRESS_PINGS, RETRY_BURST, TRUSTED_AT_ONCE
 from gossipd.core.swim.pings import PINGS_MAX
-from gossipd.core.swim.push_pull import CHECKS_AT_ONCE, CHECKS_PER_S
+from gossipd.core.swim.push_pull import EXTRA_SYNCS_AT_ONCE, EXTRA_SYNCS_PER_S
 from gossipd.core.swim.state import INCARNATION_MAX
 from gossipd.core.swim.table import ALIVE, INCARNATION_LEAP, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Alive, Dead, Ping, PushPull, PushPullEntry, Suspect
@@ -23,11 +23,11 @@ class ClaimBench(Bench):
     def __init__(self) -> None:
         super().__init__(probe_interval_s=1000, push_pull_interval_s=0)
         self.bea, _ = self.add("bea", "cal")
-        self.claim_checks = self.memberlist.claim_checks
+        self.claim_verifier = self.memberlist.claim_verifier
 
     def receive(self, message: Alive | Suspect | Dead, now: float = 10.0) -> None:
-        checks = self.claim_checks
-        handlers = {Alive: checks.accept, Suspect: checks.on_suspect, Dead: checks.on_dead}
+        verifier = self.claim_verifier
+        handlers = {Alive: verifier.accept, Suspect: verifier.on_suspect, Dead: verifier.on_dead}
         handlers[type(message)](message, NON_MEMBER, now, self.out)  # type: ignore[operator]
 
     def acknowledge_last_ping(self, address: tuple[str, int], now: float) -> None:
@@ -96,7 +96,7 @@ def test_a_flood_of_pings_gives_no_name_away() -> None:
     mark_bea_left(bench)
     bench.receive(alive("bea", 1, addr=ELSEWHERE))
     for number in range(PINGS_MAX):
-        bench.memberlist.claim_checks.on_alive(alive(f"x{number}"), NON_MEMBER, 10.0, bench.out)
+        bench.memberlist.claim_verifier.on_alive(alive(f"x{number}"), NON_MEMBER, 10.0, bench.out)
     bench.run(12.0)
     assert bench.bea.state == LEFT
 
@@ -144,12 +144,12 @@ def test_a_checking_push_pull_applies_only_the_peers_own_entry() -> None:
 
 def test_forged_incarnations_make_us_ask_few_members() -> None:
     bench = ClaimBench()
-    names = [f"x{number}" for number in range(3 * CHECKS_AT_ONCE)]
+    names = [f"x{number}" for number in range(3 * EXTRA_SYNCS_AT_ONCE)]
     bench.add(*names)
     for name in names:
         bench.receive(alive(name, 5000))
     bench.run(12.0)
-    assert CHECKS_AT_ONCE <= len(bench.exchanges("sync")) <= CHECKS_AT_ONCE + 2 * CHECKS_PER_S
+    assert EXTRA_SYNCS_AT_ONCE <= len(bench.exchanges("sync")) <= EXTRA_SYNCS_AT_ONCE + 2 * EXTRA_SYNCS_PER_S
     bench.receive(alive("bea", 5000), 13.0)
     bench.run(15.0)
     assert bench.exchanges("sync")[-1].to == bench.bea.address
@@ -211,7 +211,7 @@ def test_a_leave_message_counts_even_if_an_earlier_one_is_being_refuted() -> Non
 
 
 def receive_alive(bench: Bench, message: Alive, now: float = 1.0) -> None:
-    bench.memberlist.claim_checks.on_alive(message, NON_MEMBER, now, bench.out)
+    bench.memberlist.claim_verifier.on_alive(message, NON_MEMBER, now, bench.out)
 
 
 def pings(bench: Bench) -> list[Ping]:
@@ -314,7 +314,7 @@ def test_a_genuine_new_member_is_accepted_during_a_flood_of_forged_ones() -> Non
     assert bench.member("bea").state == ALIVE
     for number in range(PINGS_MAX + 1):
         receive_alive(bench, alive(f"y{number}"))
-    assert len(bench.memberlist.claim_checks._candidates) == PINGS_MAX  # noqa: SLF001
+    assert len(bench.memberlist.claim_verifier._candidates) == PINGS_MAX  # noqa: SLF001
 
 
 def test_a_new_member_is_accepted_although_the_callback_of_another_ping_raises() -> None:
@@ -387,7 +387,7 @@ def test_only_a_limited_number_of_reported_members_are_accepted_without_a_ping()
     bench = quiet_bench()
     (bea,) = bench.add("bea")
     for number in range(2 * TRUSTED_AT_ONCE):
-        bench.memberlist.claim_checks.on_alive(alive("x%d" % number), bea.address, 1.0, bench.out)
+        bench.memberlist.claim_verifier.on_alive(alive("x%d" % number), bea.address, 1.0, bench.out)
     assert len(bench.states.members) == 2 + TRUSTED_AT_ONCE
     assert len(pings(bench)) == TRUSTED_AT_ONCE
 
@@ -395,7 +395,7 @@ def test_only_a_limited_number_of_reported_members_are_accepted_without_a_ping()
 def test_a_member_without_the_clusters_name_cannot_introduce_new_members_without_a_ping() -> None:
     bench = quiet_bench()
     (bea,) = bench.add("bea")
-    bench.memberlist.claim_checks.on_alive(alive("cal"), bea.address, 1.0, bench.out, vouched=False)
+    bench.memberlist.claim_verifier.on_alive(alive("cal"), bea.address, 1.0, bench.out, vouched=False)
     assert bench.states.members.get("cal") is None and [ping.node for ping in pings(bench)] == ["cal"]
 
 
@@ -405,7 +405,7 @@ def test_a_member_that_returns_at_its_address_needs_a_ping_only_if_the_sender_la
 ) -> None:
     bench = ClaimBench()
     mark_bea_left(bench)
-    bench.claim_checks.on_alive(alive("bea", 2), NON_MEMBER, 10.0, bench.out, vouched=vouched)
+    bench.claim_verifier.on_alive(alive("bea", 2), NON_MEMBER, 10.0, bench.out, vouched=vouched)
     assert bench.bea.state == state
 
 

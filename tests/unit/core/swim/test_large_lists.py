@@ -12,7 +12,7 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.broadcasts import BroadcastQueue
 from gossipd.core.swim.push_pull import (
-    CHECKS_AT_ONCE,
+    EXTRA_SYNCS_AT_ONCE,
     GOSSIPED_NEWS_MAX,
     MERGE_SLICE,
     PING_WAIT_MAX_S,
@@ -179,7 +179,7 @@ def test_peers_cannot_make_a_node_pass_lists_on_without_limit():
         bench.be_dialled([FEW[0], *forged])
     bench.run_for(4)
     syncs = [effect for effect in bench.effects if isinstance(effect, OpenExchange) and effect.purpose == "sync"]
-    assert CHECKS_AT_ONCE <= len(syncs) <= CHECKS_AT_ONCE + 5
+    assert EXTRA_SYNCS_AT_ONCE <= len(syncs) <= EXTRA_SYNCS_AT_ONCE + 5
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])

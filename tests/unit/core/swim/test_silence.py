@@ -1,4 +1,4 @@
-"""The checks of a silent machine: when they declare a member dead early, and every reason why they do not."""
+"""The follow-up probes of a silent machine: when they declare a member dead early, and every reason why they do not."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.config import PROFILES
 from gossipd.core.swim.prober import TICK, ProberTimer
-from gossipd.core.swim.silence import ATTEMPTS_PER_CHECK, PINGS_PER_CHECK, SUSPECTS_MAX
+from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP, SUSPECTS_MAX
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive, decode_part
@@ -59,11 +59,11 @@ class SilentMember:
 @pytest.mark.parametrize("profile", ["lan", "local"])
 @pytest.mark.parametrize("others", [(), ("cal",), OTHERS])
 @pytest.mark.parametrize("tcp", ["timeout", "connect: no route to host"])
-def test_a_silent_machine_is_dead_after_four_checks_whose_last_ping_follows_an_outage_of_3_s(profile, others, tcp):
+def test_a_silent_machine_is_dead_after_four_follow_ups_whose_last_ping_follows_an_outage_of_3_s(profile, others, tcp):
     silent = SilentMember(others, tcp=tcp, **PROFILES[profile])
     silent.run(3.19)
     assert silent.bea.state == SUSPECT
-    assert len({at for at, _ in silent.pings}) >= 1 + 4 * PINGS_PER_CHECK and 3.0 < silent.pings[-1][0] < 3.1
+    assert len({at for at, _ in silent.pings}) >= 1 + 4 * PINGS_PER_FOLLOW_UP and 3.0 < silent.pings[-1][0] < 3.1
     silent.run(3.21)
     assert (silent.bea.state, silent.bea.cause, silent.connections) == (DEAD, Cause.NO_RESPONSE, 5)
 
@@ -81,25 +81,25 @@ def test_a_silent_machine_is_dead_after_four_checks_whose_last_ping_follows_an_o
     ],
     ids=str,
 )
-def test_no_check_follows_a_probe_that_does_not_show_a_silent_machine(settings):
+def test_no_follow_up_follows_a_probe_that_does_not_show_a_silent_machine(settings):
     silent = SilentMember(**settings)
     silent.run(6.0)
     assert silent.bea.state == SUSPECT and silent.connections <= 1
 
 
-def test_the_wan_profile_has_no_checks():
+def test_the_wan_profile_has_no_follow_ups():
     silent = SilentMember(**PROFILES["wan"])
     silent.run(29.0)
     assert silent.bea.state == SUSPECT and silent.connections == 1
 
 
-def test_checks_with_too_few_nacks_are_repeated_a_limited_number_of_times():
+def test_follow_ups_with_too_few_nacks_are_repeated_a_limited_number_of_times():
     silent = SilentMember(nacks=1)
     silent.run(20.0)
-    assert silent.bea.state == SUSPECT and silent.connections == 1 + ATTEMPTS_PER_CHECK * 4
+    assert silent.bea.state == SUSPECT and silent.connections == 1 + ATTEMPTS_PER_FOLLOW_UP * 4
 
 
-def test_a_check_with_too_few_nacks_only_delays_the_verdict_and_leaves_the_health_score_alone():
+def test_a_follow_up_with_too_few_nacks_only_delays_the_death_and_leaves_the_health_score_alone():
     silent = SilentMember()
     silent.run(1.1)
     silent.nacks = 1
@@ -146,7 +146,7 @@ def announced_restart(silent: SilentMember, now: float) -> None:
 
 
 @pytest.mark.parametrize("doubt", [late_ack, ack, ping, refusal, send_error, stall, more_suspects, announced_restart])
-def test_any_doubt_in_the_last_check_leaves_the_decision_to_the_suspicion_timeout(
+def test_any_doubt_in_the_last_follow_up_leaves_the_decision_to_the_suspicion_timeout(
     doubt: Callable[[SilentMember, float], None],
 ):
     silent = SilentMember()
@@ -167,7 +167,7 @@ def test_a_member_that_has_refuted_gets_the_whole_suspicion_timeout_next_time():
     assert silent.bea.state == SUSPECT
 
 
-def test_a_second_failed_probe_starts_no_second_series_of_checks():
+def test_a_second_failed_probe_starts_no_second_series_of_follow_ups():
     silent = SilentMember()
     silent.run(1.1)
     silent.bench.prober._start_probe(silent.bea, 1.1, silent.bench.out, scheduled=True)

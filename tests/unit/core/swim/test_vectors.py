@@ -106,7 +106,7 @@ class Replay:
             eager=False,
         )
         self.states = self.bench.states
-        self.bench.memberlist.push_pulls._claim_checks = SimpleNamespace(  # type: ignore[assignment]  # noqa: SLF001
+        self.bench.memberlist.push_pulls._claim_verifier = SimpleNamespace(  # type: ignore[assignment]  # noqa: SLF001
             wait_for_pings=lambda alive, done: False,
             on_alive=lambda alive, source, now, out, *_: self.states.on_alive(alive, source, now, out),
             accept=self.states.on_alive,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.serf.tags import check_room
+from gossipd.core.serf.tags import require_room
 from gossipd.errors import CommandError
 from gossipd.model.services.tags import (
     NAME_LENGTH_MAX,
@@ -74,7 +74,7 @@ def test_fifteen_services_with_names_of_five_letters_fit_in_every_state():
     def services(count):
         return {f"service:web{number:02}": "8080" for number in range(count)}
 
-    check_room({}, services(15), 5)
+    require_room({}, services(15), 5)
     with pytest.raises(CommandError, match="exceeds limit of 512") as error:
-        check_room({}, services(16), 5)
+        require_room({}, services(16), 5)
     assert "room for services" in error.value.full

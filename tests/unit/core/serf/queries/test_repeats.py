@@ -218,7 +218,7 @@ def test_tag_filters_are_applied_in_slices_while_answers_arrive():
     peers = 3 * SLICE_MEMBERS
     asking = Asking(peers, early=True, tags={"id": f"^(0|1|{peers - 1})$"}, timeout_s=1.0)
     (running,) = asking.bench.serf.queries._running.values()
-    assert len(running.unchecked) == peers + 1 - SLICE_MEMBERS
+    assert len(running.unfiltered) == peers + 1 - SLICE_MEMBERS
     asking.answer("n0", 0)
     asking.answer(f"n{peers - 1}", 0)
     assert {to for _, to, _ in asking.requests(1.0)} == {"127.1.0.1"}
@@ -229,6 +229,6 @@ def test_a_slice_of_tag_filters_ends_early_if_they_take_much_work(monkeypatch):
     monkeypatch.setattr(sender, "SLICE_WORK", 10)
     asking = Asking(20, early=True, tags={"id": "^1$"}, timeout_s=1.0)
     (running,) = asking.bench.serf.queries._running.values()
-    assert len(running.unchecked) == 20
+    assert len(running.unfiltered) == 20
     asking.requests(1.0)
     assert asking.bench.replies()[0].result.silent == ["n1"]
