@@ -37,3 +37,11 @@ def find_incidents(items: Iterable[Item], time_of: Callable[[Item], float]) -> l
         else:
             incidents.append([item])
     return incidents
+
+
+def distinct_incidents(times: Iterable[float]) -> list[list[float]]:
+    """Return the incidents among `times` that have a pause before and after them. The others are steady turnover."""
+    incidents = find_incidents(times, float)
+    pauses = [incidents[index][0] - incidents[index - 1][-1] > GAP_MAX_S for index in range(1, len(incidents))]
+    pauses = [True, *pauses, True]
+    return [incident for index, incident in enumerate(incidents) if pauses[index] and pauses[index + 1]]

@@ -1,4 +1,4 @@
-"""Finds the tags that set the members with a problem apart from the others, such as `rack=r7`.
+"""Finds the tags that set the members with a trouble apart from the others, such as `rack=r7`.
 
 Any few members with eight tags each have some tag in common, so a tag is reported only if it says something:
 
@@ -42,7 +42,12 @@ class SharedTag(NamedTuple):
     services: tuple[str, ...] = ()
 
     def describe(self, affected_total: int) -> str:
-        """Return a printable sentence about this tag, for a problem that has `affected_total` members."""
+        """Return a printable sentence about this tag, for a trouble that has `affected_total` members."""
+        before, after = self.words_around(affected_total)
+        return before + printable(f"{self.key}={self.value}") + after
+
+    def words_around(self, affected_total: int) -> tuple[str, str]:
+        """Return the parts of that sentence before and after KEY=VALUE."""
         who = f"{self.affected} of them"
         if self.affected == affected_total:
             who = "both" if affected_total == 2 else "all"
@@ -50,7 +55,7 @@ class SharedTag(NamedTuple):
         rest = f"no other live member{which} has it"
         if self.others:
             rest = f"so {'does' if self.others == 1 else 'do'} {pluralize(self.others, 'other live member')}{which}"
-        return printable(f"{who} have {self.key}={self.value}; {rest}")
+        return f"{who} have ", printable(f"; {rest}")
 
 
 class _Candidate(NamedTuple):
@@ -128,7 +133,7 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
 
 
 def _is_managed(key: str) -> bool:
-    """Return True for the tags that gossipd sets itself. They follow from a problem rather than explain it."""
+    """Return True for the tags that gossipd sets itself. They follow from a trouble rather than explain it."""
     return key == DRAIN_ALL or key.startswith((SERVICE_PREFIX, DRAIN_PREFIX, ONCE_PREFIX))
 
 

@@ -6,31 +6,30 @@ from time import monotonic, time
 
 from gossipd.client.blocking import Client, PathResult, PathTest, Query, Trouble
 from gossipd.client.calls import PING_QUERY
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.status.groups import group_troubles
-from gossipd.ctl.commands.status.screen import groups_text
-from gossipd.ctl.commands.status.troubles import by_importance, trouble_json, troubles_text
+from gossipd.ctl.commands.status.document import trouble_json
+from gossipd.ctl.commands.status.screen import Room, troubles_text
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
-from gossipd.ctl.text.names import describe_names, labelled_names
+from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import INDENT, CommandFailed, Exit, elapsed_ms, fit_prose, show, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.tables import KEEP, NAMES, align, table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
+from gossipd.model.advice import advise, command
+from gossipd.model.trouble_groups import by_importance
 from gossipd.text import display_width, printable
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 TEST_HEADING = ["TEST", "RESULT", "OBSERVED"]
-SEE_ALL = "to see everything, run: gossipctl status --all"
+SEE_ALL = advise("to see everything, run:", command("gossipctl status --all"))
 SPARE_ROWS = 7  # the rows of a terminal that are needed for the heading, the warnings and the prompt
 SLOWEST_MAX = 5  # how many members the summary shows with their times
 SILENT_LINES_MAX = 5  # how many lines of the summary the members that did not reply may fill
-CANNOT_TEST = (
-    "Serf's agent and earlier versions of gossipd cannot test a single member; "
-    "to ping all members, run: gossipctl reachability"
-)
+CANNOT_TEST = "Serf's agent and earlier versions of gossipd cannot test a single member; to ping all members, run:"
 
 
 def run(arguments: Arguments) -> int:
@@ -43,12 +42,12 @@ def _test_member(arguments: Arguments, name: str) -> int:
     with connect(arguments, arguments.seconds("timeout", TIMEOUT_S)) as client:
         _require_testable(client, name, arguments)
         with Progress(lambda: "testing"):
-            checked = client.check([name])
-    path = next((path for path in checked.paths if path.name == name), None)
+            health = client.check([name])
+    path = next((path for path in health.paths if path.name == name), None)
     if path is None:
-        raise CommandFailed(Exit.ERROR, f"{name!r} could not be tested; for the reason, run: gossipctl status")
+        raise CommandFailed(Exit.ERROR, f"{name!r} could not be tested; for the reason, run:", "gossipctl status")
     is_ok = set(map(_result, path.tests)) - {SKIPPED} == {PASSED}
-    troubles = [trouble for trouble in checked.troubles if name in trouble.members or not trouble.members]
+    troubles = [trouble for trouble in health.troubles if name in trouble.members or not trouble.members]
     show(
         arguments,
         {
@@ -66,16 +65,16 @@ def _test_member(arguments: Arguments, name: str) -> int:
 
 def _require_testable(client: Client, name: str, arguments: Arguments) -> None:
     """Raise CommandFailed unless the daemon can test paths, and `name` is another member that has not left."""
-    stats = client.stats()
-    if "gossipd" not in stats or not client.health().can_check:
-        raise CommandFailed(Exit.ERROR, CANNOT_TEST)
-    if name == stats["agent"]["name"]:
+    state = DaemonState(client.stats())
+    if not state.is_gossipd or not client.health().can_check:
+        raise CommandFailed(Exit.ERROR, CANNOT_TEST, "gossipctl reachability")
+    if name == state.name:
         raise CommandFailed(Exit.NO_MATCH, f"{name!r} is this node; to test it, run the command on another member")
     statuses = {member.name: member.status for member in client.members()}
     if name not in statuses:
         require_member(name, [member.name for member in client.members(unlisted=True)], arguments)
         raise CommandFailed(
-            Exit.NO_MATCH, f"{name!r} has not been seen since this node started; for advice, run: gossipctl status"
+            Exit.NO_MATCH, f"{name!r} has not been seen since this node started; for advice, run:", "gossipctl status"
         )
     if statuses[name] == "left":
         raise CommandFailed(Exit.NO_MATCH, f"{name!r} has left the cluster")
@@ -111,13 +110,9 @@ def _wrap_observations(rows: list[list[str]], columns: int) -> list[list[str]]:
 
 
 def _troubles_text(troubles: list[Trouble]) -> str:
-    """Format the troubles that concern the tested member, on a terminal as `gossipctl status` does."""
-    now = time()
-    text = troubles_text(troubles, now)
+    """Format the troubles as `gossipctl status` does. On a terminal, they leave half of the rows for the results."""
     size = terminal_size()
-    if size is None or all(display_width(line) <= size[0] for line in text.splitlines()):
-        return text
-    return groups_text(group_troubles(troubles, [], now), now, size[0], size[1] // 2, SEE_ALL)
+    return troubles_text(troubles, time(), Room(size[0], size[1] // 2) if size else Room(), SEE_ALL)
 
 
 def _ping_all(arguments: Arguments) -> int:
@@ -142,7 +137,7 @@ def _ping_all(arguments: Arguments) -> int:
         _pings_text(reached, silent, arguments),
     )
     if failed := [member.name for member in members if member.status == "failed"]:
-        warn(f"failed members were not pinged: {describe_names(failed)}; for the reason, run: gossipctl status")
+        warn(f"failed members were not pinged: {names_in_sentence(failed)}; for the reason, run:", "gossipctl status")
     if silent:
         warn(f"{len(silent)} of {len(silent) + len(reached)} live members did not respond")
         return Exit.PARTIAL
@@ -165,6 +160,6 @@ def _pings_text(reached: list[tuple[str, float]], silent: list[str], arguments: 
         slowest = [[short_names[name], after] for name, after in reversed(rows[-SLOWEST_MAX:])]
         lines += [*align(["SLOWEST", "AFTER"], slowest).splitlines(), ""]
     if silent:
-        lines += labelled_names(f"no reply  {len(silent)}", silent, size[0], SILENT_LINES_MAX)[0]
-    lines += wrap("For every member, run: gossipctl reachability | cat", size[0], INDENT, "")
+        lines += names_in_lines(silent, size[0], SILENT_LINES_MAX, prefix=f"no reply  {len(silent)}  ")[0]
+    lines += wrap("For every member, run:", size[0], INDENT, "", command="gossipctl reachability | cat")
     return "".join(f"{line}\n" for line in lines)

@@ -1,207 +1,190 @@
-"""Lays out groups of troubles for a terminal, so that the most urgent one is never scrolled out of sight.
+"""Lays out the text of `gossipctl status`: a headline, and a paragraph for each group of troubles.
 
-The first group is shown with its names and advice. Each of the others gets its title and its best shared tag, as far as
-the rows last. The rows that remain are then spent on details, in the order of the groups. The empty lines between the
-groups are left out if the essentials do not fit otherwise.
+There is one layout. Without a limit on the rows, it has all groups with all their names. With one, long lists are cut,
+whole groups follow each other until the rows are used up, and a last line says how to see the rest. The first group is
+always shown. Names and reasons may come from other members, so all text that this module returns is printable.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from enum import IntEnum
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from gossipd.ctl.commands.status.groups import DOWN, SPLIT, TroubleGroup, reason_for
-from gossipd.ctl.commands.status.troubles import describe_duration
-from gossipd.ctl.text.names import name_lines
+from gossipd.client.blocking import Trouble
+from gossipd.client.operations.health import Report
+from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import rows_needed, wrap
+from gossipd.model.advice import Advice, AdvicePart, advice_text, advise
+from gossipd.model.incidents import LENGTH_MAX_S
+from gossipd.model.ranges import name_order
+from gossipd.model.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.troubles import TroubleCause, first_few
 from gossipd.text import display_width, format_duration, pluralize, printable
 
+THIS_MACHINE = "this machine"
 INDENT = "    "
-NAMES_IN_TITLE_MAX = 3  # a group of up to this many is named in its title, if that fits on a line
-REASONS_MAX = 3  # a group of up to this many troubles lists their own reasons, if those differ
-SPAN_MIN_S = 120.0  # if a group's troubles began further apart than this, the title gives both durations
-CAUSES_IN_NOTE_MAX = 3
+PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long lists of names are broken.
+NAMES_IN_TITLE_MAX = 3  # Up to this many members are named in the title, if it then fits on a line.
+NAME_LINES_MAX = 2  # If the rows are limited, the names of a group fill at most this many lines.
+REASONS_MAX = 3  # If the rows are limited, a group with more troubles does not list the reason of each.
+ADD_ALL = advise("to see everything, add --all")
 
 
-class Detail(IntEnum):
-    """How much of a group is shown. Each level includes those before it."""
+class Room(NamedTuple):
+    """The space for the text. `rows` is None if there is no limit."""
 
-    TITLE = 0
-    TAG = 1  # the best shared tag
-    ESSENTIALS = 2  # the names of a small group, and for one group the advice on forgetting its members
-    NAMES = 3  # one line of names
-    ADVICE = 4  # the advice, and all shared tags
-    MORE_NAMES = 5
-    EVERYTHING = 6
+    columns: int = PIPE_COLUMNS
+    rows: int | None = None
 
 
-NAME_LINES = {Detail.ESSENTIALS: 1, Detail.NAMES: 1, Detail.ADVICE: 1, Detail.MORE_NAMES: 4}
-# The order in which spare rows are spent: on which detail, and for how many groups. None stands for all.
-UPGRADES = (
-    (Detail.ESSENTIALS, None),
-    (Detail.MORE_NAMES, 1),
-    (Detail.NAMES, None),
-    (Detail.ADVICE, None),
-    (Detail.MORE_NAMES, None),
-)
+class _Paragraph(NamedTuple):
+    """The lines about one group. `topic` stands for it if it is left out."""
 
-
-class _Block(NamedTuple):
-    """The lines of one group. If it `is_complete`, more detail would not show anything else that matters."""
-
+    topic: str
     title: list[str]
     body: list[str]
-    is_complete: bool
-    is_brief: bool  # It has only a title, which names its members. After "7 members", a name would seem to be theirs.
+    is_cut: bool
 
 
-def groups_text(groups: list[TroubleGroup], now: float, columns: int, rows: int | None, see_all: str = "") -> str:
-    """Format the groups in at most `rows` rows of a terminal, or in full if that is None. `now` is in Unix seconds.
-
-    If anything is left out, the last line says so and ends with `see_all`. The first title is never left out.
-    """
-    if rows is None:
-        return _join([_block(group, Detail.EVERYTHING, now, columns) for group in groups])
-    cache: dict[tuple[int, Detail], _Block] = {}
-    to_forget = max(groups, key=lambda group: len(group.members) if group.forget_advice else 0, default=None)
-
-    def blocks(details: list[Detail]) -> list[_Block]:
-        for index, detail in enumerate(details):
-            if (index, detail) not in cache:
-                cache[index, detail] = _block(groups[index], detail, now, columns, groups[index] is to_forget)
-        return [cache[key] for key in enumerate(details)]
-
-    def note(shown: list[_Block]) -> list[str]:
-        return _note(groups[len(shown) :], all(block.is_complete for block in shown), see_all, columns)
-
-    def fits(details: list[Detail]) -> bool:
-        shown = blocks(details)
-        return rows_needed([*_lines(shown, is_dense, bold=False), *note(shown)], columns) <= rows
-
-    is_dense = False
-    details = [Detail.MORE_NAMES] * len(groups)
-    if groups and (len(groups) > rows or not fits(details)):
-        is_dense = len(groups) > rows or not fits([Detail.ADVICE] + [Detail.ESSENTIALS] * (len(groups) - 1))
-        first_choices = (Detail.ADVICE, Detail.NAMES, Detail.TAG)
-        details = [next((detail for detail in first_choices if fits([detail])), Detail.TITLE)]
-        while len(details) < len(groups) and fits([*details, Detail.TAG]):
-            details.append(Detail.TAG)
-        for wanted, count in UPGRADES:
-            for index in range(len(details))[:count]:
-                better = [*details[:index], max(details[index], wanted), *details[index + 1 :]]
-                if fits(better):
-                    details = better
-    shown = blocks(details)
-    return _join(shown, is_dense) + "".join(f"{line}\n" for line in note(shown))
+def headline(report: Report) -> str:
+    """Return the one-line summary of the cluster, such as "shop cluster: 3 members, 1 failed, 2 services down"."""
+    health = report.health
+    states = []
+    if health.failed:
+        states.append(f"{len(health.failed)} failed")
+    elif count := report.trouble_count:
+        states.append("still starting" if report.is_starting and count == 1 else pluralize(count, "trouble"))
+    if services := report.services_down:
+        states.append(f"{pluralize(len(services), 'service')} down")
+    if report.members_needed:
+        states.append(f"{report.members_needed} more needed")
+    prefix = f"{printable(health.cluster)} cluster: " if health.cluster else ""
+    return f"{prefix}{pluralize(health.members, 'member')}, {', '.join(states) or 'all is well'}"
 
 
-def _join(blocks: list[_Block], is_dense: bool = False) -> str:
-    return "".join(f"{line}\n" for line in _lines(blocks, is_dense, bold=colors_wanted()))
+def when_left(left: Mapping[str, float], now: float) -> str:
+    """Return the words that follow "left", for members that left at the given Unix times."""
+    age = format_duration(now - max(left.values()))
+    return f"{age} ago" if len(left) == 1 else f"recently, the latest {age} ago"
 
 
-def _lines(blocks: list[_Block], is_dense: bool, bold: bool) -> list[str]:
-    """Return the lines of the blocks. An empty line separates two, unless both are brief or the layout `is_dense`."""
+def status_text(report: Report, now: float, room: Room) -> str:
+    """Format the headline, the groups of troubles, and the members that left recently. `now` is in Unix seconds."""
+    health = report.health
+    paragraphs = [_group_paragraph(group, now, room) for group in group_troubles(health.troubles, report.members, now)]
+    if health.left:
+        paragraphs.append(_left_paragraph(health.left, now, room))
+    return _fill(wrap(headline(report), room.columns), paragraphs, room, ADD_ALL)
+
+
+def troubles_text(troubles: Sequence[Trouble], now: float, room: Room, see_all: Advice) -> str:
+    """Format only the groups of `troubles`, each after an empty line. `see_all` says how to see what is left out."""
+    return _fill([], [_group_paragraph(group, now, room) for group in group_troubles(troubles, [], now)], room, see_all)
+
+
+def _fill(top: list[str], paragraphs: list[_Paragraph], room: Room, see_all: Advice) -> str:
+    """Return the lines `top` and as many paragraphs as fit, with a note if anything is left out."""
+    count = len(paragraphs)
+    if room.rows is not None:
+        count = min(count, room.rows)  # This only saves time if there are thousands.
+        while count > 1 and rows_needed(top + _lines(paragraphs, count, room, see_all), room.columns) > room.rows:
+            count -= 1
+    lines = top + _lines(paragraphs, max(count, 1), room, see_all, is_bold=colors_wanted())
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _lines(paragraphs: list[_Paragraph], count: int, room: Room, see_all: Advice, is_bold: bool = False) -> list[str]:
+    """Return the lines of the first `count` paragraphs and of the note about the rest, each after an empty line."""
     lines = []
-    for index, block in enumerate(blocks):
-        if index == 0 or not (is_dense or (block.is_brief and blocks[index - 1].is_brief)):
-            lines.append("")
-        lines += [colored(line, BOLD) if bold else line for line in block.title]
-        lines += block.body
+    for paragraph in paragraphs[:count]:
+        lines += ["", *(colored(line, BOLD) if is_bold else line for line in paragraph.title), *paragraph.body]
+    if omitted := paragraphs[count:]:
+        topics = first_few(list(dict.fromkeys(paragraph.topic for paragraph in omitted)))
+        lines += ["", *_advice_lines(advise(f"and {len(omitted)} more ({topics})", *see_all), room.columns, "")]
+    elif any(paragraph.is_cut for paragraph in paragraphs):
+        lines += ["", *_advice_lines(advise("some details are left out", *see_all), room.columns, "")]
     return lines
 
 
-def _note(omitted: list[TroubleGroup], is_complete: bool, see_all: str, columns: int) -> list[str]:
-    """Return the lines that say what is left out: the `omitted` groups, or details of the others."""
-    if omitted:
-        counts = Counter(printable(group.cause) for group in omitted)
-        causes = ", ".join(cause for cause, _ in counts.most_common(CAUSES_IN_NOTE_MAX))
-        causes += ", ..." if len(counts) > CAUSES_IN_NOTE_MAX else ""
-        return ["", *wrap(f"and {len(omitted)} more ({causes}); {see_all}", columns)]
-    return [] if is_complete else ["", *wrap(f"some details are left out; {see_all}", columns)]
-
-
-def _block(group: TroubleGroup, detail: Detail, now: float, columns: int, urges_forgetting: bool = False) -> _Block:
-    """Return the lines of one group. If it `urges_forgetting`, that advice is among its essentials."""
-    title, names_in_title = _title(group, now, columns)
-    tags = group.shared_tags
-    if detail < Detail.ADVICE:
-        tags = tags[:1] if detail >= Detail.TAG else []
-    body = [line for tag in tags for line in _indented(tag.describe(len(group.members)), columns)]
-    is_complete = len(tags) == len(group.shared_tags)
-
-    reasons = _own_reasons(group, detail)
-    shows_reasons = bool(reasons) and detail >= Detail.ADVICE
-    if not names_in_title and not (shows_reasons and len(reasons) == len(group.members)):
-        names, has_all = _names(group.members, detail, columns)
-        body += names
-        is_complete = is_complete and has_all
-    if shows_reasons:
-        body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
-    if detail >= Detail.ADVICE:
-        body += [line for sentence in group.advice for line in _indented(printable(sentence), columns)]
-    elif detail >= Detail.ESSENTIALS and urges_forgetting and group.forget_advice:
-        body += _indented(group.forget_advice, columns)
-    is_complete = is_complete and (shows_reasons or not _reasons_differ(group))
-    is_complete = is_complete and (detail >= Detail.ADVICE or not group.advice)
-    return _Block(title, body, is_complete, is_brief=names_in_title and not body)
-
-
-def _indented(text: str, columns: int) -> list[str]:
-    return wrap(text, columns, INDENT)
-
-
-def _title(group: TroubleGroup, now: float, columns: int) -> tuple[list[str], bool]:
-    """Return the lines of "WHO: REASON (for DURATION)", and whether they name all members."""
+def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _Paragraph:
+    """Return the title of a group, its shared tags, its names, the reasons that differ, and its advice."""
+    columns = room.columns
     reason = printable(group.reason)
     duration = _duration(group, now)
-    who = printable(", ".join(group.members)) or "this machine"
-    is_named = len(group.members) <= 1 or (
-        len(group.members) <= NAMES_IN_TITLE_MAX and display_width(f"{who}: {reason} {duration}".rstrip()) <= columns
-    )
-    if not is_named:
-        who = pluralize(len(group.members), "host" if group.cause == "stranger" else "member")
-    lines = wrap(f"{who}: {reason}", columns, INDENT, first="")
-    if duration and display_width(f"{lines[-1]} {duration}") <= columns:
-        lines[-1] += f" {duration}"
-    elif duration:
-        lines.append(INDENT + duration)
-    return lines, is_named
+    who = _names_for_title(group.members, f": {reason} {duration}".rstrip(), columns)
+    noun = "host" if group.cause == TroubleCause.STRANGER else "member"
+    # The duration is kept whole in the same way as a command.
+    title = wrap(f"{who or pluralize(len(group.members), noun)}: {reason}", columns, INDENT, "", command=duration)
+    body = [line for tag in group.shared_tags for line in wrap(tag.describe(len(group.members)), columns, INDENT)]
+
+    reasons = _own_reasons(group)
+    is_cut = room.rows is not None and len(reasons) > REASONS_MAX
+    if is_cut:
+        reasons = []
+    reasons_name_all = bool(reasons) and all(len(trouble.members) == 1 for trouble in group.troubles)
+    if not who and not reasons_name_all:
+        names, lacks_names = _name_lines(group.members, room)
+        body += names
+        is_cut = is_cut or lacks_names
+    body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
+    body += [line for sentence in group.advice for line in _advice_lines(sentence, columns, INDENT)]
+    return _Paragraph(printable(group.cause), title, body, is_cut)
 
 
-def _duration(group: TroubleGroup, now: float) -> str:
-    """Return how long the troubles have lasted: as for a single one, or as a span if they began far apart."""
-    if group.latest - group.since > SPAN_MIN_S:
-        return f"(for {format_duration(now - group.latest)} to {format_duration(now - group.since)})"
-    return describe_duration(group.cause, now - group.since)
+def _left_paragraph(left: Mapping[str, float], now: float, room: Room) -> _Paragraph:
+    """Return the lines about the members that left recently. They are no trouble, so they have no title."""
+    names = sorted(left, key=name_order)
+    rest = f" left {when_left(left, now)}"
+    if who := _names_for_title(names, rest, room.columns):
+        return _Paragraph("left", [], wrap(who + rest, room.columns), is_cut=False)
+    lines, is_cut = _name_lines(names, room)
+    return _Paragraph("left", [], wrap(f"{len(names)} members{rest}", room.columns) + lines, is_cut)
 
 
-def _reasons_differ(group: TroubleGroup) -> bool:
-    """Return True if the reasons of a group's troubles say more than its own. Silent members differ only in address."""
-    return group.cause not in (DOWN, SPLIT) and len({trouble.reason for trouble in group.troubles}) > 1
+def _names_for_title(names: list[str], rest: str, columns: int) -> str:
+    """Return the names for a title that goes on with `rest`, or "" if they need lines of their own."""
+    who = printable(", ".join(names)) or THIS_MACHINE
+    fits = len(names) <= NAMES_IN_TITLE_MAX and display_width(who + rest) <= columns
+    return who if fits or len(names) <= 1 else ""
 
 
-def _own_reasons(group: TroubleGroup, detail: Detail) -> list[str]:
-    """Return "WHO: REASON" for each trouble of a group, if the reasons differ and there is room for them."""
+def _name_lines(names: list[str], room: Room) -> tuple[list[str], bool]:
+    """Return the indented lines with the names, and whether they lack some."""
+    lines, omitted = names_in_lines(names, room.columns, None if room.rows is None else NAME_LINES_MAX, prefix=INDENT)
+    return lines, omitted > 0
+
+
+def _duration(group: TroubleGroup[Trouble], now: float) -> str:
+    """Return how long the troubles have lasted, as in "(for 25s)", or "" if they were detected only just now."""
+    age = format_duration(now - group.since)
+    if group.latest - group.since > LENGTH_MAX_S:
+        return f"(for {format_duration(now - group.latest)} to {age})"
+    if group.cause == TroubleCause.OWN_OVERLOAD:  # The overload is over, and its reason says how long it lasted.
+        return f"({age} ago)"
+    return f"(for {age})" if now - group.since >= 1 else ""
+
+
+def _own_reasons(group: TroubleGroup[Trouble]) -> list[str]:
+    """Return "WHO: REASON" for each trouble, if they say more than the group's. Those of silent members do not."""
     troubles = group.troubles
-    if not _reasons_differ(group) or (detail < Detail.EVERYTHING and len(troubles) > REASONS_MAX):
+    if group.cause in (TroubleCause.DOWN, TroubleCause.SPLIT) or len({one.plural_reason for one in troubles}) == 1:
         return []
     subjects = [one.members[0] if len(one.members) == 1 else f"{len(one.members)} members" for one in troubles]
-    return [
-        printable(f"{who}: {reason_for(one.members, one.reason)}") for who, one in zip(subjects, troubles, strict=True)
-    ]
+    return [printable(f"{who}: {one.reason}") for who, one in zip(subjects, troubles, strict=True)]
 
 
-def _names(members: list[str], detail: Detail, columns: int) -> tuple[list[str], bool]:
-    """Return the lines with the names of a group, and whether they have all names."""
-    if detail < (Detail.ESSENTIALS if len(members) <= NAMES_IN_TITLE_MAX else Detail.NAMES):
-        return [], False
-    width = columns - len(INDENT)
-    lines_max = NAME_LINES.get(detail)  # without a limit, no name is left out or abbreviated
-    lines, omitted = name_lines(members, width, lines_max)
-    if omitted:
-        lines, omitted = name_lines(members, width - len(f" and {len(members)} more"), lines_max)
-    if omitted:
-        lines[-1] += f" and {omitted} more"
-    return [INDENT + line for line in lines], not omitted
+def _advice_lines(advice: Advice, columns: int, indent: str) -> list[str]:
+    """Return one sentence of advice. If it needs several lines, each command ends one, so that it can be copied."""
+    parts = [AdvicePart(printable(part.text), part.is_command) for part in advice]
+    if display_width(line := indent + advice_text(parts)) <= columns:
+        return [line]
+    lines = []
+    prose: list[str] = []
+    for part in parts:
+        if part.is_command:
+            lines += wrap(" ".join(prose), columns, indent, command=part.text)
+            prose = []
+        else:
+            prose.append(part.text)
+    return lines + wrap(" ".join(prose), columns, indent) if prose else lines

@@ -1,0 +1,80 @@
+"""Decides the level of `gossipctl status --nagios`, and writes the line of that monitoring plug-in."""
+
+from __future__ import annotations
+
+import sys
+from enum import IntEnum
+from typing import NamedTuple
+
+from gossipd.client.operations.health import Report
+from gossipd.ctl.commands.status.screen import THIS_MACHINE, headline, when_left
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.model.trouble_groups import by_importance
+from gossipd.model.troubles import TroubleCause
+from gossipd.text import printable
+
+TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.
+NAMES_WIDTH = 100  # Each list of names is cut to this width, so that it does not displace its reason.
+
+
+class Level(IntEnum):
+    """The exit statuses of a monitoring plug-in."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+class Thresholds(NamedTuple):
+    """The numbers of failed or missing members at which each level starts. None stands for never."""
+
+    warning: int
+    critical: int | None
+
+
+def level_of(report: Report, thresholds: Thresholds) -> Level:
+    """Return OK, WARNING or CRITICAL for the cluster's health.
+
+    A node that is cut off and the outage of a service are always CRITICAL. Too few members are a WARNING, and so is any
+    other trouble that is not harmless, unless it concerns only failed members.
+    """
+    troubles = report.troubles
+    missing = [name for trouble in troubles if trouble.cause == TroubleCause.MISSING for name in trouble.members]
+    failed = {*report.health.failed, *missing}
+    has_outage = any(trouble.cause == TroubleCause.OUTAGE for trouble in troubles)
+    if report.is_cut_off or has_outage or (thresholds.critical is not None and len(failed) >= thresholds.critical):
+        return Level.CRITICAL
+    has_other_trouble = any(not trouble.members or set(trouble.members) - failed for trouble in troubles)
+    if len(failed) >= thresholds.warning or has_other_trouble or report.members_needed:
+        return Level.WARNING
+    return Level.OK
+
+
+def describe(report: Report, now: float) -> str:
+    """Return the printable text of the line: the headline, each trouble, and the members that left recently."""
+    health = report.health
+    parts = [headline(report)]
+    for trouble in by_importance(health.troubles):
+        parts.append(f"{names_in_sentence(trouble.members, NAMES_WIDTH) or THIS_MACHINE}: {printable(trouble.reason)}")
+    if health.left:
+        parts.append(f"{names_in_sentence(health.left, NAMES_WIDTH)} left {when_left(health.left, now)}")
+    return "; ".join(parts)
+
+
+def performance_data(report: Report, thresholds: Thresholds) -> str:
+    """Return the figures for graphs. A threshold in them is the highest value that does not raise the alert."""
+    critical = "" if thresholds.critical is None else thresholds.critical - 1
+    failed = f"{len(report.health.failed)};{thresholds.warning - 1};{critical}"
+    return f"members={report.health.members} failed={failed} troubles={report.trouble_count};0"
+
+
+def write_line(level: Level, text: str, figures: str = "") -> int:
+    """Write the line with the printable `text`, shortened if necessary, and return the exit status for `level`."""
+    encoding = sys.stdout.encoding or "ascii"
+    data = text.replace("|", "/").encode(encoding, "backslashreplace")  # A "|" would start the performance data.
+    if len(data) > TEXT_BYTES_MAX:
+        data = data[:TEXT_BYTES_MAX].decode(encoding, "ignore").encode(encoding) + b"..."
+    line = f"{level.name}: {data.decode(encoding)}"
+    sys.stdout.write(f"{line} | {figures}\n" if figures else f"{line}\n")
+    return level.value

@@ -1,0 +1,238 @@
+"""Sorts and counts troubles, and combines them into the few groups that a person should look at.
+
+The daemon reports a trouble for each member that has crashed, so a fleet collects hundreds. Troubles that are alike are
+therefore combined, but an incident must not disappear among older failures. For each kind of trouble, the latest and
+the largest incident stay separate, and the rest is divided into recent and old troubles.
+
+All times are in seconds on one clock, which the caller chooses.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from math import inf
+from typing import Generic, NamedTuple, Protocol, TypeVar
+
+from gossipd.model.advice import Advice, AdvicePart, advise, command
+from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, distinct_incidents, find_incidents
+from gossipd.model.ranges import name_order
+from gossipd.model.services.tags import SERVICE_PREFIX
+from gossipd.model.shared_tags import SharedTag, find_shared_tags
+from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, TroubleCause, traits_of
+from gossipd.text import pluralize
+
+RECENT_S = 3600.0  # A group whose latest trouble is older than this is listed after the others.
+FORGET_MEMBERS_MIN = 10  # If this many machines have vanished one by one, they were probably meant to.
+DOWN_ADVICE = advise("check whether these machines still exist, and their power and network")
+
+
+class TroubleLike(Protocol):
+    """What this module reads of a trouble. Both the daemon's troubles and the client's records have it."""
+
+    @property
+    def cause(self) -> str: ...
+    @property
+    def members(self) -> Sequence[str]: ...
+    @property
+    def services(self) -> Sequence[str]: ...
+    @property
+    def since(self) -> float: ...
+    @property
+    def reason(self) -> str: ...
+    @property
+    def plural_reason(self) -> str: ...
+    @property
+    def advice_parts(self) -> Sequence[tuple[str, bool]]: ...
+    @property
+    def advice_member(self) -> str: ...
+
+
+class MemberLike(Protocol):
+    """What this module reads of a member. `since` is when its status last changed, if that is known."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def status(self) -> str: ...
+    @property
+    def since(self) -> float | None: ...
+    @property
+    def tags(self) -> Mapping[str, str]: ...
+
+
+T = TypeVar("T", bound=TroubleLike)
+
+
+class TroubleGroup(NamedTuple, Generic[T]):
+    """Troubles that are shown together."""
+
+    cause: str
+    members: list[str]  # They are in natural order. The list is empty if the trouble is with this machine.
+    since: float  # When the first trouble began.
+    latest: float  # When the last one began.
+    reason: str
+    shared_tags: list[SharedTag]
+    advice: list[Advice]  # Each item is one sentence.
+    troubles: list[T]
+
+    @property
+    def is_harmless(self) -> bool:
+        return traits_of(self.cause).is_harmless
+
+
+class _Dated(NamedTuple, Generic[T]):
+    """A trouble, with the sorted times at which it began for each of its members."""
+
+    trouble: T
+    times: list[float]
+
+
+def by_importance(troubles: Iterable[T]) -> list[T]:
+    """Return the troubles with outages first and the harmless ones last, as lists may be shortened at the end."""
+    return sorted(troubles, key=lambda one: (one.cause != TroubleCause.OUTAGE, traits_of(one.cause).is_harmless))
+
+
+def count_troubles(troubles: Iterable[TroubleLike]) -> int:
+    """Return the number of troubles. One that stands for several services counts once for each of them."""
+    return sum(max(len(trouble.services), 1) for trouble in troubles)
+
+
+def group_troubles(troubles: Sequence[T], members: Sequence[MemberLike], now: float) -> list[TroubleGroup[T]]:
+    """Return the troubles in groups, the most urgent first. `members` supplies the tags, and may be empty."""
+    by_name = {member.name: member for member in members}
+    failed_at = {one.name: one.since for one in members if one.status == "failed" and one.since is not None}
+    kinds: dict[object, list[_Dated[T]]] = {}
+    for dated in sorted((_date(trouble, failed_at) for trouble in troubles), key=lambda dated: dated.times[0]):
+        kinds.setdefault(_kind(dated.trouble), []).append(dated)
+    # Missing members are no longer listed, and count as having failed before all others.
+    failed_s = {name: inf for one in troubles if one.cause == TroubleCause.MISSING for name in one.members}
+    failed_s |= {name: now - since for name, since in failed_at.items()}
+    parts = (part for alike in kinds.values() for part in _divide_by_time(alike, now))
+    groups = [_combine(part, by_name, failed_s, now) for part in parts]
+    return sorted(groups, key=lambda group: _urgency(group, now))
+
+
+def _date(trouble: T, failed_at: Mapping[str, float]) -> _Dated[T]:
+    """Date a trouble. If its members are gone, their failures count, because a test may confirm them much later."""
+    failures = failed_at if traits_of(trouble.cause).may_be_gone else {}
+    return _Dated(trouble, sorted(failures.get(name, trouble.since) for name in trouble.members) or [trouble.since])
+
+
+def _kind(trouble: TroubleLike) -> object:
+    """Return a value that is equal for troubles that are alike. Those of this machine are never combined."""
+    if not trouble.members:
+        return object()
+    cause = TroubleCause.DOWN if _is_silence(trouble.cause) else trouble.cause
+    return cause, _common_reason(trouble)
+
+
+def _is_silence(cause: str) -> bool:
+    """Return True for the two causes of silent members, which differ only in whether those failed together."""
+    return cause in (TroubleCause.DOWN, TroubleCause.SPLIT)
+
+
+def _common_reason(trouble: TroubleLike) -> str:
+    """Return the reason of a trouble in the plural, and without its details if the table of causes has such a form."""
+    traits = traits_of(trouble.cause)
+    if traits.concerns_service:
+        common = traits.common_reason.format(service=trouble.services[0]) if len(trouble.services) == 1 else ""
+    else:
+        # Another trouble that names several members describes the path between them, or was combined already.
+        common = traits.common_reason if len(trouble.members) == 1 or _is_silence(trouble.cause) else ""
+    return common or trouble.plural_reason
+
+
+def _urgency(group: TroubleGroup[T], now: float) -> tuple[object, ...]:
+    """Return a sort key. Outages and this machine's troubles come first, then recent groups, each by size and age."""
+    is_critical = group.cause == TroubleCause.OUTAGE or not group.members
+    is_old = not is_critical and (now - group.latest > RECENT_S or group.cause == TroubleCause.MISSING)
+    return group.is_harmless, not is_critical, is_old, -len(group.members), -group.latest, group.reason
+
+
+def _divide_by_time(alike: list[_Dated[T]], now: float) -> Iterator[list[_Dated[T]]]:
+    """Divide troubles into the latest incident, the largest incident, and the other recent and old troubles."""
+    incidents = distinct_incidents(time for dated in alike for time in dated.times)
+    latest_first = [times for times in reversed(incidents) if len(times) >= NOTABLE_MEMBERS_MIN]
+    separate = [latest_first[0], max(latest_first, key=len)] if latest_first else []
+    parts: dict[object, list[_Dated[T]]] = {}
+    for dated in alike:
+        start = next((times[0] for times in separate if times[0] <= dated.times[0] <= times[-1]), None)
+        is_old = start is None and now - dated.times[-1] > RECENT_S
+        parts.setdefault((start, is_old), []).append(dated)
+    yield from parts.values()
+
+
+def _combine(
+    alike: list[_Dated[T]], by_name: Mapping[str, MemberLike], failed_s: Mapping[str, float], now: float
+) -> TroubleGroup[T]:
+    """Return the group for sorted troubles. `failed_s` says how long ago each failed member has failed."""
+    troubles = [dated.trouble for dated in alike]
+    names = sorted({name for trouble in troubles for name in trouble.members}, key=name_order)
+    times = [time for dated in alike for time in dated.times]
+    since = min(*times, *(trouble.since for trouble in troubles))
+    latest = max(times)
+    cause, reason, advice = _describe(troubles, len(names), is_incident=len(find_incidents(times, float)) == 1)
+    sentences = [sentence for sentence in (advice, _forget_advice(cause, names, now - latest, failed_s)) if sentence]
+    return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
+
+
+def _describe(troubles: Sequence[TroubleLike], member_count: int, is_incident: bool) -> tuple[str, str, Advice]:
+    """Return a cause, a reason and advice for troubles that are alike, and have `member_count` members together."""
+    counts = Counter(trouble.plural_reason for trouble in troubles)
+    typical = max(reversed(troubles), key=lambda trouble: counts[trouble.plural_reason])  # The latest one wins a tie.
+    if len(troubles) > 1 and _is_silence(typical.cause):
+        if is_incident:
+            return TroubleCause.SPLIT, SPLIT_REASON, SPLIT_ADVICE
+        return TroubleCause.DOWN, _common_reason(typical), DOWN_ADVICE
+    if len(counts) > 1:
+        reason = _common_reason(typical)
+    else:
+        reason = typical.plural_reason if member_count > len(typical.members) else typical.reason
+    advice = [AdvicePart(*part) for part in typical.advice_parts]
+    names_one_of_several = bool(typical.advice_member) and member_count > 1
+    if advice and (names_one_of_several or any(one.advice_parts != typical.advice_parts for one in troubles)):
+        advice[0] = AdvicePart(f"for example, {advice[0].text}")
+    return typical.cause, reason, tuple(advice)
+
+
+def _forget_advice(cause: str, names: list[str], age_s: float, failed_s: Mapping[str, float]) -> Advice:
+    """Return advice on forgetting members that have been gone for `age_s`, or none if that would be premature.
+
+    The command selects no recent failure outside this group. It may select old ones, and the advice says so.
+    """
+    is_turnover = cause == TroubleCause.DOWN and len(names) >= FORGET_MEMBERS_MIN
+    if len(names) < 2 or not traits_of(cause).may_be_gone or not (age_s > RECENT_S or is_turnover):
+        return ()
+    text, limit_s = _round_down(age_s)
+    selected = {name for name, duration_s in failed_s.items() if duration_s >= limit_s}
+    others = selected.difference(names)
+    if selected == others or any(failed_s[name] <= RECENT_S for name in others):
+        return ()
+    purpose = "if they are gone for good"
+    if others:
+        purpose = f"to forget them and {pluralize(len(others), 'other failed member')}"
+    return advise(f"{purpose}, run:", command(f"gossipctl forget --failed-for {text}"))
+
+
+def _round_down(duration_s: float) -> tuple[str, int]:
+    """Round a duration down to whole days, hours or minutes, but at least one minute. Return its text and seconds."""
+    unit, unit_s = next((pair for pair in (("d", 86400), ("h", 3600)) if duration_s >= pair[1]), ("m", 60))
+    units = max(int(duration_s // unit_s), 1)
+    return f"{units}{unit}", units * unit_s
+
+
+def _shared_tags(cause: str, names: list[str], by_name: Mapping[str, MemberLike]) -> list[SharedTag]:
+    """Return the tags that set the named members apart from the other live ones."""
+    if len(names) < 2:
+        return []
+    affected = [by_name[name].tags if name in by_name else {} for name in names]
+    named = set(names)
+    others = [member.tags for member in by_name.values() if member.status == "alive" and member.name not in named]
+    if not traits_of(cause).concerns_service:
+        return find_shared_tags(affected, others)
+    # That the instances of a service have the same role is no news, so they are compared only with each other.
+    keys = [key for key in affected[0] if key.startswith(SERVICE_PREFIX) and all(key in tags for tags in affected)]
+    peers = [tags for tags in others if all(key in tags for key in keys)]
+    services = tuple(sorted(key.removeprefix(SERVICE_PREFIX) for key in keys))
+    return [tag._replace(services=services) for tag in find_shared_tags(affected, peers)]
