@@ -162,3 +162,13 @@ def _diagnose_daemon(error: ClientError, arguments: Arguments) -> tuple[bool, st
         if is_unreachable:
             return True, "gossipd is not running"
     return is_unreachable, ""
+
+
+# The web page still imports these.
+from gossipd.ctl.commands.status.screen import headline as headline  # noqa: E402
+
+ISOLATING_CAUSES = ("isolated", "own key", "advertise", "rejected", "unlisted", "unreachable")
+
+
+def outages_suffix(report: Report) -> str:
+    return ""
