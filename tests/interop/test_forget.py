@@ -1,4 +1,4 @@
-"""Forgetting hundreds of members in a cluster of real daemons, a real Serf agent and a stand-in fleet."""
+"""Forgetting one and hundreds of members in a cluster of real daemons, a real Serf agent and a stand-in fleet."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.fleet import Fleet
 from tests.support.processes import wait_until
 
 
-def test_old_failures_are_forgotten_by_both_kinds_and_verified_and_a_fresh_one_stays():
+def test_old_failures_and_then_a_fresh_one_are_forgotten_by_both_kinds_and_verified():
     with Fleet(4, healthy=True) as fleet:
         others = [fleet.lab.gossipd("g2", key=fleet.key), fleet.lab.serf("s1", key=fleet.key)]
         agents = [fleet.daemon, *others]
@@ -26,3 +26,8 @@ def test_old_failures_are_forgotten_by_both_kinds_and_verified_and_a_fresh_one_s
         for agent in agents:
             statuses = agent.statuses()
             assert statuses[fresh] == "failed" and statuses.keys().isdisjoint(old), agent
+
+        with fleet.daemon.client() as client:
+            result = client.forget(fresh)
+        assert (len(result.confirmed), result.unconfirmed, result.silent) == (6, [], [])
+        assert "s1" in result.confirmed and not any(fresh in agent.statuses() for agent in agents)

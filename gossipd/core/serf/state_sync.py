@@ -9,7 +9,7 @@ from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.lamport import Clocks
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.members.forget import Forgetter
+from gossipd.core.serf.members.missed_prunes import MissedPrunes
 from gossipd.core.serf.members.roster import Roster, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
 from gossipd.core.serf.user_events import UserEvents
@@ -29,7 +29,7 @@ class StateSync:
         roster: Roster,
         local_node: LocalNode,
         events: UserEvents,
-        forgetter: Forgetter,
+        missed_prunes: MissedPrunes,
         rng: Random,
     ) -> None:
         self._clocks = clocks
@@ -37,7 +37,7 @@ class StateSync:
         self._roster = roster
         self._local_node = local_node
         self._events = events
-        self._forgetter = forgetter
+        self._missed_prunes = missed_prunes
         self._rng = rng
         self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
@@ -114,7 +114,7 @@ class StateSync:
         clock = self._clocks.member
         roster = self._roster
         left = dict.fromkeys(state.left)
-        self._forgetter.find_missed_prunes(state.status_ltimes, left, now)
+        self._missed_prunes.on_peer_list(state.status_ltimes, left, now)
         for name in left:
             # Use one more than the status time, so that the intent is newer than the leave itself.
             ltime = state.status_ltimes.get(name, 0) + 1

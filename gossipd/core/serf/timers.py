@@ -96,14 +96,18 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """Stop keeping a long output or the body of a query. Subject: its reference."""
     BODY_FETCH = auto()
     """Try to fetch the body of a received query. Subject: its local id."""
+
+    # forget.py and missed_prunes.py
     FORGET_RETRY = auto()
-    """Repeat the request to forget a member. Subject: the `ForgetRequest`."""
+    """Try again to forget a member that was still up at some node. Subject: the `SingleForget`."""
     FORGET_REQUEST = auto()
-    """Send the next request to forget many members. Subject: the `Forgetting`."""
+    """Send the next request to forget members. Subject: the `Forgetting`."""
     FORGET_READ = auto()
     """Read the list of a node that cannot confirm that it has forgotten members. Subject: the `ListRead`."""
     PRUNE_AGAIN = auto()
     """Repeat the prunes that a peer has missed."""
+
+    # name_conflict.py
     CONFLICT_COOLDOWN = auto()
     """The pause before the next vote on this node's name has ended."""
     CONFLICT_CHALLENGE = auto()

@@ -1,157 +1,361 @@
-"""Removes a member from all nodes, and reports which nodes have confirmed that.
+"""Removes departed members from all nodes, and verifies that on each node.
 
-The request is Serf's internal ping query with a prune as its payload. A gossipd node applies the prune, rebroadcasts
-it, and responds whether it still lists the member. A Serf agent only acknowledges the ping, and receives the prune
-through the rebroadcast.
+`ForgetMany` takes up to a thousand names, so a query for each would be too expensive. Instead:
 
-A node that was partitioned at the time still lists the member when it comes back. Its first push/pull with a node that
-has pruned the member reveals this, and that node broadcasts the prune again.
+1. The names are packed into a few **requests**, which are Serf's ping query with the extra key "Forget". A gossipd node
+   removes the named members unless they are up in its own view, and responds which ones are. No prune is broadcast. The
+   requests overlap, so a silent node costs one timeout in all.
+2. Serf's agents and earlier versions of gossipd only acknowledge the ping. This node **reads** their member lists by
+   TCP, sends each a prune for every departed member that it still lists, and reads the list again until none is left.
+3. This node removes the members last, so the command can be repeated if the daemon stops in between.
+
+A member that is up at any node is spared from then on. Nodes that miss all this are caught by missed_prunes.py.
+
+`Forget` is `ForgetMany` with one name. Earlier versions of gossipd send a **prune request** for it instead, which is a
+ping query with a prune as its payload. This node responds to those, but sends none.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, replace
-from random import Random
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
 
 from gossipd.core.addresses import Address
-from gossipd.core.commands import Forget, ForgetOutcome, QueryAnswer, QueryOutcome, StartQuery
-from gossipd.core.effects import INFO, Effect, Notice, Reply
+from gossipd.core.commands import (
+    Forget,
+    ForgetMany,
+    ForgetManyOutcome,
+    ForgetOutcome,
+    QueryAnswer,
+    QueryOutcome,
+    StartQuery,
+)
+from gossipd.core.effects import Effect, Reply
+from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.local_node import LocalNode, still_alive_error
+from gossipd.core.serf.members.packed_names import pack_names, unpack_names
 from gossipd.core.serf.members.roster import ALIVE, Roster
-from gossipd.core.serf.messages import PING, LeaveIntent, decode
+from gossipd.core.serf.messages import PING, LeaveIntent, decode, decode_push_pull, encode_leave
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.table import SUSPECT, Member
+from gossipd.core.wire.codec import NAME_MAX
+from gossipd.core.wire.messages import PushPull
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
+from gossipd.text import to_bytes
 
 FORGOTTEN = b"\x01"
-"""The response of a node that no longer lists the member. An empty response means that it still does."""
+"""The start of a response from a node that has removed the members. The positions of those that it kept follow."""
 
-REQUESTS_MAX = 10
-"""The number of requests for one command. They outlast the 6 s that a leaving member has to refute the prune."""
+NAMES_MAX = 1024
+"""The names in one command. Their prunes fit the broadcast queue, and the queue of Serf's agent for received ones."""
 
-REQUEST_PAUSE_S = 1.0
-"""The pause before a request is repeated."""
+COMMANDS_MAX = 2
+"""The `ForgetMany` commands that may run at the same time. `Forget` is not limited, as clients send many at once."""
 
-PRUNE_AGAIN_MAX = 100
-"""The number of members that are pruned again in one round. Others follow after later push/pulls."""
+REQUEST_OVERHEAD_BYTES = 180
+"""An upper bound for the size of a request without its names and the name of its sender."""
 
-PRUNE_AGAIN_DELAY_S = 2.0
-"""A prune is repeated after a random delay of one to two times this value.
+REQUEST_GAP_S = 0.02
+REQUEST_GAP_PER_MEMBER_S = 0.0002
+"""The time between two requests is the sum of these. It lets the responses to the first one arrive."""
 
-If the member is in fact alive, the delay gives it time to join. The delay is random so that, if several nodes noticed
-the same member, one of them goes first.
-"""
+READS_AT_ONCE = 8
+"""The member lists that one command reads at the same time."""
+
+READS_MAX = 10
+"""How often the list of one node is read."""
+
+READ_PAUSE_S = 0.3
+"""The time that a node gets to apply prunes before its list is read again."""
+
+READING_MAX_S = 20.0
+"""No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
+
+RETRY_PAUSE_S = 1.0
+RETRYING_MAX_S = 10.0
+"""`Forget` tries this often and for this long while its member is up at some node. A leave takes 10 s at most."""
+
+OnOutcome = Callable[[ForgetManyOutcome, float, list[Effect]], None]
+"""Called with (outcome, now, out) when the members have been forgotten."""
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetRequest:
-    """One request of a `Forget` command."""
+class SingleForget:
+    """A `Forget` command in progress."""
 
-    name: str  # The member to forget.
     command_id: int
+    name: str
+    retry_until: float
+
+
+@dataclass(slots=True, eq=False)
+class Forgetting:
+    """One run of the three steps. Dictionaries with None values are ordered sets of names."""
+
+    command_id: int
+    on_outcome: OnOutcome
+    names: list[str]
+    unsent: deque[bytes]  # The names of each request that is yet to be sent.
+    requests: int  # The number of all requests.
+    ended: int = 0  # The number of those that have ended.
+    alive: dict[str, None] = field(default_factory=dict)  # The names that are up at some node.
+    confirmations: Counter[str] = field(default_factory=Counter)  # For each node that has answered any request.
+    silent: dict[str, None] = field(default_factory=dict)  # The nodes that have missed a request.
+    unread: deque[str] = field(default_factory=deque)  # The nodes whose lists are yet to be read.
+    reading: int = 0  # The number of nodes whose lists are being read.
+    reading_until: float = 0.0
+    prune_ltime: int = 0  # All nodes get the same prunes if possible, so that each prune is rebroadcast only once.
+    outcome: ForgetManyOutcome = field(default_factory=ForgetManyOutcome)
+
+
+@dataclass(frozen=True, slots=True)
+class ListRead:
+    """One reading of the member list of `node`."""
+
+    forgetting: Forgetting
+    node: str
     attempt: int  # Counted from 1.
 
 
 class Forgetter:
-    """Runs `Forget` commands, responds to the requests of other nodes, and repeats prunes that a peer has missed.
+    """Runs `Forget` and `ForgetMany` commands, and responds to the requests of other nodes.
 
-    `receive_message` is called with (message, source, now, out) to handle an encoded prune as if it were a broadcast.
+    `clock` is the clock for intents. `remove_from_snapshot` is called with a member's name. `receive_message` is called
+    with (message, source, now, out) to handle an encoded prune as if it were a broadcast.
     """
 
     def __init__(
         self,
+        config: SerfConfig,
+        memberlist: Memberlist,
         roster: Roster,
+        clock: LamportClock,
         local_node: LocalNode,
         queries: Queries,
         responder: Responder,
         timers: Timers,
-        rng: Random,
         remove_from_snapshot: Callable[[str], None],
         receive_message: Callable[[bytes, Address, float, list[Effect]], None],
     ) -> None:
+        self._config = config
+        self._memberlist = memberlist
         self._roster = roster
+        self._clock = clock
         self._local_node = local_node
         self._queries = queries
         self._responder = responder
         self._timers = timers
-        self._rng = rng
         self._remove_from_snapshot = remove_from_snapshot
         self._receive_message = receive_message
-        self._missed_prunes: dict[str, int] = {}  # The names to prune again, with the Lamport time of the last prune.
+        self._running: set[Forgetting] = set()  # Those that count towards COMMANDS_MAX.
 
-    # Commands and requests
+    # Commands
 
-    def forget(self, command: Forget, id: int, now: float, out: list[Effect]) -> None:
-        """Ask all nodes to forget a member, and reply with a `ForgetOutcome`.
+    def forget_many(self, command: ForgetMany, id: int, now: float, out: list[Effect]) -> None:
+        """Start the command, whose reply is a `ForgetManyOutcome`. Raise CommandError if it exceeds a limit."""
+        if not 0 < len(command.names) <= NAMES_MAX:
+            raise CommandError(f"1 to {NAMES_MAX} members can be forgotten at once")
+        if not all(0 < len(to_bytes(name)) <= NAME_MAX for name in command.names):
+            raise CommandError(f"the name of a member has 1 to {NAME_MAX} bytes")
+        if len(self._running) >= COMMANDS_MAX:
+            raise CommandError("other members are being forgotten: try again when that has ended")
+        forgetting = self._prepare(id, command.names, lambda outcome, now, out: out.append(Reply(id, outcome)))
+        self._running.add(forgetting)
+        self.send_request(forgetting, now, out)
 
-        Raise CommandError if the member is alive or unknown.
-        """
+    def forget_one(self, command: Forget, id: int, now: float, out: list[Effect]) -> None:
+        """Start the command, whose reply is a `ForgetOutcome`. Raise CommandError if the member is alive or unknown."""
         if command.name not in self._roster.table and command.name not in self._roster.departures:
             raise CommandError(f"no member is named {command.name!r}")
-        if self._is_alive(command.name):
-            raise CommandError(still_alive_error(command.name))
-        self.send_request(ForgetRequest(command.name, id, attempt=1), now, out)
+        self._attempt(SingleForget(id, command.name, now + RETRYING_MAX_S), now, out)
 
-    def send_request(self, request: ForgetRequest, now: float, out: list[Effect]) -> None:
-        """Prune the member and send the query that asks all nodes to confirm it.
-
-        When the query ends, reply to the command, or schedule another request if a node still lists the member. The
-        command fails if the member turns out to be alive.
-        """
-        name = request.name
-        if self._is_alive(name):  # It has come back since the previous request.
-            out.append(Reply(request.command_id, error=still_alive_error(name)))
-            return
-        answers: list[QueryAnswer] = []
-
-        def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            answers.append(answer)
-
-        def on_end(result: QueryOutcome, now: float, out: list[Effect]) -> None:
-            # A Serf agent only sends an ack, which does not say whether it still lists the member.
-            still_listed = any(not answer.ack and answer.payload != FORGOTTEN for answer in answers)
-            if self._is_alive(name):  # It has refuted the prune.
-                out.append(Reply(request.command_id, error=still_alive_error(name)))
-            elif still_listed and request.attempt < REQUESTS_MAX:
-                retry = replace(request, attempt=request.attempt + 1)
-                self._timers.set(SubjectTimer(Timer.FORGET_RETRY, retry), now + REQUEST_PAUSE_S)
-            else:
-                outcome = ForgetOutcome(
-                    confirmed=[answer.source for answer in answers if answer.payload == FORGOTTEN],
-                    unconfirmed=[answer.source for answer in answers if answer.payload != FORGOTTEN],
-                    silent=result.silent or [],
-                )
-                out.append(Reply(request.command_id, outcome))
-
-        prune = self._local_node.broadcast_leave_intent(name, now, out, prune=True)
-        # Other nodes do this when they receive the prune, but this node ignores its own prune as a duplicate.
-        intent = decode(prune)
-        assert isinstance(intent, LeaveIntent)
-        self.end_search(name, intent.ltime, now, out)
+    def retry(self, single: SingleForget, now: float, out: list[Effect]) -> None:
+        """Make another attempt for a member that was still up at some node."""
         try:
-            self._queries.send(StartQuery(PING, prune, ack=True, early=True), on_response, on_end, now, out)
+            self._attempt(single, now, out)
         except CommandError as error:
-            out.append(Reply(request.command_id, error=error.full))
+            out.append(Reply(single.command_id, error=error.full))
 
-    def end_search(self, name: str, ltime: int, now: float, out: list[Effect]) -> None:
-        """Forget a member that was pruned at this Lamport time, if it has departed and the roster does not list it."""
-        if self._roster.departures.is_unlisted(name):
-            self._roster.prune_departed(name, ltime, now, out)
-            self._remove_from_snapshot(name)
+    def _attempt(self, single: SingleForget, now: float, out: list[Effect]) -> None:
+        """Forget one member, or wait if it is leaving. Raise CommandError if it is alive here or is this node."""
+        member = self._roster.table.get(single.name)
+        if single.name == self._roster.local_name or (member is not None and member.status is ALIVE):
+            raise CommandError(still_alive_error(single.name))
+        if self._roster.is_active(single.name):
+            self._retry_later(single, now, out)
+        else:
+            forgetting = self._prepare(single.command_id, [single.name], partial(self._end_attempt, single))
+            self.send_request(forgetting, now, out)
 
-    def _is_alive(self, name: str) -> bool:
-        """Return True if the roster lists the member `name` as alive."""
-        member = self._roster.table.get(name)
-        return member is not None and member.status is ALIVE
+    def _end_attempt(self, single: SingleForget, outcome: ForgetManyOutcome, now: float, out: list[Effect]) -> None:
+        if outcome.alive:
+            self._retry_later(single, now, out)
+        else:
+            out.append(Reply(single.command_id, ForgetOutcome(outcome.confirmed, outcome.unconfirmed, outcome.silent)))
 
-    def on_ping(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
-        """Apply the prune in a ping query's payload, and respond whether the member is now forgotten.
+    def _retry_later(self, single: SingleForget, now: float, out: list[Effect]) -> None:
+        """Give the news of the departure more time to reach all nodes, or fail the command if that time is over."""
+        if now < single.retry_until:
+            self._timers.set(SubjectTimer(Timer.FORGET_RETRY, single), now + RETRY_PAUSE_S)
+        else:
+            out.append(Reply(single.command_id, error=still_alive_error(single.name)))
 
-        The query may be this node's own. A ping without a payload needs no response. Raise WireError if the payload is
-        not a prune.
+    def _prepare(self, id: int, names: list[str], on_outcome: OnOutcome) -> Forgetting:
+        """Pack the names into requests. Raise CommandError if one does not fit."""
+        names = sorted(dict.fromkeys(names))
+        query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
+        room = query_bytes - REQUEST_OVERHEAD_BYTES - len(to_bytes(self._roster.local_name))
+        # Even without a name to send, one request shows which nodes respond.
+        blocks = pack_names([name for name in names if not self._roster.is_active(name)], room) or [b""]
+        if max(map(len, blocks)) > room:
+            raise CommandError("a name does not fit a query: remove that member with force-leave --prune")
+        alive = dict.fromkeys(filter(self._roster.is_active, names))
+        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), alive=alive)
+
+    # Sending requests
+
+    def send_request(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Send the next request of a command, and schedule the one after it."""
+        block = forgetting.unsent.popleft()
+        if forgetting.unsent:
+            gap_s = REQUEST_GAP_S + REQUEST_GAP_PER_MEMBER_S * self._memberlist.up_count()
+            self._timers.set(SubjectTimer(Timer.FORGET_REQUEST, forgetting), now + gap_s)
+        on_response = partial(self._on_response, forgetting, unpack_names(block))
+        on_end = partial(self._on_request_end, forgetting)
+        try:
+            self._queries.send(StartQuery(PING, ack=True, early=True), on_response, on_end, now, out, forget=block)
+        except CommandError as error:
+            self._timers.cancel(SubjectTimer(Timer.FORGET_REQUEST, forgetting))
+            self._running.discard(forgetting)
+            out.append(Reply(forgetting.command_id, error=error.full))
+
+    def _on_response(
+        self, forgetting: Forgetting, names: list[str], answer: QueryAnswer, now: float, out: list[Effect]
+    ) -> None:
+        payload = answer.payload or b""
+        forgetting.confirmations.setdefault(answer.source, 0)
+        if not names or (not answer.ack and payload.startswith(FORGOTTEN)):
+            forgetting.confirmations[answer.source] += 1
+            forgetting.alive |= dict.fromkeys(names[position] for position in payload[1:] if position < len(names))
+
+    def _on_request_end(self, forgetting: Forgetting, result: QueryOutcome, now: float, out: list[Effect]) -> None:
+        """After the last request, start to read the lists of the nodes that have answered without confirming all."""
+        forgetting.silent |= dict.fromkeys(result.silent or ())
+        forgetting.ended += 1
+        if forgetting.ended < forgetting.requests:
+            return
+        forgetting.outcome.silent = [node for node in forgetting.silent if node not in forgetting.confirmations]
+        for node, count in forgetting.confirmations.items():
+            (forgetting.outcome.confirmed if count >= forgetting.requests else forgetting.unread).append(node)
+        forgetting.reading_until = now + READING_MAX_S
+        self._read_more(forgetting, now, out)
+
+    # Reading member lists
+
+    def _read_more(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Begin with further nodes, or end the command if none is left."""
+        while forgetting.unread and forgetting.reading < READS_AT_ONCE:
+            forgetting.reading += 1
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, ListRead(forgetting, forgetting.unread.popleft(), 1)), now)
+        if not forgetting.reading:
+            self._finish(forgetting, now, out)
+
+    def read_list(self, read: ListRead, now: float, out: list[Effect]) -> None:
+        """Request the member list of a node, unless the node or the time is gone."""
+        member = self._roster.table.get(read.node)
+        if member is None or not member.is_up or now > read.forgetting.reading_until:
+            self._end_reading(read, now, out, is_confirmed=False)
+        else:
+            self._memberlist.push_pulls.read_state(member.address, partial(self._on_list, read), now, out)
+
+    def _on_list(self, read: ListRead, state: PushPull | None, now: float, out: list[Effect]) -> None:
+        """Confirm a node that lists none of the departed members. Otherwise send it prunes, and read its list again."""
+        forgetting = read.forgetting
+        member = self._roster.table.get(read.node)
+        ltimes = None if state is None else self._listed_departed(forgetting, state)
+        if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
+            self._end_reading(read, now, out, is_confirmed=ltimes == {})
+            return
+        # Only gossipd names the sender. It also searches for missing members, which are not in its list.
+        names = self._departed(forgetting) if state.sender and read.attempt == 1 else list(ltimes)
+        if names:
+            self._send_prunes(forgetting, member, names, max(ltimes.values(), default=0), out)
+        if ltimes:
+            again = ListRead(forgetting, read.node, read.attempt + 1)
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, again), now + READ_PAUSE_S)
+        else:
+            self._end_reading(read, now, out, is_confirmed=True)
+
+    def _send_prunes(self, forgetting: Forgetting, to: Member, names: list[str], after: int, out: list[Effect]) -> None:
+        """Send a node prunes for the named members, with a Lamport time that is later than `after`."""
+        if after >= forgetting.prune_ltime:
+            self._clock.adopt(after)
+            forgetting.prune_ltime = self._clock.increment()
+            self._clock.note_broadcast(forgetting.prune_ltime)
+        prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in names]
+        self._memberlist.send_users(to, prunes, out)
+
+    def _listed_departed(self, forgetting: Forgetting, state: PushPull) -> dict[str, int] | None:
+        """Return the status times of the departed members that a peer still lists, or None if its state is invalid.
+
+        The members that are up in that state are noted as alive.
+        """
+        try:
+            ltimes = decode_push_pull(state.user_state).status_ltimes
+        except WireError:
+            return None
+        up = {entry.name for entry in state.entries if entry.state <= SUSPECT}
+        forgetting.alive |= dict.fromkeys(name for name in forgetting.names if name in up)
+        return {name: ltimes[name] for name in self._departed(forgetting) if name in ltimes}
+
+    def _end_reading(self, read: ListRead, now: float, out: list[Effect], *, is_confirmed: bool) -> None:
+        outcome = read.forgetting.outcome
+        (outcome.confirmed if is_confirmed else outcome.unconfirmed).append(read.node)
+        read.forgetting.reading -= 1
+        self._read_more(read.forgetting, now, out)
+
+    # The end
+
+    def _departed(self, forgetting: Forgetting) -> list[str]:
+        """Return the names that are not known to be up anywhere, after noting those that have returned here."""
+        forgetting.alive |= dict.fromkeys(filter(self._roster.is_active, forgetting.names))
+        return [name for name in forgetting.names if name not in forgetting.alive]
+
+    def _finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+        """Report the outcome, and remove the members here. If a node is unconfirmed, broadcast prunes for it."""
+        self._running.discard(forgetting)
+        departed = self._departed(forgetting)
+        forgetting.outcome.alive = list(forgetting.alive)
+        forgetting.on_outcome(forgetting.outcome, now, out)
+        self._remove(departed, now, out)
+        if forgetting.outcome.unconfirmed:
+            for name in departed:
+                self._local_node.broadcast_leave_intent(name, now, out, prune=True)
+
+    # Removing members from this node
+
+    def on_request(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Remove the members that a request names, and respond with the positions of those that are up instead.
+
+        The request may be this node's own, which removes nothing yet. Raise WireError if it is invalid.
+        """
+        names = unpack_names(received.query.forget)
+        up = bytes(position for position, name in enumerate(names) if self._roster.is_active(name))
+        if received.query.source_node != self._roster.local_name:
+            self._remove(names, now, out)
+        self._responder.respond_internal(received, FORGOTTEN + up, now, out)
+
+    def on_prune_request(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Apply the prune in a ping query's payload. Respond with FORGOTTEN, or with b"" if the member is listed.
+
+        A ping without a payload needs no response. Raise WireError if the payload is not a prune.
         """
         payload = received.query.payload
         if not payload or received.reply_to is None:
@@ -162,27 +366,17 @@ class Forgetter:
         self._receive_message(payload, received.reply_to, now, out)
         self._responder.respond_internal(received, b"" if prune.node in self._roster.table else FORGOTTEN, now, out)
 
-    # Prunes that a peer has missed
+    def remove_unlisted(self, name: str, ltime: int, now: float, out: list[Effect]) -> None:
+        """Apply a prune with this Lamport time to a departed member that the roster does not list. Ignore others."""
+        if self._roster.departures.is_unlisted(name):
+            self._roster.prune_departed(name, ltime, now, out)
+            self._remove_from_snapshot(name)
 
-    def find_missed_prunes(self, status_ltimes: Mapping[str, int], left: Collection[str], now: float) -> None:
-        """Schedule another prune for each pruned member that a peer still lists, unless the peer saw it join later.
-
-        The arguments come from the peer's push/pull: the status times of its members, and the names of those that left.
-        """
-        for name, pruned in self._roster.pruned.items():
-            if len(self._missed_prunes) >= PRUNE_AGAIN_MAX:
-                break
-            if name in status_ltimes and (name in left or status_ltimes[name] <= pruned.ltime):
-                self._missed_prunes[name] = pruned.ltime
-        if self._missed_prunes and Timer.PRUNE_AGAIN not in self._timers:
-            self._timers.set(Timer.PRUNE_AGAIN, now + PRUNE_AGAIN_DELAY_S * (1 + self._rng.random()))
-
-    def prune_again(self, now: float, out: list[Effect]) -> None:
-        """Broadcast the missed prunes again, unless the member has joined or another node has pruned it again."""
-        missed_prunes = self._missed_prunes
-        self._missed_prunes = {}
-        for name, ltime in missed_prunes.items():
-            pruned = self._roster.pruned.get(name)
-            if pruned is not None and pruned.ltime == ltime:
-                out.append(Notice(INFO, f"a node that was cut off still listed a pruned member, pruning again {name=}"))
-                self._local_node.broadcast_leave_intent(name, now, out, prune=True)
+    def _remove(self, names: list[str], now: float, out: list[Effect]) -> None:
+        """Remove those of the named members that have departed, as a prune would."""
+        ltime = self._clock.increment()
+        self._clock.note_broadcast(ltime)  # All nodes advance their clocks in this way.
+        for name in names:
+            if name in self._roster.departures:
+                self._roster.prune_departed(name, ltime, now, out)
+                self._remove_from_snapshot(name)

@@ -1,4 +1,4 @@
-"""Encodes sorted member names compactly, for the requests of forget_many.py.
+"""Encodes sorted member names compactly, for the requests of forget.py.
 
 Each name is the lengths of what it shares with the start and with the end of the previous name, in one byte each, and
 then what lies between, after a length of two bytes. The names of a fleet thus take about six bytes each.

@@ -1,36 +1,233 @@
-"""Tests for forgetting a member: the command, its confirmations, and nodes that missed the prune."""
+"""Tests for forgetting members, with real nodes in the simulator and with one node on a bench."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from random import Random
+
 import pytest
 
-from gossipd.core.commands import Forget, ForgetOutcome
+from gossipd.client.calls import FORGET_NAMES_MAX
+from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome, Leave
 from gossipd.core.effects import Reply
-from gossipd.core.serf.members import roster
-from gossipd.core.serf.members.forget import (
-    FORGOTTEN,
-    PRUNE_AGAIN_DELAY_S,
-    PRUNE_AGAIN_MAX,
-    REQUEST_PAUSE_S,
-    REQUESTS_MAX,
-)
+from gossipd.core.serf.members import forget as forget_module
+from gossipd.core.serf.members.departures import Departure, Stage
+from gossipd.core.serf.members.forget import COMMANDS_MAX, FORGOTTEN, NAMES_MAX
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     PING,
     JoinIntent,
     LeaveIntent,
-    PushPullState,
     QueryMessage,
     QueryResponse,
     decode,
     encode_join,
     encode_leave,
-    encode_push_pull,
     encode_query,
     encode_response,
 )
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.swim.table import ALIVE, DEAD, Member
+from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError, WireError
-from tests.support.serf import SerfBench
+from tests.sim.recorders import write_snapshot
+from tests.sim.world import World
+from tests.support.serf import SerfBench, replay
+
+NODES = ["n0", "n1", "n2", "n3"]
+
+
+def fleet_names(count: int) -> list[str]:
+    return [f"ip-10-0-{number // 200}-{number % 200}.eu-central-1.compute.internal" for number in range(count)]
+
+
+def make_world(failed: list[str]) -> World:
+    """Return a cluster of NODES, each of which lists these members as failed."""
+    world = World(1)
+    for node in NODES:
+        world.add(node)
+    for node in NODES[1:]:
+        world.join(node, "n0")
+    world.run_for(10.0)
+    for host in world.hosts.values():
+        for name in failed:
+            member = Member(name, bytes([192, 0, 2, 1]), 7946, b"", bytes(6), world.now)
+            member.state = DEAD
+            host.core.serf.roster.add_departed(member, "", world.now, [])
+    return world
+
+
+def act_as_serf(world: World, node: str) -> None:
+    """Make a node ignore the names in requests, as Serf's agents and earlier versions of gossipd do."""
+    responder = world.hosts[node].core.serf.responder
+    receive = responder.receive
+    responder.receive = lambda query, now, out: receive(replace(query, forget=b""), now, out)
+
+
+def finish(world: World, id: int, within_s: float) -> ForgetManyOutcome:
+    replies = world.hosts["n0"].replies
+    assert world.wait_for(lambda: id in replies, within_s) is not None
+    outcome = replies[id].result
+    assert isinstance(outcome, ForgetManyOutcome)
+    outcome.confirmed.sort()
+    return outcome
+
+
+def forget(world: World, names: list[str], within_s: float) -> ForgetManyOutcome:
+    return finish(world, world.command("n0", ForgetMany(names)), within_s)
+
+
+def listed(world: World, node: str) -> set[str]:
+    """Return the members other than NODES that a node lists."""
+    return set(world.hosts[node].core.serf.roster.table) - set(NODES)
+
+
+def test_a_thousand_members_are_forgotten_within_a_second_without_a_broadcast_for_each():
+    names = fleet_names(NAMES_MAX)
+    world = make_world([*names, "kept"])
+    assert forget(world, names, 1.0) == ForgetManyOutcome(confirmed=NODES)
+    for node in NODES:
+        assert listed(world, node) == {"kept"}
+        assert world.hosts[node].core.serf.stats()["intent_queue"] == "0"
+
+
+def test_a_silent_node_costs_one_timeout_and_forgets_the_members_when_it_is_back():
+    names = fleet_names(300)
+    world = make_world(names)
+    world.split(NODES[:3], NODES[3:])
+    assert forget(world, names, 3.5) == ForgetManyOutcome(confirmed=NODES[:3], silent=["n3"])
+    world.heal()
+    assert world.wait_for(lambda: not any(listed(world, node) for node in NODES), 120.0, 1.0) is not None
+
+
+def test_the_list_of_a_node_that_only_acknowledges_is_read_and_pruned(monkeypatch):
+    monkeypatch.setattr(forget_module, "READS_AT_ONCE", 1)
+    names = fleet_names(200)
+    world = make_world(names)
+    act_as_serf(world, "n2")
+    act_as_serf(world, "n3")
+    assert forget(world, names, 2.0) == ForgetManyOutcome(confirmed=NODES)
+    assert not any(listed(world, node) for node in NODES)
+
+
+def test_a_node_that_keeps_listing_a_member_is_unconfirmed():
+    world = make_world(["gone"])
+    act_as_serf(world, "n3")
+    world.hosts["n3"].core.serf.roster.apply_leave_intent = lambda *arguments, **options: False
+    within_s = forget_module.READS_MAX * forget_module.READ_PAUSE_S + 1.0
+    assert forget(world, ["gone"], within_s) == ForgetManyOutcome(confirmed=NODES[:3], unconfirmed=["n3"])
+
+
+def test_a_node_whose_list_is_not_read_in_time_is_unconfirmed_and_gets_broadcast_prunes(monkeypatch):
+    monkeypatch.setattr(forget_module, "READING_MAX_S", -1.0)
+    world = make_world(["gone"])
+    act_as_serf(world, "n3")
+    assert forget(world, ["gone"], 1.0).unconfirmed == ["n3"]
+    world.run_for(1.0)
+    assert not listed(world, "n3")
+
+
+@pytest.mark.parametrize("names", [["n1"], ["n1", "gone", "unknown"]])
+def test_a_live_member_is_kept(names: list[str]):
+    world = make_world(["gone"])
+    assert forget(world, names, 1.0) == ForgetManyOutcome(alive=["n1"], confirmed=NODES)
+    assert all(host.core.serf.roster.is_active("n1") for host in world.hosts.values())
+
+
+@pytest.mark.parametrize("is_serf", [False, True])
+def test_a_member_that_is_alive_at_another_node_is_kept(is_serf: bool):
+    world = make_world(["back", "gone"])
+    if is_serf:
+        act_as_serf(world, "n3")
+    other = world.hosts["n3"].core.serf
+    back = Member("back", bytes([192, 0, 2, 1]), 7946, b"", bytes([1, 5, 2, 2, 5, 4]), world.now)
+    other._memberlist.members.insert(back)
+    back.set_state(ALIVE, world.now, "joined")
+    other.roster.on_join(back, world.now, [])
+    assert forget(world, ["back", "gone"], 4.0).alive == ["back"]
+    assert listed(world, "n0") == listed(world, "n3") == {"back"}
+
+
+def test_a_member_that_returns_while_the_command_runs_is_kept():
+    world = make_world([])
+    world.crash("n1")
+    assert world.wait_for(lambda: "n1" in world.hosts["n0"].core.failed(), 30.0) is not None
+    world.split(NODES[:3], NODES[3:])
+    id = world.command("n0", ForgetMany(["n1"]))
+    world.run_for(0.5)
+    world.restart("n1")
+    world.join("n1", "n0")
+    assert finish(world, id, 4.0).alive == ["n1"]
+    world.run_for(10.0)
+    assert all(world.hosts[node].core.serf.roster.is_active("n1") for node in NODES[:3])
+
+
+@pytest.mark.parametrize("has_earlier_version", [False, True])
+def test_a_missing_member_is_no_longer_searched_for(has_earlier_version: bool):
+    world = make_world([])
+    if has_earlier_version:
+        act_as_serf(world, "n3")
+    for host in world.hosts.values():
+        host.core.serf.departures.put(Departure("missing", Stage.MISSING, ("192.0.2.1", 7946), b"", 0.0, 1e9))
+    assert forget(world, ["missing"], 1.0) == ForgetManyOutcome(confirmed=NODES)
+    world.run_for(0.1)
+    assert not any(host.core.serf.departures.searched for host in world.hosts.values())
+
+
+@pytest.mark.parametrize("command", [Forget("n3"), ForgetMany(["n3"])], ids=["one", "many"])
+def test_a_member_that_is_forgotten_right_after_a_restart_stays_gone(command: Forget | ForgetMany):
+    world = make_world([])
+    for node in ("n0", "n1", "n3"):
+        world.crash(node)
+    world.run_for(20.0)
+    for node in ("n0", "n1"):
+        world.restart(node, snapshot=write_snapshot(world.hosts[node]))
+    world.run_for(3.0)
+    assert all("n3" in world.hosts[node].core.serf.departures.searched for node in ("n0", "n1"))
+    world.command("n0", command)
+    for _ in range(15):
+        world.run_for(1.0)
+        assert all(world.hosts[node].core.member("n3") is None for node in NODES[:3])
+
+
+@pytest.mark.parametrize("names", [[], [""], ["x" * (NAME_MAX + 1)], fleet_names(NAMES_MAX + 1)], ids=range(4))
+def test_a_command_beyond_the_limits_is_rejected(names: list[str]):
+    assert NAMES_MAX == FORGET_NAMES_MAX
+    with pytest.raises(CommandError):
+        SerfBench().run_command(ForgetMany(names))
+
+
+def test_only_a_few_commands_run_at_once():
+    bench = SerfBench()
+    bench.member_joins("silent")
+    for id in range(COMMANDS_MAX):
+        bench.run_command(ForgetMany(["a"]), id)
+    with pytest.raises(CommandError, match="try again"):
+        bench.run_command(ForgetMany(["a"]))
+    bench.run_until(bench.now + 10.0)
+    assert len(bench.replies()) == COMMANDS_MAX == 2
+    bench.run_command(ForgetMany(["a"]))
+
+
+def test_the_longest_names_fit_requests():
+    rng = Random(1)
+    names = [rng.randbytes(NAME_MAX).hex()[: rng.randint(1, NAME_MAX)] for _ in range(100)]
+    world = make_world(sorted(set(names)))
+    assert forget(world, names, 2.0) == ForgetManyOutcome(confirmed=NODES)
+    assert not listed(world, "n1")
+
+
+def test_the_overhead_of_a_request_is_within_its_bound():
+    query = QueryMessage(2**63, 2**31, bytes(16), 65535, "n" * 255, PING, None, 2**62, flags=ACK_FLAG)
+    assert len(encode_query(replace(query, forget=bytes(500)))) <= 500 + 255 + forget_module.REQUEST_OVERHEAD_BYTES
+
+
+def test_a_name_that_does_not_fit_a_query_is_rejected():
+    with pytest.raises(CommandError, match="does not fit"):
+        SerfBench(query_bytes=300).run_command(ForgetMany(["x" * 200]))
+
+
+# One member
 
 
 def make_cluster(*names: str) -> SerfBench:
@@ -52,36 +249,27 @@ def responds(bench: SerfBench, query: QueryMessage, name: str, payload: bytes | 
     bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, name, flags, payload)))
 
 
-def prunes(bench: SerfBench) -> list[str]:
-    """Return the names in the prunes that were broadcast."""
-    return [message.node for message in map(decode, bench.drain_broadcasts()) if isinstance(message, LeaveIntent)]
+def test_one_member_is_forgotten_and_only_verified_nodes_are_confirmed():
+    world = make_world(["gone"])
+    act_as_serf(world, "n1")
+    act_as_serf(world, "n2")
+    world.hosts["n2"].core.serf.roster.apply_leave_intent = lambda *arguments, **options: False
+    world.split(NODES[:3], NODES[3:])
+    id = world.command("n0", Forget("gone"))
+    replies = world.hosts["n0"].replies
+    assert world.wait_for(lambda: id in replies, 10.0) is not None
+    assert replies[id] == Reply(id, ForgetOutcome(confirmed=["n0", "n1"], unconfirmed=["n2"], silent=["n3"]))
+    assert [node for node in NODES if listed(world, node)] == ["n2", "n3"]
 
 
-def peer_lists(bench: SerfBench, times: dict[str, int], left: list[str]) -> None:
-    """Merge the state of a peer that has these status times and left members."""
-    bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, times, left, 1, 1)), False, bench.now, bench.out)
-
-
-# for users
-
-
-def test_every_node_says_whether_it_has_forgotten_the_member():
-    bench = make_cluster("a", "serf", "silent")
-    bench.run_command(Forget("gone"), 7)
-    assert bench.status("gone") == "" and bench.replies() == []
-    query = request(bench)
-    responds(bench, query, "a", FORGOTTEN)
-    responds(bench, query, "serf", flags=ACK_FLAG)
-    bench.run_until(bench.now + 10.0)
-    assert bench.replies() == [Reply(7, ForgetOutcome(["me", "a"], ["serf"], ["silent"]))]
-
-
-def test_the_command_ends_as_soon_as_all_have_responded():
+def test_this_node_removes_the_member_as_soon_as_all_have_responded():
     bench = make_cluster("a")
     bench.run_command(Forget("gone"), 7)
+    assert bench.status("gone") == "failed"
     responds(bench, request(bench), "a", FORGOTTEN)
     bench.run_until(bench.now)
     assert bench.replies() == [Reply(7, ForgetOutcome(["me", "a"]))]
+    assert bench.status("gone") == "" and bench.drain_broadcasts() == []
 
 
 @pytest.mark.parametrize(
@@ -95,40 +283,71 @@ def test_a_member_that_is_alive_or_unknown_is_refused(name: str, why: str):
     assert bench.drain_broadcasts() == []
 
 
-def test_a_member_that_stays_leaving_is_forgotten_when_it_had_time_to_refute():
+def test_a_node_that_has_left_cannot_forget_itself():
+    bench = SerfBench()
+    bench.run_command(Leave())
+    with pytest.raises(CommandError, match="is alive"):
+        bench.run_command(Forget("me"))
+
+
+def test_a_leaving_member_is_forgotten_once_it_has_left():
     bench = make_cluster("a")
     bench.receive_message(encode_leave(LeaveIntent(9, "a")))
+    bench.drain_broadcasts()
     bench.run_command(Forget("a"), 7)
-    bench.run_until(bench.now + 5.0)
-    assert bench.status("a") == "leaving" and bench.replies() == []
+    bench.run_until(bench.now + 9.5)
+    assert (bench.status("a"), bench.replies(), bench.drain_broadcasts()) == ("leaving", [], [])
     bench.member_goes_down("a")
-    bench.run_until(bench.now + 10.0)
-    (reply,) = bench.replies()
-    assert isinstance(reply.result, ForgetOutcome) and reply.result.confirmed == ["me"] and bench.status("a") == ""
+    bench.run_until(bench.now + 0.5)
+    assert bench.replies() == [Reply(7, ForgetOutcome(["me"]))] and bench.status("a") == ""
 
 
-def test_a_leaving_member_that_refutes_stays():
+@pytest.mark.parametrize(("refutes", "after_s"), [(True, 1.0), (False, 10.0)])
+def test_a_leaving_member_that_refutes_or_stays_up_is_kept(refutes, after_s):
     bench = make_cluster("a")
     bench.receive_message(encode_leave(LeaveIntent(9, "a")))
     bench.run_command(Forget("a"), 7)
-    bench.receive_message(encode_join(JoinIntent(99, "a")))
-    bench.run_until(bench.now + 10.0)
-    assert bench.replies() == [Reply(7, error="'a' is alive: stop it first")] and bench.status("a") == "alive"
+    if refutes:
+        bench.receive_message(encode_join(JoinIntent(99, "a")))
+    bench.run_until(bench.now + after_s - 0.5)
+    assert bench.replies() == []
+    bench.run_until(bench.now + 0.5)
+    assert bench.replies() == [Reply(7, error="'a' is alive: stop it first")] and bench.serf.roster.is_active("a")
 
 
-def test_a_node_that_never_forgets_is_asked_a_few_times():
+def test_the_request_is_repeated_while_the_member_is_up_at_another_node():
     bench = make_cluster("a")
     bench.run_command(Forget("gone"), 7)
-    asked = 0
-    while not (replies := bench.replies()):
-        responds(bench, request(bench), "a")
-        asked += 1
-        bench.run_until(bench.now + REQUEST_PAUSE_S)
-        assert asked <= REQUESTS_MAX
-    assert asked == REQUESTS_MAX and replies == [Reply(7, ForgetOutcome(["me"], ["a"]))]
+    responds(bench, request(bench), "a", FORGOTTEN + bytes([0]))
+    bench.run_until(bench.now + 1.0)
+    assert (bench.status("gone"), bench.replies()) == ("failed", [])
+    responds(bench, request(bench), "a", FORGOTTEN)
+    bench.run_until(bench.now)
+    assert bench.replies() == [Reply(7, ForgetOutcome(["me", "a"]))]
 
 
-# requests of other nodes
+def test_single_members_do_not_count_towards_the_limit_of_commands():
+    bench = make_cluster("silent")
+    commands = [Forget("gone"), *COMMANDS_MAX * [ForgetMany(["gone"])], Forget("gone")]
+    for id, command in enumerate(commands):
+        bench.run_command(command, id)
+    bench.run_until(bench.now + 10.0)
+    assert [reply.result.silent for reply in bench.replies()] == len(commands) * [["silent"]]
+
+
+@pytest.mark.parametrize("is_command", [True, False], ids=["command", "prune"])
+def test_a_member_that_only_the_snapshot_knows_is_forgotten_there_too(is_command):
+    bench = SerfBench(restored=RestoredState({"gone": "10.0.0.1:7946", "kept": "10.0.0.2:7946"}))
+    if is_command:
+        bench.run_command(Forget("gone"))
+    else:
+        bench.receive_message(encode_leave(LeaveIntent(9, "gone", prune=True)))
+    bench.run_until(bench.now)
+    assert [entry.name for entry in bench.serf.departures] == ["kept"] and list(bench.serf.roster.pruned) == ["gone"]
+    assert list(replay(bench.serf.snapshot.serializer()()).peers("me")) == ["kept"]
+
+
+# The prune requests of earlier versions
 
 
 def make_request(bench: SerfBench, payload: bytes | None) -> bytes:
@@ -144,6 +363,13 @@ def test_a_request_is_a_prune_that_is_rebroadcast_and_confirmed():
     assert isinstance(response, QueryResponse) and (response.payload, response.flags) == (FORGOTTEN, 0)
 
 
+def test_a_prune_request_for_a_member_that_stays_listed_gets_an_empty_response():
+    bench = make_cluster("a", "b")
+    bench.receive_message(make_request(bench, encode_leave(LeaveIntent(9, "b", prune=True))))
+    (response,) = [message for _, message in bench.take_datagrams() if isinstance(message, QueryResponse)]
+    assert (response.payload or b"", response.flags, bench.status("b")) == (b"", 0, "leaving")
+
+
 def test_a_ping_without_payload_is_only_acknowledged():
     bench = make_cluster("a")
     bench.receive_message(make_request(bench, None))
@@ -157,67 +383,3 @@ def test_a_ping_with_anything_else_is_refused(payload: bytes):
     with pytest.raises(WireError):
         bench.receive_message(make_request(bench, payload))
     assert bench.status("gone") == "failed" and bench.take_datagrams() == []
-
-
-# nodes that were cut off
-
-
-def forgotten(*names: str) -> SerfBench:
-    bench = SerfBench()
-    bench.member_joins("a")
-    for name in names:
-        bench.member_joins(name)
-        bench.member_goes_down(name)
-        bench.receive_message(encode_leave(LeaveIntent(9, name, prune=True)))
-    bench.drain_broadcasts()
-    return bench
-
-
-@pytest.mark.parametrize(
-    ("ltime", "left", "again"),
-    [(9, [], True), (10, [], False), (20, ["gone"], True)],
-    ids=["failed before", "failed since", "left"],
-)
-def test_a_member_that_a_peer_still_lists_is_pruned_again(ltime: int, left: list[str], again: bool):
-    bench = forgotten("gone")
-    peer_lists(bench, {"gone": ltime, "a": 1}, left)
-    assert prunes(bench) == []
-    bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
-    assert prunes(bench) == (["gone"] if again else [])
-
-
-def test_it_is_not_pruned_again_if_it_has_joined_meanwhile_or_another_node_was_first():
-    bench = forgotten("back", "done")
-    peer_lists(bench, {"back": 3, "done": 3}, [])
-    bench.member_joins("back")
-    bench.receive_message(encode_leave(LeaveIntent(30, "done", prune=True)))
-    bench.drain_broadcasts()
-    bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
-    assert prunes(bench) == [] and bench.status("back") == "alive"
-
-
-def test_a_peer_that_lists_many_causes_a_few_broadcasts_at_a_time():
-    names = [f"n{number}" for number in range(PRUNE_AGAIN_MAX + 8)]
-    bench = forgotten(*names)
-    for _ in range(2):
-        peer_lists(bench, dict.fromkeys(names, 1), names)
-    bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
-    assert sorted(prunes(bench)) == sorted(names[:PRUNE_AGAIN_MAX])
-
-
-def test_pruned_members_are_remembered_for_a_day_and_up_to_a_limit(monkeypatch):
-    monkeypatch.setattr(roster, "PRUNED_MAX", 2)
-    bench = forgotten("x", "y", "z")
-    assert list(bench.serf.roster.pruned) == ["y", "z"]
-    bench.run_until(bench.now + 24 * 3600 - 1)
-    assert bench.serf.roster.pruned
-    bench.run_until(bench.now + 20.0)
-    assert not bench.serf.roster.pruned
-
-
-def test_a_pruned_member_that_joins_again_is_alive_and_not_leaving():
-    bench = forgotten("gone")
-    bench.receive_message(encode_leave(LeaveIntent(9, "gone", prune=True)))  # late copies
-    bench.receive_message(encode_leave(LeaveIntent(10, "gone")))
-    bench.member_joins("gone")
-    assert bench.status("gone") == "alive"

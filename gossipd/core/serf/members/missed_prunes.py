@@ -1,0 +1,59 @@
+"""Repeats the prunes that a peer has missed.
+
+A node that was partitioned while a member was forgotten still lists the member when it comes back. Its first push/pull
+with a node that has pruned the member reveals this, and that node broadcasts the prune again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from random import Random
+
+from gossipd.core.effects import INFO, Effect, Notice
+from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.timers import Timer, Timers
+
+PRUNE_AGAIN_MAX = 100
+"""The number of members that are pruned again in one round. Others follow after later push/pulls."""
+
+PRUNE_AGAIN_DELAY_S = 2.0
+"""A prune is repeated after a random delay of one to two times this value.
+
+If the member is in fact alive, the delay gives it time to join. The delay is random so that, if several nodes noticed
+the same member, one of them goes first.
+"""
+
+
+class MissedPrunes:
+    """Compares the lists of peers with the members that this node has pruned."""
+
+    def __init__(self, roster: Roster, local_node: LocalNode, timers: Timers, rng: Random) -> None:
+        self._roster = roster
+        self._local_node = local_node
+        self._timers = timers
+        self._rng = rng
+        self._missed: dict[str, int] = {}  # The names to prune again, with the Lamport time of the last prune.
+
+    def on_peer_list(self, status_ltimes: Mapping[str, int], left: Collection[str], now: float) -> None:
+        """Schedule another prune for each pruned member that a peer still lists, unless the peer saw it join later.
+
+        The arguments come from the peer's push/pull: the status times of its members, and the names of those that left.
+        """
+        for name, pruned in self._roster.pruned.items():
+            if len(self._missed) >= PRUNE_AGAIN_MAX:
+                break
+            if name in status_ltimes and (name in left or status_ltimes[name] <= pruned.ltime):
+                self._missed[name] = pruned.ltime
+        if self._missed and Timer.PRUNE_AGAIN not in self._timers:
+            self._timers.set(Timer.PRUNE_AGAIN, now + PRUNE_AGAIN_DELAY_S * (1 + self._rng.random()))
+
+    def prune_again(self, now: float, out: list[Effect]) -> None:
+        """Broadcast the missed prunes again, unless the member has joined or another node has pruned it again."""
+        missed = self._missed
+        self._missed = {}
+        for name, ltime in missed.items():
+            pruned = self._roster.pruned.get(name)
+            if pruned is not None and pruned.ltime == ltime:
+                out.append(Notice(INFO, f"a node that was cut off still listed a pruned member, pruning again {name=}"))
+                self._local_node.broadcast_leave_intent(name, now, out, prune=True)
