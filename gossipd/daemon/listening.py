@@ -16,6 +16,7 @@ from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gos
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 _DNS_BIND_ADVICE: dict[int | None, str] = {
@@ -81,7 +82,10 @@ class ListeningSockets:
                 reason = (
                     f"the RPC socket {listener.path} was removed or replaced, so gossipctl and handlers cannot use it"
                 )
-                faults.report(listener, Fault(TroubleCause.SUBSYSTEM, reason, "run: systemctl restart gossipd"))
+                faults.report(
+                    listener,
+                    Fault(TroubleCause.SUBSYSTEM, reason, advise("run:", command("systemctl restart gossipd"))),
+                )
             else:
                 faults.clear(listener)
 

@@ -6,11 +6,11 @@ core/diagnosis/ finds the troubles of the cluster, and the daemon adds its own.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from gossipd.model.advice import advise
+from gossipd.model.advice import Advice, advice_text, advise
 
 NAMES_SHOWN = 3
 """The text of a trouble names at most this many members or addresses."""
@@ -144,19 +144,47 @@ def traits_of(cause: str) -> CauseTraits:
     return CAUSES.get(cause, CauseTraits())
 
 
-MAY_BE_GONE = (TroubleCause.CRASH, TroubleCause.DOWN)
-"""With these causes, nothing shows that the member still runs."""
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """What is wrong, in the words that follow the name of one member and, if they differ, the names of several."""
+
+    singular: str
+    plural: str = ""
+
+    @property
+    def for_several(self) -> str:
+        return self.plural or self.singular
+
+    def for_count(self, count: int) -> str:
+        """Return the form that follows the names of `count` members."""
+        return self.for_several if count > 1 else self.singular
+
+    def format(self, **values: object) -> Reason:
+        """Fill in both forms of a template, like `str.format`."""
+        return Reason(self.singular.format_map(values), self.plural.format_map(values))
+
+    def __add__(self, other: Reason) -> Reason:
+        return Reason(self.singular + other.singular, self.for_several + other.for_several)
 
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """One problem, with advice on how to fix it. The field names become keys in RPC replies."""
+    """One thing that is wrong, with advice on how to fix it. A client needs to take nothing from its sentences."""
 
     cause: TroubleCause
     members: tuple[str, ...]  # The affected members, or () if the trouble is with this machine.
     since: float  # The start of the trouble, in monotonic seconds.
     reason: str  # A description that is displayed after the members' names.
-    advice: str
+    advice_parts: Advice = ()
+    _: KW_ONLY
+    plural_reason: str = ""  # The description for a group of such troubles, if `reason` does not fit several members.
+    advice_member: str = ""  # The one member whose name or address the advice uses, if it does not fit all of them.
+    services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
+
+    @property
+    def advice(self) -> str:
+        """The advice as one sentence."""
+        return advice_text(self.advice_parts)
 
 
 def first_few(names: Sequence[str]) -> str:

@@ -125,5 +125,5 @@ FAULTS = {
         readdress, ["advertise"], ["advertise n1"], lambda world: world.readdress(SICK, "10.0.0.1")
     ),
     "another cluster": Fault(restart(cluster="other"), [], ["rejected n1"], restart(cluster="shop")),
-    "another key": Fault(restart(keys=(NEW_KEY,)), [], ["key n1"], restart(keys=(KEY,))),
+    "another key": Fault(restart(keys=(NEW_KEY,)), ["own key"], ["key n1"], restart(keys=(KEY,))),
 }

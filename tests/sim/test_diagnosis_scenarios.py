@@ -12,6 +12,7 @@ from gossipd.core.diagnosis.paths.on_demand import WAITING_MAX
 from gossipd.core.diagnosis.paths.path import PINGS_KEPT
 from gossipd.core.swim.config import PROFILES
 from gossipd.errors import CommandError
+from gossipd.model.advice import advise
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.sim.diagnosis import CheckCosts
 from tests.sim.faults import (
@@ -30,7 +31,7 @@ from tests.sim.faults import (
 from tests.sim.network import LinkFault
 from tests.sim.test_scenarios import passing_run
 
-HANDLER = Trouble(TroubleCause.HANDLER, (), 0.0, "handler 1 has failed twice", "advice for this machine only")
+HANDLER = Trouble(TroubleCause.HANDLER, (), 0.0, "handler 1 has failed twice", advise("advice for this machine only"))
 
 
 def test_every_member_names_the_machine_and_the_cause_until_the_repair():

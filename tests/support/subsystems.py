@@ -8,7 +8,7 @@ from gossipd.config.schema import Config
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import Permission
 from gossipd.daemon.address.learning import AddressLearner
-from gossipd.daemon.address.watcher import AddressMonitor
+from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
 from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.gossip.join import Joiner
@@ -74,7 +74,7 @@ def a_backend(engine: Engine, config: Config | None = None, tasks: Any = None, c
     tasks = NoTasks() if tasks is None else tasks
     settings = Settings(config, lambda: engine.tags)
     snapshot = SnapshotWriter(engine, None)
-    address = AddressMonitor(engine, config, lambda address: None)
+    address = AddressWatcher(engine, config, lambda address: None)
     learner = AddressLearner(engine, config, address)
     seeds = Seeds(engine, config.join, 7946)
     invitations = InvitationCommands(engine, connect, tasks, settings, seeds, snapshot, learner)

@@ -3,7 +3,7 @@
 Four rules decide what is reported:
 
 1. "All is well" needs proof. A node is `starting` until a member has listed and reached it.
-2. The path to a member is tested, and the first test that fails is reported with what was observed (verdicts.py).
+2. The path to a member is tested, and the first test that fails is reported with what was observed (results.py).
 3. Blame needs a control (blame.py).
 4. A member's own troubles are visible from every machine (hints.py).
 
@@ -21,15 +21,17 @@ from gossipd.core.addresses import Address
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.evidence.findings import REPORT_FRESH_S, Findings
 from gossipd.core.diagnosis.evidence.hints import TROUBLES_MAX, Hints
+from gossipd.core.diagnosis.evidence.key_mismatches import KeyMismatches
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Signs
-from gossipd.core.diagnosis.paths.background import REPEAT_INTERVALS_MAX, BackgroundChecks
+from gossipd.core.diagnosis.paths.background import REPEAT_INTERVALS_MAX, BackgroundTests
 from gossipd.core.diagnosis.paths.messages import Hint, PathReport, decode_hints
-from gossipd.core.diagnosis.paths.on_demand import OnDemandChecks, Targets
+from gossipd.core.diagnosis.paths.on_demand import OnDemandTests, Targets
 from gossipd.core.diagnosis.paths.path import Test, Trial
-from gossipd.core.diagnosis.paths.responder import CheckResponder
+from gossipd.core.diagnosis.paths.responder import PathResponder
 from gossipd.core.diagnosis.paths.tester import NEW_MEMBER_S, Tester
 from gossipd.core.diagnosis.rules.rules import Evidence, find_troubles
 from gossipd.core.effects import Effect
+from gossipd.core.failures import ExchangeFailure
 from gossipd.core.serf.members.name_conflict import NameConflict
 from gossipd.core.serf.members.rejoin import KnownMember
 from gossipd.core.serf.members.roster import Roster
@@ -37,14 +39,14 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.probe import Probe
 from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.swim.table import ALIVE, Member, Status
-from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
-from gossipd.core.wire.reasons import WRONG_LABEL
+from gossipd.core.wire.messages import Ack, Err, Message, Ping, PushPull
+from gossipd.core.wire.reasons import CLOSED, KEY_REASONS, RESET, WRONG_LABEL
 from gossipd.errors import CommandError
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 
 IDLE_TICK_S = 9.5
 """The background work runs with the prober's ticks, so that it needs no wake-up of its own. While there is nothing to
-check or to pass on, ticks are skipped for this long."""
+test or to pass on, ticks are skipped for this long."""
 OWN_TROUBLES_FRESH_S = 1.0
 """A report uses this machine's troubles as they were up to this long ago."""
 UNUSUAL_MAX = 8
@@ -66,7 +68,7 @@ _PING_WAS_LOST = (
 
 
 class Diagnosis:
-    """The state machine that checks paths, responds to the checks of others, and passes hints on."""
+    """The state machine that tests paths, responds to the tests of others, and passes hints on."""
 
     def __init__(self, memberlist: Memberlist, roster: Roster, name_conflict: NameConflict, rng: Random) -> None:
         self._memberlist = memberlist
@@ -77,17 +79,18 @@ class Diagnosis:
         self._rng = rng
         self.signs = Signs(memberlist.states)
         self.hints = Hints(memberlist.states, rng)
+        self._key_mismatches = KeyMismatches()
         self._tester = Tester(memberlist, self.signs, rng, self._on_report)
-        self._on_demand = OnDemandChecks(self._config, self._tester, self._choose_targets)
-        self._background = BackgroundChecks(memberlist, self._tester, self.hints, rng)
+        self._on_demand = OnDemandTests(self._config, self._tester, self._choose_targets)
+        self._background = BackgroundTests(memberlist, self._tester, self.hints, rng)
         self._findings = Findings(memberlist, roster, self._tester, self.signs, self._background.awaits_control)
-        self.responder = CheckResponder(memberlist, self.signs, rng, self._add_troubles)
+        self.responder = PathResponder(memberlist, self.signs, rng, self._add_troubles)
         self.own_troubles: OwnTroubles = tuple
         self.is_confirmed = False  # True once a member has pinged this node at its advertised address.
         self._own: tuple[Hint, ...] = ()
         self._own_read_at = -inf
         self._idle_until = -inf
-        self._next_self_check = -inf
+        self._next_self_test = -inf
         memberlist.prober.listeners.append(self._on_probe_ended)
         memberlist.prober.tick_listeners.append(self._on_tick)
 
@@ -99,15 +102,16 @@ class Diagnosis:
         return self._tester.first_contact == inf and self._memberlist.up_count() > 1
 
     def advance(self, now: float, out: list[Effect]) -> None:
-        """Take the next step of the thorough checks. Once the first member is known, ask it for a ping at once."""
+        """Take the next step of the thorough tests. Once the first member is known, ask it for a ping at once."""
         if self._has_first_contact():
             self._use_next_tick()
             self._on_tick(now, out)
         self._on_demand.advance(now, out)
 
     def _on_tick(self, now: float, out: list[Effect]) -> None:
-        """Renew the findings and hints, and send the trials of the background checks."""
+        """Renew the findings and hints, and send the trials of the background tests."""
         self.signs.now = now
+        self._key_mismatches.expire(self._memberlist.members.up, now)
         if self._has_first_contact():
             self._tester.first_contact = now
         if self._history.is_behind:
@@ -121,31 +125,31 @@ class Diagnosis:
         self.hints.replace_troubles(own_name, self._own_hints(now, IDLE_TICK_S), now)
         self.hints.expire(now)
         self._memberlist.outbox.set_hints(self.hints.encode_sample(now))
-        may_check = self._config.background_checks and not self._roster.leaving and self._memberlist.up_count() > 1
-        if may_check and not self._history.late_timers and not self._on_demand.is_running:
-            self._check_this_node(now, out)
+        may_test = self._config.background_checks and not self._roster.leaving and self._memberlist.up_count() > 1
+        if may_test and not self._history.late_timers and not self._on_demand.is_running:
+            self._test_this_node(now, out)
             self._background.advance(now, out)
-        if self.hints or self._background.is_busy or (may_check and not self.is_confirmed):
+        if self.hints or self._background.is_busy or (may_test and not self.is_confirmed):
             self._use_next_tick()
 
     def _use_next_tick(self) -> None:
         self._idle_until = -inf
 
-    def _check_this_node(self, now: float, out: list[Effect]) -> None:
+    def _test_this_node(self, now: float, out: list[Effect]) -> None:
         """Find out whether members reach this node, if none has yet or if a hint names it."""
         if not self.is_confirmed and now < self._tester.first_contact + NEW_MEMBER_S:
             self._background.request_ping(now, out)
-        elif (not self.is_confirmed or self.hints.suggests_testing(self._config.name)) and now >= self._next_self_check:
-            self._next_self_check = now + REPEAT_INTERVALS_MAX * self._config.probe_interval_s
-            self._background.check_this_node(now)
+        elif (not self.is_confirmed or self.hints.suggests_testing(self._config.name)) and now >= self._next_self_test:
+            self._next_self_test = now + REPEAT_INTERVALS_MAX * self._config.probe_interval_s
+            self._background.test_this_node(now)
 
     def _own_hints(self, now: float, fresh_s: float = OWN_TROUBLES_FRESH_S) -> tuple[Hint, ...]:
-        """Return this machine's troubles, one for each cause. A pending restart comes last, since it is harmless."""
+        """Return this machine's troubles, one for each cause. Harmless ones come last."""
         if now >= self._own_read_at + fresh_s:
             self._own_read_at = now
             by_cause: dict[TroubleCause, Hint] = {}
             with self._memberlist.states.guard:
-                for trouble in sorted(self.own_troubles(), key=lambda trouble: trouble.cause is TroubleCause.RESTART):
+                for trouble in sorted(self.own_troubles(), key=lambda trouble: traits_of(trouble.cause).is_harmless):
                     by_cause.setdefault(trouble.cause, Hint("", trouble.cause, trouble.reason, now - trouble.since))
             self._own = tuple(by_cause.values())[:TROUBLES_MAX]
         return self._own
@@ -154,13 +158,13 @@ class Diagnosis:
         """Discard all observations, because they were made with this node's former address."""
         self._tester.paths.clear()
         self.is_confirmed = False
-        self._next_self_check = -inf
+        self._next_self_test = -inf
         self._tester.first_contact = inf
 
     # Commands
 
-    def check_paths(self, command: CheckPaths, id: int, now: float) -> None:
-        """Schedule a round of checks for a command. Raises CommandError."""
+    def test_paths(self, command: CheckPaths, id: int, now: float) -> None:
+        """Schedule a round of tests for a command. Raises CommandError."""
         names = tuple(dict.fromkeys(command.names))
         if len(names) > UNUSUAL_MAX:
             raise CommandError(f"at most {UNUSUAL_MAX} members can be tested at once, not {len(names)}")
@@ -218,19 +222,24 @@ class Diagnosis:
 
     def troubles(
         self,
-        key_mismatches: Mapping[str, tuple[float, bool]],
+        foreign: Mapping[str, tuple[float, bool]],
         missing: Mapping[str, KnownMember],
         isolated_since: float | None,
         now: float,
     ) -> list[Trouble]:
-        """Return the troubles of the cluster. The arguments are the parts of `Evidence` that others have gathered."""
+        """Return the troubles of the cluster. The arguments are the parts of `Evidence` that others have gathered.
+
+        `foreign` has the key mismatches that the program has noticed itself.
+        """
+        self._key_mismatches.expire(self._memberlist.members.up, now)
+        key_mismatches = {**self._key_mismatches.hosts(), **foreign}
         local = self._memberlist.local
         evidence = Evidence(
             local=local,
             history=self._history,
             others=[member for member in self._memberlist.members.up if member is not local],
             failed=list(self._roster.failed.values()),
-            suspects=self._findings.suspects(now),
+            findings=self._findings.of_members(now),
             newcomers=self._findings.newcomers(now),
             reported=self.hints.troubles_of_others(),
             between_others=self._findings.between_others(now),
@@ -313,7 +322,7 @@ class Diagnosis:
             self._on_demand.on_response(now)
 
     def on_ack(self, ack: Ack, now: float) -> bool:
-        """Handle an ack, and return False if it does not belong to a check."""
+        """Handle an ack, and return False if it does not belong to a test."""
         if not self._tester.on_ack(ack, now):
             return False
         self._on_demand.on_response(now)
@@ -336,6 +345,31 @@ class Diagnosis:
                 path.incoming_tcp.pass_all(now)
         self._on_demand.on_response(now)
 
+    def on_exchange_done(
+        self, peer: Address, reply: Message | None, failure: ExchangeFailure | None, now: float
+    ) -> None:
+        """Observe the end of a connection that this node has opened to `peer`."""
+        if reply is not None:
+            self.on_stream(reply, peer, now)
+        if isinstance(reply, Err):
+            failure = ExchangeFailure.remote_error(reply.error)
+        if failure is not None and failure.is_key_mismatch:
+            self._key_mismatches.note(peer[0], now, dialled=True)
+
+    def on_packet_rejected(self, source: Address, reason: str, now: float) -> None:
+        """Observe a packet that this node has rejected, or one of whose messages it has rejected."""
+        self.signs.note_packet(source, now, reason)
+        if reason in KEY_REASONS:
+            self._key_mismatches.note(source[0], now)
+
+    def on_stream_rejected(self, source: Address, reason: str) -> None:
+        """Observe a connection whose request this node has rejected. `Node.stream_failed` is not given the time."""
+        if reason in (CLOSED, RESET):  # A port scan or a load balancer's health check ends like this.
+            return
+        self.signs.note_stream(source, self.signs.now, reason)
+        if reason in KEY_REASONS:
+            self._key_mismatches.note(source[0], self.signs.now)
+
     def on_port_refused(self, to: Address, now: float) -> None:
         """Record that the UDP port at `to` was refused."""
         for path in self._tester.paths_at(to):
@@ -353,7 +387,7 @@ class Diagnosis:
             self.hints.replace_troubles(name, report.troubles, now)
 
     def _on_probe_ended(self, probe: Probe, result: ProbeResult, now: float) -> None:
-        """Use a probe as a trial or as a reason for a check. Probes during a stall of this process are ignored."""
+        """Use a probe as a trial or as a reason for tests. Probes during a stall of this process are ignored."""
         member = probe.member
         if result is ProbeResult.ACKED:
             self._findings.note_timely_ack(member.name, now)
@@ -380,4 +414,4 @@ class Diagnosis:
             path.pings.add(trial)
         if path.finding is not None and path.finding.test is Test.PING:
             path.finding = None
-        self._tester.conclude(path, [self._tester.judge(path, sent, now, acks_needed=1).verdict(Test.DELAY)], now)
+        self._tester.conclude(path, [self._tester.judge(path, sent, now, acks_needed=1).result(Test.DELAY)], now)

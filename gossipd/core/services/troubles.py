@@ -5,24 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from gossipd.core.diagnosis.rules.advice import ASK_MEMBER, shell_word
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
+from gossipd.model.advice import Advice, advise, command, shell_word
 from gossipd.model.services.catalog import Catalog, Instance
 from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
-from gossipd.model.troubles import Trouble, TroubleCause, first_few
+from gossipd.model.troubles import Reason, Trouble, TroubleCause, first_few
 
 TROUBLES_MAX = 32
-"""At most this many troubles concern services, because members can announce any number of services and reasons."""
+"""At most this many troubles concern services, because members can announce any number of services and reasons.
+The rest is summarized in one trouble for each cause, which still names all of its services."""
 
 _BY_IMPORTANCE = (TroubleCause.OUTAGE, TroubleCause.SERVICE, TroubleCause.DRAINED)
+_SUMMARIES = {
+    TroubleCause.OUTAGE: "further services have no instance that is up",
+    TroubleCause.SERVICE: "further instances are down",
+    TroubleCause.DRAINED: "further instances are drained",
+}
 
 
 class Explanation(NamedTuple):
     """What this machine knows about one of its own services that is down, beyond the reason in its tag."""
 
     text: str
-    advice: str
+    advice: Advice
 
 
 class _Group(NamedTuple):
@@ -51,13 +57,11 @@ def service_troubles(
         for group in _groups(catalog.instances(name), own_name if name in explanations else None, sees_cluster)
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))
-    shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - 1]
+    shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - len(_BY_IMPORTANCE)]
     troubles = [_trouble(group, own_name, explanations, min(map(since, group.instances))) for group in shown]
-    if rest := [instance for group in groups[len(shown) :] for instance in group.instances]:
-        members = tuple(sorted({instance.member.name for instance in rest}))
-        reason = f"further instances are not up: {first_few(sorted({instance.service for instance in rest}))}"
-        cause = groups[len(shown)].cause
-        troubles.append(Trouble(cause, members, min(map(since, rest)), reason, "run: gossipctl services"))
+    for cause in _BY_IMPORTANCE:
+        if rest := [one for group in groups[len(shown) :] if group.cause is cause for one in group.instances]:
+            troubles.append(_summary(cause, rest, min(map(since, rest))))
     return troubles
 
 
@@ -87,23 +91,47 @@ def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_c
 def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanation], since: float) -> Trouble:
     """Put a group into words."""
     first = group.instances[0]
-    service = first.service
     members = tuple(instance.member.name for instance in group.instances)
-    there = shell_word(first.member.name)
-    if first.state is ServiceState.DRAINED:
-        place = "" if members == (own_name,) else f"on {there}, "
-        which = "" if decode_tags(first.member.meta).get(DRAIN_ALL) == YES else f" {service}"
-        advice = f"{place}run: gossipctl undrain{which}"
-        return Trouble(group.cause, members, since, f"{service} is drained", advice)
-    if first.state is ServiceState.FAILED:
-        text, advice = "its member has failed", f"run: gossipctl services {service}"
-    elif members == (own_name,) and service in explanations:
-        text, advice = explanations[service]
-    elif members == (own_name,):
-        text, advice = describe_reason(first.reason), f"run: gossipctl services {service}; gossipctl tags list"
-    else:
-        text, advice = describe_reason(first.reason), ASK_MEMBER.format(name=there)
-    reason = f"{service} is down: {text}" if text else f"{service} is down"
+    is_here = members == (own_name,)
+    reason, advice = _describe(first, is_here, explanations)
     if group.cause is TroubleCause.OUTAGE:
-        reason += "; no instance is up"
-    return Trouble(group.cause, members, since, reason, advice)
+        reason += Reason("; no instance is up")
+    return Trouble(
+        group.cause,
+        members,
+        since,
+        reason.for_count(len(members)),
+        advice,
+        plural_reason=reason.for_several,
+        advice_member="" if is_here or first.state is ServiceState.FAILED else first.member.name,
+        services=(first.service,),
+    )
+
+
+def _describe(
+    instance: Instance[Member], is_here: bool, explanations: Mapping[str, Explanation]
+) -> tuple[Reason, Advice]:
+    """Return the reason and the advice for an instance that is not up. `is_here` means that only this node has it."""
+    service = instance.service
+    run_there = "run:" if is_here else f"on {shell_word(instance.member.name)}, run:"
+    if instance.state is ServiceState.DRAINED:
+        which = "" if decode_tags(instance.member.meta).get(DRAIN_ALL) == YES else f" {service}"
+        return Reason(f"{service} is drained"), advise(run_there, command(f"gossipctl undrain{which}"))
+    if instance.state is ServiceState.FAILED:
+        reason = Reason(f"{service} is down: its member has failed", f"{service} is down: these members have failed")
+        return reason, advise("run:", command(f"gossipctl services {service}"))
+    if is_here and service in explanations:
+        text, advice = explanations[service]
+    else:
+        text = describe_reason(instance.reason)
+        line = f"gossipctl services {service}; gossipctl tags list" if is_here else "gossipctl status"
+        advice = advise(run_there, command(line))
+    return Reason(f"{service} is down: {text}" if text else f"{service} is down"), advice
+
+
+def _summary(cause: TroubleCause, instances: list[Instance[Member]], since: float) -> Trouble:
+    """Return one trouble for the instances for which there is no room."""
+    members = tuple(sorted({instance.member.name for instance in instances}))
+    services = tuple(sorted({instance.service for instance in instances}))
+    reason = f"{_SUMMARIES[cause]}: {first_few(services)}"
+    return Trouble(cause, members, since, reason, advise("run:", command("gossipctl services")), services=services)

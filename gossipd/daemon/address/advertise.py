@@ -79,10 +79,10 @@ def drop_loopback_advertise(config: Config) -> Config:
     advertise_ip = resolve(advertise, DEFAULT_PORT)[0]
     if not is_loopback(advertise_ip):
         return config
-    problem = f"network.advertise: {advertise} resolves to {advertise_ip}, which other machines cannot reach"
+    mistake = f"network.advertise: {advertise} resolves to {advertise_ip}, which other machines cannot reach"
     if advertise_port != bind_port:
-        raise GossipdError(f"{problem}: use this machine's IP address instead of its name")
-    log.warning("%s: ignoring this setting", problem)
+        raise GossipdError(f"{mistake}: use this machine's IP address instead of its name")
+    log.warning("%s: ignoring this setting", mistake)
     return replace(config, network=replace(config.network, advertise=""))
 
 

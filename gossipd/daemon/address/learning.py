@@ -9,7 +9,7 @@ shows that it is useless:
 * The peer lists this node at the other address, whose interface came up only after the daemon had started.
 * An invitation came from a machine that has that address too, or an invitee arrived at the other address, although it
   tries the advertised one first.
-* This node reaches the members, but none reaches it, in path checks that go on for GRACE_S. They run while no member
+* This node reaches the members, but none reaches it, in path tests that go on for GRACE_S. They run while no member
   has confirmed the node yet, and when members report that they cannot reach it or list it as failed.
 
 The first three take effect before the member lists are merged, so the wrong address does not spread. The node never
@@ -28,18 +28,18 @@ from gossipd.core.commands import CheckPaths, Join, PathResult
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.daemon.address.advertise import ROUTED_MEMBERS_MAX, Advertised, may_choose_address
 from gossipd.daemon.address.candidates import Drawback, lasting_candidate, ranked_candidates
-from gossipd.daemon.address.watcher import AddressMonitor
+from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS, passed_any
 from gossipd.daemon.net.contacts import Contact
 from gossipd.daemon.net.interfaces import own_hosts, route_source
 from gossipd.model.troubles import TroubleCause
 
-GRACE_S = 1.5  # Members have this long to admit a new node before a failed check counts against its address.
-RECHECK_PAUSE_S = 0.25
+GRACE_S = 1.5  # Members have this long to admit a new node before a failed path test counts against its address.
+RETEST_PAUSE_S = 0.25
 ALTERNATIVES_MAX = 3  # An invitation has at most this many addresses besides the advertised one.
 REVIEW_INTERVAL_S = 5.0  # The members' reports are looked at this often.
-BACKOFF_MAX_S = 600.0  # After each check that finds the address usable, the pause before the next doubles up to this.
+BACKOFF_MAX_S = 600.0  # After each test that finds the address usable, the pause before the next doubles up to this.
 INCOMING_TESTS = ("incoming udp", "incoming tcp")
 UNREACHABLE_CAUSES = (TroubleCause.ADVERTISE, TroubleCause.UNLISTED)
 
@@ -47,12 +47,12 @@ UNREACHABLE_CAUSES = (TroubleCause.ADVERTISE, TroubleCause.UNLISTED)
 class AddressLearner:
     """Watches the node's contacts with peers, and moves the node when they show that its address is useless."""
 
-    def __init__(self, engine: Engine, config: Config, monitor: AddressMonitor) -> None:
+    def __init__(self, engine: Engine, config: Config, watcher: AddressWatcher) -> None:
         self._engine = engine
-        self._monitor = monitor
+        self._watcher = watcher
         self._config = config
         self._abandoned_hosts: set[str] = set()
-        self._doubt: Contact | None = None  # This is the latest contact that calls for path checks.
+        self._doubt: Contact | None = None  # This is the latest contact that calls for path tests.
         self._has_doubt = trio.Event()
         self._next_review = 0.0
 
@@ -71,14 +71,14 @@ class AddressLearner:
                 await self._has_doubt.wait()
                 contact = self._doubt
                 self._has_doubt = trio.Event()
-                if contact is not None and await self._stands_check(contact):
+                if contact is not None and await self._passes_tests(contact):
                     await trio.sleep(backoff_s)
                     backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
                     if self._engine.node.is_confirmed:
                         self._has_doubt = trio.Event()  # A doubt that persists is raised again.
 
     def review(self) -> None:
-        """Start path checks if members report that they cannot reach this node. The next contact may be 30 s away."""
+        """Start path tests if members report that they cannot reach this node. The next contact may be 30 s away."""
         now = self._engine.clock()
         if now < self._next_review or not self._may_move:
             return
@@ -113,7 +113,7 @@ class AddressLearner:
                 self._move_to(better, "the inviting machine has {} too")
 
     def _on_contact(self, contact: Contact) -> None:
-        """Move this node if the contact shows that its address is useless, or start path checks if it may be."""
+        """Move this node if the contact shows that its address is useless, or start path tests if it may be."""
         node = self._engine.node
         if contact.local_host in ("", node.address[0]):
             return
@@ -173,23 +173,23 @@ class AddressLearner:
         troubles = node.troubles({}, now)
         return any(trouble.cause in UNREACHABLE_CAUSES and not trouble.members for trouble in troubles)
 
-    async def _stands_check(self, contact: Contact) -> bool:
-        """Check the paths, and return True if a member reaches this node. If none does, move to where `contact` was."""
+    async def _passes_tests(self, contact: Contact) -> bool:
+        """Test the paths, and return True if a member reaches this node. If none does, move to where `contact` was."""
         engine = self._engine
         if not self._better_address(contact.local_host, contact.peer):
             return False
-        checked_address = engine.node.address
+        tested_address = engine.node.address
         grace_ends = trio.current_time() + GRACE_S
         while True:
             reply = await engine.run_command(CheckPaths())
             results = reply.result if isinstance(reply.result, list) else []
-            if engine.node.address != checked_address:
+            if engine.node.address != tested_address:
                 return False
             if any(map(_reaches_this_node, results)):
                 return True
             if trio.current_time() >= grace_ends:
                 break
-            await trio.sleep(RECHECK_PAUSE_S)
+            await trio.sleep(RETEST_PAUSE_S)
         # If this node reaches no member either, the network is down, which says nothing about the address. An address
         # that has worked before is given up only if no member is out of reach, since one may depend on it.
         reached = [passed_any(result, *OUTGOING_TESTS) for result in results]
@@ -216,7 +216,7 @@ class AddressLearner:
         """Give up the current address for good. In `reason`, {} stands for that address."""
         current = self._engine.node.address[0]
         self._abandoned_hosts.add(current)
-        self._monitor.settle_at(Advertised(better.address, f"{better.origin}; {reason.format(current)}"))
+        self._watcher.settle_at(Advertised(better.address, f"{better.origin}; {reason.format(current)}"))
 
     def _is_ipv4_only(self) -> bool:
         """Return True if the gossip sockets receive nothing by IPv6."""

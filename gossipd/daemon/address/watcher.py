@@ -21,15 +21,18 @@ from gossipd.daemon.address.advertise import (
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.net.interfaces import default_route_sources, is_local_ip, own_hosts
 from gossipd.errors import GossipdError
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 
 POLL_INTERVAL_S = 1.0  # Listing the machine's addresses takes only 0.1 ms.
 
+_SHOW_ADDRESSES = advise("run:", command("ip addr"))
+
 log = logging.getLogger("gossipd.address")
 
 
-class AddressMonitor:
-    """Checks that the machine still has the node's address, and finds another one if it does not."""
+class AddressWatcher:
+    """Watches the node's address, and finds another one if the machine loses it."""
 
     def __init__(
         self,
@@ -60,14 +63,14 @@ class AddressMonitor:
     def troubles(self, now: float) -> list[Trouble]:
         """Return a trouble if the machine has no usable address, or has lost one that the settings name."""
         if self.waiting_for:
-            return [Trouble(TroubleCause.ADDRESS, (), now, f"waiting for {self.waiting_for}", "run: ip addr")]
+            return [Trouble(TroubleCause.ADDRESS, (), now, f"waiting for {self.waiting_for}", _SHOW_ADDRESSES)]
         return [
             Trouble(
                 TroubleCause.ADDRESS,
                 (),
                 now,
                 f"no longer has the address {host}, which {setting} names",
-                f"run: ip addr; then restore the address, or change {setting} and restart gossipd",
+                advise(*_SHOW_ADDRESSES, f"then restore the address, or change {setting} and restart gossipd"),
             )
             for host, setting in self._lost_hosts().items()
         ]

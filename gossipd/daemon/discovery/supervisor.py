@@ -11,6 +11,7 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import open_tasks
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 if TYPE_CHECKING:
@@ -36,7 +37,9 @@ class DiscoverySupervisor:
         if self._settings.config.discovery.cluster and engine.has_address.is_set():
             problem = self._driver.problem() if self._driver else "it has not started"
         if problem and not engine.life.end_requested.is_set():
-            advice = "check the [discovery] settings; run: gossipctl discover; ip addr; journalctl -eu gossipd"
+            advice = advise(
+                "check the [discovery] settings; run:", command("gossipctl discover; ip addr; journalctl -eu gossipd")
+            )
             fault = Fault(TroubleCause.SUBSYSTEM, f"mDNS discovery does not work: {problem}", advice)
             engine.faults.report(self, fault, after_s=PROBLEM_GRACE_S)
         else:

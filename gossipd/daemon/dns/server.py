@@ -24,6 +24,7 @@ from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_addre
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 TURN_S = 0.005  # After answering datagrams for this long, the server lets other tasks run.
@@ -69,7 +70,7 @@ class NameServer:
         host = self._udp.address[0]
         if not is_loopback(host) and is_address_missing(host):
             reason = f"the name server cannot be reached, because the machine has lost the address {host}"
-            fault = Fault(TroubleCause.SUBSYSTEM, reason, "check dns.bind; run: ip addr")
+            fault = Fault(TroubleCause.SUBSYSTEM, reason, advise("check dns.bind; run:", command("ip addr")))
             self._engine.faults.report(self, fault, after_s=ADDRESS_GRACE_S)
         else:
             self._engine.faults.clear(self)

@@ -22,6 +22,7 @@ from itertools import pairwise
 from math import inf
 
 from gossipd.core.guard import Guard
+from gossipd.model.advice import Advice, advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 
 RECURRENCE_WINDOW_S = 300.0  # Failures count as recurring if they happen within this time.
@@ -29,11 +30,11 @@ RECURRENCES_KEPT = 8  # Only this many recent failures of one kind decide when t
 QUIET_MIN_S = 30.0  # A recurring fault lasts at least this long after its last failure.
 ACCEPT_GRACE_S = 2.0  # Accepting may fail for this long, and the fault ends this long after the last failure.
 
-_RESTART = "run: journalctl -eu gossipd; systemctl restart gossipd"
+_RESTART = advise("run:", command("journalctl -eu gossipd; systemctl restart gossipd"))
 _SHORTAGES = {
-    errno.EMFILE: ("gossipd has no free file descriptors", "run: prlimit -n -p {pid}; ls -l /proc/{pid}/fd"),
-    errno.ENFILE: ("the machine has no free file descriptors", "run: sysctl fs.file-nr"),
-    errno.ENOMEM: ("gossipd cannot allocate memory", "run: free -h; systemctl status gossipd"),
+    errno.EMFILE: ("gossipd has no free file descriptors", "prlimit -n -p {pid}; ls -l /proc/{pid}/fd"),
+    errno.ENFILE: ("the machine has no free file descriptors", "sysctl fs.file-nr"),
+    errno.ENOMEM: ("gossipd cannot allocate memory", "free -h; systemctl status gossipd"),
 }
 
 
@@ -47,7 +48,8 @@ class Fault:
 
     cause: TroubleCause
     reason: str
-    advice: str
+    advice: Advice
+    services: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -118,7 +120,10 @@ class Faults:
         for entry in self._entries.values():
             if entry.shown_from <= now:
                 starts.setdefault(entry.fault, entry.since)
-        return [Trouble(fault.cause, (), since, fault.reason, fault.advice) for fault, since in starts.items()]
+        return [
+            Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services)
+            for fault, since in starts.items()
+        ]
 
 
 def quiet_time_s(moments: Sequence[float]) -> float:
@@ -133,8 +138,8 @@ def shortage_fault(error: BaseException) -> Fault | None:
         number = errno.ENOMEM
     if number is None or number not in _SHORTAGES:
         return None
-    reason, advice = _SHORTAGES[number]
-    return Fault(TroubleCause.RESOURCES, reason, advice.format(pid=os.getpid()))
+    reason, line = _SHORTAGES[number]
+    return Fault(TroubleCause.RESOURCES, reason, advise("run:", command(line.format(pid=os.getpid()))))
 
 
 def report_accept_failure(faults: Faults, what: str, error: OSError) -> None:

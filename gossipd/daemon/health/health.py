@@ -17,50 +17,25 @@ import trio
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.failures import JoinFailure
-from gossipd.daemon.address.watcher import AddressMonitor
+from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, shortage_fault
 from gossipd.daemon.log.member_events import log_troubles
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.settings.settings import Settings
-from gossipd.model.troubles import Trouble, TroubleCause, first_few
+from gossipd.model.advice import Advice, advise, command
+from gossipd.model.troubles import Trouble, TroubleCause, first_few, traits_of
 
 POLL_INTERVAL_S = 5.0  # The troubles are compared this often, to log those that began or ended.
 TROUBLES_SHOWN = 3  # The status line names at most this many troubles.
 STARTING_MAX_S = 15.0  # After searching in vain for this long, a node reports that even if attempts are still running.
 DISCOVERY_START_S = 3.0  # A node that mDNS has led to no other node in this time is taken to be the first one.
 
-# These troubles are not logged here. Most are logged already, as member events or by the code that notices them.
-NOT_LOGGED = (
-    TroubleCause.CRASH,
-    TroubleCause.DOWN,
-    TroubleCause.SPLIT,
-    TroubleCause.ISOLATED,
-    TroubleCause.UNKNOWN,
-    TroubleCause.SEEDS,
-    TroubleCause.STARTING,
-    TroubleCause.SERVICE,
-    TroubleCause.OUTAGE,
-    TroubleCause.DRAINED,
-)
-# Each of these troubles explains why this node is alone, so the seeds are not reported as well.
-EXPLAIN_FAILING_SEEDS = (
-    TroubleCause.ADDRESS,
-    TroubleCause.ADVERTISE,
-    TroubleCause.ISOLATED,
-    TroubleCause.KEY,
-    TroubleCause.OWN_FIREWALL,
-    TroubleCause.OWN_KEY,
-    TroubleCause.REJECTED,
-    TroubleCause.UNLISTED,
-    TroubleCause.UNREACHABLE,
-)
-
 _BROADCASTS_DROPPED = Fault(
     TroubleCause.RESOURCES,
     "events or queries are dropped, because they are sent faster than gossip can spread them",
-    "send fewer of them; to see them, run: gossipctl events",
+    advise("send fewer of them; to see them, run:", command("gossipctl events")),
 )
 
 
@@ -72,7 +47,7 @@ class Health:
         engine: Engine,
         settings: Settings,
         seeds: Seeds,
-        address: AddressMonitor,
+        address: AddressWatcher,
         service_troubles: Callable[[], Sequence[Trouble]],
     ) -> None:
         self._service_troubles = service_troubles
@@ -93,14 +68,14 @@ class Health:
         now = engine.clock()
         troubles = self._local_troubles(now)
         with engine.guard:  # A bug in the diagnosis must not end the daemon.
-            diagnosed = engine.node.troubles(engine.log.key_mismatches(now), now)
+            diagnosed = engine.node.troubles({}, now)
             # The core may see the symptoms of a trouble that the daemon knows first-hand, such as a crash loop.
             known = {(trouble.cause, members) for trouble in troubles for members in ((), (engine.node.name,))}
             if (TroubleCause.ADDRESS, ()) in known:
                 known.add((TroubleCause.ADVERTISE, ()))
             troubles += [trouble for trouble in diagnosed if (trouble.cause, trouble.members) not in known]
         alone = self._alone_trouble(now)
-        if alone and not any(trouble.cause in EXPLAIN_FAILING_SEEDS for trouble in troubles):
+        if alone and not any(traits_of(trouble.cause).prevents_joining for trouble in troubles):
             troubles.append(alone)
         troubles = self._with_start_times(_without_symptoms_of_shortages(troubles), now)
         with engine.guard:
@@ -115,7 +90,7 @@ class Health:
         seen: Counter[TroubleCause] = Counter()
         ranked = []
         for trouble in self._local_troubles(self._engine.clock()):
-            ranked.append(((trouble.cause is TroubleCause.RESTART, seen[trouble.cause]), trouble))
+            ranked.append(((traits_of(trouble.cause).is_harmless, seen[trouble.cause]), trouble))
             seen[trouble.cause] += 1
         return [trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0])]
 
@@ -123,11 +98,14 @@ class Health:
         """Return the faults of the subsystems, and the troubles with this machine's name, settings and address."""
         troubles = self._engine.faults.troubles()
         if conflict := self._engine.node.name_conflict:
-            advice = "stop the other node, or run: hostnamectl set-hostname NAME; systemctl restart gossipd"
+            advice = advise(
+                "stop the other node, or run:", command("hostnamectl set-hostname NAME; systemctl restart gossipd")
+            )
             troubles.append(Trouble(TroubleCause.NAME, (), now, conflict, advice))
         if names := self._settings.needing_restart():
             reason = f"{', '.join(names)}: changed, but not in effect until a restart"
-            troubles.append(Trouble(TroubleCause.RESTART, (), now, reason, "run: systemctl restart gossipd"))
+            advice = advise("run:", command("systemctl restart gossipd"))
+            troubles.append(Trouble(TroubleCause.RESTART, (), now, reason, advice))
         return troubles + self._address.troubles(now)
 
     def _check_descriptors(self) -> None:
@@ -169,7 +147,8 @@ class Health:
         targets = first_few(untried) or "its cluster"
         if is_trying and now < self._searching_since + STARTING_MAX_S:
             reason = f"alone, still trying to join {targets}"
-            return Trouble(TroubleCause.STARTING, (), now, reason, "to wait for it, run: gossipctl status --wait 30s")
+            advice = advise("to wait for it, run:", command("gossipctl status --wait 30s"))
+            return Trouble(TroubleCause.STARTING, (), now, reason, advice)
         reason = f"alone, cannot join {first_few(failures) or f'{targets} (no response yet)'}"
         return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice([*searched]))
 
@@ -182,13 +161,13 @@ class Health:
             if failure is not None
         ]
 
-    def _join_advice(self, addresses: Sequence[Address]) -> str:
+    def _join_advice(self, addresses: Sequence[Address]) -> Advice:
         """Return what to check if these addresses cannot be joined. Without any, no seed could be resolved."""
         if not addresses:
-            return "check join.seeds, and that this machine can resolve them"
+            return advise("check join.seeds, and that this machine can resolve them")
         ports = first_few([str(port) for port in sorted({port for _, port in addresses})])
         seeds = "join.seeds, " if self._settings.config.join.seeds else ""
-        return (
+        return advise(
             f"check {seeds}that gossipd runs there with the same network.cluster and encryption.label, "
             f"and that port {ports} is open for TCP and UDP"
         )
@@ -209,7 +188,7 @@ class Health:
         """Log each trouble when it begins and when it ends, until the daemon stops."""
         previous: list[Trouble] = []
         while not self._engine.life.end_requested.is_set():
-            current = [trouble for trouble in self.troubles() if trouble.cause not in NOT_LOGGED]
+            current = [trouble for trouble in self.troubles() if traits_of(trouble.cause).is_logged]
             log_troubles(previous, current)
             previous = current
             await trio.sleep(POLL_INTERVAL_S)

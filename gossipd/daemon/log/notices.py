@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import dataclass
 
 from gossipd.core.addresses import format_address
 from gossipd.core.effects import DEBUG, Notice, Rejected
@@ -12,7 +11,6 @@ from gossipd.core.guard import raise_location
 from gossipd.core.wire.reasons import (
     CLOSED,
     DECRYPT_FAILED,
-    KEY_REASONS,
     NO_KEY,
     OTHER_CLUSTER,
     PLAINTEXT_REFUSED,
@@ -25,8 +23,6 @@ from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
 HINT_INTERVAL_S = 60.0  # A peer whose settings differ from ours is logged once in this time.
 INTERNAL_ERROR_INTERVAL_S = 60.0  # A traceback from one place in the code is logged once in this time.
-KEY_MISMATCH_KEPT_S = 60.0  # A host's key mismatch is forgotten this long after its last message.
-HOSTS_MAX = 64  # Key mismatches are remembered for at most this many hosts.
 
 _CLOSED_HINT = "the peer closed the connection without an error, which may mean that encryption.label differs"
 _HINTS = {
@@ -71,48 +67,18 @@ def describe_failure(failure: ExchangeFailure) -> str:
             return failure_hint(failure) or str(failure)[:PEER_TEXT_MAX]
 
 
-@dataclass(slots=True)
-class _KeyMismatch:
-    """When a host was first and last seen with a different key, and whether this node had connected to it."""
-
-    first_seen: float
-    last_seen: float
-    dialled: bool = False
-
-
 class NodeLog:
-    """Writes the rate-limited log lines of one node, and remembers which hosts have a different encryption key."""
+    """Writes the rate-limited log lines of one node."""
 
     def __init__(self) -> None:
         self._rejections = Throttle()
         self._hints = Throttle(HINT_INTERVAL_S)
         self._notices = Throttle()
         self._errors = Throttle(INTERNAL_ERROR_INTERVAL_S)
-        self._key_mismatches: dict[str, _KeyMismatch] = {}
-
-    def key_mismatches(self, now: float) -> dict[str, tuple[float, bool]]:
-        """Return, for each host that recently had a different key, since when and whether this node dialled it."""
-        self._key_mismatches = {
-            host: seen for host, seen in self._key_mismatches.items() if now < seen.last_seen + KEY_MISMATCH_KEPT_S
-        }
-        return {host: (seen.first_seen, seen.dialled) for host, seen in self._key_mismatches.items()}
-
-    def clear_key_mismatch(self, host: str) -> None:
-        """Forget a host's key mismatch, because a member has joined from that host."""
-        self._key_mismatches.pop(host, None)
-
-    def note_key_mismatch(self, host: str, now: float, dialled: bool = False) -> None:
-        """Remember that `host` has a different key. `dialled` is True if this node had connected to it."""
-        if host in self._key_mismatches or len(self._key_mismatches) < HOSTS_MAX:
-            seen = self._key_mismatches.setdefault(host, _KeyMismatch(now, now))
-            seen.last_seen = now
-            seen.dialled = seen.dialled or dialled
 
     def rejected(self, rejected: Rejected, now: float) -> None:
         """Log rejected input: once a second for each reason, and once a minute for a host with mismatched settings."""
         host = rejected.source[0]
-        if rejected.reason in KEY_REASONS:
-            self.note_key_mismatch(host, now)
         hint = mismatch_hint(rejected.reason, rejected.detail)
         hint_key = f"{hint} {host}"
         if hint and not self._hints.is_due(hint_key, now):

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from gossipd.daemon.health.faults import Fault
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 
@@ -24,7 +25,7 @@ class Problem(Enum):
     TOO_MANY_CLIENTS = "Too many clients, refusing one"
 
 
-_ADVICE = "to see which process it is, run: journalctl -eu gossipd"
+_ADVICE = advise("to see which process it is, run:", command("journalctl -eu gossipd"))
 FAULTS = {
     Problem.EVENTS_DROPPED: Fault(TroubleCause.RESOURCES, "an RPC client reads too slowly and misses events", _ADVICE),
     Problem.TOO_MANY_CLIENTS: Fault(

@@ -29,6 +29,7 @@ from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.services import units
 from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port
 from gossipd.daemon.tasks import Tasks
+from gossipd.model.advice import Advice, advise, command
 from gossipd.model.services.tags import (
     FLAPPING,
     NETWORK,
@@ -212,7 +213,8 @@ class Checker:
         """Report that a service cannot be checked. Its state stays, because this may happen on all machines at once."""
         if is_new:
             log.warning("service not checked name=%s error=%r", service.name, error)
-        fault = Fault(TroubleCause.CHECK, f"the check of {service.name} cannot run, so its state may be wrong", error)
+        reason = f"the check of {service.name} cannot run, so its state may be wrong"
+        fault = Fault(TroubleCause.CHECK, reason, advise(error), (service.name,))
         self._engine.faults.report((self, "check", service.name), fault, after_s=FAULT_AFTER_S)
 
     def _report_missing_drain_units(self) -> None:
@@ -220,9 +222,10 @@ class Checker:
         for service in self._services:
             key = (self, "unit", service.name)
             if service.unit and not units.is_active(service.unit) and not units.is_drain_enabled(service.unit):
-                command = units.enable_command(service.unit)
-                reason = f"{service.name} counts as down until this command is run: {command}"
-                self._engine.faults.report(key, Fault(TroubleCause.CHECK, reason, f"run: {command}"))
+                line = units.enable_command(service.unit)
+                reason = f"{service.name} counts as down until this command is run: {line}"
+                fault = Fault(TroubleCause.CHECK, reason, advise("run:", command(line)), (service.name,))
+                self._engine.faults.report(key, fault)
             else:
                 self._engine.faults.clear(key)
 
@@ -237,25 +240,30 @@ class Checker:
     def _explain(self, service: Service, result: CheckResult) -> Explanation:
         """Return the description of a service that is down although or because its last check had this result."""
         if not result.reason:
-            return Explanation(describe_reason(FLAPPING), "wait until it has passed for a while; it returns by itself")
+            advice = advise("wait until it has passed for a while; it returns by itself")
+            return Explanation(describe_reason(FLAPPING), advice)
         text = describe_reason(result.reason)
         if result.detail:
             text += f" ({result.detail})"
         return Explanation(text, self._advice(service, result.reason))
 
-    def _advice(self, service: Service, reason: str) -> str:
+    def _advice(self, service: Service, reason: str) -> Advice:
         """Return what the administrator should do about a service that is down for this reason."""
         host = self._engine.node.address[0]
         if reason == STOPPED:
-            unit = quote(service.unit)
-            return f"run: systemctl status {unit}; if it is active, run: {units.enable_command(service.unit)}"
+            show = command(f"systemctl status {quote(service.unit)}")
+            return advise("run:", show, "if it is active, run:", command(units.enable_command(service.unit)))
         if reason in (REFUSED, TIMEOUT, NETWORK) and not service.run and _is_foreign(host):
-            return f"behind NAT, this machine may not reach its own address {host}; if so, check the service with run"
+            return advise(
+                f"behind NAT, this machine may not reach its own address {host}; if so, check the service with run"
+            )
         if reason == REFUSED:
-            return f"start it, and make it listen on {host}; run: ss -ltnp sport = {service.port}"
+            return advise(f"start it, and make it listen on {host}; run:", command(f"ss -ltnp sport = {service.port}"))
         if service.unit:
-            return f"run: journalctl -eu {quote(service.unit)}"
-        return "look at the service's own log; for the history of its checks, run: journalctl -eu gossipd"
+            return advise("run:", command(f"journalctl -eu {quote(service.unit)}"))
+        return advise(
+            "look at the service's own log; for the history of its checks, run:", command("journalctl -eu gossipd")
+        )
 
 
 def _is_foreign(host: str) -> bool:

@@ -34,6 +34,7 @@ from gossipd.daemon.state.store import StateStore, tag_changes
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError, ConfigError, GossipdError
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 FILE_TIMEOUT_S = 10.0  # Reading or writing may hang, for example on a network file system.
@@ -44,10 +45,12 @@ RECHECK_S = 5.0  # After a failed reload, the files are read again at this inter
 INVALID_FILES = Fault(
     TroubleCause.SETTINGS,
     "a reload failed, so the old settings remain in effect; with these settings files, the next start may fail",
-    "correct the errors that this command shows, and run it again: gossipctl reload",
+    advise("correct the errors that this command shows, and run it again:", command("gossipctl reload")),
 )
 NOT_APPLIED = Fault(
-    TroubleCause.SETTINGS, "a reload failed, so the old settings remain in effect", "run: gossipctl reload"
+    TroubleCause.SETTINGS,
+    "a reload failed, so the old settings remain in effect",
+    advise("run:", command("gossipctl reload")),
 )
 
 log = logging.getLogger("gossipd.settings")

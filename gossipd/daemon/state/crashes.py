@@ -20,6 +20,7 @@ from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, 
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 SUFFIX = ".running"  # The file's path is that of the snapshot, with this suffix.
@@ -27,7 +28,7 @@ RESTARTS_MIN = 2  # This many unexpected restarts within RECURRENCE_WINDOW_S are
 CRASH_LOOP = Fault(
     TroubleCause.FLAPPING,
     "gossipd keeps ending unexpectedly and being restarted",
-    "to find out what ends it, run: journalctl -eu gossipd; journalctl -ek",
+    advise("to find out what ends it, run:", command("journalctl -eu gossipd; journalctl -ek")),
 )
 
 log = logging.getLogger("gossipd.state")

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from shlex import quote
 
 from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 # While a file does not change, the daemon checks this often that it is still there. trio ends a thread that has been
@@ -19,19 +20,19 @@ def write_fault(path: str, error: OSError) -> Fault:
     """Return the fault of a file whose write has failed with `error`."""
     directory = quote(os.path.dirname(path) or ".")
     reason = f"cannot write {path}: {error.strerror or error}"
-    advice = f"run: df -h {directory}; df -i {directory}; ls -la {directory}"
+    advice = advise("run:", command(f"df -h {directory}; df -i {directory}; ls -la {directory}"))
     return shortage_fault(error) or Fault(TroubleCause.DISK, reason, advice)
 
 
 def removal_fault(path: str) -> Fault:
     """Return the fault of a file that existed while this daemon ran, and is gone."""
     reason = f"{path} has been removed, so the next start would lack its content"
-    return Fault(TroubleCause.DISK, reason, "restore the file; every member has the same keyring")
+    return Fault(TroubleCause.DISK, reason, advise("restore the file; every member has the same keyring"))
 
 
 def writing(faults: Faults, path: str) -> AbstractContextManager[None]:
     """Return a context manager for a write of `path`, which is a fault if it hangs."""
-    advice = "check the disk or the file server; run: journalctl -ek"
+    advice = advise("check the disk or the file server; run:", command("journalctl -ek"))
     return faults.unless_finished(
         Fault(TroubleCause.DISK, f"a write of {path} does not finish", advice), WRITE_TIME_MAX_S
     )

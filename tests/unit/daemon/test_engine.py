@@ -252,7 +252,7 @@ def test_the_status_line_shows_failed_members_and_isolation():
     engine.node.keyring = Keyring([bytes(16)])
     assert backend.health.status_line() == "2 members"
     engine.node.failed_names = ["web3"]
-    engine.node.found = [Trouble("crash", ("web3",), 90.0, "gossipd is not running", "")]
+    engine.node.found = [Trouble("crash", ("web3",), 90.0, "gossipd is not running")]
     assert backend.health.status_line() == "3 members, 1 failed; web3: gossipd is not running"
     del others[1]
     assert "isolated_s" not in backend.stats()["gossipd"]
@@ -266,7 +266,7 @@ def test_the_status_fits_systemds_4096_bytes_although_many_members_failed():
     engine = an_engine()
     engine.node.failed_names = [f"web{i}.example.org" for i in range(500)]
     engine.node.found = [
-        Trouble("split", tuple(engine.node.failed_names), 90.0, "stopped responding at about the same time", "")
+        Trouble("split", tuple(engine.node.failed_names), 90.0, "stopped responding at about the same time")
     ]
     assert (
         a_backend(engine)

@@ -8,16 +8,16 @@ from math import inf
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign, Signs
 from gossipd.core.diagnosis.paths.messages import Hint
-from gossipd.core.diagnosis.paths.path import Outcome, Path, Test, Verdict
+from gossipd.core.diagnosis.paths.path import Outcome, Path, Result, Test
 from gossipd.core.diagnosis.paths.tester import Tester
-from gossipd.core.diagnosis.rules import advice
-from gossipd.core.diagnosis.rules.blame import Suspect
+from gossipd.core.diagnosis.rules import wording
+from gossipd.core.diagnosis.rules.blame import MemberFinding
 from gossipd.core.diagnosis.rules.results import explain_running
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
-from gossipd.model.troubles import MAY_BE_GONE, Trouble, TroubleCause
+from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 
 FINDING_KEPT_INTERVALS = 90
 """A finding expires this many probe intervals after it was last observed, plus the time for two rounds of probes."""
@@ -30,7 +30,7 @@ REPORT_FRESH_S = 15.0
 UNREACHED_MAX = 3
 
 _CAUSES_OF_PAIRS = (TroubleCause.KEY, TroubleCause.REJECTED, TroubleCause.UDP_HERE, TroubleCause.UDP_THERE)
-_ENDED_BY_ANY_SIGN = (*MAY_BE_GONE, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
+_ENDED_BY_ANY_SIGN = (TroubleCause.CRASH, TroubleCause.DOWN, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
 
 
 class Findings:
@@ -82,14 +82,14 @@ class Findings:
         self._seen_running = {name: at for name, at in self._seen_running.items() if now < at + SIGN_KEPT_S}
         self._explained_at = {name: at for name, at in self._explained_at.items() if now < at + SIGN_KEPT_S}
         names = []
-        for suspect in self.suspects(now):
-            if suspect.finding.cause in _ENDED_BY_ANY_SIGN:
+        for found in self.of_members(now):
+            if found.result.cause in _ENDED_BY_ANY_SIGN:
                 continue
-            self._explained_at[suspect.name] = now
-            self._memberlist.states.probe_history.outages.pop(suspect.name, None)
-            if suspect.has_control:
-                names.append(suspect.name)
-            if not suspect.has_control or suspect.finding.test is Test.PING:
+            self._explained_at[found.name] = now
+            self._memberlist.states.probe_history.outages.pop(found.name, None)
+            if found.has_control:
+                names.append(found.name)
+            if not found.has_control or found.result.test is Test.PING:
                 names.append(self._memberlist.config.name)
         return names
 
@@ -97,7 +97,7 @@ class Findings:
         interval_s = max(1.0, self._memberlist.config.probe_interval_s)
         return (FINDING_KEPT_INTERVALS + 2 * self._memberlist.up_count()) * interval_s
 
-    def _holds(self, path: Path, finding: Verdict, now: float) -> bool:
+    def _holds(self, path: Path, finding: Result, now: float) -> bool:
         """Return False if a finding has expired, or if later events have overtaken it."""
         member = self._roster.table.get(path.name)
         if now > path.confirmed_at + self._kept_s():
@@ -116,15 +116,15 @@ class Findings:
 
     # Members with findings
 
-    def suspects(self, now: float) -> list[Suspect]:
+    def of_members(self, now: float) -> list[MemberFinding]:
         """Return the members with a finding, apart from failed members whose cause of death says it all."""
-        suspects = []
+        findings = []
         for name, path in self._tester.paths.items():
             member = self._roster.table.get(name)
             finding = self._finding_of(name, now)
             if member is None or not member.is_up or finding is None:
                 continue
-            if finding.cause in MAY_BE_GONE and self._was_seen_running(name):
+            if traits_of(finding.cause).may_be_gone and self._was_seen_running(name):
                 finding = self._running(member, self._signs.latest(name, member.address), finding.since)
             if (
                 not path.has_control
@@ -134,28 +134,28 @@ class Findings:
                 continue  # The fault may have been on this machine and have ended, so it must be observed again.
             paths = self._tester.paths.values() if finding.test is Test.LOSS else ()
             alike = tuple(other.name for other in paths if other.finding is None and other.lossy_at >= finding.since)
-            suspects.append(Suspect(name, path.address, finding, path.has_control, alike=alike))
+            findings.append(MemberFinding(name, path.address, finding, path.has_control, alike=alike))
         # A single finding is held back while it is still open whether other members fail in the same way.
-        if len(suspects) == 1 and not suspects[0].has_control and self._awaits_control(suspects[0].name):
-            if self._tester.paths[suspects[0].name].confirmed_at > self._tester.last_round_end:
-                suspects.clear()
+        if len(findings) == 1 and not findings[0].has_control and self._awaits_control(findings[0].name):
+            if self._tester.paths[findings[0].name].confirmed_at > self._tester.last_round_end:
+                findings.clear()
         for member in self._roster.failed.values():
             if finding := self._finding_of_failed(member, now):
                 has_control = self._tester.has_control(member.name, finding)
-                suspects.append(Suspect(member.name, member.address, finding, has_control, is_up=False))
-        return [self._with_shared_address(suspect) for suspect in suspects]
+                findings.append(MemberFinding(member.name, member.address, finding, has_control, is_up=False))
+        return [self._with_shared_address(found) for found in findings]
 
-    def _finding_of(self, name: str, now: float) -> Verdict | None:
+    def _finding_of(self, name: str, now: float) -> Result | None:
         path = self._tester.paths.get(name)
         return path.finding if path and path.finding and self._holds(path, path.finding, now) else None
 
-    def _finding_of_failed(self, member: Member, now: float) -> Verdict | None:
+    def _finding_of_failed(self, member: Member, now: float) -> Result | None:
         """Return what a test or a sign of life shows about a failed member, beyond its cause of death."""
         tested = self._finding_of(member.name, now)
         if tested is not None and tested.cause is TroubleCause.UNKNOWN:
             tested = None
         since = min(member.changed, tested.since) if tested else member.changed
-        if tested is not None and tested.cause not in MAY_BE_GONE:
+        if tested is not None and not traits_of(tested.cause).may_be_gone:
             return tested._replace(since=since)
         sign = self._signs.latest(member.name, member.address)
         if sign.at > max(member.changed, now - SIGN_KEPT_S) and member.cause is not Cause.OVERLOADED:
@@ -180,34 +180,33 @@ class Findings:
         names = (name for name, (address, _) in candidates if address == local.address)
         return self._signs.other_member_at(local.name, local.address) or next(names, "")
 
-    def _running(self, member: Member, sign: Sign, since: float) -> Verdict:
+    def _running(self, member: Member, sign: Sign, since: float) -> Result:
         cause, observed, _ = explain_running(member.address, sign)
-        return Verdict(Test.PING, Outcome.FAILED, observed, cause, since)
+        return Result(Test.PING, Outcome.FAILED, observed, cause, since)
 
-    def _with_shared_address(self, suspect: Suspect) -> Suspect:
+    def _with_shared_address(self, found: MemberFinding) -> MemberFinding:
         """Add to the finding of a member that does not respond that another member has its address, if that is so."""
-        finding = suspect.finding
+        finding = found.result
         if finding.test is not Test.PING:
-            return suspect
-        other = self._signs.other_member_at(suspect.name, suspect.address)
-        if self._signs.leads_back(suspect.address):
-            remark = "this machine has that address too"
+            return found
+        other = self._signs.other_member_at(found.name, found.address)
+        if self._signs.leads_back(found.address):
+            remark = wording.ADDRESS_OF_THIS_MACHINE
         elif other:
-            remark = f"{other} advertises the same address"
+            remark = wording.ADDRESS_OF_OTHER.format(other=other)
         else:
-            return suspect
-        sign = self._signs.by_name(suspect.name)
-        if self._is_elsewhere(suspect.address, sign):
-            cause, observed, _ = explain_running(suspect.address, sign)
+            return found
+        sign = self._signs.by_name(found.name)
+        if self._is_elsewhere(found.address, sign):
+            cause, observed, _ = explain_running(found.address, sign)
             finding = finding._replace(cause=cause, observed=observed)
-        finding = finding._replace(observed=f"{finding.observed}; {remark}")
-        return suspect._replace(finding=finding)
+        return found._replace(result=finding._replace(observed=finding.observed + remark))
 
     # Nodes that could not become members
 
-    def newcomers(self, now: float) -> list[Suspect]:
+    def newcomers(self, now: float) -> list[MemberFinding]:
         """Return the nodes that were not admitted because they acknowledged no ping, but are running."""
-        suspects = []
+        findings = []
         for name, (address, failed_at) in self._memberlist.claim_checks.unanswered.items():
             sign = self._signs.by_name(name)
             is_running = sign.at > max(failed_at, now - SIGN_KEPT_S)
@@ -217,20 +216,20 @@ class Findings:
             finding = self._finding_of(name, now)
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 cause, observed, _ = explain_running(address, sign)
-                finding = Verdict(Test.PING, Outcome.FAILED, observed, cause, failed_at)
-            suspect = self._with_shared_address(
-                Suspect(name, address, finding, self._tester.has_control(name, finding))
+                finding = Result(Test.PING, Outcome.FAILED, observed, cause, failed_at)
+            found = self._with_shared_address(
+                MemberFinding(name, address, finding, self._tester.has_control(name, finding))
             )
-            observed = f"cannot join: {suspect.finding.observed}"
-            suspects.append(suspect._replace(finding=suspect.finding._replace(observed=observed)))
-        return suspects
+            observed = wording.CANNOT_JOIN + found.result.observed
+            findings.append(found._replace(result=found.result._replace(observed=observed)))
+        return findings
 
     def testable_newcomers(self, now: float) -> dict[str, Address]:
         """Return the addresses of the newcomers that send from the host that they advertise. No other is dialled."""
         return {
-            suspect.name: suspect.address
-            for suspect in self.newcomers(now)
-            if self._signs.by_name(suspect.name).host == suspect.address[0]
+            found.name: found.address
+            for found in self.newcomers(now)
+            if self._signs.by_name(found.name).host == found.address[0]
         }
 
     # Faults between two other members
@@ -259,11 +258,11 @@ class Findings:
                 pair = tuple(sorted({name, hint.name}))
                 if hint.cause is None or len(pair) < 2 or not all(self._responds(one, path.report_at) for one in pair):
                     continue
-                target = self._tester.paths[hint.name].address
-                reason = f"{name} reports that {hint.name} does not acknowledge its pings at {format_address(target)}"
-                text = advice.for_pair(name, hint.name)
+                where = format_address(self._tester.paths[hint.name].address)
+                reason = wording.BETWEEN_OTHERS.format(observer=name, target=hint.name, where=where)
+                advice = wording.about_pair(name, hint.name)
                 cause = hint.cause if hint.cause in _CAUSES_OF_PAIRS else TroubleCause.UNREACHABLE
-                pairs.setdefault(pair, Trouble(cause, pair, path.report_at - hint.lasted_s, reason, text))
+                pairs.setdefault(pair, Trouble(cause, pair, path.report_at - hint.lasted_s, reason, advice))
         return list(pairs.values())
 
     def _responds(self, name: str, at: float) -> bool:

@@ -113,7 +113,7 @@ class Hints:
         return (name, None) in self._held
 
     def note_behind(self, now: float) -> None:
-        """Ask the other nodes to send this one no background checks, because its timers are late."""
+        """Ask the other nodes to send this one no background tests, because its timers are late."""
         self.add(Hint(self._states.local.name, _BEHIND), now)
 
     def is_behind(self, name: str) -> bool:
@@ -124,7 +124,7 @@ class Hints:
         """Return the troubles that the other members have reported about themselves, without advice."""
         own_name = self._states.local.name
         return [
-            Trouble(cause, (name,), held.since, held.reason, advice="")
+            Trouble(cause, (name,), held.since, held.reason)
             for (name, cause), held in self._held.items()
             if cause and held.reason and name != own_name
         ]

@@ -48,13 +48,9 @@ class Signs:
         self.now = now
         remember(self._by_address, source, Sign(now, source[0], rejection))
 
-    def note_stream(self, peer: Address, now: float) -> None:
+    def note_stream(self, peer: Address, now: float, rejection: str = "") -> None:
         """Record a message on a connection with the host of `peer`."""
-        self.note_packet((peer[0], _ANY_PORT), now)
-
-    def note_rejected_stream(self, source: Address, reason: str) -> None:
-        """Record a connection whose message was rejected. `Node.stream_failed` is not given the time."""
-        self.note_packet((source[0], _ANY_PORT), self.now, reason)
+        self.note_packet((peer[0], _ANY_PORT), now, rejection)
 
     def note_sender(self, name: str, source: Address, now: float) -> None:
         """Record a message that names its sender, who may be behind NAT or advertise a wrong address."""

@@ -3,7 +3,7 @@
 Two hypotheses are compared: the path loses `NORMAL_LOSS` of the round trips, or it loses `BAD_LOSS`. The *evidence* is
 the logarithm of the ratio of their likelihoods. Each lost ping raises it, and each ack lowers it a little.
 
-* The path passes once the evidence of the current check is low enough (Wald's sequential probability ratio test).
+* The path passes once the evidence of the current run is low enough (Wald's sequential probability ratio test).
 * It fails once the evidence of any stretch of pings is high enough (Page's CUSUM). On a network that loses 1 % of all
   packets, a lost ping starts such a stretch about once in 25 million times.
 """
@@ -38,7 +38,7 @@ class Loss:
     since: float = inf  # The start of the current stretch, and its numbers of pings and of lost pings.
     sent: int = 0
     lost: int = 0
-    fresh_evidence: float = 0.0  # The same three values for the current check.
+    fresh_evidence: float = 0.0  # The same three values for the current run of tests.
     fresh_sent: int = 0
     fresh_lost: int = 0
 
@@ -49,7 +49,7 @@ def evidence_of_acks(count: int) -> float:
 
 
 def summarize(pings: Iterable[Trial], since: float, lost_by: float) -> Loss:
-    """Summarize the pings that were sent by `lost_by` or acknowledged. The current check began at `since`."""
+    """Summarize the pings that were sent by `lost_by` or acknowledged. The current run began at `since`."""
     loss = Loss()
     lost_in_a_row = 0
     acked_in_a_row = 0

@@ -1,4 +1,4 @@
-"""The messages of path checks. Each is a MessagePack map inside an extension of a ping, an ack or a nack.
+"""The messages of path tests. Each is a MessagePack map inside an extension of a ping, an ack or a nack.
 
 | Carrier | Key     | Content                                                      |
 |---------|---------|--------------------------------------------------------------|

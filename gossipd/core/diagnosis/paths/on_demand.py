@@ -1,4 +1,4 @@
-"""The thorough checks that run when somebody asks, for `gossipctl status` and `gossipctl reachability`.
+"""The thorough path tests that run when somebody asks, for `gossipctl status` and `gossipctl reachability`.
 
 A *round* tests a few members at the same time, so that each is a control for the others. It ends as soon as no test is
 open, and otherwise after `ROUND_TIMEOUTS` probe timeouts. One round runs at a time, and commands share it if they can.
@@ -15,9 +15,9 @@ from math import inf
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import PathResult, PathTest
-from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Test, Verdict
+from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Symptom, Test
 from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
-from gossipd.core.diagnosis.rules import advice
+from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.results import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.swim.config import SwimConfig
@@ -66,11 +66,11 @@ class _Round:
     started: float
     ends: float
     may_repeat: bool  # True unless this round already repeats one during which this process stalled.
-    verdicts: dict[str, list[Verdict]] = field(default_factory=dict)  # By member name.
+    results: dict[str, list[Result]] = field(default_factory=dict)  # By member name.
     has_seen_loss: bool = False
 
 
-class OnDemandChecks:
+class OnDemandTests:
     """The state machine that carries out `CheckPaths` commands."""
 
     def __init__(self, config: SwimConfig, tester: Tester, choose_targets: ChooseTargets) -> None:
@@ -90,7 +90,7 @@ class OnDemandChecks:
         """Add a command to the current round if that tests the same members, or else to a later one."""
         current = self._round
         if len(self._waiting) + (len(current.commands) if current else 0) >= WAITING_MAX:
-            raise CommandError(f"more than {WAITING_MAX} checks are waiting")
+            raise CommandError(f"more than {WAITING_MAX} path tests are waiting")
         if current is not None and current.names == names:
             current.commands.append(id)
             return
@@ -142,23 +142,23 @@ class OnDemandChecks:
             acks_needed = acks_needed if keeps_up else SPARED_ACKS_NEEDED
             judge = self._tester.judge(path, current.started, now, acks_needed, self._timeout_s())
             if path.name in current.names:
-                verdicts = [judge.verdict(test) for test in TESTS]
+                results = [judge.result(test) for test in TESTS]
             else:
-                verdicts = until_first_failure(judge)
-            current.verdicts[path.name] = verdicts
+                results = until_first_failure(judge)
+            current.results[path.name] = results
             if judge.losses.evidence >= LOSSY_EVIDENCE and not current.has_seen_loss:
                 current.has_seen_loss = True  # The paths that have passed already are now needed as controls.
                 is_open = True
-            open_tests = self._open_tests(verdicts)
+            open_tests = self._open_tests(results)
             if open_tests and now < current.ends:
                 is_open = True
                 self._send_trials(current, judge, open_tests, keeps_up, out)
         return is_open and now < current.ends
 
-    def _open_tests(self, verdicts: list[Verdict]) -> list[Test]:
+    def _open_tests(self, results: list[Result]) -> list[Test]:
         """Return the tests that need more trials. Without an ack, only TCP can be tested besides the ping."""
-        tests = [verdict.test for verdict in verdicts if verdict.outcome is Outcome.OPEN]
-        if verdicts[0].outcome is Outcome.PASSED:
+        tests = [result.test for result in results if result.outcome is Outcome.OPEN]
+        if results[0].outcome is Outcome.PASSED:
             return tests
         return [Test.PING] if Test.PING in tests else []
 
@@ -218,39 +218,35 @@ class OnDemandChecks:
         self._tester.last_round_end = now
         self.next_step = max(now, self._next_round) if self._waiting else inf
         for path in current.paths:
-            verdicts = current.verdicts[path.name]
-            if (
-                not path.pings.passed_since(current.started)
-                and verdicts[0].outcome is Outcome.OPEN
-                and not path.finding
-            ):
+            results = current.results[path.name]
+            if not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
-                observed = f"has not acknowledged any ping within {now - current.started:.1f} s"
-                verdicts[0] = Verdict(
-                    Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started, advice.TEST_AGAIN
+                observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
+                results[0] = Result(
+                    Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started, Symptom.UNEXPLAINED
                 )
-            self._tester.conclude(path, verdicts, now)
+            self._tester.conclude(path, results, now)
         for path in current.paths:
             if path.confirmed_at == now and path.finding is not None:
                 self._tester.confirm(path, now)  # Its controls may have been concluded after it.
-        results = [_result(path, current.verdicts[path.name], current.started) for path in current.paths]
-        out += [Reply(id, results) for id in current.commands]
+        summaries = [_summarize(path, current.results[path.name], current.started) for path in current.paths]
+        out += [Reply(id, summaries) for id in current.commands]
 
 
-def _result(path: Path, verdicts: list[Verdict], since: float) -> PathResult:
-    """Convert the verdicts of a path to the result of a command."""
-    by_test = {verdict.test: verdict for verdict in verdicts}
+def _summarize(path: Path, results: list[Result], since: float) -> PathResult:
+    """Convert the results of a path's tests to the record that a command returns."""
+    by_test = {result.test: result for result in results}
     responds = by_test[Test.PING].outcome is Outcome.PASSED
     tests = []
     for test in TESTS:
-        verdict = by_test.get(test)
+        result = by_test.get(test)
         if test is Test.TCP and not responds and (connection := _last_connection(path, since)):
             tests.append(connection)
-        elif verdict is None or (verdict.outcome is Outcome.OPEN and not responds and test is not Test.PING):
-            tests.append(PathTest(test.value, None, "not tested, because an earlier test failed"))
+        elif result is None or (result.outcome is Outcome.OPEN and not responds and test is not Test.PING):
+            tests.append(PathTest(test.value, None, wording.SKIPPED_AFTER_FAILURE))
         else:
-            passed = {Outcome.PASSED: True, Outcome.FAILED: False}.get(verdict.outcome)
-            tests.append(PathTest(test.value, passed, verdict.observed, verdict.outcome is Outcome.OPEN))
+            passed = {Outcome.PASSED: True, Outcome.FAILED: False}.get(result.outcome)
+            tests.append(PathTest(test.value, passed, result.observed.singular, result.outcome is Outcome.OPEN))
     is_listed = path.report is None or path.listings.passed_since(since)
     is_reached = path.incoming_udp.passed_since(since) or path.incoming_tcp.passed_since(since)
     seen_from = path.report.seen_from if path.report and path.report_at >= since else ""

@@ -1,4 +1,4 @@
-"""The observations of the network path between this node and one member. verdicts.py interprets them."""
+"""The observations of the network path between this node and one member. results.py interprets them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign
 from gossipd.core.diagnosis.paths.messages import PathReport
 from gossipd.core.failures import ExchangeFailure
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.troubles import Reason, TroubleCause
 
 PINGS_KEPT = 600
 """The number of small pings that a path remembers. It takes about 250 to tell 10 % loss from 2 %."""
@@ -52,16 +52,28 @@ class Outcome(Enum):
     """The test cannot be run, for example because the member is a Serf agent."""
 
 
-class Verdict(NamedTuple):
-    """The result of one test. A verdict that has failed is called a *finding*."""
+class Symptom(Enum):
+    """A way of failing that calls for other advice than its cause does."""
+
+    NO_ROUTE = auto()
+    """This machine has no route to the member, whatever other members do."""
+    NO_WAY_BACK = auto()
+    """The member receives this node's pings, but cannot reach it."""
+    UNEXPLAINED = auto()
+    """The member has acknowledged no ping, and the time was up before anything showed why."""
+    UNSERVED = auto()
+    """A TCP connection is accepted, but the request fails."""
+
+
+class Result(NamedTuple):
+    """The result of one test. If the test has failed, the result is called a *finding*."""
 
     test: Test
     outcome: Outcome
-    observed: str = ""  # What was observed. In a finding, it is displayed after the member's name.
+    observed: Reason  # What was observed. In a finding, it is displayed after the member's name.
     cause: TroubleCause = TroubleCause.UNKNOWN
     since: float = inf  # The time of the first failed trial.
-    advice: str = ""  # A template of advice.py, if the way of failing calls for other advice than the cause.
-    lacks_route: bool = False  # This machine has no route to the member, whatever other members do.
+    symptom: Symptom | None = None
     is_control: bool = True  # False if a pass is too weak to show that this machine's side works.
 
 
@@ -146,15 +158,15 @@ class Path:
     incoming_tcp: Trials = field(default_factory=Trials)
     round_trips: deque[Trial] = field(default_factory=lambda: deque(maxlen=TRIALS_KEPT))  # Probes are included.
 
-    rests_until: float = -inf  # Background checks send no trial before this time.
+    rests_until: float = -inf  # Background tests send no trial before this time.
     refused_at: float = -inf  # The last time that the UDP port was refused.
     send_error: str = ""  # The reason why a packet last could not leave this machine.
     send_error_at: float = -inf
     report: PathReport | None = None  # Serf's agents and earlier versions send none.
     report_at: float = -inf
 
-    finding: Verdict | None = None  # The first test that fails.
+    finding: Result | None = None  # The first test that fails.
     confirmed_at: float = -inf  # The last time that a finding was observed.
     has_control: bool = False  # By then, another member had passed the same test since the finding began.
-    lossy_at: float = -inf  # The last time that a check ended with many lost pings, but too few for a finding.
+    lossy_at: float = -inf  # The last time that a background run ended with many lost pings, but too few for a finding.
     passed_at: dict[Test, float] = field(default_factory=dict)  # When each test last passed in a way fit for a control.

@@ -1,4 +1,4 @@
-"""Responds to the path checks of other nodes: with a report, a padded ack, and a TCP ping in return."""
+"""Responds to the path tests of other nodes: with a report, a padded ack, and a TCP ping in return."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ AddTroubles = Callable[[PathReport, str, float], None]
 """Called with (report, name of the asker, now) to fill in what only a member may learn."""
 
 
-class CheckResponder:
+class PathResponder:
     """Builds the responses to pings that have a `Check`."""
 
     def __init__(self, memberlist: Memberlist, signs: Signs, rng: Random, add_troubles: AddTroubles) -> None:

@@ -1,6 +1,6 @@
-"""Sends the trials of path checks, records their results in the paths, and keeps each path's finding up to date.
+"""Sends the trials of path tests, records their results in the paths, and keeps each path's finding up to date.
 
-The pings of checks name no source address, so members acknowledge them to the packet's source. That separates a fault
+The pings of tests name no source address, so members acknowledge them to the packet's source. That separates a fault
 of the path from a wrong advertised address, which is tested by asking the member to ping this node. Results never
 change a member's state.
 """
@@ -15,7 +15,7 @@ from random import Random
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import Signs
 from gossipd.core.diagnosis.paths.messages import PathReport, Request, decode_report, encode_request
-from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Test, Trial, Verdict
+from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test, Trial
 from gossipd.core.diagnosis.rules.results import PADDED_BELOW_BYTES, Judge
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
@@ -56,7 +56,7 @@ class Tester:
         self.paths: dict[str, Path] = {}
         self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
         self.first_contact = inf  # The time at which another member was first up.
-        self.last_round_end = -inf  # The time at which the last round of thorough checks ended.
+        self.last_round_end = -inf  # The time at which the last round of thorough tests ended.
 
     def path(self, name: str, address: Address, now: float) -> Path:
         """Return the path to the node `name`. It starts without observations if the address has changed."""
@@ -186,31 +186,31 @@ class Tester:
     # Findings
 
     def judge(self, path: Path, since: float, now: float, acks_needed: int, timeout_s: float = inf) -> Judge:
-        """Return the judge for a check that began at `since`. `timeout_s` may shorten the wait for an ack."""
+        """Return the judge for tests that began at `since`. `timeout_s` may shorten the wait for an ack."""
         is_new_member = now < self.first_contact + NEW_MEMBER_S
         timeout_s = min(timeout_s, self._config.probe_timeout_s)
         return Judge(
             path, self._config, self._memberlist.local.address, since, now, acks_needed, is_new_member, timeout_s
         )
 
-    def conclude(self, path: Path, verdicts: Iterable[Verdict], now: float) -> None:
+    def conclude(self, path: Path, results: Iterable[Result], now: float) -> None:
         """Make the first failed test the path's finding. An earlier finding stays while its own test is open."""
         previous = path.finding
-        for verdict in verdicts:
-            is_repeated = previous is not None and previous.test is verdict.test
-            if verdict.outcome is Outcome.FAILED:
-                if path.finding is None or TESTS.index(verdict.test) <= TESTS.index(path.finding.test):
-                    since = min(verdict.since, previous.since) if previous and is_repeated else verdict.since
-                    path.finding = verdict._replace(since=since)
+        for result in results:
+            is_repeated = previous is not None and previous.test is result.test
+            if result.outcome is Outcome.FAILED:
+                if path.finding is None or TESTS.index(result.test) <= TESTS.index(path.finding.test):
+                    since = min(result.since, previous.since) if previous and is_repeated else result.since
+                    path.finding = result._replace(since=since)
                     self.confirm(path, now)
-                for test in TESTS[TESTS.index(verdict.test) :]:
+                for test in TESTS[TESTS.index(result.test) :]:
                     path.passed_at.pop(test, None)
                 return
-            if verdict.outcome is Outcome.PASSED and verdict.is_control:
-                path.passed_at[verdict.test] = now
-            if verdict.test is Test.LOSS and verdict.outcome is Outcome.OPEN and verdict.cause is TroubleCause.LOSS:
+            if result.outcome is Outcome.PASSED and result.is_control:
+                path.passed_at[result.test] = now
+            if result.test is Test.LOSS and result.outcome is Outcome.OPEN and result.cause is TroubleCause.LOSS:
                 path.lossy_at = now
-            if is_repeated and verdict.outcome is not Outcome.OPEN:
+            if is_repeated and result.outcome is not Outcome.OPEN:
                 path.finding = None
 
     def confirm(self, path: Path, now: float) -> None:
@@ -226,7 +226,7 @@ class Tester:
         if len(self._timely_acks) > 2:
             del self._timely_acks[next(iter(self._timely_acks))]
 
-    def has_control(self, name: str, finding: Verdict) -> bool:
+    def has_control(self, name: str, finding: Result) -> bool:
         """Return True if a member other than `name` has passed the test of `finding` since that began."""
         if finding.test in (Test.PING, Test.DELAY):
             for other, at in self._timely_acks.items():
@@ -238,11 +238,11 @@ class Tester:
         return any(path.name != name and path.passed_at.get(finding.test, -inf) >= finding.since for path in paths)
 
 
-def until_first_failure(judge: Judge, tests: Iterable[Test] = TESTS) -> list[Verdict]:
-    """Return the verdicts of `tests`, up to and including the first that has failed."""
-    verdicts = []
+def until_first_failure(judge: Judge, tests: Iterable[Test] = TESTS) -> list[Result]:
+    """Return the results of `tests`, up to and including the first that has failed."""
+    results = []
     for test in tests:
-        verdicts.append(judge.verdict(test))
-        if verdicts[-1].outcome is Outcome.FAILED:
+        results.append(judge.result(test))
+        if results[-1].outcome is Outcome.FAILED:
             break
-    return verdicts
+    return results

@@ -12,23 +12,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from gossipd.core.addresses import Address
-from gossipd.core.diagnosis.paths.path import TESTS, TESTS_OF_THIS_NODE, Test, Verdict
-from gossipd.core.diagnosis.rules import advice
+from gossipd.core.diagnosis.paths.path import TESTS, TESTS_OF_THIS_NODE, Result, Symptom, Test
+from gossipd.core.diagnosis.rules import wording
+from gossipd.model.advice import advise
 from gossipd.model.troubles import Trouble, TroubleCause, first_few
 
 _SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
 """A member's own responses show these causes, or they blame nothing, so they need no control."""
-_SUMMARIES = {
-    Test.PING: "gets no ack from any member tested ({})",
-    Test.LOSS: "loses packets with every member tested ({})",
-    Test.DELAY: "gets late acks from every member tested ({})",
-    Test.SIZE: "cannot exchange large packets with any member tested ({})",
-    Test.TCP: "cannot connect to any member tested ({})",
-    Test.LISTED: "is not listed as alive by any member tested ({})",
-    Test.INCOMING_UDP: "is not reached at its advertised address by any member tested ({})",
-    Test.INCOMING_TCP: "is not reached by TCP by any member tested ({})",
-}
-"""What it means for this machine that a test fails with all members."""
 _CAUSE_OF_THIS_MACHINE = {
     TroubleCause.DOWN: TroubleCause.ISOLATED,
     TroubleCause.KEY: TroubleCause.OWN_KEY,
@@ -36,12 +26,12 @@ _CAUSE_OF_THIS_MACHINE = {
 }
 
 
-class Suspect(NamedTuple):
-    """A member with a finding."""
+class MemberFinding(NamedTuple):
+    """A member, and the first test that it fails."""
 
     name: str
     address: Address
-    finding: Verdict
+    result: Result
     has_control: bool  # Another member has passed the same test since the finding began.
     is_up: bool = True
     alike: tuple[str, ...] = ()  # Other members that came close to failing the same test.
@@ -56,74 +46,75 @@ class Blame(NamedTuple):
     excused: set[str]  # The members to which this machine has no route, and which may be running.
 
 
-def assign_blame(suspects: Sequence[Suspect], own_address: Address, twin: str) -> Blame:
-    """Return the troubles that follow from the findings of `suspects`. `twin` also advertises `own_address`."""
-    unrouted = [suspect for suspect in suspects if suspect.finding.lacks_route]
+def assign_blame(findings: Sequence[MemberFinding], own_address: Address, twin: str) -> Blame:
+    """Return the troubles that follow from `findings`. `twin` also advertises `own_address`."""
+    unrouted = [finding for finding in findings if finding.result.symptom is Symptom.NO_ROUTE]
     own = [_missing_route(unrouted)] if unrouted else []
     is_cut_off = bool(unrouted) and own[0].cause is TroubleCause.ISOLATED
     of_members = []
     for test in TESTS:
-        failing = [suspect for suspect in suspects if suspect.finding.test is test and suspect not in unrouted]
+        failing = [finding for finding in findings if finding.result.test is test and finding not in unrouted]
         # A member with a control has been failing since before the others began to, for a reason of its own.
         together = [
-            suspect
-            for suspect in failing
-            if not suspect.has_control and (test in TESTS_OF_THIS_NODE or suspect.finding.cause not in _SELF_EVIDENT)
+            finding
+            for finding in failing
+            if not finding.has_control and (test in TESTS_OF_THIS_NODE or finding.result.cause not in _SELF_EVIDENT)
         ]
         if _points_to_this_machine(test, together):
             own.append(_trouble_of_this_machine(together, own_address, twin if test in TESTS_OF_THIS_NODE else ""))
             is_cut_off = is_cut_off or test is Test.PING
-            failing = [suspect for suspect in failing if suspect not in together]
-        of_members += [trouble_of_member(suspect, own_address) for suspect in failing]
-    return Blame(own[0] if own else None, of_members, is_cut_off, {suspect.name for suspect in unrouted})
+            failing = [finding for finding in failing if finding not in together]
+        of_members += [trouble_of_member(finding, own_address) for finding in failing]
+    return Blame(own[0] if own else None, of_members, is_cut_off, {finding.name for finding in unrouted})
 
 
-def _missing_route(unrouted: Sequence[Suspect]) -> Trouble:
+def _missing_route(unrouted: Sequence[MemberFinding]) -> Trouble:
     """Return the trouble of a machine that has no route to some members or, without a control, to any."""
-    cause = TroubleCause.UNREACHABLE if any(suspect.has_control for suspect in unrouted) else TroubleCause.ISOLATED
-    reason = f"has no route to {first_few(sorted(suspect.name for suspect in unrouted))}"
-    since = min(suspect.finding.since for suspect in unrouted)
-    return Trouble(cause, (), since, reason, advice.fill(advice.NO_ROUTE, unrouted[0].name, unrouted[0].address))
+    cause = TroubleCause.UNREACHABLE if any(finding.has_control for finding in unrouted) else TroubleCause.ISOLATED
+    reason = wording.NO_ROUTE_TO.format(names=first_few(sorted(finding.name for finding in unrouted)))
+    since = min(finding.result.since for finding in unrouted)
+    return Trouble(cause, (), since, reason, wording.fill(wording.CHECK_ROUTE, unrouted[0].name, unrouted[0].address))
 
 
-def _points_to_this_machine(test: Test, failing: Sequence[Suspect]) -> bool:
+def _points_to_this_machine(test: Test, failing: Sequence[MemberFinding]) -> bool:
     """Return True if enough members fail `test` without a control to blame this machine."""
     if len(failing) != 1 or failing[0].alike:
         return bool(failing)
     # These findings are about this machine in the first place.
-    return test in (Test.LISTED, Test.INCOMING_UDP) or failing[0].finding.cause is TroubleCause.OWN_FIREWALL
+    return test in (Test.LISTED, Test.INCOMING_UDP) or failing[0].result.cause is TroubleCause.OWN_FIREWALL
 
 
-def _trouble_of_this_machine(failing: Sequence[Suspect], own_address: Address, twin: str) -> Trouble:
+def _trouble_of_this_machine(failing: Sequence[MemberFinding], own_address: Address, twin: str) -> Trouble:
     """Return one trouble for a test that fails with all members. It describes the most common way of failing."""
-    causes = Counter(suspect.finding.cause for suspect in failing)
+    causes = Counter(finding.result.cause for finding in failing)
     cause = max(
         causes, key=lambda cause: (cause is TroubleCause.ADVERTISE, cause is not TroubleCause.DOWN, causes[cause])
     )
-    example = next(suspect for suspect in failing if suspect.finding.cause is cause)
+    example = next(finding for finding in failing if finding.result.cause is cause)
     own_cause = _CAUSE_OF_THIS_MACHINE.get(cause, cause)
-    names = sorted({*(suspect.name for suspect in failing), *example.alike})
+    names = sorted({*(finding.name for finding in failing), *example.alike})
     if cause is TroubleCause.OWN_FIREWALL:
-        reason = example.finding.observed
+        reason = example.result.observed.singular
     elif cause is TroubleCause.DOWN:
-        reason = "no member responds"
+        reason = wording.ISOLATED
     else:
-        reason = _SUMMARIES[example.finding.test].format(first_few(names))
-        reason += f". {example.name}: {example.finding.observed}"
+        reason = wording.FAILS_WITH_ALL[example.result.test].format(names=first_few(names))
+        reason += f". {example.name}: {example.result.observed.singular}"
     if twin:
         own_cause = TroubleCause.ADVERTISE
-        reason += f"; {twin} advertises the same address as this machine"
-    template = advice.about_this_machine(example.finding.test, own_cause, example.finding.advice)
-    since = min(suspect.finding.since for suspect in failing)
-    return Trouble(own_cause, (), since, reason, advice.fill(template, example.name, example.address, own_address[1]))
+        reason += wording.TWIN.format(twin=twin)
+    template = wording.about_this_machine(example.result.test, own_cause, example.result.symptom)
+    since = min(finding.result.since for finding in failing)
+    return Trouble(own_cause, (), since, reason, wording.fill(template, example.name, example.address, own_address[1]))
 
 
-def trouble_of_member(suspect: Suspect, own_address: Address) -> Trouble:
+def trouble_of_member(finding: MemberFinding, own_address: Address) -> Trouble:
     """Return the trouble of one member with a finding."""
-    finding = suspect.finding
-    is_locked_out = finding.cause is TroubleCause.KEY and not suspect.is_up
-    template = advice.INVITE if is_locked_out else finding.advice or advice.about_member(finding.test, finding.cause)
-    text = advice.fill(template, suspect.name, suspect.address, own_address[1])
-    if not suspect.has_control and finding.cause not in _SELF_EVIDENT:
-        text = f"no other member could be compared, so the fault may also be on this machine; {text}"
-    return Trouble(finding.cause, (suspect.name,), finding.since, finding.observed, text)
+    result = finding.result
+    is_locked_out = result.cause is TroubleCause.KEY and not finding.is_up
+    template = wording.INVITE if is_locked_out else wording.about_member(result.test, result.cause, result.symptom)
+    if not finding.has_control and result.cause not in _SELF_EVIDENT:
+        template = advise(wording.NO_CONTROL, *template)
+    return wording.member_trouble(
+        result.cause, (finding.name,), result.since, result.observed, template, finding.address, own_address[1]
+    )

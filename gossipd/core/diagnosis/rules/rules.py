@@ -9,18 +9,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, pairwise
-from typing import NamedTuple
 
-from gossipd.core.diagnosis.rules import advice
-from gossipd.core.diagnosis.rules.blame import Suspect, assign_blame, trouble_of_member
-from gossipd.core.diagnosis.rules.results import KEY_MISMATCH, NOT_RUNNING, OVERLOADED
+from gossipd.core.diagnosis.rules import wording
+from gossipd.core.diagnosis.rules.blame import MemberFinding, assign_blame, trouble_of_member
+from gossipd.core.diagnosis.rules.wording import member_trouble
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
 from gossipd.core.swim.table import Member
-from gossipd.model.troubles import MAY_BE_GONE, Trouble, TroubleCause
+from gossipd.model.incidents import find_incidents
+from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, Reason, Trouble, TroubleCause, traits_of
 
-TOGETHER_S = 30.0
-"""Members that fall silent within this time of the first one probably have a common cause."""
 KEY_MISMATCH_AGE_MAX_S = 60.0
 """A key mismatch that began this long or longer before a member failed is not the cause of the failure."""
 LONG_STALL_S = 5.0
@@ -32,25 +30,6 @@ FLAP_QUIET_MIN_S = 30.0
 """Flapping ends after this long without an outage, or after twice the longest time between outages."""
 
 
-class Explanation(NamedTuple):
-    """The way in which one `Cause` is reported. `advice` is a template of advice.py."""
-
-    cause: TroubleCause
-    reason: str
-    advice: str
-
-
-EXPLANATIONS = {
-    Cause.KEY_MISMATCH: Explanation(TroubleCause.KEY, KEY_MISMATCH, advice.INVITE),
-    Cause.OVERLOADED: Explanation(TroubleCause.OVERLOAD, OVERLOADED, advice.OVERLOAD),
-    Cause.PORT_REFUSED: Explanation(TroubleCause.CRASH, NOT_RUNNING, advice.START),
-    Cause.STOPPED: Explanation(TroubleCause.CRASH, "gossipd was stopped", "on {name}, run: systemctl start gossipd"),
-    Cause.NO_RESPONSE: Explanation(TroubleCause.DOWN, "its machine or its network is down", advice.FORGET),
-    Cause.MISSED_DEPARTURE: Explanation(TroubleCause.MISSING, "not seen since this node restarted", advice.FORGET),
-}
-"""The explanations of causes of death. For any other cause, the member's own `reason` is shown."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Evidence:
     """What one node knows about its cluster. All times are in monotonic seconds."""
@@ -59,8 +38,8 @@ class Evidence:
     history: ProbeHistory
     others: Collection[Member] = ()  # The members that are up, without this node.
     failed: Collection[Member] = ()
-    suspects: Sequence[Suspect] = ()  # The members with a finding.
-    newcomers: Sequence[Suspect] = ()  # The nodes that run, but could not be admitted.
+    findings: Sequence[MemberFinding] = ()
+    newcomers: Sequence[MemberFinding] = ()  # The nodes that run, but could not be admitted.
     reported: Sequence[Trouble] = ()  # The troubles that other members have reported about themselves.
     between_others: Sequence[Trouble] = ()
     # For each host whose key differs from this node's: when that was first noticed, and whether this node dialled it.
@@ -77,10 +56,9 @@ class Evidence:
 
 
 def explain(member: Member, cause: Cause, since: float) -> Trouble:
-    """Return the trouble of `member`, with the wording and advice that `EXPLANATIONS` has for `cause`."""
-    explanation = EXPLANATIONS[cause]
-    text = advice.fill(explanation.advice, member.name, member.address)
-    return Trouble(explanation.cause, (member.name,), since, explanation.reason, text)
+    """Return the trouble of `member` for one of the causes of death in `wording.EXPLANATIONS`."""
+    trouble_cause, reason, template = wording.EXPLANATIONS[cause]
+    return member_trouble(trouble_cause, (member.name,), since, reason, template, member.address)
 
 
 def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
@@ -93,7 +71,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     if not evidence.others and (own_key := _own_key_trouble(evidence)):
         return [*troubles, own_key]
 
-    blame = assign_blame(evidence.suspects, evidence.local.address, evidence.twin)
+    blame = assign_blame(evidence.findings, evidence.local.address, evidence.twin)
     if blame.of_this_machine is not None:
         troubles.append(blame.of_this_machine)
         if blame.is_cut_off:
@@ -107,8 +85,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     if not blame.of_this_machine:
         troubles += _own_flapping(evidence, now)
     if evidence.others and not evidence.is_confirmed and not any(not trouble.members for trouble in troubles):
-        reason = "starting: no member has confirmed yet that it lists and reaches this node"
-        troubles.append(Trouble(TroubleCause.STARTING, (), now, reason, "run: gossipctl status --wait 30s"))
+        troubles.append(Trouble(TroubleCause.STARTING, (), now, wording.STARTING, wording.WAIT))
     return troubles + [*evidence.between_others] + _reported_troubles(evidence.reported, troubles)
 
 
@@ -127,16 +104,14 @@ def _isolation_trouble(evidence: Evidence, now: float) -> Trouble | None:
     """Return a trouble if no member responds, unless the members themselves have shown why."""
     members = [*evidence.others, *evidence.failed]
     is_explained = all(member.announced_stop for member in members) or any(
-        suspect.finding.cause not in (TroubleCause.DOWN, TroubleCause.UNKNOWN) for suspect in evidence.suspects
+        finding.result.cause not in (TroubleCause.DOWN, TroubleCause.UNKNOWN) for finding in evidence.findings
     )
     if (evidence.isolated_since is None or is_explained) and (
-        evidence.others or evidence.suspects or not evidence.missing
+        evidence.others or evidence.findings or not evidence.missing
     ):
         return None
-    reason = "no member responds"
-    if len(members) == 1:
-        reason += f": either {members[0].name} or the network is down"
-    return Trouble(TroubleCause.ISOLATED, (), evidence.isolated_since or now, reason, advice.CHECK_NETWORK)
+    reason = wording.ISOLATED_FROM_ONE.format(name=members[0].name) if len(members) == 1 else wording.ISOLATED
+    return Trouble(TroubleCause.ISOLATED, (), evidence.isolated_since or now, reason, wording.CHECK_NETWORK)
 
 
 def _missing_troubles(evidence: Evidence) -> list[Trouble]:
@@ -144,31 +119,26 @@ def _missing_troubles(evidence: Evidence) -> list[Trouble]:
 
     A trouble dates from the last failure of its members, so that its age is a valid `forget --failed-for` for all.
     """
-    newcomers = {suspect.name for suspect in evidence.newcomers}
+    newcomers = {finding.name for finding in evidence.newcomers}
     running = tuple(name for name in evidence.missing if name in evidence.missing_with_life and name not in newcomers)
     silent = tuple(name for name in evidence.missing if name not in evidence.missing_with_life)
-    troubles = []
-    if silent:
-        since = max(evidence.missing[name] for name in silent)
-        text = advice.fill(advice.FORGET, silent[0])
-        troubles.append(Trouble(TroubleCause.MISSING, silent, since, "failed long ago and has not returned", text))
-    if running:
-        reason = "failed long ago and has not rejoined, although packets arrive from its address"
-        since = max(evidence.missing[name] for name in running)
-        text = advice.fill(advice.ASK_MEMBER, running[0])
-        troubles.append(Trouble(TroubleCause.MISSING, running, since, reason, text))
-    return troubles
+    kinds = ((silent, wording.LONG_GONE, wording.FORGET), (running, wording.LONG_GONE_BUT_SENDING, wording.ASK_MEMBER))
+    return [
+        member_trouble(TroubleCause.MISSING, names, max(evidence.missing[name] for name in names), reason, template)
+        for names, reason, template in kinds
+        if names
+    ]
 
 
-def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) -> list[Trouble]:
-    """Return the troubles with single members and with hosts that are not members."""
+def _member_troubles(evidence: Evidence, tested: list[Trouble], now: float) -> list[Trouble]:
+    """Return the troubles with single members and with hosts that are not members. `tested` follow from findings."""
     live_hosts = {member.address[0] for member in evidence.others}
     failed_by_host = {member.address[0]: member for member in evidence.failed}
     mismatches = evidence.key_mismatches
     troubles = _name_troubles(evidence.name_conflicts, live_hosts, evidence.failed, evidence.history)
     named = {name for trouble in troubles for name in trouble.members}
-    running = [one for one in findings if one.cause not in MAY_BE_GONE and one.members[0] not in named]
-    gone = [one for one in findings if one.cause in MAY_BE_GONE]
+    running = [one for one in tested if not traits_of(one.cause).may_be_gone and one.members[0] not in named]
+    gone = [one for one in tested if traits_of(one.cause).may_be_gone]
 
     live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
     candidates = [
@@ -185,7 +155,7 @@ def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) ->
         ),
         *_flapping_troubles(chain(evidence.others, evidence.failed), evidence.history, now),
         *gone,
-        *(trouble_of_member(suspect, evidence.local.address) for suspect in evidence.newcomers),
+        *(trouble_of_member(finding, evidence.local.address) for finding in evidence.newcomers),
     ]
     explained: dict[str, Trouble] = {}
     for trouble in candidates:
@@ -193,9 +163,9 @@ def _member_troubles(evidence: Evidence, findings: list[Trouble], now: float) ->
     troubles += explained.values()
 
     # The hosts of live members are skipped here, because tests show whether their keys still differ.
-    known_hosts = {*live_hosts, *failed_by_host, *(suspect.address[0] for suspect in evidence.newcomers)}
+    known_hosts = {*live_hosts, *failed_by_host, *(finding.address[0] for finding in evidence.newcomers)}
     troubles += [
-        Trouble(TroubleCause.STRANGER, (host,), since, KEY_MISMATCH, advice.fill(advice.INVITE, host))
+        member_trouble(TroubleCause.STRANGER, (host,), since, wording.KEY_MISMATCH, wording.INVITE)
         for host, (since, _) in mismatches.items()
         if host not in known_hosts
     ]
@@ -213,7 +183,7 @@ def _reported_troubles(reported: Sequence[Trouble], known: Sequence[Trouble]) ->
     for (cause, reason), group in groups.items():
         names = tuple(trouble.members[0] for trouble in group)
         since = min(trouble.since for trouble in group)
-        troubles.append(Trouble(cause, names, since, reason, advice.fill(advice.about_shared_trouble(cause), names[0])))
+        troubles.append(member_trouble(cause, names, since, Reason(reason), wording.about_shared_trouble(cause)))
     return troubles
 
 
@@ -222,10 +192,9 @@ def _stall_troubles(history: ProbeHistory, now: float) -> list[Trouble]:
     was_long = history.last_stall_s >= LONG_STALL_S and history.stall_ends[-1] > now - STALL_WINDOW_S
     if not was_long and not history.is_stalling(now):
         return []
-    reason = f"gossipd was stalled for {history.last_stall_s:.1f} s"
-    return [
-        Trouble(TroubleCause.OWN_OVERLOAD, (), history.stall_ends[-1 if was_long else 0], reason, "run: uptime; top")
-    ]
+    reason = wording.STALLED.format(duration_s=history.last_stall_s)
+    since = history.stall_ends[-1 if was_long else 0]
+    return [Trouble(TroubleCause.OWN_OVERLOAD, (), since, reason, wording.CHECK_OWN_LOAD)]
 
 
 def _recent_outages(name: str, history: ProbeHistory, now: float) -> list[float]:
@@ -242,9 +211,10 @@ def _flapping_troubles(members: Iterable[Member], history: ProbeHistory, now: fl
     troubles = []
     for member in members if history.outages else ():
         if outages := _recent_outages(member.name, history, now):
-            reason = f"has stopped responding {len(outages)} times in the last few minutes"
-            text = advice.fill(advice.FLAPPING, member.name)
-            troubles.append(Trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, text))
+            reason = wording.FLAPPING.format(count=len(outages))
+            troubles.append(
+                member_trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, wording.CHECK_FLAPPING)
+            )
     return troubles
 
 
@@ -253,8 +223,8 @@ def _own_flapping(evidence: Evidence, now: float) -> list[Trouble]:
     outages = _recent_outages(evidence.local.name, evidence.history, now)
     if not outages:
         return []
-    reason = f"has lost contact with all members {len(outages)} times"
-    return [Trouble(TroubleCause.FLAPPING, (), outages[0], reason, "run: ip -s link; journalctl -ek")]
+    reason = wording.OWN_FLAPPING.format(count=len(outages))
+    return [Trouble(TroubleCause.FLAPPING, (), outages[0], reason, wording.CHECK_OWN_LINK)]
 
 
 def _own_key_trouble(evidence: Evidence) -> Trouble | None:
@@ -262,11 +232,11 @@ def _own_key_trouble(evidence: Evidence) -> Trouble | None:
 
     The host that is dialled was there first, so its key is taken to be the cluster's.
     """
-    setting = "encryption key or encryption.label" if evidence.has_label else "encryption key"
+    reason = wording.OWN_KEY_OR_LABEL if evidence.has_label else wording.OWN_KEY
     for host, (since, dialled) in evidence.key_mismatches.items():
         if dialled:
-            text = f'run "gossipctl invite" on {host}, then run its output here'
-            return Trouble(TroubleCause.OWN_KEY, (), since, f"{setting} does not match that of {host}", text)
+            advice = wording.fill(wording.GET_INVITED, host)
+            return Trouble(TroubleCause.OWN_KEY, (), since, reason.format(host=host), advice)
     return None
 
 
@@ -283,56 +253,44 @@ def _name_troubles(
         if host in live_hosts:
             continue  # The host has since joined under another name.
         if name in failed_names:
-            text = f"if {host} replaces it, run: gossipctl forget {advice.shell_word(name)}"
+            template = wording.FORGET_REPLACED
         elif name in history.recent:
             continue  # Probes of the old address fail, so the member is moving to this host.
         else:
-            text = f"on {host}, run: hostnamectl set-hostname NAME; systemctl restart gossipd"
-        troubles.append(Trouble(TroubleCause.NAME, (name,), since, f"another machine uses this name: {host}", text))
+            template = wording.RENAME
+        reason = wording.NAME_IN_USE.format(host=host)
+        troubles.append(member_trouble(TroubleCause.NAME, (name,), since, reason, template, (host, 0)))
     return troubles
 
 
 def _renamed_trouble(member: Member, new_name: str) -> Trouble:
     """Return the trouble of a failed member whose address now belongs to the live member `new_name`."""
-    reason = f"its address now belongs to {new_name}"
-    return Trouble(
-        TroubleCause.RENAMED, (member.name,), member.changed, reason, advice.fill(advice.FORGET, member.name)
-    )
+    reason = wording.RENAMED.format(other=new_name)
+    return member_trouble(TroubleCause.RENAMED, (member.name,), member.changed, reason, wording.FORGET)
 
 
 def _failure_troubles(failed: list[Member]) -> list[Trouble]:
     """Return the troubles of failed members: first those with a specific cause, then those that merely fell silent.
 
-    Members that fell silent within `TOGETHER_S` of the first of them share one trouble.
+    Members that fell silent in the same incident share one trouble.
     """
-    troubles = []
-    silent_groups: list[list[Trouble]] = []
-    for trouble in sorted(map(_explain_failure, failed), key=lambda trouble: trouble.since):
-        if trouble.cause is not TroubleCause.DOWN:
-            troubles.append(trouble)
-        elif silent_groups and trouble.since - silent_groups[-1][0].since < TOGETHER_S:
-            silent_groups[-1].append(trouble)
-        else:
-            silent_groups.append([trouble])
-    return troubles + [_combine_silent(group) for group in silent_groups]
+    troubles = sorted(map(_explain_failure, failed), key=lambda trouble: trouble.since)
+    specific = [trouble for trouble in troubles if trouble.cause is not TroubleCause.DOWN]
+    silent = [trouble for trouble in troubles if trouble.cause is TroubleCause.DOWN]
+    return specific + [_combine_silent(incident) for incident in find_incidents(silent, lambda trouble: trouble.since)]
 
 
 def _explain_failure(member: Member) -> Trouble:
     """Return the trouble of one failed member. If its cause is unknown, show its `reason` and give no advice."""
     cause = member.cause
-    if cause is None or cause not in EXPLANATIONS:
-        return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason, advice="")
+    if cause is None or cause not in wording.EXPLANATIONS:
+        return Trouble(TroubleCause.UNKNOWN, (member.name,), member.changed, member.reason)
     return explain(member, cause, member.changed)
 
 
-def _combine_silent(group: list[Trouble]) -> Trouble:
+def _combine_silent(incident: list[Trouble]) -> Trouble:
     """Combine the troubles of members that fell silent together into one. A single trouble is returned unchanged."""
-    if len(group) == 1:
-        return group[0]
-    return Trouble(
-        TroubleCause.SPLIT,
-        tuple(trouble.members[0] for trouble in group),
-        group[0].since,
-        "stopped responding at about the same time",
-        "check what they have in common, such as a switch, a router or a power supply",
-    )
+    if len(incident) == 1:
+        return incident[0]
+    names = tuple(trouble.members[0] for trouble in incident)
+    return Trouble(TroubleCause.SPLIT, names, incident[0].since, SPLIT_REASON, SPLIT_ADVICE)

@@ -2,7 +2,7 @@
 
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
-The settings of a handler, including its default timeout, are in config/handlers.py. monitor.py decides when a handler
+The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
 is a fault. Events for handlers with `once` pass through standby.py first.
 """
 
@@ -129,8 +129,8 @@ class Dispatcher:
             self._executor.check_signed()
 
     def failure_counts(self) -> dict[str, str]:
-        """Return the section `handler_failures` of the statistics. See `HandlerMonitor.failure_counts`."""
-        return self._executor.monitor.failure_counts()
+        """Return the section `handler_failures` of the statistics. See `HandlerFaults.failure_counts`."""
+        return self._executor.faults.failure_counts()
 
     def _update_reconcilers(self) -> None:
         """Start a reconciler for each new `members` handler, and stop those of removed ones. When closing, stop all."""
@@ -211,7 +211,7 @@ class Dispatcher:
             self._unfinished[handler.script] += 1
             return True
         self._engine.count("handler events dropped")
-        self._executor.monitor.note_dropped_event(handler)
+        self._executor.faults.note_dropped_event(handler)
         suppressed = self._drop_warnings.admit(handler.script, self._engine.clock())
         if suppressed is not None:
             log.warning(

@@ -18,7 +18,7 @@ from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.faults import HandlerMonitor
+from gossipd.daemon.handlers.dispatch.faults import HandlerFaults
 from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.log_text import abbreviate, describe_run, output_tail
@@ -57,7 +57,7 @@ class Executor:
         self._save_snapshot = save_snapshot
         self._slots = trio.Semaphore(CHILDREN_MAX)
         self._order = RunOrder(self._warn_of_long_wait)
-        self.monitor = HandlerMonitor(engine, launcher, self._order.backlogs)
+        self.faults = HandlerFaults(engine, launcher, self._order.backlogs)
         self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._refusal_warnings = Throttle(REFUSAL_LOG_INTERVAL_S)
@@ -69,12 +69,12 @@ class Executor:
         self._left_to_service = 0
 
     def check(self, handlers: Sequence[Handler]) -> None:
-        """Monitor these handlers from now on, and log an error for each that the launcher cannot run."""
-        self.monitor.replace(handlers)
+        """Follow these handlers from now on, and log an error for each that the launcher cannot run."""
+        self.faults.replace(handlers)
         self._signed_handlers = [handler for handler in handlers if handler.signers]
         for handler in handlers:
             if handler.signers:
-                self.monitor.check_can_run(handler)  # What the launcher knows may be outdated until `check_signed`.
+                self.faults.check_can_run(handler)  # What the launcher knows may be outdated until `check_signed`.
             else:
                 self._log_if_cannot_run(handler)
 
@@ -84,7 +84,7 @@ class Executor:
             self._log_if_cannot_run(handler)
 
     def _log_if_cannot_run(self, handler: Handler) -> None:
-        if error := self.monitor.check_can_run(handler):
+        if error := self.faults.check_can_run(handler):
             log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
@@ -141,7 +141,7 @@ class Executor:
                 _log_stopped(handler, event, "gossipd")
             else:
                 self._log_result(handler, event, result.cut_to(OUTPUT_BYTES_MAX))
-                self.monitor.note_result(handler, event, result)
+                self.faults.note_result(handler, event, result)
         except ServiceStopped as error:
             _log_stopped(handler, event, "gossipd-handlers.service")
             return not_run(str(error))
@@ -236,7 +236,7 @@ class Executor:
     def _report_error(self, summary: str, handler: Handler, event: Event, error: HandlerError) -> ProcessResult:
         """Count and log a run that has no exit status, and return a failed result that stands in for it."""
         self._engine.count("handler failures")
-        self.monitor.note_error(handler, event, error)
+        self.faults.note_error(handler, event, error)
         log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
         return not_run(str(error))
 
@@ -244,7 +244,7 @@ class Executor:
         """Count a query that was refused, log it unless one was logged recently, and return the result for it."""
         self._engine.count("handler refusals")
         if isinstance(refusal, CannotVerify):
-            self.monitor.note_cannot_verify(handler, event, refusal)
+            self.faults.note_cannot_verify(handler, event, refusal)
         suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
         if suppressed is not None:
             suffix = suppressed_suffix(suppressed)

@@ -29,6 +29,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.health.faults import Fault
+from gossipd.model.advice import Advice, advise, command
 from gossipd.model.troubles import TroubleCause
 
 FAILURES_MIN = 2  # A handler for events or queries is a fault after this many failures in a row.
@@ -40,7 +41,7 @@ SERVICE_GRACE_S = 3.0  # The handler service may be unavailable for this long, a
 EVENTS_TEXT_MAX = 40  # A reason has at most this many characters of a handler's events.
 NOT_EXECUTED = (126, 127)  # A shell exits with these statuses if it cannot execute or find a command.
 
-_LOG_ADVICE = "for its output, run: journalctl -eu gossipd"
+_LOG_ADVICE = advise("for its output, run:", command("journalctl -eu gossipd"))
 
 
 @dataclass(slots=True, eq=False)
@@ -55,7 +56,7 @@ class _Record:
     cannot_run: bool = False
 
 
-class HandlerMonitor:
+class HandlerFaults:
     """Follows the runs of the configured handlers, and reports their faults."""
 
     def __init__(self, engine: Engine, launcher: Launcher, backlogs: Callable[[], list[Backlog]]) -> None:
@@ -87,8 +88,8 @@ class HandlerMonitor:
             f"{record.number} {_events(handler)}": str(record.failures) for handler, record in self._records.items()
         }
 
-    def fault(self, handler: Handler, problem: str, advice: str) -> Fault:
-        """Return a fault of `handler`. The words in `problem` follow its name, and `advice` follows its script."""
+    def fault(self, handler: Handler, failure: str, advice: Advice) -> Fault:
+        """Return a fault of `handler`. The words in `failure` follow its name, and `advice` follows its script."""
         record = self._records.get(handler)
         events = _events(handler)
         if len(events) > EVENTS_TEXT_MAX:
@@ -96,8 +97,8 @@ class HandlerMonitor:
         name = f"handler {record.number}" if record else "a removed handler"
         return Fault(
             TroubleCause.HANDLER,
-            f"{name} ({events}) {problem}",
-            f"the script is {abbreviate(handler.script)!r}; {advice}",
+            f"{name} ({events}) {failure}",
+            advise(f"the script is {abbreviate(handler.script)!r}", *advice),
         )
 
     def patience_s(self, handler: Handler, at_least_s: float) -> float:
@@ -114,7 +115,7 @@ class HandlerMonitor:
             self._launcher.check(handler)
         except HandlerError as error:
             record.cannot_run = True
-            self._faults.report((record, "cannot run"), self.fault(handler, "cannot be started", str(error)))
+            self._faults.report((record, "cannot run"), self.fault(handler, "cannot be started", advise(str(error))))
             return str(error)
         record.cannot_run = False
         self._faults.clear((record, "cannot run"))
@@ -135,7 +136,7 @@ class HandlerMonitor:
         if handler.is_signed_exec:
             self._end_failures(record, event)
         elif result.timed_out:
-            advice = f"if it needs more time, raise its timeout; {_LOG_ADVICE}"
+            advice = advise("if it needs more time, raise its timeout", *_LOG_ADVICE)
             self._note_failure(handler, event, f"timed out after {handler.timeout_s:g} s", advice)
         elif result.status < 0:
             self._note_failure(handler, event, f"was killed by signal {-result.status}", _LOG_ADVICE)
@@ -152,10 +153,10 @@ class HandlerMonitor:
         record.failures += 1
         # The other two cases are faults already, and those end as soon as their cause does.
         if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
-            self._note_failure(handler, event, "could not be carried out", str(error))
+            self._note_failure(handler, event, "could not be carried out", advise(str(error)))
 
     def note_cannot_verify(self, handler: Handler, event: Event, refusal: CannotVerify) -> None:
-        """Record that a query was refused because of a problem on this machine."""
+        """Record that a query was refused because of a fault on this machine."""
         if handler in self._records:
             self.check_can_run(handler)
             self.note_error(handler, event, refusal)
@@ -167,16 +168,18 @@ class HandlerMonitor:
 
     def note_dropped_event(self, handler: Handler) -> None:
         """Record that an event was dropped because too many wait for the handler's script."""
-        fault = self.fault(handler, "does not keep up, so events are dropped", "make it faster, or send fewer events")
+        fault = self.fault(
+            handler, "does not keep up, so events are dropped", advise("make it faster, or send fewer events")
+        )
         self._faults.recur((self._records[handler], "drops"), fault, times=1)
 
-    def _note_failure(self, handler: Handler, event: Event, outcome: str, advice: str) -> None:
+    def _note_failure(self, handler: Handler, event: Event, outcome: str, advice: Advice) -> None:
         """Report a failed run if that makes the handler a fault. `outcome` follows the words "its last run"."""
         record = self._records[handler]
         if _updates_files(event):
-            problem = f"has left its file out of date: its last run {outcome}"
-            advice += "; to run it again, run: gossipctl reload"
-            self._faults.report((record, "stale"), self.fault(handler, problem, advice))
+            failure = f"has left its file out of date: its last run {outcome}"
+            advice = advise(*advice, "to run it again, run:", command("gossipctl reload"))
+            self._faults.report((record, "stale"), self.fault(handler, failure, advice))
             return
         record.failures_in_a_row += 1
         record.last_failed_for_query = isinstance(event, QueryEvent)
@@ -197,7 +200,9 @@ class HandlerMonitor:
     def _check(self) -> None:
         """Update the faults of the handler service, of handlers that cannot run, and of the queues."""
         if self._records and (error := self._launcher.unavailable_reason()):
-            fault = Fault(TroubleCause.HANDLER, "no handler can run, because the handler service is unreachable", error)
+            fault = Fault(
+                TroubleCause.HANDLER, "no handler can run, because the handler service is unreachable", advise(error)
+            )
             self._faults.report(self, fault, after_s=SERVICE_GRACE_S)
         else:
             self._faults.clear(self)
@@ -220,15 +225,15 @@ class HandlerMonitor:
             unmoved_s = min(waited_s, now - backlog.started_at)
             handler = backlog.running
             if len(waiting) >= PILE_MIN and unmoved_s >= self.patience_s(handler, LONG_WAIT_S):
-                problem = "does not finish, so the queue behind it does not move"
+                failure = "does not finish, so the queue behind it does not move"
             elif waited_s >= self.patience_s(handler, WAIT_MAX_S):
-                problem = "is so slow that runs wait for minutes in the queue behind it"
+                failure = "is so slow that runs wait for minutes in the queue behind it"
             else:
                 continue
             key = ("queue", handler.script)
             stuck.add(key)
-            advice = f"waiting runs: {len(waiting)}; if the script is stuck, kill it or lower its timeout"
-            self._faults.report(key, self.fault(handler, problem, advice))
+            advice = advise(f"waiting runs: {len(waiting)}; if the script is stuck, kill it or lower its timeout")
+            self._faults.report(key, self.fault(handler, failure, advice))
         for key in self._stuck_queues - stuck:
             self._faults.clear(key)
         self._stuck_queues = stuck

@@ -22,7 +22,7 @@ No further run is queued once the daemon has begun to leave or stop. It accepts 
 that runs `gossipctl render` could only fail. The first run after the next start catches up.
 
 The script's file is out of date from a change until the end of the next successful run. That is a fault if a run fails
-(monitor.py reports this), if step 2 or step 4 takes too long, or if the panic threshold keeps failed members in it.
+(faults.py reports this), if step 2 or step 4 takes too long, or if the panic threshold keeps failed members in it.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
+from gossipd.model.advice import Advice, advise, command
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
@@ -60,7 +61,7 @@ DEFERRED_MAX_S = 10.0  # A run that is deferred for longer than this is a fault.
 CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the interval, for the previous run to end.
 ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 
-_DEFERRED_ADVICE = "it waits because the member list may be incomplete; run: gossipctl members"
+_DEFERRED_ADVICE = advise("it waits because the member list may be incomplete; run:", command("gossipctl members"))
 _RENDERS = re.compile(r"gossipctl\b.*\brender\b")
 
 log = logging.getLogger("gossipd.handlers")
@@ -79,7 +80,7 @@ class Reconciler:
         self._standby = standby
         self._first = ""  # With `once`, this is the member that was last found to run the script.
         self._wait_ends_at = engine.clock() + ONCE_WAIT_MAX_S
-        self._monitor = executor.monitor
+        self._handler_faults = executor.faults
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()
@@ -119,7 +120,7 @@ class Reconciler:
             self._changed = trio.Event()
             if self._handler.once and not self._is_first():
                 self._clear_faults("panic")
-                self._monitor.note_standby(self._handler)
+                self._handler_faults.note_standby(self._handler)
                 retry_s = 0.0
                 continue
             started_at = trio.current_time()
@@ -219,21 +220,23 @@ class Reconciler:
         """
         in_input = not self._handler.once and any(member.status == "failed" for member in event.members)
         if KEEPS_FAILED_MEMBERS.encode() in result.output or (in_input and not _RENDERS.search(self._handler.script)):
-            problem = "keeps failed members in its file, because they outnumber the live ones"
-            self._report("panic", problem, "bring them back, or remove them with: gossipctl forget NAME")
+            failure = "keeps failed members in its file, because they outnumber the live ones"
+            self._report(
+                "panic", failure, advise("bring them back, or remove them with:", command("gossipctl forget NAME"))
+            )
         else:
             self._clear_faults("panic")
 
     def _report_delay(self, kind: str, at_least_s: float) -> None:
         """Report that the file is out of date if the current run has not ended after `at_least_s`."""
-        problem = "has left its file out of date: its run does not finish"
-        advice = "if this script or one ahead of it in its queue is stuck, kill it or lower its timeout"
-        self._report(kind, problem, advice, self._monitor.patience_s(self._handler, at_least_s))
+        failure = "has left its file out of date: its run does not finish"
+        advice = advise("if this script or one ahead of it in its queue is stuck, kill it or lower its timeout")
+        self._report(kind, failure, advice, self._handler_faults.patience_s(self._handler, at_least_s))
 
-    def _report(self, kind: str, problem: str, advice: str, after_s: float = 0.0) -> None:
+    def _report(self, kind: str, failure: str, advice: Advice, after_s: float = 0.0) -> None:
         """Report the fault of this `kind`, unless the handler has been removed."""
         if not self._stopped:
-            fault = self._monitor.fault(self._handler, problem, advice)
+            fault = self._handler_faults.fault(self._handler, failure, advice)
             self._engine.faults.report((self, kind), fault, after_s=after_s)
 
     def _clear_faults(self, *kinds: str) -> None:

@@ -1,4 +1,4 @@
-"""The messages of path checks, and the limits on what peers can make the diagnosis store or send."""
+"""The messages of path tests, and the limits on what peers can make the diagnosis store or send."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossipd.core.diagnosis.evidence.hints import HINT_BYTES_MAX, HINTS_MAX, HOP
 from gossipd.core.diagnosis.evidence.signs import SENDERS_MAX, Signs
 from gossipd.core.diagnosis.paths import messages
 from gossipd.core.diagnosis.paths.messages import REASON_BYTES_MAX, Hint, PathReport, Request
-from gossipd.core.diagnosis.paths.responder import CALL_BACKS_AT_ONCE, CheckResponder
+from gossipd.core.diagnosis.paths.responder import CALL_BACKS_AT_ONCE, PathResponder
 from gossipd.core.diagnosis.paths.tester import AWAITED_MAX, PATHS_MAX, Tester
 from gossipd.core.effects import OpenExchange
 from gossipd.core.swim.claim_verification import UNANSWERED_MAX
@@ -24,11 +24,11 @@ from tests.support.swim import NON_MEMBER, Bench
 FAILING = Hint("bea", TroubleCause.HANDLER, "it fails", 5, 0)
 
 
-def responder_of(bench: Bench) -> CheckResponder:
+def responder_of(bench: Bench) -> PathResponder:
     def add_troubles(report, asker, now):
         report.troubles = (FAILING,)
 
-    return CheckResponder(bench.memberlist, Signs(bench.states), Random(1), add_troubles)
+    return PathResponder(bench.memberlist, Signs(bench.states), Random(1), add_troubles)
 
 
 def test_a_report_survives_the_wire():

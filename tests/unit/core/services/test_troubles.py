@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from gossipd.core.services.troubles import TROUBLES_MAX, Explanation, service_troubles
+from gossipd.model.advice import advise, command
 from tests.support.members import build_member
 from tests.unit.model.services.test_catalog import DOWN, DRAINED, UP, catalog_of, member
 
@@ -14,7 +17,7 @@ def troubles(*members, explanations=None, sees_cluster=True):
 
 def test_instances_with_the_same_reason_share_a_trouble_and_this_machine_explains_its_own():
     members = [member(1, DOWN), member(2, DOWN), member(3, DOWN), member(4, "80:odd"), member(5, DRAINED)]
-    assert troubles(*members, member(6, UP), explanations={"web": Explanation("no socket", "start it")}) == [
+    assert troubles(*members, member(6, UP), explanations={"web": Explanation("no socket", advise("start it"))}) == [
         ("service", ("m1",), "web is down: no socket", "start it"),
         ("service", ("m2", "m3"), "web is down: connection refused", "on m2, run: gossipctl status"),
         ("service", ("m4",), "web is down", "on m4, run: gossipctl status"),
@@ -34,9 +37,42 @@ def test_no_instance_that_is_up_is_an_outage_unless_all_are_drained_or_the_clust
     assert causes(member(1, DOWN), member(2, UP, "failed"), sees_cluster=False) == ["service"]
 
 
-def test_the_number_of_troubles_is_limited_and_outages_come_first():
-    members = [build_member(f"n{n}", bytes([10, 1, 0, n]), {f"service:a{n}": DRAINED}) for n in range(100)]
-    found = troubles(*members, member(2, DOWN))
-    assert len(found) == TROUBLES_MAX and found[0][0] == "outage"
-    cause, names, reason, _ = found[-1]
-    assert (cause, len(names)) == ("drained", 100 - (TROUBLES_MAX - 2)) and reason.startswith("further instances")
+def test_a_trouble_has_its_service_its_plural_and_the_member_of_its_advice_as_values():
+    def values(*members):
+        (trouble,) = service_troubles(catalog_of(*members), "m1", {}, lambda _: 1.0, sees_cluster=True)
+        assert trouble.services == ("web",)
+        return trouble.reason, trouble.plural_reason, trouble.advice_member, trouble.advice_parts[-1]
+
+    one = "web is down: its member has failed; no instance is up"
+    several = "web is down: these members have failed; no instance is up"
+    show = command("gossipctl services web")
+    assert values(member(2, UP, "failed")) == (one, several, "", show)
+    assert values(member(2, UP, "failed"), member(3, UP, "failed")) == (several, several, "", show)
+    drained, undrain = "web is drained", command("gossipctl undrain web")
+    assert values(member(1, DRAINED)) == (drained, drained, "", undrain)
+    assert values(member(2, DRAINED), member(3, DRAINED)) == (drained, drained, "m2", undrain)
+    assert values(member(1, DOWN), member(2, UP))[2:] == ("", command("gossipctl services web; gossipctl tags list"))
+
+
+def troubles_of_many(outages, down=0, drained=0):
+    """Return the troubles of a cluster in which so many services have an outage, or one instance that is not up."""
+    tags = [{f"service:out{n}": DOWN} for n in range(outages)]
+    tags += [{f"service:down{n}": state} for n in range(down) for state in (DOWN, UP)]
+    tags += [{f"service:drained{n}": DRAINED} for n in range(drained)]
+    members = [build_member(f"n{n}", bytes([10, 1, 0, n]), one) for n, one in enumerate(tags)]
+    return service_troubles(catalog_of(*members), "m1", {}, lambda _: 1.0, sees_cluster=True)
+
+
+@pytest.mark.parametrize("counts", [(TROUBLES_MAX, 0, 0), (50, 0, 0), (50, 40, 30), (1, 0, 100), (30, 2, 1)])
+def test_the_troubles_are_limited_in_number_but_name_every_service_under_its_own_cause(counts):
+    found = troubles_of_many(*counts)
+    assert len(found) <= TROUBLES_MAX and found[0].cause == "outage"
+    for cause, count in zip(("outage", "service", "drained"), counts, strict=True):
+        assert sum(len(trouble.services) for trouble in found if trouble.cause == cause) == count
+        assert sum(len(trouble.members) for trouble in found if trouble.cause == cause) == count
+
+
+def test_a_summary_appears_only_beyond_the_limit():
+    assert len(troubles_of_many(TROUBLES_MAX)) == TROUBLES_MAX == 32
+    summary = troubles_of_many(TROUBLES_MAX + 1)[-1]
+    assert summary.reason == "further services have no instance that is up: out6, out7, out8 and 1 more"

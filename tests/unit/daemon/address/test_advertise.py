@@ -19,7 +19,7 @@ from gossipd.daemon.address.advertise import (
     node_name,
     resolve,
 )
-from gossipd.daemon.address.watcher import POLL_INTERVAL_S, AddressMonitor
+from gossipd.daemon.address.watcher import POLL_INTERVAL_S, AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.net import interfaces
@@ -278,7 +278,7 @@ def test_the_address_of_an_interface_is_advertised(addresses):
 
 
 class Machine:
-    """An AddressMonitor on a machine whose addresses the test controls."""
+    """An AddressWatcher on a machine whose addresses the test controls."""
 
     def __init__(self, monkeypatch, bound: str = "0.0.0.0") -> None:
         self.addresses: list[tuple[str, str]] = []
@@ -289,14 +289,14 @@ class Machine:
         self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0, has_address=False)
 
     async def has(self, *hosts: str) -> str:
-        """Set the machine's addresses, wait for the next poll, and return what the monitor is then waiting for."""
+        """Set the machine's addresses, wait for the next poll, and return what the watcher is then waiting for."""
         self.addresses = [("eth0", host) for host in hosts]
         await trio.sleep(POLL_INTERVAL_S + 0.1)
-        return self.monitor.waiting_for
+        return self.watcher.waiting_for
 
     async def run(self, config: Config, rebind=None) -> None:
-        self.monitor = AddressMonitor(self.engine, config, rebind or self.binds.append)
-        await self.monitor.run()
+        self.watcher = AddressWatcher(self.engine, config, rebind or self.binds.append)
+        await self.watcher.run()
 
 
 @in_virtual_time
@@ -327,7 +327,7 @@ async def test_the_sockets_of_a_node_on_one_interface_move_too(monkeypatch):
         nursery.start_soon(machine.run, a_config(interface="eth0"), refuse)
         machine.addresses = [("eth0", "10.0.0.1")]
         await trio.sleep(POLL_INTERVAL_S / 2)
-        assert machine.monitor.waiting_for == "a network address: port in use"
+        assert machine.watcher.waiting_for == "a network address: port in use"
         assert await machine.has("10.0.0.1") == "" and machine.binds == [("10.0.0.1", 7946)] * 2
         nursery.cancel_scope.cancel()
 

@@ -26,7 +26,7 @@ CHOSEN, OTHER, PEER = "10.0.2.15", "192.168.56.2", "192.168.56.1"
 
 
 class Machine:
-    """The engine and the address monitor of a node at CHOSEN, on a machine that also has OTHER."""
+    """The engine and the address watcher of a node at CHOSEN, on a machine that also has OTHER."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, **network: str) -> None:
         self.addresses = [("eth0", CHOSEN), ("eth1", OTHER)]

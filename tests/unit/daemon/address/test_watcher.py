@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from gossipd.config.schema import Config, NetworkSection
-from gossipd.daemon.address import watcher as address_monitor
+from gossipd.daemon.address import watcher as watcher_module
 from gossipd.daemon.address.advertise import Advertised
 from gossipd.errors import GossipdError
 from tests.support.virtual import in_virtual_time
@@ -28,11 +28,11 @@ class Machine:
         self.node.live_addresses = lambda: self.members
         self.has_address = trio.Event()
         self.has_address.set()
-        self.monitor = address_monitor.AddressMonitor(self, Config(network=NetworkSection(**network)), self.rebind)
-        monkeypatch.setattr(address_monitor, "is_local_ip", lambda ip: ip in self.ips)
-        monkeypatch.setattr(address_monitor, "own_hosts", lambda: set(self.ips))
-        monkeypatch.setattr(address_monitor, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
-        monkeypatch.setattr(address_monitor, "advertised_address", self.detect)
+        self.watcher = watcher_module.AddressWatcher(self, Config(network=NetworkSection(**network)), self.rebind)
+        monkeypatch.setattr(watcher_module, "is_local_ip", lambda ip: ip in self.ips)
+        monkeypatch.setattr(watcher_module, "own_hosts", lambda: set(self.ips))
+        monkeypatch.setattr(watcher_module, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
+        monkeypatch.setattr(watcher_module, "advertised_address", self.detect)
 
     def detect(self, config, bound):
         return Advertised((self.ips[0], 7946), "the first", is_makeshift=self.ips[0] == BRIDGE) if self.ips else None
@@ -52,9 +52,9 @@ class Machine:
         await trio.sleep(2)
 
     @asynccontextmanager
-    async def monitored(self):
+    async def watched(self):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.monitor.run)
+            nursery.start_soon(self.watcher.run)
             await trio.sleep(0.5)
             yield self
             nursery.cancel_scope.cancel()
@@ -63,7 +63,7 @@ class Machine:
 @in_virtual_time
 async def test_a_node_leaves_a_fallback_address_for_one_with_a_route_and_then_stays(monkeypatch, caplog):
     caplog.set_level(logging.INFO, "gossipd")
-    async with Machine(monkeypatch).monitored() as machine:
+    async with Machine(monkeypatch).watched() as machine:
         for ips in ((SECOND, FIRST), (BRIDGE,), (SECOND, BRIDGE), (FIRST, SECOND)):
             await machine.has(*ips)
     assert machine.moves == [(BRIDGE, 16), (SECOND, 16)]
@@ -73,11 +73,11 @@ async def test_a_node_leaves_a_fallback_address_for_one_with_a_route_and_then_st
 
 @in_virtual_time
 async def test_a_lost_address_is_logged_once_and_announced_again_when_it_returns(monkeypatch, caplog):
-    async with Machine(monkeypatch).monitored() as machine:
+    async with Machine(monkeypatch).watched() as machine:
         await machine.has()
-        assert machine.monitor.waiting_for == "a network address"
+        assert machine.watcher.waiting_for == "a network address"
         await machine.has(FIRST)
-    assert (machine.monitor.waiting_for, machine.moves) == ("", [(FIRST, 16)])
+    assert (machine.watcher.waiting_for, machine.moves) == ("", [(FIRST, 16)])
     assert caplog.text.count("waiting for a network address") == 1
 
 
@@ -86,10 +86,10 @@ async def test_a_lost_address_is_logged_once_and_announced_again_when_it_returns
 )
 @in_virtual_time
 async def test_the_node_moves_only_when_its_sockets_have_moved(monkeypatch, error, waiting_for):
-    async with Machine(monkeypatch, bound=FIRST).monitored() as machine:
+    async with Machine(monkeypatch, bound=FIRST).watched() as machine:
         machine.error = error
         await machine.has(SECOND)
-        assert (machine.monitor.waiting_for, machine.moves) == (waiting_for, [])
+        assert (machine.watcher.waiting_for, machine.moves) == (waiting_for, [])
         machine.error = None
         await machine.has(SECOND)
     assert (machine.port.address, machine.moves) == ((SECOND, 7946), [(SECOND, 4)])
@@ -100,7 +100,7 @@ async def test_the_node_moves_only_when_its_sockets_have_moved(monkeypatch, erro
 async def test_a_makeshift_address_is_given_up_for_a_better_one_unless_members_use_it(monkeypatch, has_members):
     machine = Machine(monkeypatch)
     machine.ips = []
-    async with machine.monitored():
+    async with machine.watched():
         await machine.has(BRIDGE)
         machine.members = {("172.17.0.2", 7946)} if has_members else set()
         await machine.has(FIRST, BRIDGE)
@@ -110,30 +110,30 @@ async def test_a_makeshift_address_is_given_up_for_a_better_one_unless_members_u
 @pytest.mark.parametrize(("bound", "setting"), [("0.0.0.0", "advertise"), (FIRST, "bind")])
 @in_virtual_time
 async def test_a_configured_address_is_a_trouble_while_the_machine_has_lost_it(monkeypatch, bound, setting):
-    async with Machine(monkeypatch, bound, **{setting: FIRST}).monitored() as machine:
+    async with Machine(monkeypatch, bound, **{setting: FIRST}).watched() as machine:
         await machine.has(SECOND)
-        [trouble] = machine.monitor.troubles(5.0)
+        [trouble] = machine.watcher.troubles(5.0)
         assert (trouble.cause, trouble.members) == ("address", ())
         assert trouble.reason == f"no longer has the address {FIRST}, which network.{setting} names"
         await machine.has(FIRST)
-        assert (machine.monitor.troubles(6.0), machine.moves) == ([], [])
+        assert (machine.watcher.troubles(6.0), machine.moves) == ([], [])
 
 
 @in_virtual_time
 async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(monkeypatch):
     machine = Machine(monkeypatch, advertise=FIRST)
     machine.ips = [SECOND]
-    async with machine.monitored():
-        assert machine.monitor.troubles(5.0) == []
+    async with machine.watched():
+        assert machine.watcher.troubles(5.0) == []
 
 
 @pytest.mark.parametrize(("is_confirmed", "moves"), [(False, [SECOND]), (True, [])])
 @in_virtual_time
 async def test_the_snapshots_address_is_resumed_unless_members_reach_the_new_one(monkeypatch, is_confirmed, moves):
     machine = Machine(monkeypatch)
-    machine.monitor = address_monitor.AddressMonitor(machine, Config(), machine.rebind, former_host=SECOND)
+    machine.watcher = watcher_module.AddressWatcher(machine, Config(), machine.rebind, former_host=SECOND)
     vars(machine.node).update(is_confirmed=is_confirmed, members=list, rejoiner=SimpleNamespace(known={}))
-    monkeypatch.setattr(address_monitor, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
-    async with machine.monitored():
+    monkeypatch.setattr(watcher_module, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
+    async with machine.watched():
         await machine.has(FIRST, SECOND)
     assert [host for host, _ in machine.moves] == moves

@@ -20,12 +20,13 @@ from gossipd.daemon.health.faults import (
 )
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system.systemd import SocketStore
+from gossipd.model.advice import advise
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.test_app import a_config
 from tests.unit.daemon.test_engine import an_engine
 
-FULL = Fault(TroubleCause.DISK, "full", "make room")
+FULL = Fault(TroubleCause.DISK, "full", advise("make room"))
 
 
 class Bench:
@@ -48,7 +49,7 @@ def test_a_fault_keeps_its_start_until_it_is_cleared():
     bench = Bench()
     for bench.now in (1.0, 2.0):
         bench.faults.report("key", FULL)
-    assert bench.faults.troubles() == [Trouble(TroubleCause.DISK, (), 1.0, "full", "make room")]
+    assert bench.faults.troubles() == [Trouble(TroubleCause.DISK, (), 1.0, "full", advise("make room"))]
     bench.faults.clear("key")
     assert bench.faults.troubles() == []
 

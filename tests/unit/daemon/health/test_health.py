@@ -15,17 +15,18 @@ import trio
 from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
-from gossipd.daemon.address.watcher import AddressMonitor
+from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_virtual_time
 
 
 def causes(*of_core: TroubleCause, members: int = 1, failing: bool = True, waiting_for: str = "") -> list[str]:
     """Return the causes of a daemon's troubles. By default it is alone and cannot join its seed."""
-    troubles = [Trouble(cause, (), 1.0, "reason", "advice") for cause in of_core]
+    troubles = [Trouble(cause, (), 1.0, "reason") for cause in of_core]
     seeds = ["seed (no response)"] if failing else []
     return Machine(of_core=troubles, members=members, seeds=seeds, waiting_for=waiting_for).causes()
 
@@ -45,7 +46,7 @@ def test_a_node_without_an_address_does_not_blame_its_seeds():
 
 
 def test_a_missing_address_explains_why_members_cannot_reach_the_advertised_one():
-    of_core = [Trouble(TroubleCause.ADVERTISE, (), 1.0, "", "")]
+    of_core = [Trouble(TroubleCause.ADVERTISE, (), 1.0, "")]
     assert Machine(of_core=of_core, waiting_for="an address").causes() == ["address"]
 
 
@@ -64,7 +65,6 @@ class Machine:
         self.name, self.dropped_broadcasts = "ann", 0
         vars(self).update(state)
         self.node, self.guard, self.life = self, nullcontext(), Lifecycle()
-        self.log = SimpleNamespace(key_mismatches=lambda now: {})
         self.clock, self.wall = lambda: self.now, lambda moment: moment + 1000
         self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
         self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
@@ -72,29 +72,29 @@ class Machine:
         self.rejoiner = self.serf = self
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
-        self.health = Health(self, self, self, self.address_monitor(), service_troubles=list)
+        self.health = Health(self, self, self, self.address_watcher(), service_troubles=list)
 
-    def address_monitor(self) -> AddressMonitor:
-        monitor = AddressMonitor(self, self.config, lambda address: None)
-        monitor.waiting_for = self.waiting_for
-        return monitor
+    def address_watcher(self) -> AddressWatcher:
+        watcher = AddressWatcher(self, self.config, lambda address: None)
+        watcher.waiting_for = self.waiting_for
+        return watcher
 
     def causes(self) -> list[str]:
         return [trouble.cause for trouble in self.health.troubles()]
 
 
 def overloaded(*members: str) -> Trouble:
-    return Trouble(TroubleCause.OVERLOAD, members, 1.0, "slow", "wait")
+    return Trouble(TroubleCause.OVERLOAD, members, 1.0, "slow", advise("wait"))
 
 
 def test_each_trouble_of_this_machine_has_its_reason_and_advice():
     machine = Machine(changed=["node.name", "rpc.tcp"], waiting_for="eth0")
-    machine.faults.report("snapshot", Fault(TroubleCause.DISK, "disk full", "run: df -h"))
+    machine.faults.report("snapshot", Fault(TroubleCause.DISK, "disk full", advise("run:", command("df -h"))))
     restart = "node.name, rpc.tcp: changed, but not in effect until a restart"
     assert machine.health.troubles() == [
-        Trouble(TroubleCause.DISK, (), 10.0, "disk full", "run: df -h"),
-        Trouble(TroubleCause.RESTART, (), 10.0, restart, "run: systemctl restart gossipd"),
-        Trouble(TroubleCause.ADDRESS, (), 10.0, "waiting for eth0", "run: ip addr"),
+        Trouble(TroubleCause.DISK, (), 10.0, "disk full", advise("run:", command("df -h"))),
+        Trouble(TroubleCause.RESTART, (), 10.0, restart, advise("run:", command("systemctl restart gossipd"))),
+        Trouble(TroubleCause.ADDRESS, (), 10.0, "waiting for eth0", advise("run:", command("ip addr"))),
     ]
 
 
@@ -133,7 +133,7 @@ def test_the_status_line_of_an_isolated_node_gives_the_time_of_day_instead_of_th
 async def test_a_trouble_is_logged_once_when_it_begins_and_ends_unless_it_is_logged_elsewhere(caplog):
     caplog.set_level(logging.INFO, "gossipd")
     elsewhere = ("crash", "down", "split", "isolated", "unknown", "seeds", "starting")
-    machine = Machine(of_core=[overloaded("bea"), *(Trouble(TroubleCause(c), (), 1.0, "", "") for c in elsewhere)])
+    machine = Machine(of_core=[overloaded("bea"), *(Trouble(TroubleCause(c), (), 1.0, "") for c in elsewhere)])
     with trio.fail_after(15.5):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(machine.health.log_changes)
@@ -189,7 +189,7 @@ def test_a_node_that_discovers_no_other_is_the_first_of_its_cluster():
 def test_each_cause_is_shared_before_any_is_repeated_and_a_pending_restart_comes_last():
     machine = Machine(changed=["node.name"], name_conflict="lost", of_core=[overloaded("bea")])
     for number, cause in enumerate([TroubleCause.HANDLER, TroubleCause.HANDLER, TroubleCause.DISK]):
-        machine.faults.report(number, Fault(cause, str(number), ""))
+        machine.faults.report(number, Fault(cause, str(number), ()))
     shared = [trouble.cause for trouble in machine.health.shared_troubles()]
     assert shared == ["handler", "disk", "name", "handler", "restart"]
 
@@ -213,13 +213,13 @@ def test_dropped_broadcasts_are_a_trouble_until_none_has_been_dropped_for_a_whil
 
 
 def test_a_trouble_that_the_daemon_knows_replaces_the_same_one_from_the_core():
-    seen = [Trouble(TroubleCause.NAME, (name,), 1.0, name, "") for name in ("ann", "bea")]
+    seen = [Trouble(TroubleCause.NAME, (name,), 1.0, name) for name in ("ann", "bea")]
     machine = Machine(name_conflict="lost", of_core=seen)
     assert [trouble.reason for trouble in machine.health.troubles()] == ["lost", "bea"]
 
 
 @pytest.mark.parametrize(("lacking", "expected"), [(("bea",), [("cid",), ()]), ((), [])])
 def test_tcp_is_not_blamed_for_a_machine_that_lacks_resources(lacking, expected):
-    found = [Trouble(TroubleCause.TCP, members, 1.0, "", "") for members in (("bea",), ("cid",), ())]
-    machine = Machine(of_core=[*found, Trouble(TroubleCause.RESOURCES, lacking, 1.0, "", "")])
+    found = [Trouble(TroubleCause.TCP, members, 1.0, "") for members in (("bea",), ("cid",), ())]
+    machine = Machine(of_core=[*found, Trouble(TroubleCause.RESOURCES, lacking, 1.0, "")])
     assert [trouble.members for trouble in machine.health.troubles() if trouble.cause == "tcp"] == expected

@@ -15,6 +15,7 @@ from gossipd.daemon.log.member_events import (
     log_member_event,
     log_troubles,
 )
+from gossipd.model.advice import advise
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.members import build_member
 
@@ -83,8 +84,8 @@ def test_the_reason_is_a_journal_field_and_only_some_events_show_it(caplog):
 
 
 def test_a_trouble_is_logged_when_it_begins_and_ends_but_not_when_its_text_changes(caplog):
-    disk = Trouble(TroubleCause.DISK, (), 1.0, "full", "free space")
-    key = Trouble(TroubleCause.KEY, ("bea", "cal"), 1.0, "wrong key", "invite them")
+    disk = Trouble(TroubleCause.DISK, (), 1.0, "full", advise("free space"))
+    key = Trouble(TroubleCause.KEY, ("bea", "cal"), 1.0, "wrong key", advise("invite them"))
     other_key = replace(key, members=("dan",))
     with caplog.at_level(logging.INFO, "gossipd"):
         log_troubles([disk, other_key], [key, replace(other_key, reason="reworded")])

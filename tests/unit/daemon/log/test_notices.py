@@ -1,4 +1,4 @@
-"""The rate-limited log lines that peers can cause, their hints, and the record of hosts with another key."""
+"""The rate-limited log lines that peers can cause, and their hints."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from gossipd.core.effects import DEBUG, WARNING, Notice, Rejected
 from gossipd.core.failures import PEER_TEXT_MAX, ExchangeFailure, FailureKind
 from gossipd.core.wire import reasons
-from gossipd.daemon.log.notices import HOSTS_MAX, INTERNAL_ERROR_INTERVAL_S, NodeLog, describe_failure, mismatch_hint
+from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S, NodeLog, describe_failure, mismatch_hint
 
 ANN, BEA = ("10.0.0.1", 7946), ("10.0.0.2", 7946)
 
@@ -78,7 +78,6 @@ def test_rejected_input_is_logged_once_a_second_for_each_reason_with_any_detail_
         "rejected input reason='truncated' source=10.0.0.2:7946 detail='at 3'",
         "rejected input reason='garbage' source=10.0.0.1:7946 more=1",
     ]
-    assert log.key_mismatches(1.0) == {}
 
 
 def test_each_host_with_other_settings_is_logged_once_a_minute(caplog):
@@ -87,26 +86,6 @@ def test_each_host_with_other_settings_is_logged_once_a_minute(caplog):
         log.rejected(Rejected(reasons.NO_KEY, source), now)
     line = "rejected input reason='no key' source={}:7946 hint='the peer uses encryption, but this node has no key'{}"
     assert caplog.messages == [line.format(ANN[0], ""), line.format(BEA[0], " more=1"), line.format(ANN[0], " more=2")]
-
-
-def test_a_key_mismatch_keeps_its_start_and_is_forgotten_a_minute_after_its_last_message():
-    log = NodeLog()
-    log.note_key_mismatch(ANN[0], 1.0, dialled=True)
-    for source in (ANN, BEA):
-        log.rejected(Rejected(reasons.DECRYPT_FAILED, source), 30.0)
-    assert log.key_mismatches(89.0) == {ANN[0]: (1.0, True), BEA[0]: (30.0, False)}
-    assert log.key_mismatches(90.0) == {}
-
-
-def test_a_full_record_of_key_mismatches_follows_its_hosts_and_takes_another_when_one_is_cleared():
-    log = NodeLog()
-    for number in range(HOSTS_MAX + 1):
-        log.note_key_mismatch(str(number), 0.0)
-    assert len(log.key_mismatches(0.0)) == HOSTS_MAX
-    log.note_key_mismatch("0", 30.0)
-    log.clear_key_mismatch("1")
-    log.note_key_mismatch("new", 30.0)
-    assert log.key_mismatches(60.0) == {"0": (0.0, False), "new": (30.0, False)}
 
 
 def test_notices_share_a_limit_by_kind_or_else_by_text_except_at_the_debug_level(caplog):

@@ -63,7 +63,7 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
 
 def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend = a_quiet_backend()
-    backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent", "look")]
+    backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent")]
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
     assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}

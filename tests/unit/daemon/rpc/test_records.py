@@ -11,6 +11,7 @@ from gossipd.core.commands import ForgetOutcome, QueryAnswer, QueryOutcome, Scri
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.daemon.rpc.records import response_body, struct
 from gossipd.daemon.settings.reload import Changes
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble
 
 
@@ -22,15 +23,38 @@ from gossipd.model.troubles import Trouble
         (ForgetOutcome(["a"], ["b"], ["c"]), {"Confirmed": ["a"], "Silent": ["c"], "Unconfirmed": ["b"]}),
         (QueryOutcome(["a"], ["b"], None), {"Acked": ["a"], "Answered": ["b"], "Silent": None}),
         (
-            Trouble("unknown", ("a",), 1.0, "reason", "advice"),
-            {"Advice": "advice", "Cause": "unknown", "Members": ("a",), "Reason": "reason", "Since": 1.0},
+            Trouble(
+                "unknown",
+                ("a",),
+                1.0,
+                "fails",
+                advise("run:", command("ls")),
+                plural_reason="fail",
+                advice_member="a",
+                services=("web",),
+            ),
+            {
+                "Advice": "run: ls",
+                "AdviceMember": "a",
+                "AdviceParts": [{"Command": False, "Text": "run:"}, {"Command": True, "Text": "ls"}],
+                "Cause": "unknown",
+                "Members": ("a",),
+                "PluralReason": "fail",
+                "Reason": "fails",
+                "Services": ("web",),
+                "Since": 1.0,
+            },
         ),
     ],
     ids=lambda value: type(value).__name__,
 )
 def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
     assert list(struct(value).items()) == list(expected.items())
-    assert len(fields(value)) == len(expected)
+    assert len(fields(value)) == len(expected.keys() - {"Advice"})  # That key repeats AdviceParts as text.
+
+
+def test_the_plural_reason_of_a_trouble_is_never_empty():
+    assert struct(Trouble("disk", (), 1.0, "full"))["PluralReason"] == "full"
 
 
 def test_an_object_without_a_table_of_keys_is_a_bug():

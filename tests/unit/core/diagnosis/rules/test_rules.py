@@ -10,24 +10,24 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import pack_ip
-from gossipd.core.diagnosis.paths.path import Outcome, Test, Verdict
-from gossipd.core.diagnosis.rules.blame import Suspect
+from gossipd.core.diagnosis.paths.path import Outcome, Result, Symptom, Test
+from gossipd.core.diagnosis.rules.blame import MemberFinding
 from gossipd.core.diagnosis.rules.rules import (
-    EXPLANATIONS,
     FLAP_QUIET_MIN_S,
     KEY_MISMATCH_AGE_MAX_S,
     LONG_STALL_S,
-    TOGETHER_S,
     Evidence,
     explain,
     find_troubles,
 )
+from gossipd.core.diagnosis.rules.wording import EXPLANATIONS
 from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause, classify
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory, ProbeResult
 from gossipd.core.swim.table import DEAD, Member
 from gossipd.core.wire.messages import Dead
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.incidents import GAP_MAX_S, LENGTH_MAX_S
+from gossipd.model.troubles import Reason, Trouble, TroubleCause
 from tests.support.swim import Bench
 
 NOW = 1000.0
@@ -44,19 +44,19 @@ def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
     return record
 
 
-def suspect(name: str, cause: str, test: str = "ping", has_control: bool = True) -> Suspect:
-    finding = Verdict(Test(test), Outcome.FAILED, "what was seen", TroubleCause(cause), 950.0)
-    return Suspect(name, (HOSTS[name], 7980), finding, has_control)
+def finding(name: str, cause: str, test: str = "ping", has_control: bool = True) -> MemberFinding:
+    result = Result(Test(test), Outcome.FAILED, Reason("what was seen"), TroubleCause(cause), 950.0)
+    return MemberFinding(name, (HOSTS[name], 7980), result, has_control)
 
 
-def unrouted(name: str, has_control: bool) -> Suspect:
-    one = suspect(name, "unreachable", has_control=has_control)
-    return one._replace(finding=one.finding._replace(lacks_route=True))
+def unrouted(name: str, has_control: bool) -> MemberFinding:
+    one = finding(name, "unreachable", has_control=has_control)
+    return one._replace(result=one.result._replace(symptom=Symptom.NO_ROUTE))
 
 
 def uncontrolled(cause: str, test: str = "ping", names: Iterable[str] = ("ann", "bea")) -> dict[str, Any]:
     """Return the evidence that these members fail a test, and that no member passes it."""
-    return {"up": list(names), "suspects": [suspect(name, cause, test, has_control=False) for name in names]}
+    return {"up": list(names), "findings": [finding(name, cause, test, has_control=False) for name in names]}
 
 
 def troubles(
@@ -134,8 +134,8 @@ def test_every_known_cause_has_an_explanation():
     [
         ({}, []),
         # blame needs a control
-        ({"suspects": [suspect("ann", "loss", "loss")]}, [("loss", "ann")]),
-        ({"suspects": [suspect("ann", "tcp", "tcp"), suspect("bea", "tcp", "tcp")]}, [("tcp", "ann"), ("tcp", "bea")]),
+        ({"findings": [finding("ann", "loss", "loss")]}, [("loss", "ann")]),
+        ({"findings": [finding("ann", "tcp", "tcp"), finding("bea", "tcp", "tcp")]}, [("tcp", "ann"), ("tcp", "bea")]),
         (uncontrolled("loss", "loss"), [("loss", "")]),
         (uncontrolled("loss", "loss", ["ann"]), [("loss", "ann")]),
         (uncontrolled("udp there"), [("udp here", "")]),
@@ -147,16 +147,16 @@ def test_every_known_cause_has_an_explanation():
         (uncontrolled("advertise"), [("advertise", "ann"), ("advertise", "bea")]),
         # An older trouble of one member does not make it a control for the others.
         (
-            {"suspects": [suspect("cal", "tcp", "tcp"), *uncontrolled("tcp", "tcp")["suspects"]]},
+            {"findings": [finding("cal", "tcp", "tcp"), *uncontrolled("tcp", "tcp")["findings"]]},
             [("tcp", ""), ("tcp", "cal")],
         ),
-        ({"suspects": [unrouted("cal", True)], "failed": [member("cal", SILENT)]}, [("unreachable", "")]),
-        ({"suspects": [unrouted("cal", False)], "failed": [member("dan", SILENT)]}, [("isolated", "")]),
+        ({"findings": [unrouted("cal", True)], "failed": [member("cal", SILENT)]}, [("unreachable", "")]),
+        ({"findings": [unrouted("cal", False)], "failed": [member("dan", SILENT)]}, [("isolated", "")]),
         # A node that gets no acks cannot know who has failed.
         ({**uncontrolled("udp here"), "failed": [member("cal", SILENT)]}, [("udp here", "")]),
         ({**uncontrolled("tcp", "tcp"), "failed": [member("cal", SILENT)]}, [("tcp", ""), ("down", "cal")]),
         # A sign of life replaces the cause of death.
-        ({"suspects": [suspect("cal", "unreachable")], "failed": [member("cal", SILENT)]}, [("unreachable", "cal")]),
+        ({"findings": [finding("cal", "unreachable")], "failed": [member("cal", SILENT)]}, [("unreachable", "cal")]),
         # "All is well" needs proof.
         ({"is_confirmed": False}, [("starting", "")]),
         ({"is_confirmed": False, "up": []}, []),
@@ -217,7 +217,7 @@ def test_evidence_leads_to_a_cause(evidence, expected):
 
 def test_members_that_fall_silent_within_half_a_minute_have_one_trouble():
     """A member that has been down for much longer does not prevent the grouping."""
-    times = {"bea": 100.0, "cal": 900.0, "dan": 900.0 + TOGETHER_S - 0.1}
+    times = {"bea": 100.0, "cal": 900.0, "dan": 900.0 + GAP_MAX_S}
     assert causes(failed=[member(name, SILENT, changed) for name, changed in times.items()]) == [
         ("down", "bea"),
         ("split", "cal dan"),
@@ -230,13 +230,12 @@ def test_members_that_fall_silent_within_half_a_minute_have_one_trouble():
     ]
 
 
-def test_a_group_of_silent_members_is_measured_from_its_first_failure():
-    """Failures that are each 20 s apart must not form one endless group."""
-    times = {"dan": 840.0, "bea": 800.0, "eve": 860.0, "cal": 820.0}
-    groups = troubles(failed=[member(name, SILENT, changed) for name, changed in times.items()])
-    assert [(group.cause, group.members, group.since) for group in groups] == [
-        ("split", ("bea", "cal"), 800.0),
-        ("split", ("dan", "eve"), 840.0),
+def test_steady_turnover_is_not_one_endless_incident():
+    times = [500.0 + GAP_MAX_S * step for step in range(int(LENGTH_MAX_S / GAP_MAX_S) + 3)]
+    found = troubles(failed=[member(f"web{at:.0f}", SILENT, at) for at in reversed(times)])
+    assert [(trouble.cause, len(trouble.members), trouble.since) for trouble in found] == [
+        ("split", len(times) - 2, times[0]),
+        ("split", 2, times[-2]),
     ]
 
 
@@ -256,9 +255,9 @@ def test_this_node_is_not_reported_isolated_if_all_other_members_announced_a_sto
 def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
     (own_key,) = troubles(up=[], key_mismatches={OTHER_HOST: 990.0})
     assert own_key.reason == f"encryption key does not match that of {OTHER_HOST}"
-    assert own_key.advice == f'run "gossipctl invite" on {OTHER_HOST}, then run its output here'
+    assert own_key.advice == f"on {OTHER_HOST}, run: gossipctl invite; then run its output on this machine"
     (other_key,) = troubles(key_mismatches={HOSTS["cal"]: 990.0}, failed=[member("cal", SILENT)])
-    assert other_key.advice == 'run "gossipctl invite" here, then run its output on cal'
+    assert other_key.advice == "on this machine, run: gossipctl invite; then run its output on cal"
 
 
 def test_a_machine_that_replaces_a_failed_one_is_not_asked_to_change_its_name():
@@ -282,7 +281,7 @@ def test_the_failure_of_half_a_large_cluster_does_not_stop_this_node():
 def test_a_name_is_quoted_in_commands(name, trouble_for):
     trouble = trouble_for(name)
     assert trouble.members == (name,)
-    command = shlex.split(trouble.advice.partition(": ")[2])
+    command = shlex.split(trouble.advice_parts[-1].text)
     separator = ["--"] if name.startswith("-") else []
     assert command == ["gossipctl", "forget", *separator, name]
 
@@ -293,7 +292,7 @@ def test_a_name_is_also_quoted_where_it_only_identifies_the_machine(cause):
 
 
 def test_advice_names_the_members_port():
-    (trouble,) = troubles(suspects=[suspect("ann", "tcp", "tcp")])
+    (trouble,) = troubles(findings=[finding("ann", "tcp", "tcp")])
     assert trouble.advice.startswith("allow TCP port 7980 in the firewall of ann")
 
 
@@ -314,6 +313,6 @@ def test_missing_members_have_been_gone_since_the_last_of_them_failed():
 
 
 def test_equal_troubles_of_several_members_are_combined_and_get_local_advice():
-    reported = [Trouble(TroubleCause.HANDLER, (name,), at, "it fails", "") for name, at in (("bea", 5.0), ("ann", 7.0))]
+    reported = [Trouble(TroubleCause.HANDLER, (name,), at, "it fails") for name, at in (("bea", 5.0), ("ann", 7.0))]
     (trouble,) = troubles(reported=reported)
     assert (trouble.members, trouble.since) == (("ann", "bea"), 5.0) and trouble.advice.startswith("on ann, run: ")
