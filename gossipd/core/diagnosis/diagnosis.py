@@ -33,7 +33,6 @@ from gossipd.core.diagnosis.rules.rules import Evidence, find_troubles
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.serf.members.name_conflict import NameConflict
-from gossipd.core.serf.members.rejoin import KnownMember
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.probe import Probe
@@ -210,7 +209,7 @@ class Diagnosis:
             *self._memberlist.states.suspicions,
             *reversed(self._history.recent),
             *hinted,
-            *reversed(self._roster.failed),
+            *reversed(list(self._roster.departures.failed)),
         ]
 
     def _may_be_tested(self, member: Member, now: float) -> bool:
@@ -223,7 +222,6 @@ class Diagnosis:
     def troubles(
         self,
         foreign: Mapping[str, tuple[float, bool]],
-        missing: Mapping[str, KnownMember],
         isolated_since: float | None,
         now: float,
     ) -> list[Trouble]:
@@ -234,11 +232,12 @@ class Diagnosis:
         self._key_mismatches.expire(self._memberlist.members.up, now)
         key_mismatches = {**self._key_mismatches.hosts(), **foreign}
         local = self._memberlist.local
+        missing = self._roster.departures.missing
         evidence = Evidence(
             local=local,
             history=self._history,
             others=[member for member in self._memberlist.members.up if member is not local],
-            failed=list(self._roster.failed.values()),
+            failed=self._roster.failed_members(),
             findings=self._findings.of_members(now),
             newcomers=self._findings.newcomers(now),
             reported=self.hints.troubles_of_others(),
@@ -251,9 +250,9 @@ class Diagnosis:
             },
             twin=self._findings.twin(),
             name_conflicts=self._reported_namesakes(now) | self._name_conflicts(now),
-            missing={name: known.failed_at for name, known in missing.items()},
+            missing={name: entry.since for name, entry in missing.items()},
             missing_with_life={
-                name for name, known in missing.items() if self.signs.latest(name, known.address).at > now - SIGN_KEPT_S
+                name for name, entry in missing.items() if self.signs.latest(name, entry.address).at > now - SIGN_KEPT_S
             },
             isolated_since=isolated_since,
             is_confirmed=self.is_confirmed and not self._is_omitted(now),
@@ -314,7 +313,7 @@ class Diagnosis:
         sender = members.get(ping.source_node)
         if sender is not None and sender.is_up and sender is not self._memberlist.local:
             self.is_confirmed = True
-        elif ping.source_node in self._roster.failed:
+        elif ping.source_node in self._roster.departures.failed:
             self._findings.note_probe_from_failed(ping.source_node, now)
         path = self._tester.paths.get(ping.source_node)
         if path is not None:

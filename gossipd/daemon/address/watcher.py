@@ -172,7 +172,7 @@ class AddressWatcher:
         if not is_local_ip(home):
             return None
         members = [member.address for member in node.members() if member.name != node.name]
-        members += [known.address for known in node.rejoiner.known.values()]
+        members += [known.address for known in node.departures.searched.values()]
         resumed = resumed_address(self._config, self._engine.port.address, home, members)
         if resumed is None:
             self._home_host = ""  # The address is there, but no longer leads to the members.

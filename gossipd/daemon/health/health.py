@@ -154,7 +154,7 @@ class Health:
 
     def _describe_failures(self, searched: dict[Address, JoinFailure | None]) -> list[str]:
         """Return "TARGET (error)" for each failing seed or, without any, for each other address that has failed."""
-        names = {known.address: f"{name} at " for name, known in self._engine.node.rejoiner.known.items()}
+        names = {known.address: f"{name} at " for name, known in self._engine.node.departures.searched.items()}
         return self._seeds.failing() or [
             f"{names.get(address, '')}{format_address(address)} ({describe_failure(failure.cause)})"
             for address, failure in searched.items()

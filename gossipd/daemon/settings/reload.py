@@ -20,7 +20,7 @@ import trio
 
 from gossipd.config.schema import CORE_SETTINGS, HANDLER, SERVICE, Config
 from gossipd.core.commands import AdoptKey, SetTags
-from gossipd.core.serf.tags import check_room
+from gossipd.core.serf.tags import require_room
 from gossipd.daemon.access import Permissions
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
 from gossipd.daemon.engine import Done, Engine
@@ -257,7 +257,7 @@ class Reloader:
             current = self._engine.node.serf.local_node.tags
             tags = {name: value for name, value in current.items() if name not in deleted}
             try:
-                check_room(tags | changed, managed, serf.protocol)
+                require_room(tags | changed, managed, serf.protocol)
             except CommandError as error:
                 raise ConfigError(f"{error.full}; remove a service, or a tag from: gossipctl tags list") from None
 

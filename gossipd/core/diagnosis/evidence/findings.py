@@ -103,8 +103,8 @@ class Findings:
         if now > path.confirmed_at + self._kept_s():
             return False
         if member is None:
-            return path.name in self._memberlist.claim_checks.unanswered
-        if member.address != path.address or (not member.is_up and path.name not in self._roster.failed):
+            return path.name in self._memberlist.claim_verifier.unanswered
+        if member.address != path.address or (not member.is_up and path.name not in self._roster.departures.failed):
             return False
         if finding.test is not Test.PING:
             return member.is_up
@@ -139,7 +139,7 @@ class Findings:
         if len(findings) == 1 and not findings[0].has_control and self._awaits_control(findings[0].name):
             if self._tester.paths[findings[0].name].confirmed_at > self._tester.last_round_end:
                 findings.clear()
-        for member in self._roster.failed.values():
+        for member in self._roster.failed_members():
             if finding := self._finding_of_failed(member, now):
                 has_control = self._tester.has_control(member.name, finding)
                 findings.append(MemberFinding(member.name, member.address, finding, has_control, is_up=False))
@@ -176,7 +176,7 @@ class Findings:
     def twin(self) -> str:
         """Return the name of another node that has advertised this node's address, or "" if none has."""
         local = self._memberlist.local
-        candidates = self._memberlist.claim_checks.unanswered.items()
+        candidates = self._memberlist.claim_verifier.unanswered.items()
         names = (name for name, (address, _) in candidates if address == local.address)
         return self._signs.other_member_at(local.name, local.address) or next(names, "")
 
@@ -207,7 +207,7 @@ class Findings:
     def newcomers(self, now: float) -> list[MemberFinding]:
         """Return the nodes that were not admitted because they acknowledged no ping, but are running."""
         findings = []
-        for name, (address, failed_at) in self._memberlist.claim_checks.unanswered.items():
+        for name, (address, failed_at) in self._memberlist.claim_verifier.unanswered.items():
             sign = self._signs.by_name(name)
             is_running = sign.at > max(failed_at, now - SIGN_KEPT_S)
             is_twin = self._is_elsewhere(address, sign) and now < sign.at + SAME_ADDRESS_KEPT_S

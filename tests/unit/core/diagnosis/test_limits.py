@@ -150,7 +150,7 @@ def test_only_so_many_nodes_without_an_ack_are_remembered():
     bench = Bench(probe_interval_s=0)
     for number in range(UNANSWERED_MAX + 1):
         alive = Alive(1, f"n{number}", pack_ip("192.0.2.77"), 1000 + number, b"", bench.config.versions)
-        bench.memberlist.claim_checks.on_alive(alive, NON_MEMBER, 0.0, bench.out)
+        bench.memberlist.claim_verifier.on_alive(alive, NON_MEMBER, 0.0, bench.out)
     for step in range(1, 10):
         bench.prober.advance(0.5 * step, bench.out)
-    assert len(bench.memberlist.claim_checks.unanswered) == UNANSWERED_MAX
+    assert len(bench.memberlist.claim_verifier.unanswered) == UNANSWERED_MAX

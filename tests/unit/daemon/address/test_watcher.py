@@ -132,7 +132,7 @@ async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(mon
 async def test_the_snapshots_address_is_resumed_unless_members_reach_the_new_one(monkeypatch, is_confirmed, moves):
     machine = Machine(monkeypatch)
     machine.watcher = watcher_module.AddressWatcher(machine, Config(), machine.rebind, former_host=SECOND)
-    vars(machine.node).update(is_confirmed=is_confirmed, members=list, rejoiner=SimpleNamespace(known={}))
+    vars(machine.node).update(is_confirmed=is_confirmed, members=list, departures=SimpleNamespace(searched={}))
     monkeypatch.setattr(watcher_module, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
     async with machine.watched():
         await machine.has(FIRST, SECOND)

@@ -70,6 +70,7 @@ class Machine:
         self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
         self.failing = self.other_nodes = lambda: self.seeds
         self.rejoiner = self.serf = self
+        self.departures = SimpleNamespace(searched=self.known)
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
         self.health = Health(self, self, self, self.address_watcher(), service_troubles=list)

@@ -20,7 +20,7 @@ def a_quiet_backend() -> Backend:
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
-    node.serf = Fake(roster=Fake(left={}))
+    node.departures = Fake(left={})
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
@@ -74,5 +74,5 @@ def test_the_health_reply_mentions_only_members_that_left_recently():
     backend = a_quiet_backend()
     backend.health.troubles = list
     left = {"old": Fake(name="old", since=7.0 - LEFT_RECENTLY_S), "new": Fake(name="new", since=8.0 - LEFT_RECENTLY_S)}
-    backend.engine.node.serf.roster.left = left
+    backend.engine.node.departures.left = left
     assert backend.health_body()["Left"] == {"new": 1008.0 - LEFT_RECENTLY_S}
