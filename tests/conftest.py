@@ -1,7 +1,8 @@
-"""Hooks for all tests. They order the tests, report the versions of dependencies, and list what was not tested."""
+"""Hooks for all tests. They order and limit the tests, report the versions of libraries, and list what was skipped."""
 
 from __future__ import annotations
 
+import gc
 import signal
 from collections import Counter
 from collections.abc import Iterator
@@ -9,13 +10,24 @@ from importlib.metadata import PackageNotFoundError, version
 from typing import Any
 
 import pytest
+from hypothesis import HealthCheck, settings
 
+from tests.support import require
 from tests.support.require import MARK
+from tests.support.time_limit import pytest_timeout_cancel_timer, pytest_timeout_set_timer
+
+__all__ = ["pytest_timeout_cancel_timer", "pytest_timeout_set_timer"]
+
+# Every run tries the same examples. Nothing depends on their speed, because the machine may be busy.
+settings.register_profile(
+    "gossipd", derandomize=True, max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("gossipd")
 
 DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "hypothesis")
-
-
-SLOW = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
+SLOW_LIMIT_S = 400
+"""The time limit of a test that is marked as slow. That of the others is in pyproject.toml."""
+FIRST = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
 """The tests in these places run first. They are spread over all workers unless they share a fixture."""
 
 
@@ -32,11 +44,23 @@ def pytest_configure(config: Any) -> None:
 
 @pytest.hookimpl(tryfirst=True)  # This must run before pytest-xdist reads the groups.
 def pytest_collection_modifyitems(items: list[Any]) -> None:
-    """Move the slow tests to the front, and group the tests of a file that must run in one worker."""
+    """Move long tests to the front, group those that must run in one worker, and give slow ones more time."""
     for item in items:
-        if not item.nodeid.startswith(SLOW) or _shares_fixture(item):
+        if not item.nodeid.startswith(FIRST) or _shares_fixture(item):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
-    items.sort(key=lambda item: (not item.nodeid.startswith(SLOW), not _shares_fixture(item)))
+        if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
+    items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), not _shares_fixture(item)))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from examining all modules and collected tests again and again."""
+    gc.freeze()
+
+
+@pytest.hookimpl(tryfirst=True)  # This must run before the fixtures.
+def pytest_runtest_setup(item: Any) -> None:
+    require.in_quick_test = item.get_closest_marker("slow") is None
 
 
 def _shares_fixture(item: Any) -> bool:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_alive, wait_until_all_see
+
+pytestmark = pytest.mark.slow
 
 
 def in_cluster(lab: Lab, cluster: str, name: str, host: str = "") -> Gossipd:

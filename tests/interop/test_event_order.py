@@ -19,6 +19,8 @@ from gossipd.core.wire.packet import compound
 from tests.support.processes import GOSSIP_PORT, Agent, Lab, Watch, wait_until
 from tests.support.require import ROUNDS
 
+pytestmark = pytest.mark.slow
+
 BURSTS = 5 * ROUNDS
 PREEMPTED_MAX = 1 * ROUNDS
 """Bursts that Serf may handle in another order: even on one thread, Go can preempt the reader within a packet."""

@@ -60,6 +60,7 @@ def test_every_agent_gets_every_ack_and_answer_once(cluster, asker, relay_factor
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asker", ["g1", "s1"])
 @pytest.mark.parametrize(
     ("filters", "expected"),

@@ -17,6 +17,8 @@ from gossipd.re2.parser import RegexError
 from tests.support.processes import Lab
 from tests.support.rpc import Connection, ask
 
+pytestmark = pytest.mark.slow
+
 EXPRESSIONS = 600  # for each seed
 VALUES = 8  # for each expression
 VALUE_CHARS_MAX = 10  # all values together must fit into the 512 bytes that tags may have

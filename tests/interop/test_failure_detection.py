@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import signal
 
+import pytest
+
 from tests.support.processes import Serf, wait_until, wait_until_all_alive
+
+pytestmark = pytest.mark.slow
 
 PROBES = 4
 FAILED_PROBE = "Suspect s2 has failed"

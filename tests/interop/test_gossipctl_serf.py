@@ -38,6 +38,7 @@ def test_members_are_shown_as_gossipd_shows_them(cluster):
     assert cluster.s1.ctl("members", "--name", "nosuch")[0] == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "names"), [("web", ["g1", "s1"]), ("we", []), ("w|b", []), ("w|db", ["g2", "s2"]), ("", [])]
 )
@@ -49,6 +50,7 @@ def test_members_and_queries_take_a_tags_whole_value(cluster, expression, names)
         assert sorted(json.loads(asked)["acked"]) == names
 
 
+@pytest.mark.slow
 def test_queries_and_reachability_wait_for_the_timeout_and_list_all_members(cluster):
     found = document(cluster.s1, "QUERY", "query", "--timeout", str(QUERY_S), "who")
     assert (sorted(found["acked"]), sorted(found["answered"]), found["silent"]) == (ALL, ["g1", "g2", "s2"], [])
@@ -97,6 +99,7 @@ def test_the_path_to_a_serf_agent_can_be_tested(cluster):
     assert tests["listed"] == "skipped"  # Serf sends no report
 
 
+@pytest.mark.slow
 def test_monitor_follows_the_log_of_a_serf_agent(cluster):
     following = subprocess.Popen(
         [*GOSSIPCTL, "--rpc-addr", cluster.s1.rpc, "monitor", "--level", "debug"],
@@ -109,6 +112,7 @@ def test_monitor_follows_the_log_of_a_serf_agent(cluster):
     assert following.wait(SEEN_S) == 0
 
 
+@pytest.mark.slow
 def test_joining_only_the_own_address_fails_with_gossipd_but_not_with_serf(lab):
     one, two = lab.serf("one"), lab.gossipd("two")
     lab.start(one, two)
@@ -122,6 +126,7 @@ def test_joining_only_the_own_address_fails_with_gossipd_but_not_with_serf(lab):
     assert two.ctl("join", two.host, one.host) == (0, "joined through 2 of 2 addresses\n", "")
 
 
+@pytest.mark.slow
 def test_join_force_leave_and_leave_work_with_a_serf_agent(lab):
     one, two, three = lab.serf("one"), lab.gossipd("two"), lab.gossipd("three")
     lab.start(one, two, three)

@@ -9,8 +9,12 @@ import time
 from base64 import b64encode
 from collections.abc import Callable
 
+import pytest
+
 from tests.support.processes import GOSSIPCTL, Agent, Lab, wait_until, wait_until_all_alive, wait_until_gossip_ends
 from tests.support.require import ROUNDS, need_program
+
+pytestmark = pytest.mark.slow
 
 # A rotation that finds several keys first waits 30 s, in case another rotation is under way.
 ROTATE_S = 180.0

@@ -18,6 +18,8 @@ from tests.support.processes import WAIT_S, Gossipd, Lab, Serf, wait_until, wait
 from tests.support.require import need_iptables, need_program
 from tests.support.rpc import Connection, ask
 
+pytestmark = pytest.mark.slow
+
 LARGE = "0123456789" * 500 + "\n"
 QUERIES = ("marker", "large", "signed", "large-batch", "signed-batch", "split", "rolling", "watched")
 UNSUPPORTED = "bea runs Serf or an earlier gossipd, and ran nothing"

@@ -12,6 +12,8 @@ from tests.support.netns import Namespace, Network
 from tests.support.processes import Agent, Lab, wait_until, wait_until_gossip_ends
 from tests.support.require import need_program
 
+pytestmark = pytest.mark.slow
+
 # The timeout of a query that runs until its deadline. It leaves a busy machine time to lift the firewall's rule.
 QUERY_S = 6.0
 # What the two programs log when a script has ended.

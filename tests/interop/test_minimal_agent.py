@@ -5,7 +5,11 @@ from __future__ import annotations
 import signal
 import sys
 
+import pytest
+
 from tests.support.processes import ROOT, WAIT_S, alive, free_host, wait_until, wait_until_all_see
+
+pytestmark = pytest.mark.slow
 
 PROGRAM = ROOT / "docs/examples/minimal_agent.py"
 

@@ -134,6 +134,7 @@ def test_a_client_that_polls_sees_each_change_at_once_with_both_kinds(clusters):
                     assert tags[agent.name]["version"] == version
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["g2", "s2"])
 def test_a_killed_agent_is_seen_as_failed_by_both_kinds_and_comes_back_by_a_restart(clusters, name):
     watches = watch_all(clusters, "member-failed", "member-join")
@@ -184,6 +185,7 @@ def leave_command(agent: Agent) -> list[str]:
     return [*GOSSIPCTL, "leave", "--rpc-addr", agent.rpc]
 
 
+@pytest.mark.slow
 def test_a_failed_member_is_forgotten_by_both_kinds_and_gossipd_confirms_it(clusters):
     for cluster in clusters:
         cluster.s2.kill()
@@ -203,6 +205,7 @@ def test_a_live_member_refutes_a_force_leave(clusters):
         cluster.force_leave(cluster.s1, "g2", after={})
 
 
+@pytest.mark.slow
 def test_force_leave_and_prune_work_between_the_kinds(clusters):
     """gossipd forces a Serf agent out in one cluster, Serf's agent a gossipd in the other; the other kind prunes."""
     plain, encrypted = clusters

@@ -14,6 +14,8 @@ from gossipd.core.wire.messages import Alive
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.processes import GOSSIP_PORT, Lab, wait_until_all_alive
 
+pytestmark = pytest.mark.slow
+
 VOTE_S = 40.0  # A vote takes 3.2 s.
 # How long gossipd is watched after the other agent has exited. By then gossipd's own vote has ended.
 OBSERVE_S = 3.0

@@ -5,7 +5,11 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.support.processes import Agent, Gossipd, Lab, wait_until
+
+pytestmark = pytest.mark.slow
 
 HANDLER = """
 [[handler]]

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.support.netns import Network
 from tests.support.processes import wait_until, wait_until_all_alive
 from tests.support.require import ROUNDS, need_iptables
+
+pytestmark = pytest.mark.slow
 
 FAIL_S = 90.0
 STOPPED = 40  # UDP packets of gossipd in a round: several probes, and each would make a suspect

@@ -11,6 +11,8 @@ import pytest
 from tests.support.processes import ROOT, Agent, Lab, wait_until
 from tests.support.require import need
 
+pytestmark = pytest.mark.slow
+
 CALLS = ROOT / "tests/support/pypi"
 CLIENTS = ROOT / ".venv/clients"  # made by tests/support/prepare
 KINDS = ("gossipd", "serf")

@@ -88,6 +88,7 @@ def test_tags_and_events_of_gossipd_are_changed_and_sent(cluster):
     wait_until(lambda: [event.payload for _, event in watch.events] == [b"v1"], "s1 hears it", EVENT_S)
 
 
+@pytest.mark.slow
 def test_a_query_takes_as_long_as_with_serf(cluster):
     """gossipctl would end this query at once, because no member has a handler for it."""
     begun = time.monotonic()

@@ -35,6 +35,7 @@ def as_gossipd(lab: Lab, file: Path, host: str) -> Agent:
     return lab.gossipd("x", host, options=["--config", str(file)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), [(as_serf, as_gossipd), (as_gossipd, as_serf)])
 def test_a_tags_file_is_taken_over_with_the_same_configuration(lab, first, second):
     tags_file, file, host = lab.directory / "tags.json", lab.directory / "serf.json", free_host()
@@ -57,6 +58,7 @@ def test_a_tags_file_is_taken_over_with_the_same_configuration(lab, first, secon
     assert again.members()["x"].tags == changed
 
 
+@pytest.mark.slow
 def test_both_write_the_same_tags(lab):
     written = []
     for number, kind in enumerate((as_serf, as_gossipd)):
@@ -182,6 +184,7 @@ EVERY_KEY = {
 }
 
 
+@pytest.mark.slow
 def test_a_file_with_every_key_starts_all_three(outcomes, tmp_path):
     (tmp_path / "keys").write_text(json.dumps([KEY]))
     for number, (spelled, files) in enumerate(
@@ -203,6 +206,7 @@ def test_a_file_with_every_key_starts_all_three(outcomes, tmp_path):
         assert f"node everything at 127.0.0.1:{PORT}, rpc at " in outcomes.of_gossipd()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("values", "words"),
     [
@@ -218,6 +222,7 @@ def test_an_interface_that_does_not_fit_is_refused_by_all_three_in_the_same_word
         assert words in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bind", [f"0.0.0.0:{PORT}", f"127.0.0.1:{PORT}"], ids=["all addresses", "one"])
 def test_an_interface_gives_all_three_the_same_address(outcomes, bind):
     outcomes.file.write_text(
@@ -291,11 +296,13 @@ def test_gossipd_accepts_exactly_the_values_that_serf_accepts(outcomes, checked,
     assert taken or said.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_only_gossipd_accepts_a_byte_order_mark(outcomes, checked):
     outcomes.file.write_text("\ufeff" + json.dumps(BASE))
     assert checked(outcomes.file) == (True, "") and RUNS not in outcomes.of_serf() and RUNS in outcomes.of_the_alias()
 
 
+@pytest.mark.slow
 def test_other_encodings_start_both_agents_but_not_gossipd(outcomes, checked):
     outcomes.file.write_bytes(json.dumps({**BASE, "tags": {"a": "Köln"}}, ensure_ascii=False).encode("latin-1"))
     assert RUNS in outcomes.of_serf() and RUNS in outcomes.of_the_alias()

@@ -10,6 +10,8 @@ from tests.support.netns import Network
 from tests.support.processes import alive, wait_until, wait_until_all_see
 from tests.support.require import need_iptables
 
+pytestmark = pytest.mark.slow
+
 KINDS = {"g1": "gossipd", "g2": "gossipd", "g3": "gossipd", "s1": "serf"}
 # Only the checks of a silent machine or the refusals of a crashed one can end a suspicion within a test.
 LONG_SUSPICION = {"swim": {"suspicion_mult": 300, "silence_checks": 4}}

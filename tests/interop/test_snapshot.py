@@ -49,6 +49,7 @@ def clocks(agent: Agent) -> dict[str, int]:
     return {name: int(stats[name]) for name in ("member_time", "event_time", "query_time")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [as_serf, as_gossipd], ids=["serf first", "gossipd first"])
 def test_a_snapshot_is_taken_over_and_given_back(lab, first):
     """Node x switches between Serf and gossipd twice, and is never given the addresses of the others."""
@@ -88,6 +89,7 @@ def test_serf_skips_what_only_gossipd_writes(lab):
     assert "nrecognized" not in x.log_text()
 
 
+@pytest.mark.slow
 def test_after_a_leave_neither_kind_rejoins_by_the_others_snapshot(lab):
     g = lab.gossipd("g")
     g.start()

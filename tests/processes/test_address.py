@@ -9,6 +9,8 @@ import pytest
 from tests.support.netns import Namespace, Network
 from tests.support.processes import Agent, Gossipd, Lab, wait_until, wait_until_all_alive
 
+pytestmark = pytest.mark.slow
+
 # A new address is known everywhere after 2 s. The deadline is below the 30 s between periodic push/pulls.
 MOVED_S = 25.0
 EVERYWHERE = "[::]"

@@ -12,6 +12,8 @@ from gossipd.daemon.address.candidates import lasting_candidate
 from tests.support.netns import Namespace
 from tests.support.require import need_netns
 
+pytestmark = pytest.mark.slow
+
 
 def nic(name: str, *addresses: str, carrier: bool = True) -> str:
     """Return the `ip` commands that create an interface with these addresses."""

@@ -12,6 +12,8 @@ import pytest
 from tests.support.netns import Namespace, Network
 from tests.support.processes import Agent, Gossipd, Lab, wait_until
 
+pytestmark = pytest.mark.slow
+
 SHARED = "10.0.2.15"
 SETTLED_S = 25.0  # This is below the 30 s between periodic push/pulls.
 NAT_ROUTER = """

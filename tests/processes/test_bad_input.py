@@ -15,6 +15,8 @@ from gossipd.core.wire.messages import HAS_CRC, PUSH_PULL, USER
 from gossipd.core.wire.packet import wrap_compressed
 from tests.support.processes import GOSSIP_PORT, Lab, wait_until
 
+pytestmark = pytest.mark.slow
+
 MB = 1 << 20
 # The CPU time that the daemon may spend on the bad input before it replies to `members`.
 REPLY_CPU_S = 2.0

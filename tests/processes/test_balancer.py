@@ -18,6 +18,8 @@ from tests.support.processes import Agent, Lab, Serf, free_host, wait_until
 from tests.support.require import ROUNDS
 from tests.support.transcripts import SERF
 
+pytestmark = pytest.mark.slow
+
 MEMBERS = 5
 FLAP_S, SETTLED_S = 8.0, 120.0
 JOINED = r"""while read -r name addr role rest; do [ "$role" = web ] || continue

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.soak.balancing import PROGRAMS, WHAT, Balancer, Server, balance, request
 from tests.support.netns import Network
 from tests.support.processes import Lab
 from tests.support.require import need_netns
+
+pytestmark = pytest.mark.slow
 
 
 def test_no_request_fails_while_servers_die_leave_and_are_replaced():

@@ -53,16 +53,19 @@ def benchmark(*options: str) -> dict[str, tuple[float, float]]:
     return {label: (float(serf.replace(",", "")), float(ours.replace(",", ""))) for label, serf, ours in rows}
 
 
+@pytest.mark.slow
 def test_the_benchmark_measures_every_row_for_serf_and_gossipd():
     figures = benchmark()
     assert list(figures) == [row.label for row in ROWS.values()]
     assert all(min(figures[row.label]) > 0 for row in ROWS.values() if not row.pooled), figures
 
 
+@pytest.mark.slow
 def test_single_rows_can_be_selected():
     assert list(benchmark("--rows", "join")) == [ROWS["join"].label]
 
 
+@pytest.mark.slow
 def test_a_sender_learns_nothing_about_a_silent_machine():
     need_iptables("the benchmark")
     refused = ["ConnectionRefusedError"] * 2
@@ -94,6 +97,7 @@ def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")
 
 
+@pytest.mark.slow
 def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
     monkeypatch.setattr(large, "SETTLE_S", 0.0)
     table = large.large_cluster_table(600)
@@ -101,6 +105,7 @@ def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
     assert "| 300 of 601 members |" in table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["fold", "names", "burst"])
 def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name):
     row = outputs.measure(outputs.CASES[name], 40)

@@ -21,6 +21,8 @@ from tests.support.shells import ALL, Shell
 from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, a_member
 
+pytestmark = pytest.mark.slow
+
 SCRIPTS = {"bash": ["gossipctl"], "zsh": ["_gossipctl"], "fish": ["gossipctl.fish", "gossipd.fish"]}
 """Under the names by which each shell finds them."""
 TAB = "\t"

@@ -22,6 +22,8 @@ from tests.support.picture import PICTURE
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, ROOT, die_with_parent, free_host, wait_until
 from tests.support.require import need_program
 
+pytestmark = pytest.mark.slow
+
 # The deadline for a whole run, which takes 10 s on an idle machine.
 RUN_S = 120.0
 

@@ -13,6 +13,8 @@ import pytest
 
 from tests.support.processes import GOSSIPCTL, ROOT, TOGETHER_S, Gossipd, Lab, wait_until, wait_until_all_alive
 
+pytestmark = pytest.mark.slow
+
 # The timeout of a query that must end early.
 LONG_QUERY_S = 30
 

@@ -14,6 +14,8 @@ from gossipd.client.blocking import JoinFailed
 from tests.support.pages import commands_in, text_of
 from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_alive
 
+pytestmark = pytest.mark.slow
+
 RESTART = "systemctl restart gossipd"
 CHANGES = ("gossipctl reload", RESTART)
 KEY = re.compile(r"[\w+/]{43}=")

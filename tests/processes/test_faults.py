@@ -5,7 +5,11 @@ from __future__ import annotations
 import json
 import resource
 
+import pytest
+
 from tests.support.processes import Gossipd, wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def reasons_of(observer: Gossipd, member: str, cause: str) -> list[str]:

@@ -24,6 +24,8 @@ from tests.support.processes import (
 )
 from tests.support.require import need_iptables
 
+pytestmark = pytest.mark.slow
+
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 LONG = "".join(f"{number}\n" for number in range(1, 5001))
 HANDLERS = ("--event-handler=query:echo=cat", "--event-handler=query:long=seq 5000")

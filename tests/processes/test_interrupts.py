@@ -17,6 +17,8 @@ import pytest
 from tests.support.processes import ROOT, die_with_parent
 from tests.support.require import ROUNDS
 
+pytestmark = pytest.mark.slow
+
 LIVES = 8 * ROUNDS
 UP_S = 0.5  # the usual time for a daemon to start
 PAUSE_S = 0.1  # the longest pause between two signals

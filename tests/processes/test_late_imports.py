@@ -120,6 +120,7 @@ def test_a_daemon_keeps_working_after_its_program_files_are_removed(lab):
     assert "imported late" not in ann.log_text()
 
 
+@pytest.mark.slow
 def test_a_daemon_recovers_from_running_out_of_file_descriptors(lab):
     output = lab.directory / "handled"
     python, may_import = a_launcher(lab, GATED_LAUNCHER)

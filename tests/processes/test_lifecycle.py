@@ -90,6 +90,7 @@ def cluster(whole_cluster: Cluster) -> Cluster:
     return whole_cluster
 
 
+@pytest.mark.slow
 def test_a_restart_causes_no_event(lab):
     """Row "restart"."""
     watch, victim, machines = watched(lab)
@@ -115,6 +116,7 @@ def watched(lab: Lab) -> tuple[Watch, Agent, Machines]:
     return watch, victim, machines
 
 
+@pytest.mark.slow
 def test_stop_is_a_leave_and_start_a_join(cluster):
     """Row "stop, reboot"."""
     cluster.victim.signal(signal.SIGINT)
@@ -124,6 +126,7 @@ def test_stop_is_a_leave_and_start_a_join(cluster):
     cluster.expect("member-leave", "member-join", within_s=WHOLE_S)
 
 
+@pytest.mark.slow
 def test_a_member_that_left_does_not_rejoin_by_itself(cluster):
     """Row "gossipctl leave"."""
     with cluster.victim.client() as client:
@@ -137,6 +140,7 @@ def test_a_member_that_left_does_not_rejoin_by_itself(cluster):
     cluster.expect("member-leave", "member-join", within_s=WHOLE_S)
 
 
+@pytest.mark.slow
 def test_a_crash_is_reported_as_a_failure(cluster):
     """Row "crash"."""
     cluster.victim.kill()
@@ -145,6 +149,7 @@ def test_a_crash_is_reported_as_a_failure(cluster):
     cluster.expect("member-failed", "member-join", within_s=WHOLE_S)
 
 
+@pytest.mark.slow
 def test_a_power_cut_is_reported_as_a_failure(cluster):
     """Row "power cut": no host responds that the port is closed."""
     cluster.unplug("g4")
@@ -155,6 +160,7 @@ def test_a_power_cut_is_reported_as_a_failure(cluster):
     cluster.expect("member-failed", "member-join", within_s=WHOLE_S)
 
 
+@pytest.mark.slow
 def test_partition_is_a_failure_until_it_ends(cluster):
     """Row "partition"."""
     cluster.split("g4")
@@ -163,6 +169,7 @@ def test_partition_is_a_failure_until_it_ends(cluster):
     cluster.expect("member-failed", "member-join", within_s=WHOLE_S)
 
 
+@pytest.mark.slow
 def test_sites_that_have_forgotten_each_other_find_each_other_by_their_seeds(lab):
     """Row "long partition"."""
     settings = {**FAST, "serf": {"reconnect_timeout": "1s", "reap_interval": "200ms"}}
@@ -178,6 +185,7 @@ def test_sites_that_have_forgotten_each_other_find_each_other_by_their_seeds(lab
     machines.wait_until_whole(WHOLE_S)
 
 
+@pytest.mark.slow
 def test_new_address_is_no_failure(lab):
     """Row "new address"."""
     watch, victim, machines = watched(lab)
@@ -191,6 +199,7 @@ def test_new_address_is_no_failure(lab):
 # --- outages after which clusters were not whole: see also test_address.py ---
 
 
+@pytest.mark.slow
 def test_seeds_are_joined_when_the_network_comes_up_late(lab):
     names = "g1", "g2", "s1"
     machines = Machines(lab, *names, seeds=names)
@@ -202,6 +211,7 @@ def test_seeds_are_joined_when_the_network_comes_up_late(lab):
     machines.wait_until_whole(WHOLE_S)
 
 
+@pytest.mark.slow
 def test_changing_the_bind_address_to_the_wildcard_is_no_name_conflict(lab):
     machines = Machines(lab, "g1", "g2", "s1")
     g2 = lab.agents["g2"]

@@ -11,6 +11,8 @@ from tests.support.bridge import FIND_S, Bridge, discovered, seen
 from tests.support.processes import wait_until, wait_until_all_alive, wait_until_all_see
 from tests.support.require import need_iptables
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("options", [{}, {"ipv6": False}, {"ipv4": False, "gossip": 6}], ids=["both", "ipv4", "ipv6"])
 def test_gossipd_and_serf_find_each_other_without_a_seed(lab, options):

@@ -17,6 +17,8 @@ from tests.support.bridge import FIND_S, GROUP, GROUP_V6, Bridge, seen
 from tests.support.processes import ROOT, spawn, wait_until, wait_until_all_alive
 from tests.support.require import need_program
 
+pytestmark = pytest.mark.slow
+
 AVAHI, RESOLVED = ROOT / ".venv/avahi", ROOT / ".venv/resolved"
 NAME = (b"neighbor", b"local")  # the name that both responders answer for
 

@@ -45,6 +45,7 @@ def test_the_answers_follow_the_tags_that_are_set_by_hand_on_a_serf_agent(lab):
     wait_until(lambda: summary(ask(server.host, "db.service.internal")) == ("NOERROR", serf.host), "db is in")
 
 
+@pytest.mark.slow
 def test_after_all_daemons_have_stopped_the_first_one_back_does_not_claim_to_be_the_only_instance(lab):
     server = add_server(lab, tags=TAGS)
     others = [add_server(lab, name, tags=TAGS) for name in ("web1", "web2")]
@@ -61,6 +62,7 @@ def test_after_all_daemons_have_stopped_the_first_one_back_does_not_claim_to_be_
     wait_until(lambda: summary(ask(server.host, "db.service.internal")) == ("NXDOMAIN",), "the list is certain")
 
 
+@pytest.mark.slow
 def test_dnsmasq_forwards_both_zones(lab):
     program = need_program("dnsmasq", "the name server behind dnsmasq")
     server = add_server(lab, tags=TAGS)
@@ -77,6 +79,7 @@ def test_dnsmasq_forwards_both_zones(lab):
         assert summary(response) == ("NOERROR", server.host)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM])
 def test_a_port_in_use_ends_the_start(lab, kind):
     server = add_server(lab)
@@ -88,6 +91,7 @@ def test_a_port_in_use_ends_the_start(lab, kind):
     assert "Address already in use. Choose another port" in server.log_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bind", ["0", "[0::0]:8600", "::ffff:0.0.0.0"])
 def test_no_spelling_of_a_wildcard_is_bound(lab, bind):
     net = lab.keep(Network(["lb"]))
@@ -97,6 +101,7 @@ def test_no_spelling_of_a_wildcard_is_bound(lab, bind):
     assert "dns.bind" in server.log_text()
 
 
+@pytest.mark.slow
 def test_a_missing_address_ends_the_start_with_a_status_that_systemd_retries(lab):
     machine = lab.keep(Network(["lb"]))["lb"]
     server = add_server(lab, host=machine.host, bind="fd47::53", place=machine.inside, tags=TAGS)
@@ -115,6 +120,7 @@ def test_a_missing_address_ends_the_start_with_a_status_that_systemd_retries(lab
             assert summary(ask("fd47::53", tcp=tcp)) == ("NOERROR", machine.host)
 
 
+@pytest.mark.slow
 def test_a_link_local_address_serves_its_link(lab):
     net = lab.keep(Network(["lb", "client"]))
     net["lb"].add_address("fe80::53")
@@ -127,6 +133,7 @@ def test_a_link_local_address_serves_its_link(lab):
             assert summary(ask(address, tcp=tcp)) == ("NOERROR", net["lb"].host)
 
 
+@pytest.mark.slow
 def test_the_kernel_buffers_of_a_connection_are_limited(lab):
     machine = lab.keep(Network(["lb"]))["lb"]
     server = add_server(lab, host=machine.host, place=machine.inside)

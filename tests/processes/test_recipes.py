@@ -25,6 +25,8 @@ from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until
 from tests.support.require import need, need_netns, need_program
 
+pytestmark = pytest.mark.slow
+
 RECIPES = ROOT / "packaging/render"
 ROLE_RECIPES = ROOT / "tests/vectors/earlier/recipes"
 """The recipes for HAProxy and nginx that select role=web. Users have copies of them, which must keep working."""

@@ -14,6 +14,8 @@ from tests.support.netns import Network
 from tests.support.processes import wait_until, wait_until_all_see
 from tests.support.require import need_iptables
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("one", "two", "three", "four")
 SETTINGS = {"swim": {"refusal_grace": 0}, "serf": {"coalesce_period": 0}}
 UDP = ("-p", "udp", "--dport", "7946", "-j", "REJECT", "--reject-with", "icmp-port-unreachable")

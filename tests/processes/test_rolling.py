@@ -71,6 +71,7 @@ def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, c
     assert (code, err, (lab.directory / "ran").read_text()) == (0, "", "web1\nweb2\n")
 
 
+@pytest.mark.slow
 def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
     handler = f'on = ["query:deploy"]\nrun = "touch {lab.directory}/web1.$(cat)"'
     lb, web1 = start_members(lab, handler, names=("web1",))

@@ -22,6 +22,8 @@ from tests.support.transcripts import (
     read_transcript,
 )
 
+pytestmark = pytest.mark.slow
+
 RE_JSON = {"tags": {"a": "1"}}
 FILES: dict[str, str] = {
     # The files that the recordings expect in /etc/serf/cfg.

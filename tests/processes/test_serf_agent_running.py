@@ -56,6 +56,7 @@ def hang_up(agent: RunningAgent, count: int = 1) -> None:
     agent.wait_for("Reloading configuration...", count)
 
 
+@pytest.mark.slow
 def test_a_reload_keeps_a_tags_file(stage, start):
     file = stage.directory / "tags.json"
     agent = start(f"-tags-file={file}")
@@ -82,6 +83,7 @@ def test_an_agent_without_handlers_gets_some_by_a_reload(stage, start):
     assert answers == [b"hello\n"]
 
 
+@pytest.mark.slow
 def test_an_agent_that_other_hosts_can_ask_without_a_key_starts_and_warns(tmp_path):
     """Many Serf configurations are like this, although `gossipd` itself refuses them."""
     need_netns("RPC on all addresses")
@@ -98,6 +100,7 @@ def test_an_agent_that_other_hosts_can_ask_without_a_key_starts_and_warns(tmp_pa
         host.close()
 
 
+@pytest.mark.slow
 def test_the_initial_join_is_printed_before_the_log_begins(stage, start):
     start()
     agent = start(f"-join={stage.hosts[ALPHA]}", host=BETA)
@@ -113,6 +116,7 @@ def test_the_initial_join_is_printed_before_the_log_begins(stage, start):
     assert any(line.endswith("[INFO] agent: joined: 1 nodes") for line in lines[at + 4 :])
 
 
+@pytest.mark.slow
 def test_the_loser_of_a_name_conflict_exits_with_0(stage, start):
     """The members that knew the first agent vote for it."""
     start("-node=same")

@@ -253,6 +253,7 @@ def figures(text: str) -> dict[str, object]:
 # other clusters
 
 
+@pytest.mark.slow
 def test_keys_step_by_step(tmp_path):
     with cluster(tmp_path, [ALPHA, BETA], f"-encrypt={KEY}") as (stage, _):
         for name in KEY_STEPS:
@@ -283,6 +284,7 @@ def test_transcripts_with_one_member(tmp_path):
             replay(stage, name)
 
 
+@pytest.mark.slow
 def test_members_that_freeze_fail_and_are_forgotten(tmp_path):
     with cluster(tmp_path, [ALPHA, BETA, GAMMA]) as (stage, agents):
         gamma = agents[GAMMA].process
@@ -310,6 +312,7 @@ def at_once(stage: Stage, names: list[str]) -> None:
         check(read_transcript(name), outcomes[name])
 
 
+@pytest.mark.slow
 def test_a_leave_is_answered_and_ends_the_agent(tmp_path):
     with cluster(tmp_path, [ALPHA, BETA]) as (stage, agents):
         replay(stage, "leave")
@@ -354,6 +357,7 @@ def monitor_lines(text: str) -> list[str]:
     )
 
 
+@pytest.mark.slow
 def test_monitor_says_when_the_agent_is_gone(tmp_path):
     with cluster(tmp_path, [ALPHA]) as (stage, agents):
         transcript = read_transcript("monitor-remote-ended")

@@ -60,6 +60,7 @@ def troubles(agent):
     return code, [(one["cause"], one["members"], one["reason"]) for one in json.loads(out)["troubles"]]
 
 
+@pytest.mark.slow
 def test_a_serf_agent_sees_a_service_follow_its_check_and_can_announce_one(lab):
     web1, lb = a_backend(lab, "web1"), lab.gossipd("lb")
     old = lab.serf("old", tags={"service:web": "80"})
@@ -85,6 +86,7 @@ def test_a_serf_agent_sees_a_service_follow_its_check_and_can_announce_one(lab):
     assert old.complaints() == []
 
 
+@pytest.mark.slow
 def test_a_restart_keeps_the_state_of_a_service_and_its_drain(lab):
     web1, lb = a_backend(lab, "web1"), lab.gossipd("lb")
     with web_server(web1.host):
@@ -139,6 +141,7 @@ def test_a_reload_that_leaves_no_room_for_a_service_changes_nothing(lab):
     assert list(web1.members()["web1"].tags) == ["notes"]
 
 
+@pytest.mark.slow
 def test_a_reload_that_fails_announces_neither_new_services_nor_new_once_handlers(lab):
     web1 = lab.gossipd("web1")
     state = lab.directory / "state"
@@ -156,6 +159,7 @@ def test_a_reload_that_fails_announces_neither_new_services_nor_new_once_handler
         assert web1.members()["web1"].tags == {"service:web": str(PORT)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_restart", [False, True])
 def test_a_tag_that_was_set_by_hand_does_not_return_when_its_service_is_removed(lab, by_restart):
     web1 = a_backend(lab, "web1", text="")
@@ -184,6 +188,7 @@ def test_a_start_is_refused_rather_than_drop_a_drain_to_make_room_for_services(l
     assert (state / "tags").read_text() == saved
 
 
+@pytest.mark.slow
 def test_a_unit_without_its_drain_instance_is_down_and_everything_prints_the_command(lab):
     command = "systemctl enable --now gossipd-drain@no-such-unit"
     web1 = a_backend(lab, "web1", text=WEB + 'unit = "no-such-unit.service"\n')

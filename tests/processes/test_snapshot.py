@@ -12,6 +12,8 @@ from tests.support.disks import small_disk
 from tests.support.processes import Gossipd, Lab, wait_until, wait_until_all_alive
 from tests.support.serf import replay
 
+pytestmark = pytest.mark.slow
+
 # The CPU time that a start with a snapshot of 200 MB may take. It usually takes 2 s.
 HUGE_START_CPU_S = 10.0
 # The deadline for that start, and for replacing the file, on a busy machine.

@@ -6,6 +6,8 @@ import pytest
 
 from gossipd.client.blocking import ClientError
 
+pytestmark = pytest.mark.slow
+
 KEY, OTHER_KEY = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
 
 # Both hints about labels contain this text: that for a wrong label, and that for a connection that was just closed.

@@ -17,6 +17,8 @@ from tests.support.require import need_iptables, need_program
 from tests.troubles.rows import ROWS, Row
 from tests.troubles.runner import LATE, REPAIRED, REPAIRED_S, Trial, healthy_cluster, not_right
 
+pytestmark = pytest.mark.slow
+
 WHAT = "the causes of troubles"
 KNOWN_S = 90.0  # A cause is usually known within 20 s.
 SAMPLE = (

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-SUITES = ("test-packages", "test-debian", "test")
+SUITES = ("test-packages", "test-debian", "test-slow", "test")
 REPEAT = "WORKERS=0 PYTEST_ARGS=--last-failed --last-failed-no-failures none"
 # If the file TARGET.first or TARGET.second exists, that try prints the file and fails.
 MAKE = """#!/bin/sh
@@ -48,17 +48,19 @@ def test_the_repeated_tests_of_all_suites_are_listed_at_the_end(tmp_path):
     failures = {
         "test-packages.first": summary("FAILED tests/a.py::test_a - AssertionError: x - y [1]"),
         "test-debian.first": summary("ERROR tests/b.py::test_b[x - y] - OSError", "FAILED tests/b.py::test_c"),
+        "test-slow.first": summary("FAILED tests/c.py::test_slow"),
         "test.first": summary("FAILED tests/d.py::test_d@tests/d.py - assert 0", "ERROR tests/d.py::test_d@tests/d.py"),
     }
     status, lines, calls = run_ci(tmp_path, failures)
     assert status == 0
     assert calls == ["check", *(call for suite in SUITES for call in (suite, f"{suite} {REPEAT}"))]
-    assert lines[-6:] == [
+    assert lines[-7:] == [
         "=== 7 passed: test ===",
         "== failed at the first try:",
         "make test-packages (second try passed): tests/a.py::test_a",
         "make test-debian (second try passed): tests/b.py::test_b[x - y]",
         "make test-debian (second try passed): tests/b.py::test_c",
+        "make test-slow (second try passed): tests/c.py::test_slow",
         "make test (second try passed): tests/d.py::test_d",
     ]
 

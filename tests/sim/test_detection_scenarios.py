@@ -13,16 +13,19 @@ from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_a_silent_machine_is_soon_known_to_all_in_the_smallest_clusters(nodes):
     assert number(passing_run("silence", nodes=nodes), "mean_s") <= 4.5
 
 
+@pytest.mark.slow
 def test_a_silent_machine_is_known_to_all_within_4_5_s_on_average():
     """A trial takes 4.2 s with a standard deviation of 1 s, so the limit is three standard errors above 100 trials."""
     assert mean(number(passing_run("silence", seed=seed), "mean_s") for seed in range(1, 6)) <= 4.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (3, 1), (20, 1), (20, 2)])
 def test_a_link_may_be_down_for_3_s(nodes, seed):
     passing_run("short-outages", nodes=nodes, seed=seed)
@@ -32,6 +35,7 @@ def test_with_one_check_less_such_an_outage_would_be_a_failure():
     assert "failures" in play("short-outages", Settings(nodes=5), silence_checks=3).problems[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 3, 20])
 def test_a_member_behind_a_firewall_that_rejects_udp_stays_alive_at_little_cost(nodes):
     """About once a second, some node probes it, and it probes some node. Both need TCP."""

@@ -16,6 +16,8 @@ from tests.sim.scenarios import play
 from tests.sim.trace import Trace
 from tests.support.require import ROOT, find_program, need
 
+pytestmark = pytest.mark.slow
+
 SCENARIOS = ("mess", "events", "rotation", "all-down", "namesakes-meet")
 ARGUMENTS = ("-m", "tests.sim", "--seed", "1", "--nodes", "8", "--seconds", "30", "--scenario")
 PYTHONS = (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from gossipd.core.addresses import pack_ip
 from gossipd.core.events import MEMBER_FAILED
 from gossipd.core.swim.config import VERSIONS
@@ -23,6 +25,7 @@ def invented(first: int, count: int) -> list[Alive]:
     ]
 
 
+@pytest.mark.slow
 def test_a_crash_is_detected_as_usual_during_a_flood_of_invented_members() -> None:
     siege = Siege()
     world = siege.world

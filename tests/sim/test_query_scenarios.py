@@ -13,11 +13,13 @@ from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
 
 
+@pytest.mark.slow
 def test_a_flood_of_answers_fits_the_default_socket_buffer() -> None:
     run = passing_run("query-flood", nodes=150)
     assert number(run, "last_s") < 0.1 and number(run, "few_last_s") < 0.03
 
 
+@pytest.mark.slow
 def test_without_spreading_the_flood_overflows_the_buffer_and_requests_recover_it(monkeypatch) -> None:
     monkeypatch.setattr(answers, "PACKET_GAP_S", 0.0)
     run = play("query-flood", Settings(nodes=100))
@@ -25,6 +27,7 @@ def test_without_spreading_the_flood_overflows_the_buffer_and_requests_recover_i
     assert number(run, "relayed_asked_again") + number(run, "large_asked_again") > 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.01, 0.05, 0.2])
 def test_queries_are_complete_although_packets_are_lost(loss: float) -> None:
     assert number(passing_run("query-loss", nodes=20, seconds=5.0, loss=loss), "incomplete") == 0

@@ -12,10 +12,12 @@ from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
 from tests.sim.world import World
+from tests.support.slow import seeds, slow
 
 # User events
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = passing_run("events", seed=seed)
@@ -23,6 +25,7 @@ def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(s
     assert number(run, "missed_by_gossip") <= 2  # There are 2000 deliveries. Push/pulls make up for those missed.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes, loss, packets", [(5, 0.0, 2.0), (5, 0.05, 2.0), (8, 0.05, 6.0), (20, 0.0, 10.5)])
 def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(nodes, loss, packets):
     run = passing_run("steady-events", nodes=nodes, loss=loss)
@@ -31,6 +34,7 @@ def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(
         assert number(run, f"median_s_at_{rate}") < 0.2 and number(run, f"packets_at_{rate}") < packets
 
 
+@pytest.mark.slow
 def test_no_node_waits_for_fuller_packets_while_it_is_behind_with_a_flood() -> None:
     world = real_world(1, 20, acquainted=True, push_pull_interval_s=0.0)
     recorder = EventRecorder(world)
@@ -53,6 +57,7 @@ def test_copies_sent_to_just_failed_members_do_not_deprive_live_ones(rate: int) 
     assert [len(recorder.count(host.name)) for host in world.running()] == [40] * 5
 
 
+@pytest.mark.slow
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
     """At this loss, SWIM declares a living member dead now and then. That is allowed if the member misses no event."""
     run = play("events", Settings(loss=0.33, seconds=120.0))
@@ -67,6 +72,7 @@ def test_all_ack_and_answer_a_query(nodes: int) -> None:
     passing_run("query", nodes=nodes)
 
 
+@pytest.mark.slow
 def test_relays_bring_answers_through_a_lossy_network() -> None:
     passing_run("query-relays")
 
@@ -74,7 +80,7 @@ def test_relays_bring_answers_through_a_lossy_network() -> None:
 # Keys
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_key_is_replaced_while_packets_are_lost_and_nobody_is_shut_out(seed: int) -> None:
     passing_run("rotation", seed=seed)
 
@@ -86,22 +92,22 @@ def test_a_node_with_an_old_key_cannot_join_until_it_has_the_new_one() -> None:
 # Snapshots
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_old_events_are_not_heard_again_after_a_restart_from_a_snapshot(seed: int) -> None:
     passing_run("clocks-kept", seed=seed)
 
 
-@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (20, 1), (20, 2), (50, 1)])
+@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (20, 1), slow(20, 2), slow(50, 1)])
 def test_a_cluster_that_went_down_as_one_comes_back_by_its_snapshots(nodes: int, seed: int) -> None:
     assert number(passing_run("all-down", nodes=nodes, seed=seed), "whole_again_after_s") < 5.0
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_cluster_that_was_shut_down_in_order_comes_back_by_its_snapshots(seed: int) -> None:
     passing_run("shut-down", seed=seed)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(3))
 def test_two_halves_that_had_seen_each_other_fail_come_back_as_one_cluster(seed: int) -> None:
     assert number(passing_run("split-down", seed=seed), "whole_again_after_s") < 20.0
 
@@ -109,16 +115,17 @@ def test_two_halves_that_had_seen_each_other_fail_come_back_as_one_cluster(seed:
 # Name conflicts
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_the_less_known_of_two_nodes_with_one_name_stops(seed: int) -> None:
     passing_run("namesakes-meet", seed=seed)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(3))
 def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed: int) -> None:
     passing_run("namesakes-told", seed=seed)
 
 
+@pytest.mark.slow
 def test_without_a_challenge_the_loser_would_keep_the_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossipd.core.serf.members.name_conflict.CHALLENGES_BURST", 0)
     assert play("namesakes-told", Settings()).problems == ["the rival is still there"]
@@ -128,7 +135,7 @@ def test_forged_messages_do_not_end_a_namesake_in_another_cluster() -> None:
     passing_run("namesakes-apart")
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_one_of_two_lone_nodes_with_one_name_keeps_running(seed: int) -> None:
     assert passing_run("namesakes-alone", seed=seed).facts["still_there"] == ["n0"]
 

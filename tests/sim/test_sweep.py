@@ -50,6 +50,7 @@ def test_a_sweep_that_had_no_time_for_any_run_does_not_pass() -> None:
     assert sweep.main(["leave", "--minutes", "0"]) == 1
 
 
+@pytest.mark.slow
 def test_a_run_that_loops_forever_is_stopped(monkeypatch, capsys) -> None:
     monkeypatch.setattr(sweep, "CPU_S_MAX", 1)
     monkeypatch.setitem(SCENARIOS, "faulty", Scenario(lambda run: any(iter(int, 1)), nodes=1, seconds=1.0))
@@ -57,6 +58,7 @@ def test_a_run_that_loops_forever_is_stopped(monkeypatch, capsys) -> None:
     assert "the process ended" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("everything", "minutes", "too_large", "too_late"), [(True, 60, 0, 0), (False, 60, 4, 0), (False, 0, 4, 10)]
 )

@@ -39,6 +39,11 @@ EXTRA_PATH = ":".join(
 """Directories with programs that are not on every user's PATH, or that `prepare` has unpacked."""
 ROUNDS = int(os.environ.get("GOSSIPD_TEST_ROUNDS", "1"))
 """The number of rounds in tests that depend on chance. `make soak` raises it."""
+QUICK_PROGRAMS = ("bash", "git", "serf", "ssh-agent", "ssh-keygen")
+"""The only optional programs that a test in `make test` may need."""
+
+in_quick_test = False
+"""True while a test runs that is not marked as slow. `tests/conftest.py` sets it."""
 
 
 def need(condition: object, what: str) -> None:
@@ -55,6 +60,8 @@ def need(condition: object, what: str) -> None:
 
 def need_program(name: str, what: str) -> str:
     """Return the path of a program that is required to test `what`."""
+    if name not in QUICK_PROGRAMS:
+        _refuse_in_quick_test(name)
     path = find_program(name)
     need(path, f"{what}: no program {name}")
     assert path is not None
@@ -62,7 +69,13 @@ def need_program(name: str, what: str) -> str:
 
 
 def need_root(what: str) -> None:
+    _refuse_in_quick_test("root")
     need(os.geteuid() == 0, f"{what}: not root")
+
+
+def _refuse_in_quick_test(requirement: str) -> None:
+    if in_quick_test:
+        pytest.fail(f"this test needs {requirement}, which `make test` does not provide; mark it as slow")
 
 
 def need_netns(what: str) -> None:
