@@ -68,6 +68,21 @@ IO_MODULES = (
 TOPICS = ("daemon.health", "daemon.settings")
 USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
 
+# gossipd-handlers.service runs as root. It loads the verifier by name, when it is first needed.
+ROOT_ENTRY_POINTS = ("daemon.handlers.service.server", "daemon.handlers.signatures.verifier")
+ROOT_FOLDERS = ("daemon.handlers.service", "daemon.handlers.launch", "daemon.handlers.signatures")
+ROOT_HELPERS = (
+    "access",
+    "log.output",
+    "log.throttle",
+    "settings.validation",
+    "state.files",
+    "system.startup_imports",
+    "system.systemd",
+    "system.threads",
+    "tasks",
+)
+
 
 @cache
 def imports(path: Path) -> list[tuple[int, str]]:
@@ -193,3 +208,16 @@ def test_only_one_module_starts_tasks():
         if isinstance(node, ast.Attribute) and node.attr in ("start_soon", "spawn_system_task")
     }
     assert starters == {"gossipd.daemon.tasks"}
+
+
+def test_the_handler_service_runs_only_these_parts_of_the_daemon_as_root():
+    reached = set()
+    pending = [f"gossipd.{module}" for module in ROOT_ENTRY_POINTS]
+    while pending:
+        if (name := pending.pop()) not in reached:
+            reached.add(name)
+            pending += [target for _, target in imports(MODULES[name]) if target in MODULES]
+    of_daemon = {name for name in reached if within(name, ("daemon",))}
+    in_folders = {name for name, path in MODULES.items() if within(name, ROOT_FOLDERS) and path.name != "__init__.py"}
+    assert of_daemon == in_folders | {f"gossipd.daemon.{module}" for module in ROOT_HELPERS}
+    assert [name for name in reached if within(name, ("core.node", "client", "ctl", "render"))] == []
