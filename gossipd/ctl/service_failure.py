@@ -5,6 +5,7 @@ from __future__ import annotations
 from subprocess import run
 
 from gossipd.ctl.journal import NO_ACCESS, decode_field, may_read_system_journal, read_entries
+from gossipd.ctl.text.output import CommandFailed, Exit
 
 LINES_MAX = 10  # how many journal lines are quoted at most
 RECENT_S = 5.0  # only errors logged within this time before the process exited count as its cause
@@ -13,18 +14,24 @@ _PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
 
 
 def describe_service_failure() -> str:
-    """Return a message that says why the service's last process failed, or "" if it did not or there is no systemd."""
+    return str(service_failure() or "")
+
+
+def service_failure() -> CommandFailed | None:
+    """Return an error that says why the service's last process failed, or None if it did not or there is no systemd."""
     try:
         result = run(["systemctl", "show", f"--property={_PROPERTIES}", "gossipd"], capture_output=True, text=True)
     except FileNotFoundError:
-        return ""
+        return None
     unit = dict(line.partition("=")[::2] for line in result.stdout.splitlines())
     if unit.get("Result", "success") == "success":
-        return ""
+        return None
     if lines := _last_errors(unit["ExecMainPID"], int(unit["ExecMainExitTimestampMonotonic"]) / 1e6):
-        return f"gossipd has failed: {'; '.join(lines)}"
-    advice = "see: journalctl -u gossipd" if may_read_system_journal() else NO_ACCESS
-    return f"gossipd has failed ({unit['Result']}, status {unit['ExecMainStatus']}); {advice}"
+        return CommandFailed(Exit.UNREACHABLE, f"gossipd has failed: {'; '.join(lines)}")
+    text = f"gossipd has failed ({unit['Result']}, status {unit['ExecMainStatus']})"
+    if not may_read_system_journal():
+        return CommandFailed(Exit.UNREACHABLE, f"{text}; {NO_ACCESS}")
+    return CommandFailed(Exit.UNREACHABLE, f"{text}; see:", "journalctl -u gossipd")
 
 
 def _last_errors(pid: str, exited_at: float) -> list[str]:

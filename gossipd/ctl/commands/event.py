@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import Exit, show
-from gossipd.ctl.text.payload import read_payload
 from gossipd.text import printable
 
 

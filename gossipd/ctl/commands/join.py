@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from gossipd.client.blocking import ClientError, JoinFailed
+from gossipd.client.blocking import JoinFailed
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
-from gossipd.ctl.text.output import Exit, show_message, warn
+from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
 
 
@@ -18,7 +18,7 @@ def run(arguments: Arguments) -> int:
                 count = client.join(addresses, replay=arguments.flag("replay"), confirm=True)
         except JoinFailed as error:
             arguments.check_names(addresses)
-            raise ClientError(_failure_message(error)) from None
+            raise _with_advice(error) from None
         text = f"joined through {count} of {len(addresses)} addresses" if len(addresses) > 1 else "joined"
         show_message(arguments, {"addresses": len(addresses), "contacted": count}, text + "\n")
         if count < len(addresses):
@@ -30,24 +30,31 @@ def run(arguments: Arguments) -> int:
     return Exit.OK
 
 
-def _failure_message(error: JoinFailed) -> str:
-    """Return the error message for a failed join, with advice if the reason is a known one."""
+def _with_advice(error: JoinFailed) -> CommandFailed:
+    """Return the error to report for a failed join, with advice if the reason is a known one."""
     from gossipd.client.serf_errors import JoinFailure, classify_join_failure
 
     advice = {
         JoinFailure.ONLY_REMOTE_ENCRYPTED: (
-            'the cluster is encrypted: run "gossipctl invite" on a member, then run its output here'
+            "the cluster is encrypted, so this node needs an invitation. On a member, run:",
+            "gossipctl invite",
         ),
         JoinFailure.ONLY_LOCAL_ENCRYPTED: (
-            'the other node has no encryption key: run "gossipctl invite" here, then run its output there'
+            "the other node has no encryption key, so it needs an invitation. On this node, run:",
+            "gossipctl invite",
         ),
         JoinFailure.KEY_MISMATCH: (
-            "the other node has a different encryption key, or none: "
-            'run "gossipctl invite" on a member, then run its output on the new machine'
+            "the other node has a different encryption key, or none, so the new machine needs an invitation. "
+            "On a member, run:",
+            "gossipctl invite",
         ),
         JoinFailure.CONNECTION_CLOSED: (
-            "the other node closed the connection: check the port, and that encryption.label is the same on both nodes"
+            "the other node closed the connection: check the port, and that encryption.label is the same on both nodes",
+            "",
         ),
     }
     failure = classify_join_failure(error)
-    return f"could not join: {error}" if failure is None else f"could not join: {error}; {advice[failure]}"
+    if failure is None:
+        return CommandFailed(Exit.ERROR, f"could not join: {error}")
+    text, command = advice[failure]
+    return CommandFailed(Exit.ERROR, f"could not join: {error}; {text}", command)

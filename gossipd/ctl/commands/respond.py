@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments, parse_integer
+from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import Exit, show
-from gossipd.ctl.text.payload import read_payload
 
 QUERY_NUMBER_MAX = (1 << 64) - 1  # the largest integer that MessagePack can hold
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from gossipd.client.blocking import Accepted, Client, ClientError
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.invite.autostart import connect_or_start_service
 from gossipd.ctl.commands.invite.pasted_text import extract_invitation
 from gossipd.ctl.text.output import Exit, show_message, warn
-from gossipd.ctl.text.payload import read_payload
 from gossipd.ctl.text.progress import Progress
 from gossipd.text import pluralize, printable, to_text
 
@@ -60,7 +60,8 @@ def _show_accepted(arguments: Arguments, accepted: Accepted) -> int:
     if not accepted.udp:
         warn(
             f"no UDP packets arrive from {accepted.peer}: open UDP port {accepted.peer.rpartition(':')[2]} on "
-            f"both machines, or this one will be declared failed. Then run: gossipctl status"
+            "both machines, or this one will be declared failed. Then run:",
+            "gossipctl status",
         )
         return Exit.PARTIAL
     return Exit.OK

@@ -10,7 +10,7 @@ from errno import EACCES, EPERM
 from gossipd.client.blocking import Client, Unreachable
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect, explicit_address
-from gossipd.ctl.service_failure import describe_service_failure
+from gossipd.ctl.service_failure import service_failure
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 
 STDERR_FD = 2
@@ -34,11 +34,11 @@ def connect_or_start_service(arguments: Arguments) -> Iterator[Client]:
                 Exit.UNREACHABLE, "gossipd is not running: run this command as root to start it"
             ) from None
         if not _systemctl("start"):
-            reason = describe_service_failure()
-            if not reason:
+            failure = service_failure()
+            if failure is None:
                 raise
             _systemctl("stop")  # otherwise systemd would restart it later, although it is not enabled
-            raise CommandFailed(Exit.UNREACHABLE, reason) from None
+            raise failure from None
         started = True
     try:
         if started:

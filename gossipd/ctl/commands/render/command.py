@@ -21,7 +21,7 @@ from gossipd.ctl.commands.render.service import (
     record_service,
 )
 from gossipd.ctl.text.names import names_by_reason
-from gossipd.ctl.text.output import Exit, warn, write_error
+from gossipd.ctl.text.output import CommandFailed, Exit, warn, write_error
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.managed_file import (
@@ -35,7 +35,7 @@ from gossipd.text import printable
 try:
     import jinja2  # noqa: F401
 except ImportError:
-    raise ClientError(f"render needs Jinja2: {jinja2_install_command()}") from None
+    raise CommandFailed(Exit.ERROR, "render needs Jinja2:", jinja2_install_command()) from None
 else:
     from gossipd.ctl.commands.render.rejections import Renderer, render_without_rejected
     from gossipd.ctl.commands.render.selection import (

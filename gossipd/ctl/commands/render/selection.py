@@ -12,9 +12,9 @@ from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members.command import check_expressions, member_json
 from gossipd.ctl.commands.render.service import all_instances, providers_of, undrained_providers, used_instances
+from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import json_line, warn
-from gossipd.ctl.text.services import instance_json
 from gossipd.model.panic_threshold import Failure, serving_members, without_left_or_displaced
 from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
 from gossipd.render.template import Record
@@ -63,7 +63,7 @@ def select_members(arguments: Arguments, path: str) -> Selection:
         chosen = [member for member in chosen if member.name in instances]
         if not chosen and providers_of(service, everyone):
             among = " that matches --tag" if arguments.texts("tag") else ""
-            warn(f"no instance of {service}{among} is in use; see: gossipctl services {service}")
+            warn(f"no instance of {service}{among} is in use; see:", f"gossipctl services {service}")
     elif arguments.texts("tag") and not chosen:
         warn("no member matches --tag")
     records = []

@@ -12,8 +12,8 @@ from collections.abc import Collection
 
 from gossipd.client.blocking import Member
 from gossipd.client.services import ServiceInstance, list_instances, services_in
+from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.ctl.text.services import suggest_service
 from gossipd.model.services.catalog import instances_of, undrained
 from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
 
