@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -69,3 +72,37 @@ def terminal(capsys: Any, monkeypatch: Any) -> Callable[[int, int], None]:
         monkeypatch.setenv("LINES", str(rows))
 
     return resize
+
+
+@pytest.fixture
+def transcript(ctl: Ctl, tmp_path: Path, monkeypatch: Any) -> Callable[..., str]:
+    """Return a function that runs command lines and returns a screen: each line, its output and its exit status.
+
+    Standard error follows standard output, and TMP stands for the test's directory. Both streams are pipes, or with
+    `columns` a terminal of that width without colors.
+    """
+
+    def run(*lines: str, columns: int | None = None) -> str:
+        text = ""
+        with monkeypatch.context() as patch:
+            if columns:
+                for stream in ("stdout", "stderr"):
+                    patch.setattr(f"sys.{stream}.isatty", lambda: True, raising=False)
+                for name, value in {"TERM": "dumb", "COLUMNS": str(columns), "LINES": "24"}.items():
+                    patch.setenv(name, value)
+            for line in lines:
+                code, out, err = ctl(*shlex.split(line))
+                text += f"$ gossipctl {line}\n{out}"
+                text += f"[stderr]\n{err}" if err else ""
+                text += f"[exit {code}]\n"
+        return text.replace(os.path.realpath(tmp_path), "TMP")
+
+    return run
+
+
+@pytest.fixture
+def closed_port() -> Iterator[str]:
+    """Return the HOST:PORT of a socket that refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"

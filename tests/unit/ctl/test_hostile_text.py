@@ -49,7 +49,7 @@ COMMANDS = [
     ("services",),
     ("info",),
     ("tags", "list"),
-    ("discover",),
+    ("discover", "--wait=0"),
     ("query", "q"),
     ("reachability",),
     ("keys", "list"),

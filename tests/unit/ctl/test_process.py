@@ -34,10 +34,11 @@ def test_an_interrupt_ends_events_cleanly(daemon):
     ("line", "read"),
     [
         ("events", 20),
-        ("members --watch", 20),
-        ("events --count 9", 0),
-        ("events --json", 0),
-        ("monitor", 0),  # prints nothing more
+        # These print nothing more, so they notice the closed pipe only when they next poll it.
+        pytest.param("members --watch", 20, marks=pytest.mark.slow),
+        pytest.param("events --count 9", 0, marks=pytest.mark.slow),
+        pytest.param("events --json", 0, marks=pytest.mark.slow),
+        ("monitor", 0),
     ],
 )
 def test_a_closed_pipe_ends_commands_that_run_forever(daemon, line, read):

@@ -6,10 +6,10 @@ import pytest
 
 from gossipd.client.blocking import TimedOut
 from gossipd.ctl.journal import NO_ACCESS
-from gossipd.ctl.service_failure import describe_service_failure
-from tests.unit.ctl.commands.status.test_status import FAILED_UNIT
+from gossipd.ctl.service_failure import service_failure
 
-FAILED = FAILED_UNIT.split()  # process 7 exited with status 78, 100 s after the boot
+# Process 7 exited with status 78, 100 s after the boot.
+FAILED = ["Result=exit-code", "ExecMainPID=7", "ExecMainStatus=78", "ExecMainExitTimestampMonotonic=100000000"]
 
 
 def an_error(message: object, moment: float = 100.0) -> dict[str, object]:
@@ -19,7 +19,7 @@ def an_error(message: object, moment: float = 100.0) -> dict[str, object]:
 def test_the_errors_of_the_last_five_seconds_of_the_process_are_quoted_oldest_first(machine):
     machine.install("systemctl", *FAILED)
     machine.journal(an_error(list(b"gossipd: second")), an_error("first", 95.1), an_error("unrelated", 94.9))
-    assert describe_service_failure() == "gossipd has failed: first; second"
+    assert str(service_failure()) == "gossipd has failed: first; second"
     (options,) = machine.calls("journalctl")
     assert {"--boot", "--reverse", "--lines=10", "--priority=3", "_PID=7"} <= set(options)
     ((verb, properties, unit),) = machine.calls("systemctl")
@@ -35,7 +35,9 @@ def test_without_recent_errors_the_exit_status_is_given_with_advice(machine, cap
     elif journal == "forbidden":
         machine.journal(then="echo denied >&2; exit 1")
     advice = NO_ACCESS if journal == "forbidden" else "see: journalctl -u gossipd"
-    assert describe_service_failure() == f"gossipd has failed (exit-code, status 78); {advice}"
+    error = service_failure()
+    assert (error.code, str(error)) == (6, f"gossipd has failed (exit-code, status 78); {advice}")
+    assert error.command == ("" if journal == "forbidden" else "journalctl -u gossipd")
     assert capfd.readouterr() == ("", "")
 
 

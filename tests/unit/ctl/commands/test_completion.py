@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 
 import pytest
@@ -9,9 +10,10 @@ import pytest
 from gossipd.config.flags import FLAGS
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import FILES, FLAG
-from gossipd.ctl.commands.completion import FILE_METAVARS, SHELLS, daemon_options
+from gossipd.ctl.commands.completion import FILE_METAVARS, SHELLS, daemon_options, run_complete
 from gossipd.ctl.main import main
 from tests.support.require import need_program
+from tests.support.screens import assert_screen
 from tests.unit.daemon.rpc.fakes import a_member
 
 
@@ -116,3 +118,53 @@ def test_completion_scripts_saved_from_earlier_versions_still_work(ctl, daemon):
     """Earlier versions had one script for each program, and these asked gossipctl for the names of members."""
     assert ctl("completion", "members") == (0, "alpha\nbeta\ngamma\n", "")
     assert ctl("completion", "zsh", "gossipd") == ctl("completion", "zsh", "gossipctl") == ctl("completion", "zsh")
+
+
+def test_forget_is_offered_only_members_that_are_not_alive(offered, daemon):
+    daemon.backend.member_list += [a_member("psi", 14, "left"), a_member("omega", 15, "failed")]
+    assert offered("gossipctl", "forget", "") == {"psi", "omega"}
+
+
+@pytest.mark.parametrize(("command", "names"), [("drain", {"web"}), ("services", {"web", "db"})])
+def test_the_services_of_this_node_or_of_the_cluster_are_offered(offered, daemon, command, names):
+    own = daemon.backend.tags = {"service:web": "80"}
+    daemon.backend.member_list[:2] = [a_member("alpha", 11, tags=own), a_member("beta", 12, tags={"service:db": "1"})]
+    assert offered("gossipctl", command, "") == names
+
+
+def test_nothing_is_offered_for_a_command_that_runs_on_other_machines(offered):
+    assert offered("gossipctl", "exec", "-") and not offered("gossipctl", "exec", "--", "ls", "-")
+
+
+def test_gossipd_is_offered_no_commands(offered):
+    assert offered("gossipd", "") == set()
+
+
+@pytest.mark.parametrize("command", ["rtt", "services"])
+def test_a_tilde_in_the_socket_path_is_expanded(offered, daemon, monkeypatch, tmp_path, command):
+    daemon.backend.member_list[:] = [a_member("web", 11, tags={"service:web": "80"})]
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert offered("gossipctl", "--rpc-socket", "~/rpc.sock", command, "") == {"web"}
+
+
+def test_an_alarm_ends_a_completion_that_hangs(monkeypatch):
+    timers = []
+    monkeypatch.setattr("gossipd.ctl.commands.completion.signal.setitimer", lambda *timer: timers.append(timer))
+    run_complete("fish", ["gossipctl", ""])
+    assert timers == [(signal.ITIMER_REAL, 1.5)] and signal.getsignal(signal.SIGALRM) == signal.SIG_DFL
+
+
+def test_screen_of_the_format_for_each_shell(transcript, daemon):
+    daemon.backend.member_list[:] = [a_member("x:y", 1), a_member("it's", 2)]
+    lines = [
+        "__complete zsh gossipctl rtt ''",
+        "__complete fish gossipctl rtt ''",
+        "__complete bash 'gossipctl rtt ' ' '",
+        """__complete bash "gossipctl rtt 'it" ' '""",
+        "__complete bash 'gossipctl migrate x' ' '",
+    ]
+    assert_screen("completion/candidates", transcript(*lines))
+
+
+def test_screen_of_unknown_shells_and_programs(transcript):
+    assert_screen("completion/unknown", transcript("completion tcsh", "completion zsh serf"))

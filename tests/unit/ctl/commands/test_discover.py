@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from tests.support.screens import assert_screen
+
 WALL = 1_700_000_000.0
 BEA = {
     "Name": "bea",
@@ -42,17 +44,9 @@ def test_discover_sends_a_query_and_waits_unless_options_disable_it(ctl, daemon,
     assert found.get("waited") == waited and asked == ([True, False] if asks else [False])
 
 
-def test_discovered_nodes_are_listed_in_a_table_and_link_errors_are_reported(ctl, found):
-    found.update(Seen=[BEA, EVE], Links=[{"Interface": "eth0", "Family": "ipv6", "Trouble": "Network is down"}])
-    assert ctl("discover") == (
-        0,
-        (
-            "NAME        ADDRESS          STATUS      INTERFACE   HEARD\n"
-            "bea         192.0.2.12:7946  member      eth0,wlan0  5s ago\n"
-            "\\x1b[2Jeve  [::1]:7946       failed (3)  eth0,wlan0  5s ago\n"
-        ),
-        "gossipctl: eth0, ipv6: Network is down\n",
-    )
+def test_screen_of_nodes_and_a_broken_link(transcript, found):
+    found.update(Seen=[BEA, EVE], Links=[*LINKS, {"Interface": "eth1", "Family": "ipv6", "Trouble": "Network is down"}])
+    assert_screen("discover/found", transcript("discover"))
 
 
 def test_json_has_every_key(ctl, found):
@@ -76,30 +70,21 @@ def test_json_has_every_key(ctl, found):
     }
 
 
-@pytest.mark.parametrize(
-    ("about", "why"),
-    [
-        ({}, "no node of cluster 'app' found on eth0"),
-        ({"Links": []}, "no network interface is usable for discovery"),
-        (
-            {"Links": [], "Cluster": ""},
-            "discovery is off: set discovery.cluster, or start gossipd with --discover NAME",
-        ),
-    ],
-)
-def test_no_result_exits_with_3_and_the_reason_at_once_if_discovery_is_off(ctl, found, about, why):
-    found.update(about, Seen=[])
-    assert ctl("discover") == (3, "", f"gossipctl: {why}\n")
-    assert ("waited" in found) == bool(found["Cluster"])
+@pytest.mark.parametrize("cluster", ["app", ""])
+def test_no_result_exits_with_3_and_at_once_if_discovery_is_off(ctl, found, cluster):
+    found.update(Cluster=cluster, Seen=[])
+    code, out, _ = ctl("discover", "--json")
+    assert (code, json.loads(out)["cluster"], "waited" in found) == (3, cluster or None, bool(cluster))
 
 
-def test_on_a_terminal_each_node_takes_one_line(ctl, found, terminal):
+def test_screen_of_each_reason_for_no_result(transcript, found):
+    text = ""
+    for change in ({"Seen": []}, {"Links": []}, {"Cluster": ""}):
+        found.update(change)
+        text += transcript("discover")
+    assert_screen("discover/nothing", text)
+
+
+def test_screen_with_one_line_for_each_node_on_a_narrow_terminal(transcript, found):
     found.update(Seen=[{**BEA, "Name": f"ip-10-0-0-{host}.eu-central-1.compute.internal"} for host in (1, 2)])
-    terminal(50, 24)
-    assert ctl("discover")[1].splitlines() == [
-        "NAME          ADDRESS          STATUS  HEARD",
-        "ip-10-0-0-1…  192.0.2.12:7946  member  5s ago",
-        "ip-10-0-0-2…  192.0.2.12:7946  member  5s ago",
-        "NAME is cut; INTERFACE is hidden; to see all, run:",
-        "  gossipctl discover | cat",
-    ]
+    assert_screen("discover/long-names-50", transcript("discover", columns=50))

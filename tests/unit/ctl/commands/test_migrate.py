@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import io
 import json
+import os
 from dataclasses import fields
 from pathlib import Path
 
 import pytest
 
 from gossipd.config.loader import load
-from gossipd.config.schema import SETTINGS, Config
+from gossipd.config.schema import Config
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
 from gossipd.ctl.main import main
+from tests.support.screens import assert_screen
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 EVERYTHING = {
@@ -118,45 +120,25 @@ def test_every_serf_key_that_has_an_effect_is_covered():
     assert set(SETTING_BY_SERF_KEY) - tried == set()
 
 
-def test_each_setting_is_explained(migrate):
-    _, text, _ = migrate({"node_name": "ann", "event_handlers": ["query:load=uptime"]})
-    assert text.startswith("# Settings of gossipd, generated from /")
-    lines = text.partition("\n\n")[2].splitlines()
-    assert lines[:3] == ["[node]", f"# {SETTINGS['node']['name'].help}", 'name = "ann"']
-    assert [line for line in lines if not line.startswith("#")] == [
-        "[node]",
-        'name = "ann"',
-        "",
-        "[rpc]",
-        'tcp = "127.0.0.1:7373"',
-        "",
-        "[[handler]]",
-        "unsafe_names = true",
-        'queue = "serf"',
-        'on = ["query:load"]',
-        'run = "uptime"',
-    ]
-    assert "Serf's agent always does this; false is safer." in " ".join(text.replace("\n# ", " ").split())
-    assert "contains a key" in migrate({"encrypt_key": KEY})[1] and "contains a key" not in text
+@pytest.mark.parametrize(
+    ("name", "values"),
+    [
+        ("handler", {"node_name": "ann", "retry_join": ["192.0.2.8"], "event_handlers": ["query:load=uptime"]}),
+        ("start-join", {"encrypt_key": KEY, "start_join": ["192.0.2.9"], "retry_join": ["192.0.2.8"]}),
+        ("no-equivalent", {"enable_syslog": True, "statsd_addr": "h:1", "rpc_auth": "s3cret"}),
+        ("invalid", {"protocol": "5", "tags": 1}),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_screen_of_a_conversion(transcript, tmp_path, monkeypatch, name, values):
+    monkeypatch.chdir(tmp_path)
+    Path("serf.json").write_text(json.dumps(values))
+    assert_screen(f"migrate/{name}", transcript("migrate serf.json"))
 
 
-def test_the_output_explains_that_start_join_is_now_retried(migrate):
-    _, text, said = migrate({"start_join": ["192.0.2.9"], "retry_join": ["192.0.2.8"]})
-    words = " ".join(text.replace("\n# ", " ").split())
-    assert said == "" and "Serf's agent retries only retry_join" in words
-    assert "and stops if start_join fails. seeds = [" in words
-    assert "start_join" not in migrate({"retry_join": ["192.0.2.8"]})[1]
-
-
-def test_settings_without_an_equivalent_are_reported_in_the_file_and_on_stderr(migrate, tmp_path):
+def test_settings_without_an_equivalent_do_not_prevent_the_conversion(migrate, tmp_path):
     code, text, said = migrate({"enable_syslog": True, "statsd_addr": "h:1", "node_name": "ann"})
-    assert code == 4
-    assert said.splitlines() == [
-        "gossipctl: serf.json:1: enable_syslog: ignored, the log goes to standard error",
-        "gossipctl: serf.json:1: statsd_addr: ignored, gossipd sends nothing to statsd",
-    ]
-    assert text.count("# No equivalent: ") == 2
-    assert loaded(tmp_path / "new.toml", text)["node"]["name"] == "ann"
+    assert (code, len(said.splitlines()), loaded(tmp_path / "new.toml", text)["node"]["name"]) == (4, 2, "ann")
 
 
 def test_a_tags_file_remains_a_tags_file(migrate, tmp_path):
@@ -171,15 +153,13 @@ def test_a_tags_file_remains_a_tags_file(migrate, tmp_path):
     )
 
 
-def test_an_unreadable_file_is_reported_in_one_line(migrate, tmp_path, capsys):
-    assert main(["migrate", str(tmp_path)]) == 1
-    assert capsys.readouterr().err == (
-        f"gossipctl: {tmp_path}: has no *.json files, the only ones that Serf reads in a directory\n"
-    )
-    assert main(["migrate", "/dev/zero"]) == 1
-    assert capsys.readouterr().err == "gossipctl: /dev/zero: is not a regular file\n"
-    assert migrate({}, "/dev/zero")[::2] == (1, "gossipctl: /dev/zero: is not a regular file\n")
-    assert migrate({}, "/")[::2] == (1, "gossipctl: /: Is a directory\n")
+def test_screen_of_files_that_cannot_be_used(transcript, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("empty").mkdir()
+    os.mkfifo("pipe")
+    Path("serf.json").write_text("{}")
+    lines = ["empty", "pipe", "serf.json pipe", "serf.json empty", "serf.json absent"]
+    assert_screen("migrate/unreadable", transcript(*(f"migrate {words}" for words in lines)))
 
 
 def test_a_directory_is_merged_as_serf_merges_it(tmp_path, capsys):
@@ -201,13 +181,15 @@ def test_a_directory_is_merged_as_serf_merges_it(tmp_path, capsys):
 
 def test_an_existing_snapshot_is_checked_and_reused(migrate, tmp_path):
     snapshot = tmp_path / "snap"
-    snapshot.write_bytes(b"alive: ann 192.0.2.1:7946\nclock: 7\nevent-clock: 2\nnot-alive: ann\n#comment\nleave\n")
+    snapshot.write_bytes(
+        b"alive: ann 192.0.2.1:7946\nclock: 7\nevent-clock: 2\nnot-alive: ann\n#comment\nleave\n"
+        b"\nfailed: bea\nquery-clock: 3\ncoordinate: {}\n"
+    )
     code, text, said = migrate({"snapshot_path": "/old"}, str(snapshot))
     assert (code, said) == (0, "")
     assert loaded(tmp_path / "new.toml", text)["snapshot"] == {"path": str(snapshot)}
     snapshot.write_bytes(b"{}\n")
     assert migrate({}, str(snapshot))[::2] == (4, "gossipctl: snap: 1 unknown lines, which gossipd will ignore\n")
-    assert migrate({}, str(tmp_path / "none"))[::2] == (1, "gossipctl: none: No such file or directory\n")
 
 
 def test_unusual_file_names_do_not_break_the_toml(tmp_path, capsys):
@@ -217,12 +199,6 @@ def test_unusual_file_names_do_not_break_the_toml(tmp_path, capsys):
     assert loaded(tmp_path / "new.toml", capsys.readouterr().out)
     assert main(["migrate", str(odd), str(odd)]) == 1
     assert capsys.readouterr().err.endswith("TOML cannot hold a path that is not UTF-8\n")
-
-
-def test_a_file_that_serf_would_refuse_is_refused_in_one_line(migrate):
-    code, text, said = migrate({"protocol": "5", "tags": 1})
-    assert (code, text, said.count("\n")) == (1, "", 1)
-    assert "not '5'; serf.json:1: tags: expected a table of strings" in said
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1"])

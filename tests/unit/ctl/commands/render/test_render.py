@@ -15,28 +15,14 @@ from typing import Any
 import pytest
 
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.render.managed_file import ManagedFile
 from tests.support.disks import small_disk
 from tests.support.processes import GOSSIPCTL, ROOT
 from tests.support.require import need_program, need_root
+from tests.support.screens import assert_screen
 from tests.unit.daemon.rpc.fakes import a_member
 
 LINES = "{% for m in members %}\n{{ m.name }} {{ m.host }}:{{ m.tags.port | int(80) }}\n{% endfor %}\n"
-
-
-@pytest.fixture
-def render(ctl: Any, tmp_path: Path) -> Any:
-    """Return a function that renders a template to etc/file, and returns the exit status, stderr and the file's
-    text.
-    """
-    os.mkdir(tmp_path / "etc")
-
-    def run(template: str, *options: str) -> tuple[int, str, str]:
-        (tmp_path / "t.j2").write_text(template)
-        file = tmp_path / "etc/file"
-        code, _, err = ctl("render", *options, str(tmp_path / "t.j2"), str(file))
-        return code, err, file.read_text() if file.exists() else ""
-
-    return run
 
 
 def test_the_file_has_the_members_that_neither_left_nor_failed(render, daemon):
@@ -44,7 +30,7 @@ def test_the_file_has_the_members_that_neither_left_nor_failed(render, daemon):
     assert render(LINES) == (0, "", "alpha 192.0.2.11:80\nbeta 192.0.2.12:80\ngamma 192.0.2.13:80\n")
     assert render(LINES, "--tag", "role=web|db")[2] == "alpha 192.0.2.11:80\nbeta 192.0.2.12:80\n"
     assert "eta" in render(LINES, "--failed")[2]
-    assert render(LINES, "--tag", "role=(")[:2] == (1, "gossipctl: expression '(': missing closing )\n")
+    assert render(LINES, "--tag", "role=(")[0] == 1
 
 
 NAMES = "{{ members | map(attribute='name') | join(',') }}"
@@ -129,8 +115,7 @@ def test_a_mangled_filter_does_not_empty_the_file(render, tag):
 
 def test_the_file_is_not_updated_until_the_member_list_is_ready(render, daemon):
     daemon.backend.numbers["files_wait_until"] = "another member is found"
-    code, err, text = render(LINES)
-    assert (code, text) == (1, "") and "files are not updated until another member is found" in err
+    assert render(LINES)[::2] == (1, "")
 
 
 def test_the_file_is_written_only_when_a_half_merged_list_is_whole(render, daemon, monkeypatch):
@@ -156,10 +141,29 @@ def test_a_list_that_grew_while_it_was_fetched_is_fetched_again(render, daemon):
     assert "delta" in render(LINES)[2]
 
 
-def test_endless_merges_do_not_prevent_the_update(render, daemon, monkeypatch):
+def test_endless_merges_delay_the_update_by_ten_seconds_before_and_after_the_fetch(render, daemon, monkeypatch):
+    slept = []
     daemon.backend.numbers["adding_members"] = "true"
-    monkeypatch.setattr("gossipd.ctl.commands.render.selection.sleep", lambda seconds: None)
-    assert "alpha" in render(LINES)[2]
+    monkeypatch.setattr("gossipd.ctl.commands.render.selection.sleep", slept.append)
+    assert (render(NAMES)[2], slept) == ("alpha,beta,gamma", [0.1] * 200)
+
+
+@pytest.mark.parametrize(("counts", "fetches"), [("33", 1), ("344", 2), ("3456", 3)])
+def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
+    render, daemon, monkeypatch, counts, fetches
+):
+    lengths = iter(counts)
+    daemon.backend.stats = lambda: {"serf": {"members": next(lengths)}}
+    calls = []
+    monkeypatch.setattr("gossipd.client.blocking.Client.members", lambda client, **filters: calls.append(filters) or [])
+    assert (render(NAMES)[0], len(calls)) == (0, fetches)
+
+
+@pytest.mark.parametrize("record", ["{", "[]", '{"b": 1}', '{"b": ["x", 1]}'])
+def test_a_damaged_record_of_failures_is_ignored_with_a_warning(render, tmp_path, record):
+    (tmp_path / "etc/.file.failed").write_text(record)
+    code, err, text = render(NAMES)
+    assert (code, text, os.listdir(tmp_path / "etc")) == (0, "alpha,beta,gamma", ["file"]) and ".file.failed" in err
 
 
 @pytest.mark.parametrize("value", ["two words", "x\nserver evil", "a;b", "$(id)", "#", "{", "'", "é", "%[env(X)]"])
@@ -179,8 +183,7 @@ def test_a_tag_that_is_not_utf_8_is_escaped_as_in_json_output(render, daemon):
 
 def test_a_member_whose_name_is_not_a_host_name_is_left_out(render, daemon):
     daemon.backend.member_list.append(a_member("a@b", 14))
-    code, err, text = render(LINES)
-    assert (code, err) == (0, "gossipctl: a@b is left out: not a host name\n") and "@" not in text
+    assert render(NAMES)[::2] == (0, "alpha,beta,gamma")
 
 
 def test_a_member_with_a_number_that_is_too_large_is_left_out(render, daemon):
@@ -284,39 +287,10 @@ def test_roles_that_differ_in_case_stay_apart(render, daemon):
     assert render("{{ members | groupby('tags.role', none, false) | length }}")[2] == "1"
 
 
-@pytest.mark.parametrize(
-    ("check", "expected"),
-    [
-        ("! { grep -q m2 {} && grep -q m7 {}; }", "m0,m1,m2,m3,m4,m5,m6,m8"),  # two conflict
-        ("! grep -q m0, {}", "m1,m2,m3,m4,m5,m6,m7,m8"),  # one conflicts with all others
-        ("grep -q m {} && ! grep -q m3 {}", "m0,m1,m2,m4,m5,m6,m7,m8"),
-    ],
-)  # and the file must not be empty
-def test_conflicting_members_do_not_exclude_the_others(render, daemon, check, expected):
-    daemon.backend.member_list[:] = [a_member(f"m{n}", n) for n in range(9)]
-    code, err, text = render(NAMES, "--check", check)
-    assert (code, text, err.count("is left out")) == (0, expected, 1)
-
-
-@pytest.mark.parametrize(
-    ("template", "check"),
-    [
-        ("{{ members | map(attribute='name') | join(' ') }}", "true"),
-        (NAMES, "! grep -q , {}"),
-        (NAMES, "! grep -q ,.*, {}"),
-        (NAMES, "false {}"),
-        (NAMES, "! grep -q m {}"),
-    ],
-)
-def test_members_are_not_blamed_for_the_template_or_the_check(render, daemon, template, check):
-    daemon.backend.member_list[:] = [a_member(f"m{n}", n) for n in range(5)]
-    render("m0")
-    code, err, text = render(template, "--check", check)
-    assert (code, text) == (1, "m0") and "left out" not in err
-
-
-def test_any_number_of_individually_refused_members_are_left_out(render):
-    assert render(NAMES, "--check", "! grep -Eq 'alpha|beta' {}")[::2] == (0, "gamma")
+def test_members_are_not_blamed_for_a_template_that_prints_them_as_one_value(render):
+    render("old")
+    code, err, text = render("{{ members | map(attribute='name') | join(' ') }}")
+    assert (code, text, len(err.splitlines())) == (1, "old", 1)
 
 
 def test_missing_tags_and_arguments_are_empty_and_variables_may_have_defaults(render):
@@ -328,17 +302,22 @@ def test_missing_tags_and_arguments_are_empty_and_variables_may_have_defaults(re
     assert render(template) == (0, "", "alpha 0 80 False")
 
 
-def test_a_filter_that_matches_no_member_is_reported(render):
+def test_a_filter_that_matches_no_member_empties_the_file(render):
     render(LINES)
-    assert render(LINES, "--tag", "role=wbe") == (0, "gossipctl: no member matches --tag\n", "")
+    assert render(LINES, "--tag", "role=wbe")[::2] == (0, "")
 
 
 @pytest.mark.parametrize("words", [("t.j2", "t.j2"), ("t", "./t"), ("t", "t.j2")])
 def test_a_template_is_not_overwritten(ctl, tmp_path, words):
     for name in words:
         (tmp_path / name).write_text(LINES)
-    code, _, err = ctl("render", *(f"{tmp_path}/{name}" for name in words))
-    assert code == 2 and "is a template: name it first" in err and (tmp_path / words[1]).read_text() == LINES
+    assert ctl("render", *(f"{tmp_path}/{name}" for name in words))[0] == 2
+    assert (tmp_path / words[1]).read_text() == LINES
+
+
+def test_a_template_may_generate_another(ctl, tmp_path):
+    (tmp_path / "a.j2").write_text("x")
+    assert ctl("render", f"{tmp_path}/a.j2", f"{tmp_path}/b.j2")[0] == 0
 
 
 def test_a_byte_order_mark_is_dropped_and_other_encodings_are_reported(ctl, tmp_path):
@@ -374,6 +353,19 @@ def test_a_check_without_a_file_name_leaves_members_out_without_a_needless_reloa
     assert (tmp_path / "reloads").read_text() == "x\n" and os.listdir(tmp_path / "etc") == ["file"]
 
 
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
+def test_a_signal_during_the_check_restores_the_file_and_the_signals_handler(render, monkeypatch, number):
+    def interrupted_check(file, text):
+        check(file, text)
+        signal.getsignal(number)(number, None)
+
+    render("good\n")
+    check, handler = ManagedFile.check, signal.getsignal(number)
+    monkeypatch.setattr(ManagedFile, "check", interrupted_check)
+    assert render("new\n", "--check=true")[::2] == (130, "good\n") and signal.getsignal(number) == handler
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_the_new_text_is_still_checked_if_render_is_killed_during_the_check(render, daemon, tmp_path, number):
     render("good\n")
@@ -460,13 +452,6 @@ def test_a_file_of_another_user_keeps_its_owner_or_the_error_says_why_not(
     assert said in done.stderr
 
 
-def test_a_missing_directory_and_a_target_that_is_not_a_regular_file_are_reported(ctl, tmp_path):
-    (tmp_path / "t.j2").touch()
-    os.mkfifo(tmp_path / "pipe")
-    assert f"there is no directory {tmp_path}/no" in ctl("render", f"{tmp_path}/t.j2", f"{tmp_path}/no/file")[2]
-    assert "not a regular file" in ctl("render", f"{tmp_path}/t.j2", f"{tmp_path}/pipe")[2]
-
-
 def test_the_reload_command_runs_only_after_a_change(render, tmp_path):
     reload = "--reload", f"cat {tmp_path}/etc/file >>{tmp_path}/log"
     for text in ("a\n", "a\n", "b\n"):
@@ -510,14 +495,12 @@ def test_diff_changes_nothing(ctl, tmp_path):
     assert code == 0 and out.endswith("-old\n+new\n") and (tmp_path / "file").read_text() == "old\n"
 
 
-def test_a_member_with_a_value_that_the_check_refuses_does_not_exclude_the_others(render, daemon, tmp_path):
-    daemon.backend.member_list[:] = [a_member(f"m{n}", n) for n in range(100)]
-    daemon.backend.member_list[37] = a_member("m37", 37, tags={"port": "99999"})
-    check = "--check", f"echo x >>{tmp_path}/checks; ! grep -q 99999 {{}}"
-    code, err, text = render(LINES, *check)
-    assert code == 0 and text.count("\n") == 99 and "m37 is left out: the --check command exited with status 1" in err
-    assert (tmp_path / "checks").read_text().count("x") < 20
-    assert render(LINES + "99999\n", *check)[::2] == (1, text)  # the template is at fault, not a member
+def test_a_member_with_a_value_that_the_check_refuses_does_not_exclude_the_others(render, daemon):
+    daemon.backend.member_list[1] = a_member("beta", 12, tags={"port": "99999"})
+    check = "--check", "! grep -q 99999 {}"
+    others = "alpha 192.0.2.11:80\ngamma 192.0.2.13:80\n"
+    assert render(LINES, *check)[::2] == (0, others)
+    assert render(LINES + "99999\n", *check)[::2] == (1, others)  # the template is at fault, not a member
 
 
 @pytest.mark.parametrize("failing", [1, 2, 3], ids=["backup", "original", "new text"])
@@ -571,20 +554,36 @@ def test_without_jinja2_the_error_says_how_to_install_it(ctl, monkeypatch, prefi
     assert ctl("render", "template", "file") == (1, "", f"gossipctl: render needs Jinja2: {advice}\n")
 
 
-def test_a_missing_tag_is_reported_with_the_name_of_the_member(render, daemon):
-    daemon.backend.member_list[:] = [a_member("web1", 1, tags={"weight": "3"}), a_member("web2", 2)]
-    code, err, text = render("{% for m in members %}{{ m.tags.weight }}{% endfor %}")
-    assert (code, text) == (0, "3") and 'web2 has no tag "weight" (line 1)' in err
+@pytest.fixture
+def templates(tmp_path, monkeypatch):
+    """Change to a directory with the templates hosts.j2 and roles.j2."""
+    monkeypatch.chdir(tmp_path)
+    Path("hosts.j2").write_text(LINES)
+    Path("roles.j2").write_text("{% for m in members %}\n{{ m.name }} {{ m.tags.role }}\n{% endfor %}\n")
 
 
-@pytest.mark.parametrize(
-    ("option", "command", "ending"),
-    [
-        ("--check", "exit 3", "exited with status 3"),
-        ("--check", "kill -9 $$", "was killed by signal 9"),
-        ("--reload", "exit 2", "exited with status 2; the previous content was restored"),
-    ],
-)
-def test_a_failing_command_is_reported_with_its_exit_status(render, tmp_path, option, command, ending):
-    error = f"gossipctl: {tmp_path}/etc/file not updated: the {option} command {ending}\n"
-    assert render(LINES, option, command) == (1, error, "")
+def test_screen_of_updates(transcript, templates):
+    lines = [
+        "hosts.j2 hosts",
+        "hosts.j2 hosts",
+        "--diff --tag role=web hosts.j2 hosts",
+        "--tag role=wbe hosts.j2 hosts",
+    ]
+    assert_screen("render/updates", transcript(*(f"render {words}" for words in lines)))
+
+
+def test_screen_of_members_that_are_left_out(transcript, daemon, templates):
+    daemon.backend.member_list += [a_member("a@b", 14), a_member("delta", 15, tags={"role": "two words"})]
+    lines = ["render roles.j2 roles", "render --check '! grep -q beta {}' hosts.j2 hosts"]
+    assert_screen("render/left-out", transcript(*lines))
+
+
+def test_screen_of_errors(transcript, daemon, templates):
+    os.mkfifo("pipe")
+    options = ["--tag 'role=('", "--check 'exit 3'", "--check 'kill -9 $$'", "--reload 'exit 2'"]
+    lines = ["hosts hosts.j2", "hosts.j2 -", "hosts.j2 no/hosts", "hosts.j2 pipe"]
+    lines += [f"{option} hosts.j2 hosts" for option in options]
+    text = transcript(*(f"render {words}" for words in lines))
+    daemon.backend.numbers["files_wait_until"] = "another member is found"
+    assert_screen("render/errors", text + transcript("render hosts.j2 hosts"))
+    assert not Path("hosts").exists()

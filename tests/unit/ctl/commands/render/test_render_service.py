@@ -9,10 +9,9 @@ import pytest
 
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
-from tests.unit.ctl.commands.render.test_render import NAMES, failed, render
+from tests.support.screens import assert_screen
+from tests.unit.ctl.commands.render.test_render import NAMES, failed
 from tests.unit.daemon.rpc.fakes import a_member
-
-__all__ = ["render"]
 
 SERVERS = "backend\n{% for m in members %}\n{{ m.name }} {{ m.service.address }}\n{% endfor %}\n"
 WEB = ("--service", "web")
@@ -42,8 +41,7 @@ def test_the_template_gets_the_used_instances_as_services_lists_them(render, ctl
 
 def test_the_rule_applies_to_the_members_that_match_the_tag(render, members):
     assert render(NAMES, *WEB, "--tag", "dc=west") == (0, "", "b")
-    code, err, text = render(NAMES, *WEB, "--tag", "dc=north")
-    assert (code, text) == (0, "") and "no instance of web that matches --tag is in use" in err
+    assert render(NAMES, *WEB, "--tag", "dc=north")[::2] == (0, "")
 
 
 def test_the_panic_threshold_counts_the_members_with_the_service(render, members, monkeypatch):
@@ -73,8 +71,7 @@ def test_the_first_file_is_written_before_any_backend_exists(render, tmp_path, e
     if existing:
         (tmp_path / "etc/file").write_text(existing)
     for _ in range(2):
-        code, err, text = render(SERVERS, *WEB)
-        assert (code, text) == (0, "backend\n") and "no member has the service 'web'" in err
+        assert render(SERVERS, *WEB)[::2] == (0, "backend\n")
 
 
 @pytest.mark.parametrize("gone", [[], [a_member("a", 1)], [a_member("a", 1, "left", tags=UP)]])
@@ -90,17 +87,14 @@ def test_the_file_becomes_empty_when_the_last_backend_is_gone(render, members, t
 def test_a_mistyped_name_does_not_empty_the_file(render, members):
     template = "{% for m in members %}{{ m.tags.dc }}{% endfor %}"
     render(template, *WEB)
-    code, err, text = render(template, "--service", "wbe")
-    assert (code, text) == (1, "east") and "would lose the instances of 'web'" in err and "did you mean 'web'?" in err
-    code, err, text = render(template, "--service", "wbe", "--diff")
-    assert (code, text) == (0, "east") and "would not be updated" in err
+    assert render(template, "--service", "wbe")[::2] == (1, "east")
+    assert render(template, "--service", "wbe", "--diff")[::2] == (0, "east")
 
 
 @pytest.mark.parametrize("line", ["server alpha", "server 192.0.2.11:80"])
 def test_a_file_with_other_servers_is_kept_until_the_service_exists_or_it_is_emptied(render, tmp_path, line):
     (tmp_path / "etc/file").write_text(line)
-    code, err, text = render(SERVERS, *WEB)
-    assert (code, text) == (1, line) and "would lose alpha" in err
+    assert render(SERVERS, *WEB)[::2] == (1, line)
     (tmp_path / "etc/file").write_text("")
     assert render(SERVERS, *WEB)[::2] == (0, "backend\n")
 
@@ -110,17 +104,25 @@ def test_a_member_that_the_template_itself_names_does_not_block_the_file(render,
     assert render("bind 192.0.2.11:443\n" + SERVERS, *WEB)[0] == 0
 
 
-def test_a_template_that_needs_a_member_names_the_missing_service(render):
-    code, err, _ = render("{{ members[0].name }}", *WEB)
-    assert code == 1 and "no member has the service 'web'" in err
-
-
-def test_the_field_without_the_option_names_the_cause(render, members):
-    code, err, _ = render(SERVERS)
-    assert code == 1 and "exists only with the option --service NAME" in err
-
-
 def test_a_reason_cannot_add_words_to_the_file(render, members):
     members[1] = a_member("b", 2, tags={"service:web": "80:down:a;\nb c"})
     code, err, text = render("{% for m in members %}{{ m.name }}={{ m.service.reason }} {% endfor %}", *WEB, "--failed")
     assert (code, text) == (0, "a=None c=None ") and "b is left out" in err
+
+
+def test_screen_of_mistakes_with_services(transcript, members, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "servers.j2").write_text(SERVERS)
+    (tmp_path / "first.j2").write_text("{{ members[0].name }}")
+    (tmp_path / "by-hand").write_text("server lb\n")
+    lines = [
+        "--service web servers.j2 servers",
+        "--service wbe servers.j2 servers",
+        "--service wbe --diff servers.j2 servers",
+        "--service web --tag dc=north servers.j2 servers",
+        "--service api servers.j2 api",
+        "--service api servers.j2 by-hand",
+        "--service api first.j2 first",
+        "servers.j2 servers",
+    ]
+    assert_screen("render/services", transcript(*(f"render {words}" for words in lines)))

@@ -1,0 +1,71 @@
+"""gossipctl accept."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from gossipd.daemon.rpc.session import COMMANDS
+from tests.support.screens import assert_screen
+
+LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
+
+
+@pytest.mark.parametrize(
+    "words", [(LINE,), ("gossipctl", "accept", LINE), (f"gossipctl accept {LINE}",), (f"gossipctl accept '{LINE}'\n",)]
+)
+def test_accept_takes_the_line_or_the_whole_command(ctl, daemon, words):
+    assert ctl("accept", *words)[0] == 0
+    assert daemon.backend.invitations.asked == [(LINE,)]
+
+
+def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, tmp_path):
+    (tmp_path / "line").write_text(f"gossipctl accept '{LINE}'\n")
+    with (tmp_path / "line").open() as stdin:
+        monkeypatch.setattr("sys.stdin", stdin)
+        assert ctl("accept", "-")[0] == 0
+    assert daemon.backend.invitations.asked == [(LINE,)]
+
+
+@pytest.mark.parametrize("flag", ["Encrypted", "Already", "Udp", "Kept"])
+def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag):
+    flags = {name: name == flag for name in ("Encrypted", "Already", "Udp", "Kept")}
+    daemon.backend.invitations.accepted |= flags | {"Cluster": ""}
+    expected = {"cluster": None, "members": 3} | {name.lower(): value for name, value in flags.items()}
+    assert json.loads(ctl("accept", LINE, "--json")[1]) == expected
+
+
+@pytest.mark.parametrize(
+    ("reported", "sent"),
+    [
+        ({}, LINE),
+        ({"advertise": "10.0.0.6:7946"}, f"10.0.0.3,10.0.0.4,{LINE}"),
+        ({"waiting_for": "an address"}, f"10.0.0.3,10.0.0.4,{LINE}"),
+    ],
+)
+def test_an_earlier_daemon_gets_only_the_last_address(ctl, daemon, reported, sent):
+    daemon.backend.numbers = reported
+    assert (ctl("accept", f"10.0.0.3,10.0.0.4,{LINE}")[0], daemon.backend.invitations.asked) == (0, [(sent,)])
+
+
+@pytest.mark.parametrize(
+    ("name", "changes"),
+    [
+        ("joined", [{}, {"Encrypted": False}, {"Already": True}, {"Cluster": ""}, {"Cluster": "", "Already": True}]),
+        ("warnings", [{"UnusedKey": "encryption.key in a.toml, line 12,"}, {"Kept": False}, {"Udp": False}]),
+    ],
+    ids=["joined", "warnings"],
+)
+def test_screen_of_each_result(transcript, daemon, name, changes):
+    usual = daemon.backend.invitations.accepted
+    text = ""
+    for change in changes:
+        daemon.backend.invitations.accepted = usual | change
+        text += transcript(f"accept {LINE}", columns=80)
+    assert_screen(f"accept/{name}-80", text)
+
+
+def test_screen_of_text_without_an_invitation_and_of_a_serf_agent(transcript, monkeypatch):
+    monkeypatch.delitem(COMMANDS, "accept")
+    assert_screen("accept/errors", transcript("accept 10.0.0.5", f"accept {LINE}"))

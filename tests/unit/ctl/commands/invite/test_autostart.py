@@ -1,0 +1,110 @@
+"""`gossipctl invite` and `accept` start the daemon if it is not running."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossipd.client.blocking import Client
+from gossipd.ctl.commands.invite.autostart import _systemctl
+from tests.unit.ctl.conftest import Ctl
+
+LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
+SYSTEMCTL = """#!/bin/sh
+echo "$@" >> {log}
+echo 'Created symlink'
+{then}
+"""
+
+
+@pytest.fixture
+def stopped(ctl: Ctl, monkeypatch: Any, tmp_path: Path) -> Path:
+    """Simulate a machine without a running daemon, and return the file in which a fake systemctl records its calls."""
+    monkeypatch.delenv("GOSSIPCTL_RPC")
+    monkeypatch.setattr("gossipd.client.blocking.default_socket", lambda: str(tmp_path / "new.sock"))
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    return tmp_path / "called"
+
+
+def a_systemctl(called: Path, then: str) -> None:
+    script = called.parent / "systemctl"
+    script.write_text(SYSTEMCTL.format(log=called, then=then))
+    script.chmod(0o755)
+
+
+@pytest.mark.parametrize(
+    "words, out",
+    [(("invite",), f"gossipctl accept {LINE}\n"), (("accept", LINE), "joined shop: 3 members, encrypted\n")],
+)
+def test_root_starts_and_enables_gossipd(ctl, stopped, daemon, words, out):
+    a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
+    code, shown, said = ctl(*words)
+    assert (code, said) == (0, "gossipctl: started gossipd and enabled it at boot\n")
+    assert shown == out
+    assert stopped.read_text() == "start --quiet gossipd\nenable --quiet gossipd\n"
+
+
+def test_a_daemon_started_for_a_failed_accept_is_stopped_again(ctl, stopped, daemon):
+    """The daemon would be alone and without a key, so any node could join it."""
+    a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
+    daemon.backend.invitations.error = "the invitation is mistyped"
+    assert ctl("accept", LINE) == (1, "", "gossipctl: stopped gossipd again\ngossipctl: the invitation is mistyped\n")
+    assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n"
+
+
+def test_the_output_of_systemctl_does_not_go_to_stdout(monkeypatch, tmp_path, capfd):
+    a_systemctl(tmp_path / "called", "")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    assert _systemctl("start")
+    assert capfd.readouterr() == ("", "Created symlink\n")
+
+
+@pytest.mark.parametrize("there", [True, False])
+def test_without_systemd_or_the_service_the_usual_error_is_shown(ctl, stopped, monkeypatch, there):
+    if there:
+        a_systemctl(stopped, "exit 1")
+    else:
+        monkeypatch.setenv("PATH", str(stopped.parent))
+    code, out, said = ctl("invite")
+    assert (code, out) == (6, "") and "No such file or directory. Is gossipd running?" in said
+
+
+NO_ROOT, NO_DAEMON = "gossipd is not running: run this command as root to start it\n", "Is gossipd running?"
+
+
+@pytest.mark.parametrize(
+    "line, user, environment, why",
+    [
+        ("invite", 1000, None, NO_ROOT),
+        (f"accept {LINE}", 1000, None, NO_ROOT),
+        (f"accept {LINE} --rpc-socket /nowhere/rpc.sock", 0, None, NO_DAEMON),
+        (f"accept {LINE} --rpc-addr CLOSED_PORT", 0, None, NO_DAEMON),
+        (f"accept {LINE}", 0, "/nowhere/rpc.sock", NO_DAEMON),
+        ("invite list", 0, None, NO_DAEMON),
+        ("invite revoke all", 0, None, NO_DAEMON),
+    ],
+)
+def test_the_daemon_is_started_only_by_root_when_useful_and_if_no_address_is_given(
+    ctl, stopped, monkeypatch, closed_port, line, user, environment, why
+):
+    a_systemctl(stopped, "")
+    monkeypatch.setattr("os.geteuid", lambda: user)
+    if environment:
+        monkeypatch.setenv("GOSSIPCTL_RPC", environment)
+    code, out, said = ctl(*line.replace("CLOSED_PORT", closed_port).split())
+    assert (code, out) == (6, "") and why in said and not stopped.exists()
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EPERM])
+def test_a_daemon_that_may_not_be_reached_is_not_started(ctl, stopped, monkeypatch, number):
+    def refuse(self: Client) -> None:
+        raise PermissionError(number, os.strerror(number))
+
+    a_systemctl(stopped, "")
+    monkeypatch.setattr("gossipd.client.blocking.Client._connect_unix", refuse)
+    assert ctl("accept", LINE)[0] == 6 and not stopped.exists()
