@@ -126,8 +126,9 @@ def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:
 
 def members_in_text(text: str, members: list[Member]) -> set[str]:
     """Return the names of the `members` whose name or IP address appears as a word in `text`."""
-    words = {*HOST_NAME.findall(text), *re.findall(r"[0-9a-f:]+", text)}
-    return {member.name for member in members if member.name in words or member.host in words}
+    words = set(HOST_NAME.findall(text))
+    addresses = words.union(re.findall(r"[0-9a-f:]+", text))  # the colons of IPv6 end a word
+    return {member.name for member in members if member.name in words or member.host in addresses}
 
 
 def read_text(path: str) -> str:

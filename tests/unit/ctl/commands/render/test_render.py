@@ -10,10 +10,12 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from gossipd.ctl.commands.render.selection import members_in_text
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.managed_file import ManagedFile
 from tests.support.disks import small_disk
@@ -93,6 +95,15 @@ def test_members_that_failed_while_the_daemon_was_down_only_keep_the_file_from_b
     for member in daemon.backend.not_found:
         member.incarnation = 0
     assert [render(NAMES)[2] for _ in range(2)] == [expected] * 2
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [("server db1;", {"db1"}), ("192.0.2.1:80", {"db1"}), ("[fd00::5]:80", {"web"}), ("mongodb1 192.0.2.11", set())],
+)
+def test_a_member_is_in_a_text_that_has_its_whole_name_or_address(text, found):
+    members = [SimpleNamespace(name="db1", host="192.0.2.1"), SimpleNamespace(name="web", host="fd00::5")]
+    assert members_in_text(text, members) == found
 
 
 def test_members_that_failed_together_between_two_infrequent_runs_all_stay(render, daemon):
