@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import errno
 import json
-import os
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.client.blocking import Unreachable
 from gossipd.errors import how_to_get_access
-from tests.support.require import need_root
 from tests.support.screens import assert_screen
-
-NO_GROUP = 4294967294
 
 
 def test_screen_of_a_missing_daemon(transcript):
@@ -27,11 +24,9 @@ def test_a_daemon_that_cannot_be_reached_is_one_line_and_exits_with_6(ctl, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("mode", "gid", "group"), [(0o750, 0, "root"), (0o755, 0, ""), (0o700, 0, ""), (0o750, NO_GROUP, "")]
+    ("mode", "has_name", "group"), [(0o750, True, "ops"), (0o755, True, ""), (0o700, True, ""), (0o750, False, "")]
 )
-def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_path, mode, gid, group):
-    need_root("directories of other groups")
-
+def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_path, mode, has_name, group):
     def refuse(*words, **options):
         raise Unreachable(
             f"{tmp_path}/run/rpc.sock: Permission denied", address=f"{tmp_path}/run/rpc.sock", errno=errno.EACCES
@@ -39,7 +34,8 @@ def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_pa
 
     (tmp_path / "run").mkdir()
     (tmp_path / "run").chmod(mode)
-    os.chown(tmp_path / "run", -1, gid)
+    groups = {(tmp_path / "run").stat().st_gid: SimpleNamespace(gr_name="ops")} if has_name else {}
+    monkeypatch.setattr("grp.getgrgid", groups.__getitem__)
     monkeypatch.setattr("gossipd.ctl.connection.Client", refuse)
     error = f"{tmp_path}/run/rpc.sock: permission denied for this user"
     assert ctl("members") == (6, "", f"gossipctl: {error}: {how_to_get_access('read', group)}\n")

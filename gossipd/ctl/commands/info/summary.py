@@ -19,7 +19,6 @@ SEED_LINES_MAX = 3
 ERROR_LINES_MAX = 3
 HARMLESS_COUNTERS = ("handler runs", "invitations used")  # each other counter counts a kind of error
 BUG_COUNTER = "internal error"
-FOOTER = "For runtime statistics, clocks and all counters, run: gossipctl info -o json"
 
 
 def summary(state: DaemonState, own: Member | None, columns: int) -> str:
@@ -46,7 +45,8 @@ def summary(state: DaemonState, own: Member | None, columns: int) -> str:
         "queued": prose(_queued(state)),
         "errors": _fill(_errors(state), ", ", width, ERROR_LINES_MAX),
     }
-    paragraphs = [_labeled(essentials), _labeled(details), wrap(FOOTER, columns)]
+    footer = wrap("For runtime statistics, clocks and all counters, run:", columns, command="gossipctl info -o json")
+    paragraphs = [_labeled(essentials), _labeled(details), footer]
     return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
 
 

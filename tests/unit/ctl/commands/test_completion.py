@@ -30,6 +30,13 @@ def offered(ctl):
 
 
 @pytest.mark.parametrize("shell", SHELLS)
+def test_each_shell_has_a_script_that_asks_for_candidates_in_its_format(ctl, shell):
+    code, out, _ = ctl("completion", shell)
+    assert code == 0 and f"__complete {shell}" in out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shell", SHELLS)
 def test_each_shell_can_parse_its_completion_script(shell, capsys, tmp_path):
     assert main(["completion", shell]) == 0
     script = tmp_path / shell

@@ -431,6 +431,7 @@ def test_acl_and_attributes_are_preserved_regardless_of_the_directorys_default_a
     assert render("new\n", *options)[2] == ("old\n" if options else "new\n") and permissions(file) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mode", "directory_mode", "code", "said"),
     [
@@ -530,6 +531,7 @@ def test_a_copy_that_cannot_be_written_is_not_left_behind(render, tmp_path, monk
     assert not {".file.old", ".file.orig", ".file.new"} & set(os.listdir(tmp_path / "etc"))
 
 
+@pytest.mark.slow
 def test_a_full_disk_leaves_the_old_content_even_at_a_mount_point(render, tmp_path):
     """Containers mount single files, such as /etc/hosts: these can only be written in place."""
     with small_disk(tmp_path / "disk") as disk:
