@@ -21,7 +21,7 @@ from statistics import median
 from tempfile import mkdtemp
 from unittest.mock import patch
 
-from gossipd.ctl.commands.query.fetcher import HELD_BYTES_MAX
+from gossipd.client.operations.outputs import HELD_BYTES_MAX
 from gossipd.model.ranges import expand
 from tests.bench.page import conditions, write_results
 from tests.bench.script_stand_in import Behavior, ScriptStandIn

@@ -1,91 +1,119 @@
-"""`gossipctl query`: sends a query to all selected members at once or in batches, and decides the exit status."""
+"""`gossipctl query`: runs a query as the options say, explains its results, and decides the exit status."""
 
 from __future__ import annotations
 
+import sys
+from math import inf
+from time import monotonic
+
+from gossipd.client.operations.query import run_at_once
+from gossipd.client.operations.query_sender import QuerySender
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.signing_errors import SigningError
+from gossipd.client.operations.targets import Targets, UnknownTargets
+from gossipd.cpython import signal
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.query.names import clause, expand_nodes, list_names, unmatched_nodes
+from gossipd.ctl.cli.payload import read_payload
+from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL
+from gossipd.ctl.commands.query.nodes import expand_nodes, unmatched_nodes
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.commands.query.runner import Interruption, QueryRunner
-from gossipd.ctl.commands.query.summary import QuerySummary, Targets
+from gossipd.ctl.commands.query.reporter import Reporter
+from gossipd.ctl.commands.query.views import TextView, View, clause
+from gossipd.ctl.connection import connect
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 from gossipd.ctl.text.progress import Progress
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # it is slow to import, and most queries are not signed
-    from gossipd.ctl.commands.query.signer import Signer
-
-EXEC_HANDLER_ADVICE = "no handler for query:exec; to add one, see: gossipctl exec --help"
+SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a second Ctrl-C
 
 
 def run(arguments: Arguments) -> int:
     """Send the query, print the responses and a summary, and return the exit status."""
-    return run_query(arguments, QueryOptions(arguments))
+    return run_query(arguments, QueryOptions(arguments), arguments.words[0], read_payload(arguments))
 
 
-def run_query(arguments: Arguments, options: QueryOptions) -> int:
-    """Do the work of `run`, for `exec` as well. `arguments.words` holds the query's name and its payload."""
-    summary = QuerySummary()
-    wait_clauses: list[str] = []
-    interruption: Interruption | CommandFailed | None
-    with QueryRunner(arguments) as runner:
-        nodes = expand_nodes(arguments.texts("node"), runner.client)
-        targets = Targets(runner.client, nodes, options.tags)
-        runner.expect(targets)
-        with Progress(None):
-            _check_targets(arguments, options, targets)
-        signer = _make_signer(arguments, options, runner) if options.is_signed and targets.alive else None
-        if options.batch:
-            from gossipd.ctl.commands.query.batches import BatchedRun
-
-            batched = BatchedRun(arguments, options, runner, signer, summary)
-            batched.run(targets)
-            interruption = batched.interruption
-            wait_clauses = batched.wait_clauses
-        elif options.is_signed:
-            interruption = _run_signed(runner, signer, bool(nodes), options, targets, summary)
-        else:
-            interruption = _run_unsigned(runner, nodes, arguments, options, targets, summary)
-    summary.add_not_alive(targets.not_alive, targets.unlisted)
-    # A member that is not alive counts as a failure only if it was named, or if a batched run should include it.
-    if nodes:
-        missed = summary.not_alive
-    elif options.batch:
-        missed = targets.expected_back
-    else:
-        missed = []
-    runner.show_summary(summary)
+def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None) -> int:
+    """Do the work of `run`, for `exec` as well."""
+    request = options.request(name, payload)
+    reporter = Reporter()
+    view = _choose_view(arguments, options, name, reporter.progress)
+    with QuerySender(lambda: connect(arguments), request, view) as sender:
+        _interrupt_on_signals()
+        with reporter.progress:
+            targets = Targets(sender.client, expand_nodes(arguments.texts("node"), sender.client), options.tags)
+            view.expect(targets)
+            reporter.watch(sender, targets)
+            with Progress(None):
+                _warn_of_selection(arguments, options, targets)
+            summary = _send(arguments, options, sender, targets, reporter)
+    view.finish(summary, sender.elapsed_ms())
+    view.explain_incomplete_outputs()
     _explain_members_that_ran_nothing(options, summary)
-    if isinstance(interruption, Exception):
-        warn(str(interruption))
-    if options.batch:
+    if isinstance(summary.interruption, SigningError):
+        failure = _signing_failure(summary.interruption, options)
+        warn(failure.text, failure.command)
+    elif isinstance(summary.interruption, Exception):
+        warn(str(summary.interruption))
+    if options.plan:
         from gossipd.ctl.commands.query.resume import StoppedRun
 
-        StoppedRun(arguments, options, summary, missed, wait_clauses).report(runner.payload, targets.member_names)
-    if isinstance(interruption, KeyboardInterrupt):
+        StoppedRun(arguments, options, summary).report(payload, targets.member_names)
+    if isinstance(summary.interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
-    if runner.lost_output:
+    if view.failed:
         return Exit.ERROR
-    return _exit_status(options, summary, bool(interruption or missed), targets.filter_error)
+    return _exit_status(options, summary, targets.filter_error)
 
 
-def _check_targets(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
-    """Warn of probable errors in the selection. Raises UsageError if the query needs a list that gossipctl lacks."""
+def _choose_view(arguments: Arguments, options: QueryOptions, name: str, progress: Progress) -> View:
+    """Return the view that the options select. Only its own module is imported, which keeps the start fast."""
+    output_format = arguments.text("output") or (FOLD if options.is_exec else "")
+    if directory := arguments.text("output_dir"):
+        from gossipd.ctl.commands.query.directory_view import DirectoryView
+
+        return DirectoryView(directory, options.ack)
+    if output_format == FOLD:
+        from gossipd.ctl.commands.query.fold_view import FoldView
+
+        return FoldView(options.ack)
+    if output_format in (JSON, JSONL):
+        from gossipd.ctl.commands.query.json_views import JsonLinesView, JsonView
+
+        return JsonView(name) if output_format == JSON else JsonLinesView(progress)
+    if sys.stdout.isatty():
+        from gossipd.ctl.commands.query.member_lines import TerminalTextView
+
+        return TerminalTextView(progress, options.ack)
+    return TextView(progress, options.ack)
+
+
+def _interrupt_on_signals() -> None:
+    """Treat SIGHUP and SIGTERM like Ctrl-C, so that the summary still says which members are done."""
+    interrupted_at = -inf
+
+    def interrupt(signal_number: int, frame: object) -> None:
+        nonlocal interrupted_at
+        if monotonic() - interrupted_at > SIGNAL_COPY_S:  # wrappers such as `timeout` send a signal twice
+            interrupted_at = monotonic()
+            raise KeyboardInterrupt
+
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        if signal.getsignal(number) != signal.SIG_IGN:  # under nohup, a run must outlast its terminal
+            signal.signal(number, interrupt)
+
+
+def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
+    """Warn of probable errors in --node and --tag."""
     warning_count = len(arguments.warnings)
     arguments.check_names(targets.unknown_names, "--node")
     is_explained = len(arguments.warnings) > warning_count
     suggestion = _suggest_members(arguments, targets) if targets.unknown_names and not is_explained else ""
-    if suggestion or (targets.unknown_names and (options.is_signed or options.is_paced)):
-        advice = suggestion or "; see: gossipctl members"
-        arguments.warn(f"no member is named {list_names(targets.unknown_names)}{advice}")
-    if not targets.filter_error:
-        if targets.filtered_out:
-            arguments.warn(f"not queried, because --tag does not match: {list_names(targets.filtered_out)}")
-    elif options.batch:
-        raise UsageError(f"option --batch: cannot determine which members match: {targets.filter_error}")
-    elif options.is_signed:
-        raise UsageError(
-            f"option --tag: cannot determine which members match, and a signature names them: {targets.filter_error}"
-        )
+    if suggestion:
+        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}{suggestion}")
+    elif targets.unknown_names and options.changes_members:
+        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}; see:", "gossipctl members")
+    if targets.filtered_out and not targets.filter_error:
+        arguments.warn(f"not queried, because --tag does not match: {names_in_sentence(targets.filtered_out)}")
 
 
 def _suggest_members(arguments: Arguments, targets: Targets) -> str:
@@ -95,50 +123,31 @@ def _suggest_members(arguments: Arguments, targets: Targets) -> str:
     return suggest_members(unmatched_nodes(arguments.texts("node"), targets.member_names), targets.member_names)
 
 
-def _make_signer(arguments: Arguments, options: QueryOptions, runner: QueryRunner) -> Signer:
-    from gossipd.ctl.commands.query.signer import Signer
+def _send(
+    arguments: Arguments, options: QueryOptions, sender: QuerySender, targets: Targets, reporter: Reporter
+) -> QuerySummary:
+    """Send the query at once or in batches. Raises ClientError, CommandFailed or UsageError if it cannot be sent."""
+    try:
+        if options.plan:
+            from gossipd.client.operations.rolling import run_in_batches
 
-    return Signer(runner.client, arguments, options, runner.payload or b"")
-
-
-def _run_signed(
-    runner: QueryRunner,
-    signer: Signer | None,
-    has_names: bool,
-    options: QueryOptions,
-    targets: Targets,
-    summary: QuerySummary,
-) -> Interruption | None:
-    """Send a signed query to all live targets at once. `signer` is None if there are none."""
-    if signer is None:
-        return None
-    signer.sign(targets.alive)
-    result = runner.run(targets.alive if has_names else [], options.tags, signature=signer.signature)
-    # The daemon does not expect an answer from a member that has failed while the user was at a prompt.
-    summary.add(result.query, list(dict.fromkeys([*targets.alive, *(result.silent or ())])))
-    return result.interruption
+            return run_in_batches(sender, targets, options.plan, reporter.report)
+        gaps_in_ranges = set(targets.unknown_names) - set(arguments.texts("node"))
+        return run_at_once(sender, targets, reporter.report, skipped=gaps_in_ranges)
+    except UnknownTargets as error:
+        if options.plan:
+            raise UsageError(f"option --batch: {error}") from None
+        raise UsageError(
+            f"option --tag: cannot determine which members match, and a signature names them: {error.filter_error}"
+        ) from None
+    except SigningError as error:
+        raise _signing_failure(error, options) from None
 
 
-def _run_unsigned(
-    runner: QueryRunner,
-    nodes: list[str],
-    arguments: Arguments,
-    options: QueryOptions,
-    targets: Targets,
-    summary: QuerySummary,
-) -> Interruption | None:
-    """Send a query to all selected members at once."""
-    # A name that was typed may belong to a member that the daemon has not learned of. The gaps of a range are not sent.
-    gaps = set(targets.unknown_names) - set(arguments.texts("node"))
-    recipients = [name for name in nodes if name not in gaps]
-    if nodes and not recipients:  # a query without names would go to all members
-        return None
-    result = runner.run(recipients, options.tags)
-    expected = result.silent
-    if expected is None and not targets.filter_error:
-        expected = targets.alive
-    summary.add(result.query, expected)
-    return result.interruption
+def _signing_failure(error: SigningError, options: QueryOptions) -> CommandFailed:
+    from gossipd.ctl.commands.query.signing_advice import signing_failure
+
+    return signing_failure(error, options.key_source)
 
 
 def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySummary) -> None:
@@ -149,16 +158,16 @@ def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySumma
             "those cannot receive a signed or large query"
         )
     if options.is_exec and summary.no_handler:
-        warn(f"not run: {clause(summary.no_handler, 'has', 'have')} {EXEC_HANDLER_ADVICE}")
+        warn(
+            f"not run: {clause(summary.no_handler, 'has', 'have')} no handler for query:exec; to add one, see:",
+            "gossipctl exec --help",
+        )
     if options.is_signed and summary.unknown:
-        warn(f"{list_names(summary.unknown)} reported no result, so the script may or may not have run there")
+        warn(f"{names_in_sentence(summary.unknown)} reported no result, so the script may or may not have run there")
 
 
-def _exit_status(options: QueryOptions, summary: QuerySummary, is_incomplete: bool, filter_error: str) -> int:
-    """Return the exit status for a finished query, with a warning if the summary alone does not explain it.
-
-    `is_incomplete` means that the query was interrupted, or that a member which counts is not alive.
-    """
+def _exit_status(options: QueryOptions, summary: QuerySummary, filter_error: str) -> int:
+    """Return the exit status for a finished query, with a warning if the summary alone does not explain it."""
     if summary.no_ack is None:
         warn(f"cannot determine which members match: {filter_error}")
         return Exit.PARTIAL
@@ -166,9 +175,9 @@ def _exit_status(options: QueryOptions, summary: QuerySummary, is_incomplete: bo
         warn("no live member matches")
         return Exit.NO_MATCH
     failures = (summary.failed, summary.no_result, summary.no_ack, summary.unsupported)
-    if is_incomplete or any(failures) or summary.not_asked or summary.not_back:
+    if summary.interruption or summary.missed or any(failures) or summary.not_asked or summary.not_back:
         return Exit.PARTIAL
-    if summary.unknown and (options.batch or options.requires_handler or options.is_signed):
+    if summary.unknown and (options.plan or options.requires_handler or options.is_signed):
         return Exit.PARTIAL
     has_run = summary.answered or summary.done or summary.unknown
     if options.is_exec and not has_run:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from errno import ELOOP
 
-from gossipd.ctl.commands.query.names import list_ranges
-from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.commands.query.views import Arrival, View, explain_unknown, fit_summary, write_pieces
-from gossipd.ctl.text.names import describe_names
+from gossipd.client.operations.arrivals import Arrival
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.ctl.commands.query.summary_text import format_with_ranges, range_rows
+from gossipd.ctl.commands.query.views import View, explain_unknown, write_pieces
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn_verbatim
-from gossipd.model.ranges import fold
 from gossipd.text import printable, to_bytes
 
 SUFFIX = ".out"
@@ -26,6 +26,7 @@ class DirectoryView(View):
 
     def __init__(self, path: str, acks_requested: bool) -> None:
         """Create the directory if necessary. Raises CommandFailed if no file can be written there."""
+        super().__init__()
         self._path = path
         self._acks_requested = acks_requested
         self._written: set[str] = set()  # the names of files
@@ -77,15 +78,13 @@ class DirectoryView(View):
             file.write(data)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        rows = summary.range_rows(self._acks_requested)
-        write_pieces([fit_summary(summary.to_ranges(self._acks_requested), rows, shown=[], unlisted=summary.unlisted)])
+        write_pieces([format_with_ranges(range_rows(summary, self._acks_requested), has_shown_failures=False)])
         explain_unknown(summary)
         for error, members in self._unwritten.items():
-            warn_verbatim(printable(f"cannot write the output of {list_ranges(members)} to {self._path}: {error}"))
+            names = names_in_sentence(members)
+            warn_verbatim(printable(f"cannot write the output of {names} to {self._path}: {error}"))
         if files := self._stale_files():
-            stale = fold(files)
-            cut = stale if len(stale) <= STALE_CHARACTERS_MAX else stale[:STALE_CHARACTERS_MAX] + "..."
-            shown = describe_names(files, cut)
+            shown = names_in_sentence(files, STALE_CHARACTERS_MAX)
             warn_verbatim(printable(f"warning: {self._path} also has files that are not from this run: {shown}"))
 
     def _stale_files(self) -> list[str]:

@@ -8,13 +8,11 @@ import sys
 import termios
 
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.cli.spec_types import FOLD
+from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.query import command
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.text.output import warn
-from gossipd.ctl.text.payload import read_payload
 from gossipd.model.handlers import EXEC_QUERY
-from gossipd.text import to_bytes, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 INTERPRETER_LINE = re.compile(rb"#![ \t]*(?:\S*/env(?:[ \t]+-\S+)*[ \t]+)?(?:\S*/)?([\w.+-]{1,50})")
@@ -23,21 +21,18 @@ OTHER_SHELLS = ("bash", "ksh", "zsh")  # many of their scripts also run in a POS
 
 
 def run(arguments: Arguments) -> int:
-    """Turn the command line into that of the equivalent `gossipctl query`, run that, and return the exit status."""
+    """Read the script, send it as `gossipctl query` would, and return the exit status."""
     options = QueryOptions(arguments)  # an invalid option is reported before the script is read
     script = _read_script(arguments)
-    _check_script(script)
-    _check_interpreter(script)
-    has_read_input = arguments.words == ["-"]
-    arguments.words = [EXEC_QUERY, to_text(script)]
-    if not arguments.text("output_dir"):
-        arguments.values.setdefault("output", FOLD)
-    status = command.run_query(arguments, options)
+    _validate_script(script)
+    _validate_interpreter(script)
+    status = command.run_query(arguments, options, EXEC_QUERY, script)
     # This is tested last, when the writer of a pipe has had its time. It is no error, because a loop may own the input.
-    if not has_read_input and _has_unread_input():
+    if arguments.words != ["-"] and _has_unread_input():
         warn(
             "warning: unlike ssh, exec has not passed its standard input to the command; "
-            "send data inside a script with `gossipctl exec -`, or add </dev/null"
+            "add </dev/null, or send the data inside a script with:",
+            "gossipctl exec -",
         )
     return status
 
@@ -50,33 +45,32 @@ def _has_unread_input() -> bool:
         return False
 
 
-def _check_interpreter(script: bytes) -> None:
+def _validate_interpreter(script: bytes) -> None:
     """Warn if the script's first line names another shell, and raise UsageError if it names another language."""
     match = INTERPRETER_LINE.match(script)
     if not match or (name := match[1].decode()) in POSIX_SHELLS:
         return
-    problem = (
+    mismatch = (
         f"the script's first line asks for {name}, but the handler's shell runs it (/bin/sh in the example); "
         f"to use {name}, put the line {name} <<'END' before the script, and the line END after it"
     )
     if name not in OTHER_SHELLS:
-        raise UsageError(f"exec: {problem}")
-    warn(f"warning: {problem}")
+        raise UsageError(f"exec: {mismatch}")
+    warn(f"warning: {mismatch}")
 
 
 def _read_script(arguments: Arguments) -> bytes:
     """Return the words, joined by spaces as ssh joins them, or standard input for "-". Raises UsageError."""
     words = arguments.words
-    if words[0] != "-":
-        return to_bytes(" ".join(words))
-    if len(words) > 1:
+    if words[0] == "-" and len(words) > 1:
         raise UsageError("exec: give either - for a script on standard input, or -- and a command, but not both")
-    if sys.stdin is not None and sys.stdin.isatty():
+    if words[0] == "-" and sys.stdin is not None and sys.stdin.isatty():
         warn("reading the script from the terminal; end it with Ctrl-D")
+    arguments.words = [" ".join(words)]
     return read_payload(arguments, 0) or b""
 
 
-def _check_script(script: bytes) -> None:
+def _validate_script(script: bytes) -> None:
     """Raise UsageError if the script is empty, or if a shell would run something other than what its author sees."""
     for mark, encoding in BYTE_ORDER_MARKS.items():
         if script.startswith(mark):
@@ -93,5 +87,6 @@ def _check_script(script: bytes) -> None:
         line = before.count(b"\n") + 1
         raise UsageError(
             f"exec: line {line} of the script has a Windows line ending (CRLF), whose carriage return a shell takes "
-            "for part of the last word; remove these with: tr -d '\\r'"
+            "for part of the last word; remove these with:",
+            "tr -d '\\r'",
         )

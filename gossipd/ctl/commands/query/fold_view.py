@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Answer
+from gossipd.client.operations.arrivals import Arrival
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.member_lines import MemberLines, lines_for
-from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.commands.query.terminal_summary import format_summary
+from gossipd.ctl.commands.query.summary_text import ALL_NAMES, format_briefly, format_with_ranges, range_rows
 from gossipd.ctl.commands.query.views import (
-    Arrival,
     View,
     describe_failure,
     describe_left_out,
     explain_unknown,
-    fit_summary,
     printable_pieces,
     write_pieces,
 )
-from gossipd.ctl.text.names import name_lines
+from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
 from gossipd.model.ranges import fold, name_order
 from gossipd.text import display_width, printable, to_text
@@ -65,10 +65,10 @@ class FoldView(View):
     folds_outputs = True
 
     def __init__(self, acks_requested: bool) -> None:
+        super().__init__()
         self._acks_requested = acks_requested
         self._groups: dict[tuple[str, bytes | str, int], _Group] = {}
         self._lines: MemberLines | None = None  # the layout for many members on a terminal
-        self._has_cut_names = False
 
     def expect(self, targets: Targets) -> None:
         self._lines = lines_for(targets)
@@ -80,15 +80,13 @@ class FoldView(View):
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         groups = sorted(self._groups.values(), key=_Group.order)
-        if self._lines:
-            self._lines.make_room(group.text() for group in groups if len(group.names) == 1 and not group.failure)
         for group in groups:
             write_pieces(self._format(group))
-        rows = summary.range_rows(self._acks_requested)
+        rows = range_rows(summary, self._acks_requested)
         if self._lines:
-            text = format_summary(rows, self._lines.columns, ["failed"], self._has_cut_names, summary.unlisted)
+            text = format_briefly(rows, self._lines.columns, has_shown_failures=True)
         else:
-            text = fit_summary(summary.to_ranges(self._acks_requested), rows, ["failed"], summary.unlisted)
+            text = format_with_ranges(rows, has_shown_failures=True)
         write_pieces(["\n" + text if groups else text])
         explain_unknown(summary)
 
@@ -117,10 +115,8 @@ class FoldView(View):
         end = f"({len(group.names)}) failed, {group.failure}" if group.failure else f"({len(group.names)})"
         if self._lines is None:
             return [f"{printable(fold(group.names))} {end}"]
-        lines, omitted = name_lines(group.names, self._lines.columns, None if group.failure else HEADING_LINES_MAX)
-        if omitted:
-            self._has_cut_names = True
-            end = f"and {omitted} more {end}"
+        lines_max = None if group.failure else HEADING_LINES_MAX
+        lines, _ = names_in_lines(group.names, self._lines.columns, lines_max, remark=f"; {ALL_NAMES}")
         if display_width(f"{lines[-1]} {end}") > self._lines.columns:
             return [*lines, end]
         return [*lines[:-1], f"{lines[-1]} {end}"]

@@ -11,10 +11,15 @@ from binascii import b2a_base64
 from codecs import iterdecode
 from collections.abc import Iterator
 
-from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.commands.query.views import Arrival, View, write_pieces
+from gossipd.client.operations.arrivals import Arrival
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.ctl.commands.query.views import View, describe_omission, write_pieces
 from gossipd.ctl.text.output import encode_json, is_safe_for_stdout, json_line, json_text
 from gossipd.ctl.text.progress import Progress
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from gossipd.client.operations.query_progress import Unready
 
 PIECE_BYTES = 3 << 13  # a multiple of 3, so that only the last piece of base64 is padded
 INDENT = "  "
@@ -24,13 +29,14 @@ class JsonLinesView(View):
     """Prints a line for each acknowledgement, response and result as it arrives, and one for the summary."""
 
     def __init__(self, progress: Progress) -> None:
+        super().__init__()
         self._progress = progress
 
     def add(self, arrival: Arrival) -> None:
         self._progress.print(_insert_payload(json_line(_record(arrival)), arrival.answer.payload))
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([json_line({"type": "done", **summary.to_json(), "duration_ms": duration_ms})])
+        write_pieces([json_line({"type": "done", **_summary_record(summary), "duration_ms": duration_ms})])
 
 
 class JsonView(View):
@@ -39,6 +45,7 @@ class JsonView(View):
     holds_outputs = True
 
     def __init__(self, query_name: str) -> None:
+        super().__init__()
         self._query_name = query_name
         self._arrivals: list[Arrival] = []
 
@@ -47,7 +54,7 @@ class JsonView(View):
             self._arrivals.append(arrival)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces(self._document({**summary.to_json(), "duration_ms": duration_ms}))
+        write_pieces(self._document({**_summary_record(summary), "duration_ms": duration_ms}))
 
     def _document(self, outcome: dict[str, object]) -> Iterator[str]:
         """Yield the text that `json_text` would return for the whole document."""
@@ -57,6 +64,29 @@ class JsonView(View):
         yield f',\n{INDENT}"results": '
         yield from _array([arrival for arrival in arrivals if not arrival.is_response])
         yield "," + json_text(outcome).removeprefix("{")
+
+
+def _summary_record(summary: QuerySummary) -> dict[str, object]:
+    return {
+        "acked": summary.acked,
+        "answered": summary.answered,
+        "done": summary.done,
+        "failed": summary.failed,
+        "no_result": summary.no_result,
+        "no_handler": summary.no_handler,
+        "unsupported": summary.unsupported,
+        "unknown": summary.unknown,
+        "not_alive": summary.not_alive,
+        "not_asked": summary.not_asked,
+        "not_back": [_not_back_record(member) for member in summary.not_back],
+        "silent": summary.no_ack,
+    }
+
+
+def _not_back_record(member: Unready) -> dict[str, object]:
+    from gossipd.ctl.commands.query.step_messages import describe_unready
+
+    return {"node": member.node, "services": [name for name, _ in member.not_up], "why": describe_unready(member)}
 
 
 def _array(arrivals: list[Arrival]) -> Iterator[str]:
@@ -91,7 +121,7 @@ def _record(arrival: Arrival) -> dict[str, object]:
             "status": answer.status,
             "timed_out": answer.timed_out,
             "left_out": answer.left_out,
-            "left_out_why": arrival.left_out_why or None,
+            "left_out_why": describe_omission(arrival) or None,
             "script_ms": None if answer.duration_s is None else round(answer.duration_s * 1000, 3),
         }
     return record

@@ -1,17 +1,26 @@
-"""Checks the options of `gossipctl query` and `gossipctl exec`, before anything is read, signed or sent."""
+"""Turns the options of `gossipctl query` and `exec` into values, before anything is read, signed or sent."""
 
 from __future__ import annotations
 
+import os
+
+from gossipd.client.operations.query_sender import Request
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # it is slow to import, and most queries are not sent in batches
+    from gossipd.client.operations.rolling import Plan
+
 BATCH_MAX = 65536  # the upper limit of --batch N
+RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
+KEY_VARIABLE = "GOSSIPCTL_KEY"
 
 
 class QueryOptions:
-    """The options that decide which members get a query, when they get it, and what counts as success.
+    """The options that decide which members get a query, how and when they get it, and what counts as success.
 
-    `batch` is the text of --batch, or "". `pause_s` and `wait_s` are None if their options are absent. The constructor
-    raises UsageError.
+    `plan` is None without --batch. `key_source` says where a key file would have been named. The constructor raises
+    UsageError.
     """
 
     def __init__(self, arguments: Arguments) -> None:
@@ -19,13 +28,14 @@ class QueryOptions:
         self.is_signed = self.is_exec or arguments.flag("sign") or bool(arguments.text("key"))
         # A command has not run on a member without a handler, so exec must not report success for it.
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
+        self.ack = not arguments.flag("no_ack")
         self.tags = arguments.tag_filters()
-        self.batch = arguments.text("batch")
-        self.pause_s = self._batch_duration(arguments, "pause")
-        self.wait_s = self._batch_duration(arguments, "wait")
-        if self.batch:
-            self.batch_size(1)
-        if arguments.flag("no_ack"):
+        self.plan = _read_plan(arguments, self.requires_handler)
+        self.key_source = "--key" if arguments.text("key") else KEY_VARIABLE
+        self._key_file = arguments.text("key") or os.environ.get(KEY_VARIABLE, "")
+        self._relay_factor = arguments.integer("relay_factor", default=0, minimum=0, maximum=RELAY_FACTOR_MAX)
+        self._timeout_s = arguments.seconds("timeout", default=0.0)  # 0 leaves the time limit to the daemon
+        if not self.ack:
             for key in ("batch", "require_handler", "sign", "key"):
                 if key in arguments.values:
                     raise UsageError(f"--{key.replace('_', '-')} and --no-ack cannot be combined")
@@ -33,28 +43,48 @@ class QueryOptions:
             raise UsageError("--output-dir and --output cannot be combined")
 
     @property
-    def is_paced(self) -> bool:
-        """True if --pause or --wait was given."""
-        return self.pause_s is not None or self.wait_s is not None
+    def changes_members(self) -> bool:
+        """True if the query is signed or paced, which suggests that its script does more than read something."""
+        return self.is_signed or (self.plan is not None and self.plan.is_paced)
 
-    def batch_size(self, member_count: int) -> int:
-        """Return the members per batch: the number given to --batch, or its percentage rounded up."""
-        is_percentage = self.batch.endswith("%")
-        number = self.batch.removesuffix("%")
-        maximum = 100 if is_percentage else BATCH_MAX
-        if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
-            raise UsageError(
-                f"option --batch: {self.batch!r} is not a number of members like 2, or a percentage like 25%"
-            )
-        return max((member_count * int(number) + 99) // 100, 1) if is_percentage else int(number)
+    def request(self, name: str, payload: bytes | None) -> Request:
+        """Return the request that sends the query `name` with these options."""
+        return Request(
+            name,
+            payload,
+            ack=self.ack,
+            relay_factor=self._relay_factor,
+            timeout_s=self._timeout_s,
+            is_signed=self.is_signed,
+            key_file=self._key_file,
+        )
 
-    def _batch_duration(self, arguments: Arguments, key: str) -> float | None:
-        """Return the value of --pause or --wait in seconds, or None if it is absent."""
-        if not arguments.text(key):
-            return None
-        if not self.batch:
-            raise UsageError(
-                f"option --{key} needs --batch, because all members would otherwise run the script at once; "
-                "for one member at a time, add --batch 1"
-            )
-        return arguments.time_span(key, 0.0)
+
+def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
+    """Return the values of --batch, --pause and --wait, or None if they are absent."""
+    pause_s = _read_pace(arguments, "pause")
+    wait_s = _read_pace(arguments, "wait")
+    batch = arguments.text("batch")
+    if not batch:
+        return None
+    from gossipd.client.operations.rolling import Plan
+
+    is_percentage = batch.endswith("%")
+    number = batch.removesuffix("%")
+    maximum = 100 if is_percentage else BATCH_MAX
+    if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
+        raise UsageError(f"option --batch: {batch!r} is not a number of members like 2, or a percentage like 25%")
+    return Plan(int(number), is_percentage, pause_s, wait_s, requires_handler)
+
+
+def _read_pace(arguments: Arguments, key: str) -> float | None:
+    """Return the value of --pause or --wait in seconds, or None if it is absent."""
+    if not arguments.text(key):
+        return None
+    if not arguments.text("batch"):
+        raise UsageError(
+            f"option --{key} needs --batch, because all members would otherwise run the script at once; "
+            "for one member at a time, add",
+            "--batch 1",
+        )
+    return arguments.seconds(key, 0.0, minimum=0)

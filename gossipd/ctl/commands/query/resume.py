@@ -1,45 +1,39 @@
-"""Tells the user why a batched run has stopped, and how to resume it."""
+"""Tells the user why a rolling run has stopped, and how to resume it."""
 
 from __future__ import annotations
 
 import sys
 from shlex import quote
 
+from gossipd.client.operations.query_progress import Obstacle
+from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.cli.spec_types import FOLD
-from gossipd.ctl.commands.query.names import clause, list_names, node_values
+from gossipd.ctl.commands.query.nodes import node_values
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.commands.query.summary import QuerySummary
-from gossipd.ctl.text.names import PLAIN_WIDTH_MAX
+from gossipd.ctl.commands.query.step_messages import describe_unready
+from gossipd.ctl.commands.query.views import clause
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import warn, warn_verbatim
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import pluralize, printable, to_bytes, to_text
+from gossipd.text import format_duration, pluralize, printable, to_bytes, to_text
 
 PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standard input
+SEPARATE_NODES_WIDTH_MAX = 40  # on a terminal, the command has ranges instead of a wider list of names
+CLAUSES_MAX = 8  # how many different obstacles of members the reason for a stop names
 # The options that the command repeats with their values. --rpc-auth is a secret.
 REPEATED_OPTIONS = ("rpc_socket", "rpc_addr", "batch", "pause", "wait", "timeout", "relay_factor", "key", "output_dir")
 
 
 class StoppedRun:
-    """The state of a batched run at its end.
+    """The state of a rolling run at its end."""
 
-    `missed` names the members that should have been queried but are not alive, and `wait_clauses` describes the
-    problems that --wait has found.
-    """
-
-    def __init__(
-        self,
-        arguments: Arguments,
-        options: QueryOptions,
-        summary: QuerySummary,
-        missed: list[str],
-        wait_clauses: list[str],
-    ) -> None:
+    def __init__(self, arguments: Arguments, options: QueryOptions, summary: QuerySummary) -> None:
+        assert options.plan is not None
         self._arguments = arguments
         self._options = options
         self._summary = summary
-        self._missed = missed
-        self._wait_clauses = wait_clauses
+        self._wait_s = options.plan.wait_s
 
     def report(self, payload: bytes | None, member_names: set[str]) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
@@ -48,7 +42,7 @@ class StoppedRun:
         can be copied.
         """
         summary = self._summary
-        remaining = summary.unsuccessful(self._options.requires_handler) + self._missed + summary.not_asked
+        remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
         if remaining:
             self._warn_before_resuming(set(remaining), payload)
             command = self._command(remaining, payload, member_names)
@@ -56,7 +50,7 @@ class StoppedRun:
             size = terminal_size(sys.stderr)
             if size is not None and len(command) > size[0] * size[1] // 2:  # it may push the reason off the screen
                 warn_verbatim(f"stopped: {self._reason()}. The command above resumes the run")
-        elif self._wait_clauses:
+        elif summary.not_back:
             warn_verbatim(f"stopped: {self._reason()}. No member is left to run the script, so do not repeat it")
 
     def _reason(self) -> str:
@@ -70,25 +64,48 @@ class StoppedRun:
             (summary.unknown, "did not report a result", "did not report a result"),
             (summary.no_ack, "did not acknowledge", "did not acknowledge"),
             (summary.no_handler if self._options.requires_handler else [], "has no handler", "have no handler"),
-            (self._missed, "is not alive", "are not alive"),
+            (summary.missed, "is not alive", "are not alive"),
         )
         clauses = [_brief_clause(names, singular, plural) for names, singular, plural in groups if names]
-        reason = "; ".join(clauses + self._wait_clauses)
+        reason = "; ".join(clauses + self._wait_clauses())
         return printable(reason) or f"{pluralize(len(summary.not_asked), 'member')} not queried"
+
+    def _wait_clauses(self) -> list[str]:
+        """Return a phrase for each reason that --wait has found, such as "web1 is not back after 1m: it has failed"."""
+        summary = self._summary
+        not_asked = set(summary.not_asked)
+        after = f" after {format_duration(self._wait_s or 0.0)}" if summary.is_wait_over else ""
+        groups: dict[tuple[str, str], list[str]] = {}
+        unverified = []
+        for member in summary.not_back:
+            if member.obstacle is Obstacle.UNVERIFIED:
+                unverified.append(member.node)
+            else:
+                state = f"not ready{after}" if member.node in not_asked else f"not back{after}"
+                groups.setdefault((state, describe_unready(member)), []).append(member.node)
+        clauses = [
+            clause(names, f"is {state}: {why}", f"are {state} (for each, {why})")
+            for (state, why), names in list(groups.items())[:CLAUSES_MAX]
+        ]
+        if rest := [name for names in list(groups.values())[CLAUSES_MAX:] for name in names]:
+            clauses.append(clause(rest, "is held up for another reason", "are held up for other reasons"))
+        if unverified:
+            clauses.append(clause(unverified, "has", "have") + " not been verified to be back")
+        return clauses
 
     def _warn_before_resuming(self, remaining: set[str], payload: bytes | None) -> None:
         """Say what the user must know or do before running the command."""
         summary = self._summary
         doubtful = [*summary.failed, *summary.no_result, *summary.unknown, *(summary.no_ack or ())]
-        if doubtful and (self._options.is_signed or self._options.is_paced):
+        if doubtful and self._options.changes_members:
             warn(
-                f"note: {list_names(doubtful)} may already have run the script, or a part of it; "
+                f"note: {names_in_sentence(doubtful)} may already have run the script, or a part of it; "
                 "the command below runs it there again"
             )
-        not_back = [str(entry["node"]) for entry in summary.not_back]
-        if self._options.wait_s is not None and (unwell := remaining.intersection(doubtful + not_back)):
+        not_back = [member.node for member in summary.not_back]
+        if self._wait_s is not None and (unwell := remaining.intersection(doubtful + not_back)):
             warn(
-                f"note: check {list_names(list(unwell))} first, because the command below does not wait for "
+                f"note: check {names_in_sentence(unwell)} first, because the command below does not wait for "
                 "members or services that are down when it starts"
             )
         if left_out := [name for name in not_back if name not in remaining]:
@@ -114,8 +131,8 @@ class StoppedRun:
         # A signature holds each member to the tags. A name that is not a member's has not been tested against them.
         if options.is_signed or not member_names.issuperset(nodes):
             words += [f"--tag={text}" for text in arguments.texts("tag")]
-        is_long = sys.stderr.isatty() and len(", ".join(nodes)) > PLAIN_WIDTH_MAX
-        prefer_ranges = options.is_signed or options.is_paced or is_long
+        is_long = sys.stderr.isatty() and len(", ".join(nodes)) > SEPARATE_NODES_WIDTH_MAX
+        prefer_ranges = options.changes_members or is_long
         words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
         words += ["--"] if options.is_exec else ["--", arguments.words[0]]
         if payload:
@@ -136,7 +153,7 @@ class StoppedRun:
 def _brief_clause(names: list[str], singular: str, plural: str) -> str:
     """Like `clause`, but on a terminal, members that do not fit one line are only counted: the summary names them."""
     size = terminal_size(sys.stderr)
-    if size is not None and sys.stdout.isatty() and len(names) > 1 and len(list_names(names)) > size[0]:
+    if size is not None and sys.stdout.isatty() and len(names) > 1 and len(names_in_sentence(names)) > size[0]:
         return f"{len(names)} members {plural}"
     return clause(names, singular, plural)
 

@@ -5,44 +5,29 @@ from __future__ import annotations
 import sys
 
 from gossipd.client.blocking import Answer
-from gossipd.ctl.commands.query.summary import QuerySummary, Targets
-from gossipd.ctl.text.output import warn
+from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.targets import Targets
+from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.output import warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.stdout import is_output_lost
-from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import display_width, printable, to_text
+from gossipd.text import printable, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator
 
 PIECE_CHARACTERS = 1 << 13  # how much of an output is escaped and indented at a time
-INTERRUPTED = "the command was interrupted before it was fetched"  # a value of `left_out_why`
 
 
-class Arrival:
-    """An acknowledgement, response or result on its way to a view.
+class View(Receiver):
+    """Shows the answers of one command, over all its batches."""
 
-    `after_ms` is the time of its arrival, which does not include the fetch of a long output. `left_out_why` is the
-    reason for `answer.left_out`, or "" if nothing is left out. `is_response` is True for a complete response that has
-    needed no fetch.
-    """
-
-    __slots__ = ("answer", "after_ms", "is_response", "left_out_why")
-
-    def __init__(self, answer: Answer, after_ms: float) -> None:
-        self.answer = answer
-        self.after_ms = after_ms
-        self.is_response = answer.whole
-        self.left_out_why = ""
-
-
-class View:
-    """Shows the answers of one command, over all its batches. Its methods are called by one thread at a time."""
-
-    holds_outputs = False  # whether it keeps the outputs in memory until the end
-    folds_outputs = False  # whether equal outputs count once towards the limit on those
-    failed = False  # whether it could not store an output
+    def __init__(self) -> None:
+        self.failed = False  # whether it could not store an output
+        self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
 
     def expect(self, targets: Targets) -> None:
         """Prepare for the answers of these members."""
@@ -50,6 +35,11 @@ class View:
     def wants_outputs(self) -> bool:
         """Return False if long outputs need not be fetched any more, because they cannot be shown."""
         return not is_output_lost()
+
+    def receive(self, arrival: Arrival) -> None:
+        if arrival.omission:
+            self._incomplete.setdefault(describe_omission(arrival), []).append(arrival.answer.node)
+        self.add(arrival)
 
     def add(self, arrival: Arrival) -> None:
         """Show or keep an answer whose output has been fetched, as far as that is possible."""
@@ -59,11 +49,17 @@ class View:
         """Print what has been kept, and the summary."""
         raise NotImplementedError
 
+    def explain_incomplete_outputs(self) -> None:
+        """Warn of the outputs whose beginning is missing."""
+        for reason, names in self._incomplete.items():
+            warn_verbatim(printable(f"output of {names_in_sentence(names)} is incomplete: {reason}"))
+
 
 class TextView(View):
     """Prints each acknowledgement, response and result as it arrives."""
 
     def __init__(self, progress: Progress, acks_requested: bool) -> None:
+        super().__init__()
         self._progress = progress
         self._acks_requested = acks_requested
         self._fetched: set[str] = set()  # the members whose long output has been shown as an answer
@@ -74,22 +70,8 @@ class TextView(View):
         self._progress.print(_answer_text(arrival.answer))
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        text = summary.to_text(self._acks_requested, self._fetched)
-        rows = summary.text_rows(self._acks_requested, self._fetched)
-        write_pieces(["\n", fit_summary(text, rows, ["failed"], summary.unlisted)])
+        write_pieces(["\n", format_with_names(text_rows(summary, self._acks_requested, self._fetched))])
         explain_unknown(summary)
-
-
-def fit_summary(
-    text: str, rows: Mapping[str, list[str] | None], shown: Collection[str], unlisted: Collection[str]
-) -> str:
-    """Return the summary `text`, or on a terminal that it does not fit, the result of `format_summary`."""
-    size = terminal_size()
-    if size is None or all(display_width(line) <= size[0] for line in text.splitlines()):
-        return text
-    from gossipd.ctl.commands.query.terminal_summary import format_summary
-
-    return format_summary(rows, size[0], shown, unlisted=unlisted)
 
 
 def write_pieces(pieces: Iterable[str]) -> None:
@@ -123,6 +105,35 @@ def explain_unknown(summary: QuerySummary) -> None:
         )
     else:
         warn("no answer: the members listed as unknown have no handler for this query, or it failed (see their logs)")
+
+
+def clause(names: list[str], singular: str, plural: str) -> str:
+    """Return the names, followed by what is said about one member or about several: "web1, web2 have no handler"."""
+    return f"{names_in_sentence(names)} {singular if len(names) == 1 else plural}"
+
+
+def describe_omission(arrival: Arrival) -> str:
+    """Return why the beginning of an output is missing, or "" if there is no `omission`."""
+    if not arrival.omission:
+        return ""
+    from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KEPT_BYTES_MAX, MIB
+
+    return {
+        Omission.TOO_LONG: f"a member keeps only the last {KEPT_BYTES_MAX // MIB} MiB of an output",
+        Omission.CUT_BY_MEMBER: (
+            "the member kept only the end, because it held too many other outputs or still runs an earlier "
+            "gossipd-handlers"
+        ),
+        Omission.EARLIER_VERSION: (
+            "an earlier version of gossipd, on the member or on this machine, passes on only the end"
+        ),
+        Omission.NO_ROOM: (
+            f"this format holds at most {HELD_BYTES_MAX // MIB} MiB of output in all; use --output-dir or -o jsonl"
+        ),
+        Omission.FETCH_FAILED: f"cannot fetch it: {arrival.fetch_error}",
+        Omission.GAVE_UP: f"it was not fetched, because {FAILURES_MAX_S:.0f} s had been spent on fetches that failed",
+        Omission.INTERRUPTED: "the command was interrupted before it was fetched",
+    }[arrival.omission]
 
 
 def describe_failure(answer: Answer) -> str:

@@ -20,15 +20,17 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.operations import signing as signer
+from gossipd.client.operations import signing_key
+from gossipd.client.operations.query import SIGNATURE_VALID_S as VALID_S
 from gossipd.ctl.commands.completion import candidates
-from gossipd.ctl.commands.query import runner, signer, signing_key
+from gossipd.ctl.commands.query import command, fold_view
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
-from gossipd.ctl.commands.query.signer import VALID_S
 from gossipd.model.statement import NAMESPACE, VALID_MAX_S
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, die_with_parent, wait_until
 from tests.support.require import need_program
-from tests.unit.ctl.virtual_cluster import EPOCH, install_cluster
+from tests.support.virtual_cluster import EPOCH, install_cluster
 
 
 @pytest.fixture(scope="module")
@@ -213,7 +215,8 @@ def test_a_daemon_that_is_downgraded_during_a_run_is_sent_nothing_more(ctl, clus
 
 PROMPT_SCRIPT = """
 import fcntl, sys, termios, time
-from gossipd.ctl.commands.query import signer
+from gossipd.client.operations import signing
+from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text import progress
 
@@ -221,7 +224,7 @@ fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 progress.FIRST_UPDATE_S = progress.UPDATE_INTERVAL_S = 0.001
 with Progress(lambda: "busy"):
     time.sleep(0.02)
-    signature = signer._run_ssh_keygen(signer.select_key(sys.argv[1]), b"{}")
+    signature = signing._run_ssh_keygen(signing.SigningKey(sys.argv[1]), b"{}", Reporter().report)
     time.sleep(0.02)
 sys.exit(b"SSH SIGNATURE" not in signature)
 """
@@ -495,6 +498,6 @@ def test_a_signal_that_arrives_twice_interrupts_once(ctl, cluster, monkeypatch):
             signal.raise_signal(signal.SIGINT)
         signal.raise_signal(signal.SIGTERM)
 
-    monkeypatch.setattr(runner, "monotonic", lambda: 5.0)
-    monkeypatch.setattr(runner.QueryRunner, "show_summary", send_twice)
+    monkeypatch.setattr(command, "monotonic", lambda: 5.0)
+    monkeypatch.setattr(fold_view.FoldView, "finish", send_twice)
     assert ctl("exec", "--", "true")[0] == 0

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from gossipd.client.operations import targets
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
-from gossipd.ctl.commands.query import summary
 from tests.unit.daemon.rpc.fakes import a_member
 
 WEB = {"role": "web"}
@@ -22,7 +22,7 @@ def deploy(ctl, daemon, monkeypatch):
     def run(status, for_s, *options, into=daemon.backend.member_list):
         delta = a_member("delta", 14, status, tags=WEB)
         into += [delta, a_member("other", 15, status, tags={"role": "db"})]
-        monkeypatch.setattr(summary, "time", lambda: daemon.backend.wall(max(delta.since, delta.changed)) + for_s)
+        monkeypatch.setattr(targets, "time", lambda: daemon.backend.wall(max(delta.since, delta.changed)) + for_s)
         code, out, err = ctl("query", "--json", "--tag", "role=web", *options, "deploy")
         return code, json.loads(out)["not_alive"], "--node=delta" in err
 

@@ -11,9 +11,20 @@ from time import monotonic
 import pytest
 
 from gossipd.client.calls import UNKNOWN_TO_SERF
-from gossipd.ctl.commands.query import fetcher, runner, views
+from gossipd.client.operations import outputs as fetcher
+from gossipd.client.operations.query_sender import QuerySender
+from gossipd.ctl.commands.query import views
 from tests.support.jsondocs import schema_problems
 from tests.unit.ctl.cluster import MIB, WAIT_S, long_text
+
+TOO_LONG = "a member keeps only the last 1 MiB of an output"
+CUT_BY_MEMBER = (
+    "the member kept only the end, because it held too many other outputs or still runs an earlier gossipd-handlers"
+)
+CUT_BY_EARLIER_VERSION = "an earlier version of gossipd, on the member or on this machine, passes on only the end"
+GAVE_UP = "it was not fetched, because 30 s had been spent on fetches that failed"
+INTERRUPTED = "the command was interrupted before it was fetched"
+TOO_MUCH = "this format holds at most 0 MiB of output in all; use --output-dir or -o jsonl"
 
 
 def query_json(ctl, *words):
@@ -36,14 +47,14 @@ def reasons(records):
 
 def signal_when_shown(monkeypatch, name):
     """Return an event that is set when the output of the member `name` has been passed to the view."""
-    shown, show = threading.Event(), runner.QueryRunner._show
+    shown, show = threading.Event(), QuerySender._deliver
 
     def show_and_signal(self, arrival):
         show(self, arrival)
         if arrival.answer.node == name:
             shown.set()
 
-    monkeypatch.setattr(runner.QueryRunner, "_show", show_and_signal)
+    monkeypatch.setattr(QuerySender, "_deliver", show_and_signal)
     return shown
 
 
@@ -60,9 +71,9 @@ def test_a_long_output_is_an_answer_like_a_short_one(ctl, cluster):
     ("size", "kept_max", "arrives", "reason"),
     [
         (MIB, MIB, MIB, None),
-        (MIB + 1, MIB, MIB, fetcher.TOO_LONG),
-        (20_000, 8192, 8192, fetcher.CUT_BY_MEMBER),
-        (20_000, 0, 799, runner.CUT_BY_EARLIER_VERSION),
+        (MIB + 1, MIB, MIB, TOO_LONG),
+        (20_000, 8192, 8192, CUT_BY_MEMBER),
+        (20_000, 0, 799, CUT_BY_EARLIER_VERSION),
     ],
 )
 @pytest.mark.parametrize("status", [0, 3])
@@ -81,7 +92,7 @@ def test_a_failed_fetch_leaves_the_end_of_the_output_and_the_exit_status(ctl, cl
         cluster.add(name, long_text(name))
     cluster.on_fetch = {"web1": "refused\x1b", "web2": "refused\x1b"}.get
     code, out, err = ctl("query", "x", "--no-ack")
-    assert (code, err) == (0, "gossipctl: output of web[1-2] is incomplete: cannot fetch it: refused\\x1b\n")
+    assert (code, err) == (0, "gossipctl: output of web1, web2 is incomplete: cannot fetch it: refused\\x1b\n")
     assert "done    web1  [4204 bytes left out]\n" in out
     assert out.endswith("answered    1  web3\ndone        2  web1, web2\nno reply    0\n")
 
@@ -190,7 +201,7 @@ def test_no_more_is_fetched_after_thirty_seconds_of_failures(ctl, cluster, clock
     assert reasons(records) == {
         **dict.fromkeys("bc"),
         **dict.fromkeys("ade", "cannot fetch it: timed out"),
-        **dict.fromkeys("fg", fetcher.GAVE_UP),
+        **dict.fromkeys("fg", GAVE_UP),
     }
 
 
@@ -240,7 +251,7 @@ def test_ctrl_c_prints_what_has_arrived(ctl, cluster, monkeypatch, request, quer
     assert found == (
         130,
         f"a (1)\n  {'x' * 2000}\nb (1)\n  [1201 bytes left out]\n  {'y' * 799}\n\nok             2  a,b\n",
-        f"gossipctl: output of b is incomplete: {views.INTERRUPTED}\n",
+        f"gossipctl: output of b is incomplete: {INTERRUPTED}\n",
     )
 
 
@@ -259,7 +270,7 @@ def test_formats_that_hold_the_outputs_have_a_total(ctl, cluster, monkeypatch, o
     for name, label in zip("abcde", labels, strict=False):
         cluster.add(name, long_text(label))
     code, _, err = ctl("query", "x", "-o", output_format)
-    assert (code, err) == (0, cut and f"gossipctl: output of {cut} is incomplete: {fetcher.TOO_MUCH}\n")
+    assert (code, err) == (0, cut and f"gossipctl: output of {cut} is incomplete: {TOO_MUCH}\n")
     assert not cut or cut not in cluster.fetched
 
 

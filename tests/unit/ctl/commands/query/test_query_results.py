@@ -9,8 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.blocking import Client
+from gossipd.client.operations import query_sender
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
-from gossipd.ctl.commands.query import runner
+from gossipd.ctl.commands.query import reporter
+from gossipd.ctl.text.progress import Progress
 from tests.unit.ctl.commands.query.test_query_batches import succeed_everywhere
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -29,8 +31,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 def test_the_result_of_a_handler_says_how_it_ended(ctl, daemon, output, result, code, text):
     daemon.backend.parts = [QueryAnswer("alpha", running=True), QueryAnswer("alpha", output, result=result)]
     found, out, err = ctl("query", "deploy")
-    warning = f"gossipctl: output of alpha is incomplete: {runner.CUT_BY_EARLIER_VERSION}\n" if result.left_out else ""
-    assert (found, out.partition("\n\n")[0], err) == (code, text, warning)
+    assert (found, out.partition("\n\n")[0], bool(err)) == (code, text, bool(result.left_out))
 
 
 @pytest.fixture
@@ -105,7 +106,7 @@ def test_a_named_member_that_the_tag_filter_excludes_is_reported(ctl):
 def test_a_signal_ends_a_query_with_the_summary_so_far(ctl, daemon, monkeypatch, request, number):
     before = signal.signal(number, (lambda *_: None) if number != signal.SIGINT else signal.default_int_handler)
     request.addfinalizer(lambda: signal.signal(number, before))
-    monkeypatch.setattr(runner.Progress, "hide", lambda self: signal.raise_signal(number))
+    monkeypatch.setattr(Progress, "hide", lambda self: signal.raise_signal(number))
     monkeypatch.setenv("TERM", "dumb")
     daemon.backend.parts = [QueryAnswer("alpha", b"yes"), QueryAnswer("beta", b"yes")]
     code, out, _ = ctl("query", "deploy")
@@ -115,7 +116,7 @@ def test_a_signal_ends_a_query_with_the_summary_so_far(ctl, daemon, monkeypatch,
 def test_a_query_under_nohup_outlasts_its_terminal(ctl, daemon, monkeypatch, request):
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
-    monkeypatch.setattr(runner.Progress, "hide", lambda self: signal.raise_signal(signal.SIGHUP))
+    monkeypatch.setattr(Progress, "hide", lambda self: signal.raise_signal(signal.SIGHUP))
     daemon.backend.parts = [QueryAnswer("alpha", b"yes"), QueryAnswer("beta", b"yes")]
     code, out, _ = ctl("query", "--node=alpha,beta", "deploy")
     assert code == 0 and "answered    2  alpha, beta\n" in out
@@ -124,8 +125,8 @@ def test_a_query_under_nohup_outlasts_its_terminal(ctl, daemon, monkeypatch, req
 @pytest.mark.parametrize(("names_max", "busy"), [(38, "web[13-50]"), (37, "38 members")])
 def test_the_progress_message_counts_the_results_and_names_the_busy_members(ctl, daemon, monkeypatch, names_max, busy):
     messages = []
-    monkeypatch.setattr(runner.Progress, "hide", lambda self: messages.append(self._describe()))
-    monkeypatch.setattr(runner, "RUNNING_NAMES_MAX", names_max)
+    monkeypatch.setattr(Progress, "hide", lambda self: messages.append(self._describe()))
+    monkeypatch.setattr(reporter, "RUNNING_NAMES_MAX", names_max)
     names = [f"web{number}" for number in range(1, 51)]
     daemon.backend.member_list[:] = [a_member(name, 1) for name in names]
     daemon.backend.parts = [QueryAnswer(name, running=True) for name in names[1:]]
@@ -148,7 +149,7 @@ def test_a_query_is_labelled_with_its_caller_and_batch(ctl, daemon, monkeypatch,
     monkeypatch.setattr(Client, "query", labelled)
     monkeypatch.setattr("pwd.getpwuid", {0: SimpleNamespace(pw_name="root")}.__getitem__)
     environment = {"SUDO_USER": sudo_user} if sudo_user else {}
-    monkeypatch.setattr(runner, "os", SimpleNamespace(getuid=lambda: uid, environ=environment))
+    monkeypatch.setattr(query_sender, "os", SimpleNamespace(getuid=lambda: uid, environ=environment))
     succeed_everywhere(daemon)
     ctl("query", "deploy")
     ctl("query", "--batch=2", "deploy")

@@ -11,7 +11,8 @@ from functools import partial
 
 import pytest
 
-from gossipd.ctl.commands.query import directory_view, fetcher, json_views, views
+from gossipd.client.operations.outputs import HELD_BYTES_MAX
+from gossipd.ctl.commands.query import directory_view, json_views, views
 from gossipd.ctl.commands.query.directory_view import file_name
 from gossipd.ctl.text import progress
 from gossipd.ctl.text.output import json_line, json_text
@@ -172,9 +173,9 @@ def test_json_needs_less_than_twice_the_memory_of_the_outputs(cluster):
     def output(number):
         return (b"\xff" if number % 2 else "😀".encode()).ljust(MIB - 2, b"\x01") + b"%02d" % number
 
-    for number in range(fetcher.HELD_BYTES_MAX // MIB):
+    for number in range(HELD_BYTES_MAX // MIB):
         cluster.add(f"n{number}", partial(output, number))
-    assert peak_mib(cluster, "-o", "json") < 2 * fetcher.HELD_BYTES_MAX / MIB
+    assert peak_mib(cluster, "-o", "json") < 2 * HELD_BYTES_MAX / MIB
 
 
 @pytest.mark.parametrize("words", [["-o", "text"], ["-o", "jsonl"], ["--output-dir", "DIR"]])
@@ -263,7 +264,7 @@ def test_links_in_the_directory_never_lead_to_another_file(ctl, cluster, tmp_pat
     assert (directory / "hard.out").stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.parametrize(("limit", "shown"), [(12, "web[2-3].out"), (3, "web...")])
+@pytest.mark.parametrize(("limit", "shown"), [(18, "web2.out, web3.out"), (8, "web2.out and 1 more")])
 def test_files_of_an_earlier_run_are_kept_and_named(ctl, cluster, tmp_path, monkeypatch, limit, shown):
     monkeypatch.setattr(directory_view, "STALE_CHARACTERS_MAX", limit)
     directory = tmp_path / "out"

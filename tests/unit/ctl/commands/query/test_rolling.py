@@ -8,14 +8,15 @@ import time
 
 import pytest
 
+from gossipd.client.operations.readiness import SETTLE_S
+from gossipd.client.operations.rolling import REJOIN_S
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import encode_filters
-from gossipd.ctl.commands.query.batches import CLAUSES_MAX, REJOIN_S
-from gossipd.ctl.commands.query.names import WORD_LENGTH_MAX, node_values
-from gossipd.ctl.commands.query.readiness import SETTLE_S
+from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
+from gossipd.ctl.commands.query.resume import CLAUSES_MAX
 from tests.support.jsondocs import schema_problems
-from tests.unit.ctl.virtual_cluster import install_cluster
+from tests.support.virtual_cluster import install_cluster
 
 WEB = "service:web"
 ALL = [["web1"], ["web2"], ["web3"]]
@@ -46,7 +47,7 @@ def test_durations_are_read_as_people_type_them(roll, cluster, text, seconds):
 
 
 @pytest.mark.parametrize("option", ["--pause", "--wait"])
-@pytest.mark.parametrize("text", ["-1", "soon", "1 30", "2 months", "inf", "m"])
+@pytest.mark.parametrize("text", ["-1", "soon", "1 30", "2 moons", "inf", "m"])
 def test_an_invalid_duration_sends_nothing(roll, cluster, option, text):
     code, _, err = roll(f"{option}={text}")
     assert (code, cluster.sent) == (2, []) and "is not a duration" in err
@@ -261,7 +262,7 @@ def test_the_reason_for_a_stop_stays_short_if_many_members_have_different_proble
         cluster.add(f"app{number:02}", {"role": "app", WEB: "80"})
     cluster.script = lambda name: cluster.set_tag(name, WEB, f"80:down:exit-{name[3:]}")
     err = ctl("query", "--tag=role=app", "--batch=100%", "--wait=1s", "deploy")[2]
-    assert err.count("is not back") == CLAUSES_MAX and "app[08-27] have other problems" in err
+    assert err.count("is not back") == CLAUSES_MAX and "app[08-27] are held up for other reasons" in err
 
 
 def test_a_second_run_gets_one_warning_that_names_the_first(roll, cluster):

@@ -1,12 +1,12 @@
 """Fetches the outputs that did not fit a packet, while the query goes on.
 
-A call of `Client.outputs` returns when its slowest member has responded or timed out, and a write to standard output
-takes as long as its reader likes. Neither may hold up the main thread, which reads the query's records. So there are
-three kinds of thread:
+A call of `Client.outputs` returns when its slowest member has responded or timed out, and a receiver that writes to a
+pipe takes as long as the reader likes. Neither may hold up the main thread, which reads the query's records. So
+there are three kinds of thread:
 
 * The main thread only puts arrivals into the inbox.
-* The dispatcher owns all state. It decides what to fetch, and passes arrivals on to the view. While the view is busy,
-  it starts no call, so the reader sets the pace.
+* The dispatcher owns all state. It decides what to fetch, and passes arrivals on to the receiver. While that is busy,
+  it starts no call, so the receiver sets the pace.
 * Each call has a thread and a connection of its own, and puts itself into the inbox when it has ended. The calls are
   small and several run at once, so unreachable members time out together and delay few others.
 
@@ -26,33 +26,25 @@ from threading import Event, Thread
 from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Unreachable
-from gossipd.ctl.commands.query.views import INTERRUPTED, Arrival, View
-from gossipd.ctl.connection import RESTART_TIMEOUT_S, RETRY_S
+from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
+from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S, RETRY_S
 
 MIB = 1 << 20
 KEPT_BYTES_MAX = MIB  # how much of an output a member keeps
-HELD_BYTES_MAX = 64 * MIB  # how much fetched output a view may hold until the end
-CACHED_BYTES_MAX = 8 * MIB  # with other views, how much is kept for members that send the same output later
+HELD_BYTES_MAX = 64 * MIB  # how much fetched output a receiver may hold until the end
+CACHED_BYTES_MAX = 8 * MIB  # with other receivers, how much is kept for members that send the same output later
 CALLS_MAX = 8  # how many calls run at once
 CALL_OUTPUTS_MAX = 8  # with CALLS_MAX, this makes the 64 fetches that a daemon runs at once
 CALL_BYTES_MAX = KEPT_BYTES_MAX
 # A call needs buffers of twice its size. As long as calls end quickly, few bytes at a time are therefore enough.
 RECENT_BYTES_HIGH = 2 * MIB  # no call starts while those of the last RECENT_S are fetching this much
 RECENT_S = 0.2
-POLL_S = 0.05  # how often the dispatcher checks whether a call that has to wait may start
+POLL_S = 0.05  # how often the dispatcher tests whether a call that has to wait may start
 FAILURES_MAX_S = 30.0  # after this much time in calls that brought nothing, no more calls are made
 SLOW_S = 2.0  # after this long, the other members with the same output are asked too
 REJOIN_S = 5.0  # for this long after a restart, failed fetches are repeated, as the daemon may not know the member yet
 REJOIN_RETRY_S = 0.5
 GRACE_S = 1.0  # how long fetching goes on after an interruption
-
-# The values of `left_out_why`.
-TOO_LONG = f"a member keeps only the last {KEPT_BYTES_MAX // MIB} MiB of an output"
-CUT_BY_MEMBER = (
-    "the member kept only the end, because it held too many other outputs or still runs an earlier gossipd-handlers"
-)
-TOO_MUCH = f"this format holds at most {HELD_BYTES_MAX // MIB} MiB of output in all; use --output-dir or -o jsonl"
-GAVE_UP = f"it was not fetched, because {FAILURES_MAX_S:.0f} s had been spent on fetches that failed"
 
 
 class _Wanted:
@@ -62,7 +54,7 @@ class _Wanted:
         self.reference = reference
         self.size = size
         self.unasked: deque[Arrival] = deque()
-        self.asked: list[Arrival] = []  # those whose fetch has failed have a `left_out_why`
+        self.asked: list[Arrival] = []  # those whose fetch has failed have an `omission`
         self.fetches = 0  # how many are under way
         self.ask_more_at = 0.0  # when a further member may be asked
 
@@ -81,23 +73,23 @@ class _Call:
 
 
 class Fetcher:
-    """Completes the arrivals of one command's queries, and passes each of them to `show` once.
+    """Completes the arrivals of one sender's queries, and passes each of them to `deliver` once.
 
     `connect` opens a new connection to the daemon. `resumed_at` returns when a query was last resumed after a restart
-    of the daemon. `view` says how much output may be held.
+    of the daemon. `receiver` says how much output may be held.
     """
 
     def __init__(
         self,
         connect: Callable[[], Client],
         resumed_at: Callable[[], float],
-        view: View,
-        show: Callable[[Arrival], None],
+        receiver: Receiver,
+        deliver: Callable[[Arrival], None],
     ) -> None:
         self._connect = connect
         self._resumed_at = resumed_at
-        self._view = view
-        self._show = show
+        self._receiver = receiver
+        self._deliver = deliver
         # A number in the inbox means that the query has ended, and is the deadline for the remaining fetches.
         self._inbox: SimpleQueue[Arrival | _Call | float] = SimpleQueue()
         self._dispatcher_ended: Event | None = None  # None if no dispatcher has been started for this query
@@ -123,7 +115,7 @@ class Fetcher:
                     self._dispatcher_ended = ended
 
     def finish(self, interrupted: bool) -> KeyboardInterrupt | None:
-        """Wait until all arrivals have been shown. Call this at the end of each query.
+        """Wait until all arrivals have been delivered. Call this at the end of each query.
 
         An interruption limits the wait for fetches to GRACE_S, and a second one ends it. Returns the interruption that
         arrived during the wait, if any.
@@ -138,7 +130,7 @@ class Fetcher:
                     self._dispatcher_ended.wait()
                 break
             except KeyboardInterrupt as caught:
-                if patience_s == 0:  # standard output is blocked
+                if patience_s == 0:  # the receiver is blocked
                     raise
                 interrupt = caught
         self._dispatcher_ended = None
@@ -169,7 +161,7 @@ class Fetcher:
                     deadline = message
             self._start_calls()
         for wanted in list(self._wanted.values()):
-            self._give_up(wanted, INTERRUPTED)
+            self._give_up(wanted, Omission.INTERRUPTED)
 
     def _take_messages(self, deadline: float) -> list[Arrival | _Call | float]:
         """Wait for a message, for `deadline` or until another call may be due, and return all waiting messages."""
@@ -185,7 +177,7 @@ class Fetcher:
     def _on_arrival(self, arrival: Arrival) -> None:
         reference = arrival.answer.reference
         if not reference:
-            self._show(arrival)
+            self._deliver(arrival)
         elif reference in self._cache:
             self._complete(arrival, self._cache[reference])
         else:
@@ -235,15 +227,15 @@ class Fetcher:
         return items
 
     def _refusal(self, wanted: _Wanted) -> str | None:
-        """Return why no member may be asked for this output, "" if that is of no interest, or None if one may."""
-        if not self._view.wants_outputs():
+        """Return the `Omission` if no member may be asked for this output, "" if it is unwanted, and otherwise None."""
+        if not self._receiver.wants_outputs():
             return ""
         if not self._has_room(wanted.size):
-            return TOO_MUCH
-        return GAVE_UP if self._failures_s >= FAILURES_MAX_S else None
+            return Omission.NO_ROOM
+        return Omission.GAVE_UP if self._failures_s >= FAILURES_MAX_S else None
 
     def _has_room(self, size: int) -> bool:
-        return not self._view.holds_outputs or self._held_bytes + size <= HELD_BYTES_MAX
+        return not self._receiver.holds_outputs or self._held_bytes + size <= HELD_BYTES_MAX
 
     def _on_call_ended(self, call: _Call) -> None:
         self._calls.remove(call)
@@ -261,39 +253,40 @@ class Fetcher:
                 for waiting in (*wanted.asked, *wanted.unasked):
                     self._complete(waiting, output)
                 continue
-            arrival.left_out_why = f"cannot fetch it: {reason}"
+            arrival.omission = Omission.FETCH_FAILED
+            arrival.fetch_error = reason
             wanted.ask_more_at = 0.0
             if not wanted.fetches and not wanted.unasked:
                 self._give_up(wanted, "")
 
     def _complete(self, arrival: Arrival, output: bytes) -> None:
-        """Show an arrival with its fetched output, or without it if the view has no room."""
+        """Deliver an arrival with its fetched output, or without it if the receiver has no room."""
         answer = arrival.answer
-        is_free = self._view.folds_outputs and answer.reference in self._cache
+        is_free = self._receiver.folds_outputs and answer.reference in self._cache
         if is_free or self._has_room(len(output)):
             self._held_bytes += 0 if is_free else len(output)
             self._remember(answer.reference, output)
             answer.take_output(output)
-            cause = TOO_LONG if len(output) >= KEPT_BYTES_MAX else CUT_BY_MEMBER
-            arrival.left_out_why = cause if answer.left_out else ""
+            cause = Omission.TOO_LONG if len(output) >= KEPT_BYTES_MAX else Omission.CUT_BY_MEMBER
+            arrival.omission = cause if answer.left_out else ""
         else:
-            arrival.left_out_why = TOO_MUCH
-        self._show(arrival)
+            arrival.omission = Omission.NO_ROOM
+        self._deliver(arrival)
 
     def _remember(self, reference: str, output: bytes) -> None:
-        """Put an output into the cache. The outputs that the view holds cost nothing there, so they all stay."""
+        """Put an output into the cache. The outputs that the receiver holds cost nothing there, so they all stay."""
         if self._cache.pop(reference, None) is None:
             self._cached_bytes += len(output)
         self._cache[reference] = output
-        while self._cached_bytes > CACHED_BYTES_MAX and not self._view.holds_outputs:
+        while self._cached_bytes > CACHED_BYTES_MAX and not self._receiver.holds_outputs:
             self._cached_bytes -= len(self._cache.pop(next(iter(self._cache))))
 
-    def _give_up(self, wanted: _Wanted, reason: str) -> None:
-        """Show the arrivals with the ends of their outputs. `reason` is for those whose fetch has not failed."""
+    def _give_up(self, wanted: _Wanted, omission: str) -> None:
+        """Deliver the arrivals with the ends of their outputs. `omission` is for those whose fetch has not failed."""
         del self._wanted[wanted.reference]
         for arrival in (*wanted.asked, *wanted.unasked):
-            arrival.left_out_why = arrival.left_out_why or reason
-            self._show(arrival)
+            arrival.omission = arrival.omission or omission
+            self._deliver(arrival)
 
     # --- the thread of a call ---
 
@@ -348,7 +341,7 @@ def _start_thread(function: Callable[[], None]) -> bool:
 
 @contextmanager
 def _signals_blocked() -> Iterator[None]:
-    """Delay the signals that gossipctl handles until the block ends. A thread that starts inside it never gets them."""
+    """Delay the signals that a caller may handle until the block ends. A thread started inside never gets them."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())  # the next call may raise after it has changed the mask
     try:
         signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM))

@@ -194,14 +194,20 @@ class ClusterClient:
         yield {"Type": "done", "Silent": []}
 
 
-def install_cluster(monkeypatch: Any) -> Cluster:
-    """Make gossipctl use a new cluster and its clock. It has the balancer lb and the web servers web1 to web3."""
+def virtual_cluster(monkeypatch: Any) -> Cluster:
+    """Return a new cluster, whose clock the operations use. It has the balancer lb and the web servers web1 to web3."""
     cluster = Cluster()
     for number in (1, 2, 3):
         cluster.add(f"web{number}", {"role": "web", "service:web": "80"})
+    for module in ("reconnection", "rolling", "readiness"):
+        monkeypatch.setattr(f"gossipd.client.operations.{module}.monotonic", lambda: cluster.now)
+        monkeypatch.setattr(f"gossipd.client.operations.{module}.sleep", cluster.sleep)
+    monkeypatch.setattr("gossipd.client.operations.signing.time", lambda: EPOCH + cluster.now)
+    return cluster
+
+
+def install_cluster(monkeypatch: Any) -> Cluster:
+    """Return a `virtual_cluster` to which gossipctl connects."""
+    cluster = virtual_cluster(monkeypatch)
     monkeypatch.setattr("gossipd.ctl.connection.Client", lambda *words, **options: ClusterClient(cluster))
-    for module in ("connection", "commands.query.batches", "commands.query.readiness"):
-        monkeypatch.setattr(f"gossipd.ctl.{module}.monotonic", lambda: cluster.now)
-        monkeypatch.setattr(f"gossipd.ctl.{module}.sleep", cluster.sleep)
-    monkeypatch.setattr("gossipd.ctl.commands.query.signer.time", lambda: EPOCH + cluster.now)
     return cluster

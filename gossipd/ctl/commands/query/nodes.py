@@ -1,12 +1,12 @@
-"""Reads the values of --node, and writes lists of member names for messages and for command lines."""
+"""Reads the values of --node, and writes them for the command that resumes a run."""
 
 from __future__ import annotations
 
 from gossipd.client.blocking import Client
 from gossipd.ctl.cli.arguments import UsageError
+from gossipd.ctl.text.names import PLAIN_NAMES_MAX
 from gossipd.model.ranges import RangeError, fold, is_range, names_for
 
-PLAIN_NAMES_MAX = 10  # a longer list of names is always written as ranges
 WORD_LENGTH_MAX = 30_000  # Linux limits one argument to 128 KiB, and a character may have four bytes
 
 
@@ -40,25 +40,6 @@ def node_values(names: list[str], known: set[str], prefer_ranges: bool) -> list[
         if ranges not in known and len(ranges) <= WORD_LENGTH_MAX:
             return [ranges]
     return [name if name in known else fold([name]) for name in names]
-
-
-def list_names(names: list[str]) -> str:
-    """Return the names for a message: "web1, web2", or ranges if there are many. A terminal gets only the first."""
-    from gossipd.ctl.text.names import describe_names
-
-    return describe_names(names, fold(names) if len(names) > PLAIN_NAMES_MAX else ", ".join(sorted(names)))
-
-
-def list_ranges(names: list[str]) -> str:
-    """Like `list_names`, but with ranges for a few names too."""
-    from gossipd.ctl.text.names import describe_names
-
-    return describe_names(names, fold(names))
-
-
-def clause(names: list[str], singular: str, plural: str) -> str:
-    """Return the names, followed by what is said about one member or about several: "web1, web2 have no handler"."""
-    return f"{list_names(names)} {singular if len(names) == 1 else plural}"
 
 
 def _member_names(client: Client) -> set[str]:

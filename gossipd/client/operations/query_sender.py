@@ -1,0 +1,217 @@
+"""Sends one query or batch, follows it across a restart of the daemon, and passes its answers to a receiver."""
+
+from __future__ import annotations
+
+import os
+from math import inf
+from time import monotonic
+
+from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
+from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
+from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S, reconnect
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from gossipd.client.calls import T
+    from gossipd.client.operations.outputs import Fetcher
+
+# The exceptions that can end a query early without discarding the results so far.
+Interruption = KeyboardInterrupt | ClientError
+
+
+class Request:
+    """What is sent, as `Client.query` describes it.
+
+    `key_file` is the private or public key for a query that `is_signed`. With "", `signing_key.py` looks for a key.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        payload: bytes | None = None,
+        *,
+        ack: bool = True,
+        relay_factor: int = 0,
+        timeout_s: float = 0.0,
+        is_signed: bool = False,
+        key_file: str = "",
+    ) -> None:
+        self.name = name
+        self.payload = payload
+        self.ack = ack
+        self.relay_factor = relay_factor
+        self.timeout_s = timeout_s
+        self.is_signed = is_signed
+        self.key_file = key_file
+
+
+class QueryResult:
+    """The outcome of one query.
+
+    `query` holds the results of the members. `silent` names the members that did not respond according to the daemon,
+    or is None if the daemon cannot tell. `interruption` is the exception that ended the query early, if any.
+    """
+
+    def __init__(self, query: Query, silent: list[str] | None, interruption: Interruption | None) -> None:
+        self.query = query
+        self.silent = silent
+        self.interruption = interruption
+
+
+class QuerySender:
+    """The connection over which one request is sent, once or once per batch. Use it in a `with` statement.
+
+    `client` is replaced when the daemon restarts. The sets `ended`, `failed` and `fetching` hold the names of the
+    members of all batches so far. With `query`, which is the latest one, they may be read at any time to show progress.
+    """
+
+    def __init__(self, connect: Callable[[], Client], request: Request, receiver: Receiver) -> None:
+        """Connect to the daemon. Raises ClientError. `connect` is called for each connection, also by other threads."""
+        self._connect = connect
+        self._receiver = receiver
+        self._started = monotonic()
+        self._fetcher: Fetcher | None = None  # created when the first long output is announced
+        self._restarted_at = -inf  # when a query was last resumed
+        self.request = request
+        self.query: Query | None = None
+        self.ended: set[str] = set()
+        self.failed: set[str] = set()
+        self.fetching: set[str] = set()
+        self.on_reconnect: Callable[[Client], None] | None = None  # is called with each client that replaces `client`
+        self.client = connect()
+
+    def __enter__(self) -> QuerySender:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.client.close()
+
+    def elapsed_ms(self) -> float:
+        """Return the time since the sender was created, on the scale of `Arrival.after_ms`."""
+        return round((monotonic() - self._started) * 1000, 3)
+
+    def send(self, nodes: list[str], tags: dict[str, str], label: str = "", signature: bytes = b"") -> QueryResult:
+        """Send the query to the members that `nodes` and `tags` select, and pass on the answers as they arrive.
+
+        The query is resumed if the daemon restarts. `label`, such as "batch 2 of 4", appears in the daemon's log.
+        All long outputs have been fetched, or given up, when this returns.
+        Raises ClientError if the query cannot be sent, or if the connection fails before it can be resumed.
+        """
+        request = self.request
+        query = self.query = self.client.query(
+            request.name,
+            request.payload,
+            nodes=nodes,
+            ack=request.ack,
+            tags=tags,
+            relay_factor=request.relay_factor,
+            timeout_s=request.timeout_s,
+            results=True,
+            label=f"{invoking_user()}, {label}" if label else invoking_user(),
+            signature=signature,
+        )
+        deadline = monotonic() + (request.timeout_s or inf)
+        was_resumed = False
+        interruption: Interruption | None = None
+        try:
+            while True:
+                try:
+                    for answer in query:
+                        self._receive(answer)
+                    break
+                except ClientError as error:
+                    if query.sent is None:
+                        raise  # the daemon is Serf's agent, or no member has acknowledged the query yet
+                    resumed = self._resume(query, deadline) if isinstance(error, ConnectionLost) else None
+                    if resumed is None:
+                        interruption = error if monotonic() < deadline else None
+                        break
+                    query = self.query = resumed
+                    was_resumed = True
+        except KeyboardInterrupt as interrupt:
+            interruption = interrupt
+        if self._fetcher is not None:
+            interruption = self._fetcher.finish(isinstance(interruption, KeyboardInterrupt)) or interruption
+        # A restarted daemon does not know which members the query was sent to.
+        return QueryResult(query, None if was_resumed else query.silent, interruption)
+
+    def reconnect(self, within_s: float, call: Callable[[Client], T]) -> T | None:
+        """Replace `client` with a new one on which `call` succeeds. Return its result, or None after `within_s`."""
+
+        def prepare(client: Client) -> T:
+            if self.on_reconnect is not None:
+                self.on_reconnect(client)
+            return call(client)
+
+        self.client.close()
+        reconnected = reconnect(self._connect, within_s, prepare)
+        if reconnected is None:
+            return None
+        self.client, result = reconnected
+        return result
+
+    def _resume(self, query: Query, deadline: float) -> Query | None:
+        """Reconnect to a restarting daemon and return the continuation of `query`, or None if it does not come back.
+
+        A handler may restart the daemon, for example to upgrade it, while the results of other members are still to
+        come. `deadline` is the end of the query in monotonic seconds.
+        """
+
+        def request_resumption(client: Client) -> Query:
+            timeout_s = max(0.001, deadline - monotonic()) if self.request.timeout_s else 0.0
+            return client.resume_query(query, timeout_s)
+
+        resumed = self.reconnect(min(RESTART_TIMEOUT_S, deadline - monotonic()), request_resumption)
+        if resumed is not None:
+            resumed.go_on_from(query)
+            self._restarted_at = monotonic()
+        return resumed
+
+    def _receive(self, answer: Answer) -> None:
+        """Count an acknowledgement, response or result, and have it delivered as soon as its output is there."""
+        if answer.running:
+            return
+        if not answer.ack or answer.declined or answer.unsupported:
+            self.ended.add(answer.node)
+        if answer.failed:
+            self.failed.add(answer.node)
+        arrival = Arrival(answer, self.elapsed_ms())
+        if answer.reference:
+            self.fetching.add(answer.node)
+            try:
+                self._fetcher = self._fetcher or self._create_fetcher()
+            except KeyboardInterrupt:  # it arrived during the imports, and the summary will list this member
+                arrival.omission = Omission.INTERRUPTED
+                self._deliver(arrival)
+                raise
+        elif answer.left_out:
+            arrival.omission = Omission.EARLIER_VERSION
+        if self._fetcher is None:
+            self._deliver(arrival)
+        else:
+            self._fetcher.add(arrival)
+
+    def _create_fetcher(self) -> Fetcher:
+        from gossipd.client.operations.outputs import Fetcher
+
+        return Fetcher(self._connect, lambda: self._restarted_at, self._receiver, self._deliver)
+
+    def _deliver(self, arrival: Arrival) -> None:
+        """Pass an arrival to the receiver. Once there is a fetcher, its thread calls this."""
+        if not arrival.answer.ack:
+            self.fetching.discard(arrival.answer.node)
+        self._receiver.receive(arrival)
+
+
+def invoking_user() -> str:
+    """Return the name of the user who runs this program, as in "alice as root" if it runs through sudo."""
+    from pwd import getpwuid
+
+    try:
+        name = getpwuid(os.getuid()).pw_name
+    except KeyError:
+        name = f"uid {os.getuid()}"
+    caller = os.environ.get("SUDO_USER", name)
+    return name if caller == name else f"{caller} as {name}"

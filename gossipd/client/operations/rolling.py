@@ -1,0 +1,204 @@
+"""Sends a query to its targets one batch at a time, with the pauses and waits in between."""
+
+from __future__ import annotations
+
+from time import monotonic, sleep
+from typing import TYPE_CHECKING, NamedTuple
+
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
+from gossipd.client.daemon_state import DaemonState
+from gossipd.client.operations.query_progress import (
+    BatchStarted,
+    MembersLeftOut,
+    Obstacle,
+    OwnNodeLast,
+    Pausing,
+    Rejoining,
+    Report,
+    Unready,
+    reporting,
+)
+from gossipd.client.operations.query_sender import QuerySender
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.readiness import Readiness
+from gossipd.client.operations.rolling_connection import RollingConnection
+from gossipd.client.operations.signing_errors import SigningError
+from gossipd.client.operations.targets import Targets
+
+if TYPE_CHECKING:  # it is slow to import, and not every run is signed
+    from gossipd.client.operations.signing import Signer
+
+PAUSE_POLL_INTERVAL_S = 1.0  # during a pause, how often to test the connection, on which the announcement depends
+REJOIN_S = 10.0  # how long a restarted daemon gets to find the members of the next batch again
+REJOIN_POLL_INTERVAL_S = 0.1
+
+
+class Plan(NamedTuple):
+    """How a rolling run proceeds. With `pause_s` or `wait_s`, even if it is 0, the run is paced."""
+
+    batch_size: int
+    is_percentage: bool = False  # whether `batch_size` is a percentage of the live targets, which is rounded up
+    pause_s: float | None = None  # the time after a batch, before the wait
+    wait_s: float | None = None  # how long the members of a batch may take to be ready again
+    requires_handler: bool = False  # whether a member without a handler stops the run
+
+    @property
+    def is_paced(self) -> bool:
+        return self.pause_s is not None or self.wait_s is not None
+
+    def batches(self, names: list[str], last: str | None = None) -> list[list[str]]:
+        """Divide the names into batches, in their order. If `last` is among them, it is the last batch, by itself."""
+        size = max((len(names) * self.batch_size + 99) // 100, 1) if self.is_percentage else self.batch_size
+        others = [name for name in names if name != last]
+        batches = [others[start : start + size] for start in range(0, len(others), size)]
+        return [*batches, [last]] if last is not None and last in names else batches
+
+
+def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> QuerySummary:
+    """Query the live targets, and stop after a batch in which a member does not succeed, or does not come back.
+
+    Raises ClientError, SigningError or UnknownTargets if the run fails before any member has acknowledged. A later
+    error, and a KeyboardInterrupt, become the `interruption` of the result.
+    """
+    targets.require_known()
+    summary = _RollingRun(sender, targets, plan, report).run() if targets.alive else QuerySummary()
+    summary.add_not_alive(targets, is_rolling=True)
+    return summary
+
+
+class _RollingRun:
+    """The state of one run that has live targets."""
+
+    def __init__(self, sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> None:
+        """Select the key, and divide the members into batches."""
+        self._sender = sender
+        self._targets = targets
+        self._plan = plan
+        self._report = report
+        self._signer = self._create_signer() if sender.request.is_signed else None
+        self._batches = self._divide()
+        self._names = [name for batch in self._batches for name in batch]
+        self._connection = RollingConnection(sender, report)
+        self._readiness = None if plan.wait_s is None else Readiness(self._connection, self._names, plan.wait_s, report)
+        self._summary = QuerySummary()
+        self._sent_count = 0  # how many of the names have been sent the query
+        self._unverified: list[str] = []  # the last batch, until it has settled
+        self._synced_client = sender.client  # the daemon behind this client is known to have a member list
+
+    def _create_signer(self) -> Signer:
+        from gossipd.client.operations.signing import Signer
+        from gossipd.model.statement import VALID_MAX_S
+
+        return Signer(self._sender.client, self._sender.request, self._targets.tags, VALID_MAX_S, self._report)
+
+    def _divide(self) -> list[list[str]]:
+        """Return the batches. In a paced run, the daemon's own node comes last, because the run depends on it."""
+        own_name = DaemonState(self._sender.client.stats()).name if self._plan.is_paced else None
+        if own_name is not None and own_name in self._targets.alive:
+            self._report(OwnNodeLast(own_name))
+        return self._plan.batches(self._targets.alive, last=own_name)
+
+    def run(self) -> QuerySummary:
+        summary = self._summary
+        try:
+            self._prepare()
+            self._run_batches()
+        except KeyboardInterrupt as interrupt:
+            summary.interruption = interrupt
+        except (ClientError, SigningError) as error:
+            if not summary.acked:
+                raise
+            summary.interruption = error
+        summary.not_asked = self._names[self._sent_count :]
+        if self._readiness:
+            summary.not_back = self._readiness.unready + self._unverified_members(self._readiness.unready)
+            summary.is_wait_over = self._readiness.has_timed_out
+        return summary
+
+    def _prepare(self) -> None:
+        """Announce the run and note the state of the services, so that all notices precede the first prompt."""
+        self._connection.open()
+        self._synced_client = self._sender.client
+        if self._plan.is_paced and self._targets.expected_back:
+            self._report(MembersLeftOut(self._targets.expected_back))
+        if self._readiness:
+            self._readiness.record_start()
+
+    def _run_batches(self) -> None:
+        readiness = self._readiness
+        for number, batch in enumerate(self._batches, 1):
+            if not self._get_ready(batch) or not self._send(batch, number):
+                return
+            if self._plan.pause_s and (readiness or number < len(self._batches)):
+                self._pause(self._plan.pause_s)
+            if readiness and not readiness.wait_for_batch(batch):
+                return
+            self._unverified = []
+        if readiness:
+            readiness.wait_for_all()
+
+    def _get_ready(self, batch: list[str]) -> bool:
+        """Get a fresh signature, and wait until all members are ready. Return False if they are not in time."""
+        # A prompt can last long enough for a member to fail, and a wait long enough for the signature to expire.
+        for _ in range(2):
+            self._renew_signature()
+            if self._readiness and not self._readiness.wait_for_all():
+                return False
+            if not (self._signer and self._signer.is_due()):
+                break
+        self._renew_signature()
+        if self._readiness:
+            self._readiness.expect_services_of(batch)
+        client = self._connection.client()
+        if client is not self._synced_client:
+            self._adopt_restarted_daemon(client, batch)
+        return True
+
+    def _renew_signature(self) -> None:
+        """Sign for the members that are still to be queried, unless the signature will last."""
+        if self._signer and self._signer.is_due():
+            self._signer.sign(self._names[self._sent_count :])
+
+    def _adopt_restarted_daemon(self, client: Client, batch: list[str]) -> None:
+        """Verify that the daemon still passes signatures on, and give it time to find the members of the batch."""
+        if self._signer:
+            self._signer.require_support(client)
+        deadline = monotonic() + REJOIN_S
+        with reporting(self._report, Rejoining()):
+            while monotonic() < deadline and set(batch) - {member.name for member in client.members(status="alive")}:
+                sleep(REJOIN_POLL_INTERVAL_S)
+        self._synced_client = client
+
+    def _send(self, batch: list[str], number: int) -> bool:
+        """Query one batch, and return True if the run may go on."""
+        self._report(BatchStarted(number, len(self._batches), batch))
+        label = f"batch {number} of {len(self._batches)}"
+        try:
+            result = self._sender.send(batch, {}, label, self._signer.signature if self._signer else b"")
+        except (ConnectionLost, TimedOut, KeyboardInterrupt):
+            self._record(batch, Query(iter(())))  # the daemon may have sent it, so these are not "not asked"
+            raise
+        self._record(batch, result.query)
+        self._summary.interruption = result.interruption
+        return result.interruption is None and not self._summary.unsuccessful(self._plan.requires_handler)
+
+    def _record(self, batch: list[str], query: Query) -> None:
+        self._sent_count += len(batch)
+        self._unverified = batch
+        self._summary.add(query, batch)
+
+    def _pause(self, pause_s: float) -> None:
+        end = monotonic() + pause_s
+        with reporting(self._report, Pausing(pause_s)):
+            while (left_s := end - monotonic()) > 0:
+                sleep(min(left_s, PAUSE_POLL_INTERVAL_S))
+                try:
+                    self._connection.client(within_s=PAUSE_POLL_INTERVAL_S)
+                except ClientError:
+                    pass  # the daemon is not needed until the pause is over
+
+    def _unverified_members(self, unready: list[Unready]) -> list[Unready]:
+        """Return the members that have run the script without having settled, and about which nothing else is known."""
+        reported = {member.node for member in unready}
+        reported.update(self._summary.unsuccessful(require_handler=True))
+        return [Unready(name, Obstacle.UNVERIFIED) for name in self._unverified if name not in reported]

@@ -1,0 +1,147 @@
+"""Signs a query with an SSH key, by running ssh-keygen. gossipd-handlers(7) describes what members verify."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from contextlib import ExitStack
+from time import time
+
+from gossipd.client.blocking import Client
+from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.daemon_state import DaemonState
+from gossipd.client.filters import anchored
+from gossipd.client.operations.query_progress import Report, SignatureAged, Signing, TouchNeeded, reporting
+from gossipd.client.operations.query_sender import Request
+from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
+from gossipd.client.operations.signing_key import SigningKey, select_key
+from gossipd.model.handlers import script_input
+from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
+from gossipd.text import to_text
+
+ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt
+NONCE_BYTES = 16
+TOUCH_PROMPT = "Confirm user presence"  # ssh-keygen writes this to standard error, and other prompts to the terminal
+
+
+class Signer:
+    """Holds the signature of one request, and renews it when it is about to expire."""
+
+    def __init__(self, client: Client, request: Request, tags: dict[str, str], valid_s: int, report: Report) -> None:
+        """Select the key. Raises ClientError if the daemon cannot send signed queries, and SigningError.
+
+        Each signature is valid for `valid_s`, and only on members that match the expressions in `tags`.
+        """
+        self.require_support(client)
+        if shutil.which("ssh-keygen") is None:
+            raise KeygenMissing
+        self._key = select_key(request.key_file, report)
+        self._name = request.name
+        self._payload = request.payload or b""
+        self._cluster = DaemonState(client.stats()).cluster
+        self._tags = {tag: anchored(expression) for tag, expression in tags.items()}
+        self._valid_s = valid_s
+        self._report = report
+        # The time that must be left when the query is sent, because a member's clock may be ahead.
+        self._margin_s = min(CLOCK_SKEW_S, valid_s // 2)
+        self._expires = 0
+        self.signature = b""
+
+    @staticmethod
+    def require_support(client: Client) -> None:
+        """Raise ClientError if the daemon is Serf's agent or an earlier gossipd, which would drop the signature."""
+        client.outputs([])
+
+    def is_due(self) -> bool:
+        """Return True if `sign` must be called before the query is sent."""
+        return time() + self._margin_s >= self._expires
+
+    def sign(self, nodes: list[str]) -> None:
+        """Set `signature` to a new one for these members. ssh-keygen may prompt the user. Raises SigningError."""
+        for _ in range(ATTEMPTS_MAX):
+            statement = self._new_statement(nodes)
+            line = encode_statement(statement)
+            self.signature = join_signature(line, _run_ssh_keygen(self._key, line, self._report))
+            self._expires = statement.expires
+            if len(self._payload) + len(self.signature) > BODY_BYTES_MAX:
+                raise SignedQueryTooLarge(len(self._payload), len(self.signature), BODY_BYTES_MAX)
+            if not self.is_due():
+                return
+            self._report(SignatureAged())
+        raise SigningError(f"each of {ATTEMPTS_MAX} attempts took too long")
+
+    def _new_statement(self, nodes: list[str]) -> Statement:
+        now = int(time())
+        return Statement(
+            query=self._name,
+            input_sha256=input_digest(script_input(self._payload)),
+            cluster=self._cluster,
+            tags=self._tags,
+            nodes=nodes,
+            signed=now,
+            expires=now + self._valid_s,
+            nonce=os.urandom(NONCE_BYTES).hex(),
+        )
+
+
+def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
+    """Return the armored signature of `statement`. Raises SigningError."""
+    with reporting(report, Signing(is_in_agent=bool(key.public))), ExitStack() as stack:
+        public = [_memory_file(key.public, stack)] if key.public else []
+        path = f"/dev/fd/{public[0]}" if public else key.name
+        try:
+            process = subprocess.Popen(
+                ["ssh-keygen", "-q", "-Y", "sign", "-n", NAMESPACE, "-f", path],
+                stdin=_memory_file(statement, stack),
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                pass_fds=public,
+                env=_environment(key),
+            )
+        except OSError as error:
+            raise SigningError(f"ssh-keygen: {error.strerror}") from None
+        stack.enter_context(process)
+        stack.callback(process.terminate)  # after Ctrl-C or SIGTERM; unlike SIGKILL, this lets it restore the echo
+        assert process.stdout is not None and process.stderr is not None
+        complaints = []
+        for line in map(to_text, process.stderr):
+            if line.startswith(TOUCH_PROMPT):
+                report(TouchNeeded(line.strip()))
+            elif line.strip():
+                complaints.append(line.strip().replace(path, key.name))
+        signature = process.stdout.read()
+        status = process.wait()
+    if status or not signature:
+        complaint = "; ".join(complaints) or f"it exited with status {status}"
+        needs_terminal = "passphrase" in complaint and not _has_terminal()
+        raise KeygenFailed(key.name, complaint, key_file="" if key.public else key.name, needs_terminal=needs_terminal)
+    return signature
+
+
+def _memory_file(content: bytes, stack: ExitStack) -> int:
+    """Return the descriptor of a file in memory, which works even if the disks are full. `stack` closes it."""
+    file = stack.enter_context(open(os.memfd_create("gossipctl"), "w+b"))
+    file.write(content)
+    file.seek(0)
+    return file.fileno()
+
+
+def _environment(key: SigningKey) -> dict[str, str]:
+    """Return the environment for ssh-keygen."""
+    environment = dict(os.environ)
+    if not key.may_use_agent:
+        environment.pop("SSH_AUTH_SOCK", None)
+    if _has_terminal():
+        # As its standard input is the statement, ssh-keygen would otherwise prefer a dialog wherever DISPLAY is set.
+        environment.setdefault("SSH_ASKPASS_REQUIRE", "never")
+    return environment
+
+
+def _has_terminal() -> bool:
+    """Return True if this process has a controlling terminal, on which ssh-keygen can prompt."""
+    try:
+        os.close(os.open("/dev/tty", os.O_RDWR))
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,60 @@
+"""Shows the progress of a query on standard error."""
+
+from __future__ import annotations
+
+from gossipd.client.operations.query_sender import QuerySender
+from gossipd.client.operations.targets import Targets
+from gossipd.ctl.text.progress import Progress
+from gossipd.model.ranges import fold
+from gossipd.text import pluralize, printable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from gossipd.client.operations.query_progress import QueryEvent
+    from gossipd.ctl.commands.query.step_messages import StepMessages
+
+RUNNING_NAMES_MAX = 1000  # beyond this, the progress message only counts the busy members, as folding takes time
+
+
+class Reporter:
+    """Counts the answers in the message of `progress`, and has the steps of a signed or rolling query shown over it."""
+
+    def __init__(self) -> None:
+        self.progress = Progress(self._describe)
+        self._sender: QuerySender | None = None
+        self._names: list[str] = []  # the members of all batches
+        self._steps: StepMessages | None = None  # created at the first event, because it is slow to import
+
+    def watch(self, sender: QuerySender, targets: Targets) -> None:
+        """From now on, describe the queries of `sender`."""
+        self._sender = sender
+        self._names = targets.alive
+
+    def report(self, event: QueryEvent) -> None:
+        """Show an event of the operation."""
+        if self._steps is None:
+            from gossipd.ctl.commands.query.step_messages import StepMessages
+
+            self._steps = StepMessages(self._names)
+        self._steps.show(event)
+
+    def _describe(self) -> str:
+        """Return the progress message, such as "12 of 50 ended, 1 failed, at work: web[13-50]"."""
+        sender = self._sender
+        if sender is None or sender.query is None:
+            return "sending query"
+        ended = len(sender.ended)
+        # More members than expected may respond, if some have joined in the meantime.
+        parts = [f"{ended} of {max(len(self._names), ended)} ended" if self._names else f"{ended} ended"]
+        if self._steps and self._steps.batch_label:
+            parts.append(self._steps.batch_label)
+        if sender.failed:
+            parts.append(f"{len(sender.failed)} failed")
+        if sender.fetching:
+            parts.append(f"fetching {pluralize(len(sender.fetching), 'output')}")
+        running = sender.query.running
+        if len(running) > RUNNING_NAMES_MAX:
+            parts.append(f"at work: {len(running)} members")
+        elif running:
+            parts.append(f"at work: {printable(fold(running))}")
+        return ", ".join(parts)
