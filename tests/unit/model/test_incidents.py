@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossipd.model.incidents import continues_incident, find_incidents
+from gossipd.model.incidents import continues_incident, distinct_incidents, find_incidents
 
 
 @pytest.mark.parametrize(
@@ -27,3 +27,17 @@ def test_items_with_the_same_time_keep_their_order():
 def test_a_moment_before_the_start_does_not_continue_an_incident():
     assert continues_incident(first=100, latest=110, moment=100)
     assert not continues_incident(first=100, latest=110, moment=99.9)
+
+
+@pytest.mark.parametrize(
+    ("times", "distinct"),
+    [
+        ([], []),
+        ([0, 10, 100], [[0, 10], [100]]),
+        ([0, 30, 60, 90, 120, 150], []),
+        ([0, 30, 60, 90, 120, 150.1], [[0, 30, 60, 90, 120], [150.1]]),
+        ([-99, *range(0, 300, 20), 999], [[-99], [999]]),
+    ],
+)
+def test_incidents_that_follow_each_other_without_a_pause_are_turnover(times, distinct):
+    assert distinct_incidents(times) == distinct

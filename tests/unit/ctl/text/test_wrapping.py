@@ -1,103 +1,55 @@
-"""Wrapping of messages, and the commands in advice."""
+"""Wrapping at words, and the size of the terminal."""
 
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 
 import pytest
 
-from gossipd.core.diagnosis.rules import advice
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.ctl.text.wrapping import rows_needed, split_commands, wrap
-from gossipd.text import display_width
-
-LONG = "ip-10-0-12-142.eu-central-1.compute.internal"
-PROGRAMS = {"df", "gossipctl", "ip", "journalctl", "nft", "ping", "ss", "systemctl", "tracepath", "uptime"}
-TEMPLATES = sorted(
-    {
-        text
-        for name, value in vars(advice).items()
-        if name.isupper()
-        for text in (value.values() if isinstance(value, dict) else [value])
-    }
-)
-
-
-def commands(text):
-    return [part.text for part in split_commands(text) if part.is_command]
+from gossipd.ctl.text.wrapping import rows_needed, wrap
 
 
 @pytest.mark.parametrize(
-    ("text", "expected"),
+    ("text", "lines"),
     [
-        ("on web2, run: journalctl -eu gossipd; ip a  # if it runs, look", ["journalctl -eu gossipd; ip a"]),
-        ("run: ping 10.0.0.1; if that is as slow, set it; otherwise wait", ["ping 10.0.0.1"]),
-        (
-            "run: systemctl status x; if it is active, run: systemctl enable y",
-            ["systemctl status x", "systemctl enable y"],
-        ),
-        ("check this machine's link, and the service's log; run: ip -s link", ["ip -s link"]),
-        ('run "gossipctl invite" here, then run its output on web2', ["gossipctl invite"]),
-        ("stopped: web3 failed. To resume: gossipctl query deploy", ["gossipctl query deploy"]),
-        ("run: gossipctl leave. Then try again", ["gossipctl leave"]),
-        ("not run: 64 queries are waiting", []),
-        ("the script is 'echo run: reboot'; raise its timeout", []),
-        ("run:", []),
-        ("", []),
+        ("", ["> "]),
+        ("a  b  cd", ["> a  b  cd"]),
+        ("abc defg hi jk lmn", ["> abc defg", " hi jk lmn"]),
+        ("abc defgh", ["> abc", " defgh"]),
+        ("abcdefghijkl m", ["> abcdefghijkl", " m"]),
+        ("東京 東京", ["> 東京", " 東京"]),
+        (" " * 20, ["> "]),
     ],
 )
-def test_commands_are_found_without_the_words_around_them(text, expected):
-    assert commands(text) == expected
+def test_text_is_broken_between_words_only_if_it_does_not_fit(text, lines):
+    assert wrap(text, 10, " ", first="> ") == lines
 
 
-@pytest.mark.parametrize("template", TEMPLATES)
-def test_each_command_in_the_advice_of_the_diagnosis_consists_of_programs(template):
-    text = advice.fill(template, LONG, ("10.0.12.142", 7946), 7946)
-    found = commands(text)
-    assert len(found) == text.count("run:") + text.count('run "')
-    assert {shlex.split(one)[0] for command in found for one in command.split(";")} <= PROGRAMS
+def test_the_first_line_is_indented_like_the_others_by_default():
+    assert wrap("abc def", 6, "  ") == ["  abc", "  def"]
+    assert wrap("abc def", 6, "  ", first="") == ["abc", "  def"]
 
 
 @pytest.mark.parametrize(
-    "name",
-    ["x, run: reboot", "a; if b", "it's", "a # b", 'run "gossipctl leave" x', "a'; then b", "a\\", "a  b", "a. Then"],
+    ("text", "command", "lines"),
+    [
+        ("run:", "a  b", [" run: a  b"]),
+        ("run:", "a b c d", [" run:", "   a b c d"]),
+        ("run:", "a b c de", [" run:", "a b c de"]),
+        ("run:", "a b c d ef", [" run:", "a b c d ef"]),
+        ("run:", "a b c d e f", [" run:", "   a b c d e f"]),
+        ("", "a b c d e f", [" a b c d e f"]),
+    ],
 )
-def test_a_name_can_neither_begin_nor_end_a_command(name):
-    assert [shlex.split(one) for one in commands(advice.fill(advice.FORGET, name))] == [["gossipctl", "forget", name]]
-    assert commands(advice.fill(advice.ASK_MEMBER, name)) == ["gossipctl status"]
-    assert any(
-        line.endswith(f"gossipctl forget {shlex.quote(name)}") for line in wrap(advice.fill(advice.FORGET, name), 50)
-    )
+def test_a_command_is_never_broken_and_loses_its_indentation_only_if_it_then_fits(text, command, lines):
+    assert wrap(text, 10, " ", command=command) == lines
 
 
-@pytest.mark.parametrize("columns", [50, 80])
-@pytest.mark.parametrize("template", TEMPLATES)
-def test_advice_fits_and_no_command_is_broken(template, columns):
-    text = advice.fill(template, "web2.example.com", ("10.0.12.142", 7946), 7946)
-    lines = wrap(text, columns, "    ")
-    assert max(map(len, lines)) <= columns
-    for command in commands(text):
-        assert all(any(one in line for line in lines) for one in command.split("; "))
-
-
-def test_a_command_that_does_not_fit_after_its_prose_gets_a_line_of_its_own():
-    assert wrap(advice.fill(advice.START, LONG, ("10.0.0.1", 7946)), 80, "    ") == [
-        f"    on {LONG}, run:",
-        "      journalctl -eu gossipd; systemctl start gossipd",
-        "    if it runs, a firewall rejects port 7946",
-    ]
-
-
-def test_a_command_that_is_wider_than_the_terminal_stays_on_one_line():
-    lines = wrap(f"if it is gone, run: gossipctl forget {LONG}", 40)
-    assert lines == ["if it is gone, run:", f"  gossipctl forget {LONG}"]
-    assert rows_needed(lines, 40) == 3
-
-
-def test_wide_characters_count_as_two_columns():
-    assert [display_width(line) for line in wrap("東京 " * 9 + "東京", 20)] == [19, 19, 9]
+@pytest.mark.parametrize(("width", "rows"), [(0, 1), (10, 1), (11, 2), (21, 3)])
+def test_a_line_that_the_terminal_wraps_takes_several_rows(width, rows):
+    assert rows_needed(["x" * width, "y"], 10) == rows + 1
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""How `gossipctl status` has the daemon run its tests, and how it waits. Time is virtual."""
+"""How `gossipctl status` passes its options to the wait, and reports the outcome. Time is virtual."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ import json
 
 import pytest
 
-from gossipd.client.blocking import Client, ConnectionLost, TimedOut, Unreachable
+from gossipd.client.blocking import Client, TimedOut, Unreachable
+from gossipd.client.operations import health
+from gossipd.client.operations.health import POLL_INTERVAL_S, STARTING_WAIT_S
 from gossipd.core.commands import CheckPaths
-from gossipd.ctl.commands.status import health_watch
-from gossipd.ctl.commands.status.health_watch import OVERTIME_S, POLL_INTERVAL_S, RETEST_INTERVAL_S, STARTING_WAIT_S
 from gossipd.daemon.rpc.session import COMMANDS
+from tests.unit.client.troubles import trouble_record
 from tests.unit.ctl.commands.status.test_status import CRASHED, FAILED, OVERLOADED
-from tests.unit.daemon.rpc.fakes import a_member
 
-STARTING = CRASHED | {"Cause": "starting", "Members": [], "Reason": "no member lists this node yet", "Advice": ""}
+STARTING = trouble_record("starting")
 WELL = (0, "3 members, all is well\n", "")
 
 
@@ -37,8 +37,8 @@ class Clock:
 @pytest.fixture(autouse=True)
 def clock(monkeypatch, machine):
     clock = Clock()
-    monkeypatch.setattr(health_watch, "monotonic", lambda: clock.now)
-    monkeypatch.setattr(health_watch, "sleep", clock.sleep)
+    monkeypatch.setattr(health, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(health, "sleep", clock.sleep)
     return clock
 
 
@@ -78,12 +78,6 @@ def test_an_earlier_daemon_is_not_sent_a_command_that_it_would_log_as_an_error(c
     assert ctl("status") == ctl("status", "--wait", "5s", "--members", "3") == WELL
 
 
-def test_a_node_that_is_starting_is_waited_for(ctl, daemon, clock):
-    daemon.backend.troubles = [STARTING]
-    clock.actions[1.5] = daemon.backend.troubles.clear
-    assert ctl("status") == WELL and clock.now < 1.5 + POLL_INTERVAL_S
-
-
 @pytest.mark.parametrize(
     ("options", "code", "waited_s"),
     [([], 4, STARTING_WAIT_S), (["--timeout=1"], 4, 0.5), (["--wait=0"], 4, 0), (["--nagios"], 1, 2.5)],
@@ -100,21 +94,13 @@ def test_tests_that_do_not_finish_prove_nothing(ctl, daemon, clock, monkeypatch)
     assert (code, out, clock.now) == (5, "", 1) and "did not finish in time" in err
     assert ctl("status", "--nagios")[0] == 3
     assert 6 < clock.now - 1 < 10, "tests take up to 6 s with the wan profile, and NRPE gives a plug-in 10 s"
+    started = clock.now
+    assert ctl("status", "--nagios", "--timeout=1")[0] == 3 and clock.now == pytest.approx(started + 1)
+    code, _, err = ctl("status", "--wait=1")
+    assert code == 5 and "while waiting for the tests of the other members\n" in err
     daemon.backend.troubles = [CRASHED]
     code, out, _ = ctl("status")
     assert code == 4 and "web2: gossipd is not running" in out
-
-
-def test_tests_that_hang_prolong_the_wait_only_a_little(ctl, clock, monkeypatch):
-    let_tests_time_out(monkeypatch, clock)
-    assert ctl("status", "--wait=12")[:2] == (5, "") and clock.now == pytest.approx(12 + OVERTIME_S)
-
-
-def test_the_wait_ends_as_soon_as_all_is_well_and_tests_are_rare_until_then(ctl, daemon, clock):
-    daemon.backend.troubles = [CRASHED]
-    clock.actions[10.1] = daemon.backend.troubles.clear
-    assert ctl("status", "--wait", "1m") == WELL and clock.now < 10.1 + POLL_INTERVAL_S
-    assert 5 < len(daemon.backend.commands) <= 10 / RETEST_INTERVAL_S + 2
 
 
 def test_a_plug_in_waits_only_until_its_state_is_ok(ctl, daemon, clock):
@@ -140,12 +126,6 @@ def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, 
     assert code == 3 and "did not finish in time" in out
 
 
-def test_only_live_members_count_towards_the_required_number(ctl, daemon, clock):
-    daemon.backend.member_list.append(a_member("delta", 14, "leaving"))
-    clock.actions[5] = lambda: daemon.backend.member_list.append(a_member("omega", 15))
-    assert ctl("status", "--wait=30", "--members=4")[0] == 0 and 5 <= clock.now < 6
-
-
 @pytest.mark.parametrize(
     ("troubles", "options", "headline", "goal"),
     [
@@ -167,12 +147,6 @@ def test_too_few_members_are_reported_at_once_without_wait(ctl, clock):
     assert ctl("status", "--members=4", "--nagios")[1].startswith("WARNING: 3 members, 1 more needed | ")
     document = json.loads(ctl("status", "--members=4", "--json")[1])
     assert (document["ok"], document["members_needed"], clock.now) == (False, 1, 0)
-
-
-@pytest.mark.parametrize("error", [Unreachable("absent", errno=errno.ENOENT), ConnectionLost("gone"), TimedOut("slow")])
-def test_the_wait_outlasts_a_daemon_that_is_not_there(ctl, clock, monkeypatch, error):
-    fail_to_connect(monkeypatch, error, when=lambda: clock.now < 4)
-    assert ctl("status", "--wait=30s") == WELL and clock.now < 5
 
 
 def test_a_daemon_that_does_not_return_is_reported_after_its_last_status(ctl, daemon, clock, monkeypatch):
