@@ -189,11 +189,18 @@ def _describe(troubles: Sequence[TroubleLike], member_count: int, is_incident: b
         reason = _common_reason(typical)
     else:
         reason = typical.plural_reason if member_count > len(typical.members) else typical.reason
-    advice = [AdvicePart(*part) for part in typical.advice_parts]
     names_one_of_several = bool(typical.advice_member) and member_count > 1
-    if advice and (names_one_of_several or any(one.advice_parts != typical.advice_parts for one in troubles)):
-        advice[0] = AdvicePart(f"for example, {advice[0].text}")
-    return typical.cause, reason, tuple(advice)
+    if names_one_of_several or any(trouble.advice_parts != typical.advice_parts for trouble in troubles):
+        return typical.cause, reason, as_example(typical.advice_parts)
+    return typical.cause, reason, tuple(AdvicePart(*part) for part in typical.advice_parts)
+
+
+def as_example(parts: Sequence[tuple[str, bool]]) -> Advice:
+    """Return the advice for one member, marked as an example for others. Empty advice stays empty."""
+    if not parts:
+        return ()
+    first, *rest = (AdvicePart(*part) for part in parts)
+    return first._replace(text=f"for example, {first.text}"), *rest
 
 
 def _forget_advice(cause: str, names: list[str], age_s: float, failed_s: Mapping[str, float]) -> Advice:

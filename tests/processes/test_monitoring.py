@@ -92,8 +92,8 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
             {"gossipd_members": "3x20", "gossipd_members_failed": "1x20", 'gossipd_troubles{cause="crash"}': "1x20"},
             ["GossipdMembersFailed"],
         ),
-        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="isolated"}': "1x20"}, ["GossipdIsolated"]),
-        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
+        ({"gossipd_cut_off": "1x20", 'gossipd_troubles{cause="own firewall"}': "1x20"}, ["GossipdIsolated"]),
+        ({"gossipd_cut_off": "0x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="handler"}': "1x20"}, ["GossipdHandler"]),
         ({instances("up"): "1x20", instances("down"): "0x20", 'gossipd_troubles{cause="drained"}': "1x20"}, []),
         (

@@ -82,11 +82,14 @@ class HealthUnknown(GossipdError):
         self.last_report = last_report
 
     @property
+    def is_daemon_absent(self) -> bool:
+        """True if the daemon could not be reached, for a reason other than a lack of permission."""
+        return isinstance(self.error, Unreachable) and self.error.errno != EACCES
+
+    @property
     def may_be_temporary(self) -> bool:
         """True if a daemon that is starting or restarting can cause the error."""
-        if isinstance(self.error, Unreachable):
-            return self.error.errno != EACCES
-        return isinstance(self.error, ConnectionLost | TimedOut)
+        return self.is_daemon_absent or isinstance(self.error, ConnectionLost | TimedOut)
 
 
 def wait_for_health(

@@ -206,6 +206,11 @@ def test_advice_that_names_one_of_several_members_is_marked_as_an_example(cluste
     assert advice_of(groups(cluster)[0]) == [expected]
 
 
+def test_no_advice_is_no_example(cluster):
+    cluster.add("drained", ["a", "b"], example="a")
+    assert groups(cluster)[0].advice == []
+
+
 @pytest.mark.parametrize(
     ("ages", "expected"),
     [

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from errno import EACCES
 from functools import partial
 from time import time
 
-from gossipd.client.blocking import ClientError, TimedOut, Unreachable
+from gossipd.client.blocking import TimedOut
 from gossipd.client.calls import parse_address
 from gossipd.client.operations.health import HealthUnknown, Report, wait_for_health, with_members
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -110,8 +109,8 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
             _print_status(unknown.last_report, arguments)
         if unknown.may_be_temporary:
             wait.warn_of_timeout()
-        if explanation := _diagnose_daemon(unknown.error, arguments)[1]:
-            warn(explanation)
+        if failure := _local_failure(unknown, arguments):
+            warn(failure.text, failure.command)
         raise unknown.error from None
     if report.is_well or report.has_trouble:
         _print_status(with_members(report, wait.connect, timeout_s), arguments)
@@ -142,26 +141,25 @@ def _report_to_nagios(arguments: Arguments, wait: _Wait, thresholds: Thresholds)
             test_extra_s=0.0 if arguments.text("timeout") else NAGIOS_TEST_EXTRA_S,
         )
     except HealthUnknown as unknown:
-        is_down, explanation = _diagnose_daemon(unknown.error, arguments)
-        return nagios.write_line(Level.CRITICAL if is_down else Level.UNKNOWN, printable(explanation or str(unknown)))
+        failure = _local_failure(unknown, arguments)
+        level = Level.CRITICAL if failure or unknown.is_daemon_absent else Level.UNKNOWN
+        return nagios.write_line(level, printable(str(failure or unknown)))
     level = nagios.level_of(report, thresholds)
     if level is Level.OK and not report.is_tested:
         return nagios.write_line(Level.UNKNOWN, UNTESTED)
     return nagios.write_line(level, nagios.describe(report, time()), nagios.performance_data(report, thresholds))
 
 
-def _diagnose_daemon(error: ClientError, arguments: Arguments) -> tuple[bool, str]:
-    """Return whether a failed request means that the daemon is down, and for a local one that is, an explanation."""
-    is_unreachable = isinstance(error, Unreachable) and error.errno != EACCES
+def _local_failure(unknown: HealthUnknown, arguments: Arguments) -> CommandFailed | None:
+    """Return an explanation if the daemon runs on this machine and is down, and otherwise None."""
     # A failing service can also cause a timeout, because systemd keeps its socket open between restarts.
-    if (is_unreachable or isinstance(error, TimedOut)) and is_local_daemon(arguments):
-        from gossipd.ctl.service_failure import describe_service_failure
+    if not is_local_daemon(arguments) or not (unknown.is_daemon_absent or isinstance(unknown.error, TimedOut)):
+        return None
+    from gossipd.ctl.service_failure import service_failure
 
-        if explanation := describe_service_failure():
-            return True, explanation
-        if is_unreachable:
-            return True, "gossipd is not running"
-    return is_unreachable, ""
+    if failure := service_failure():
+        return failure
+    return CommandFailed(Exit.UNREACHABLE, "gossipd is not running") if unknown.is_daemon_absent else None
 
 
 # The web page still imports these.

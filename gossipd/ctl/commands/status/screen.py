@@ -26,7 +26,7 @@ THIS_MACHINE = "this machine"
 INDENT = "    "
 PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long lists of names are broken.
 NAMES_IN_TITLE_MAX = 3  # Up to this many members are named in the title, if it then fits on a line.
-NAME_LINES_MAX = 2  # If the rows are limited, the names of a group fill at most this many lines.
+NAME_LINES_MAX = 3  # If the rows are limited, the names of a group fill at most this many lines.
 REASONS_MAX = 3  # If the rows are limited, a group with more troubles does not list the reason of each.
 ADD_ALL = advise("to see everything, add --all")
 

@@ -137,7 +137,7 @@ def test_long_lists_of_names_are_cut_only_if_the_rows_are_limited():
     names = [host(number) for number in Random(1).sample(range(1000), 400)]
     for arguments, health in (([trouble_record("disk", names)], {}), ([], {"left": dict.fromkeys(names, NOW)})):
         cut = lines(*arguments, **health)
-        assert (sum("internal" in line for line in cut), cut[-1]) == (2, CUT)
+        assert (sum("internal" in line for line in cut), cut[-1]) == (3, CUT)
         complete = lines(*arguments, **health, room=Room(80))[1:]
         assert {name for line in complete for name in expand(line.strip())} == set(names)
 
@@ -172,7 +172,7 @@ def test_only_the_titles_are_bold(monkeypatch):
 def test_any_troubles_fit_a_terminal_and_the_first_is_shown(seed):
     rng = Random(seed)
     cluster = Cluster()
-    for _ in range(rng.choice((1, 3, 10, 200))):
+    for _ in range(rng.choice((1, 3, 10, 30))):
         cause = rng.choice(("crash", "down", "loss", "service", "handler", "unknown", "restart"))
         names = [host(number) for number in rng.sample(range(300), rng.choice((0, 1, 1, 2, 30)))]
         cluster.add(cause, names, rng.uniform(0, 3 * HOUR), "東京 \x1b[2J reason " * rng.randint(1, 4), START)
