@@ -25,7 +25,9 @@ def status_json(report: Report, now: float = 0.0) -> dict[str, object]:
         "members_needed": report.members_needed,
         "ok": not report.has_trouble,
         "troubles": [trouble_json(trouble) for trouble in troubles],
-        "groups": [_group_json(group, positions) for group in group_troubles(health.troubles, report.members, now or time())],
+        "groups": [
+            _group_json(group, positions) for group in group_troubles(health.troubles, report.members, now or time())
+        ],
         "left": [{"name": name, "since": rfc3339(since)} for name, since in sorted(health.left.items())],
     }
 
