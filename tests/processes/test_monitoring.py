@@ -66,6 +66,7 @@ def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
         assert done.stdout == "OK: 1 member, all is well | members=1 failed=0;0;2 troubles=0;0\n"
 
 
+@pytest.mark.slow
 def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     metrics = plug_in("/usr/bin/gossipctl", "metrics").stdout
     promtool("check", "metrics", text=metrics)
@@ -110,6 +111,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
         ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
     ],
 )
+@pytest.mark.slow
 def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
     (tmp_path / "rules").write_text(FILES[RULES])
     names = re.findall(r"alert: (\w+)", FILES[RULES])
@@ -145,6 +147,7 @@ def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
     assert "SUCCESS" in promtool("test", "rules", str(tmp_path / "test"))
 
 
+@pytest.mark.slow
 def test_a_web_hook_gets_the_reason_unchanged(tmp_path):
     need_program("jq", WHAT)
     page = (ROOT / "docs/monitoring.md").read_text()

@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.support.jsondocs import schema_problems
 from tests.support.processes import wait_until
+
+pytestmark = pytest.mark.slow
 
 TESTS = ["ping", "loss", "delay", "size", "tcp", "listed", "incoming udp", "incoming tcp"]
 

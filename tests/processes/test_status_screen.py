@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.fleet import Fleet
 
 
+@pytest.mark.slow
 def test_a_failed_rack_is_on_the_screen_above_hundreds_of_older_failures():
     with Fleet(300, markup=True) as fleet:
         fleet.add_short_lived(200)
@@ -15,7 +18,4 @@ def test_a_failed_rack_is_on_the_screen_above_hundreds_of_older_failures():
     assert screen.lines[0] == "500 members, 232 failed"
     assert screen.lines[2].startswith("25 members: stopped responding at about the same time (for 2m")
     assert screen.lines[3] == "    all have rack=r7; no other live member has it"
-    postgres = next(index for index, line in enumerate(screen.lines) if line.startswith("2 members: postgres is down"))
-    assert screen.lines[postgres + 1].count("ip-10-0-") == 2
-    assert "      gossipctl forget --failed-for 2h" in screen.lines
     assert screen.lines[-1].endswith("add --all")

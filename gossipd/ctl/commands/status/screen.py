@@ -114,8 +114,7 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
     duration = _duration(group, now)
     who = _names_for_title(group.members, f": {reason} {duration}".rstrip(), columns)
     noun = "host" if group.cause == TroubleCause.STRANGER else "member"
-    # The duration is kept whole in the same way as a command.
-    title = wrap(f"{who or pluralize(len(group.members), noun)}: {reason}", columns, INDENT, "", command=duration)
+    title = _title_lines(f"{who or pluralize(len(group.members), noun)}: {reason}", duration, columns)
     body = [line for tag in group.shared_tags for line in wrap(tag.describe(len(group.members)), columns, INDENT)]
 
     reasons = _own_reasons(group)
@@ -140,6 +139,16 @@ def _left_paragraph(left: Mapping[str, float], now: float, room: Room) -> _Parag
         return _Paragraph("left", [], wrap(who + rest, room.columns), is_cut=False)
     lines, is_cut = _name_lines(names, room)
     return _Paragraph("left", [], wrap(f"{len(names)} members{rest}", room.columns) + lines, is_cut)
+
+
+def _title_lines(text: str, duration: str, columns: int) -> list[str]:
+    """Return the wrapped `text`, followed by the `duration` in one piece."""
+    *lines, last = wrap(text, columns, INDENT, first="")
+    if not duration:
+        return [*lines, last]
+    if display_width(f"{last} {duration}") <= columns:
+        return [*lines, f"{last} {duration}"]
+    return [*lines, last, INDENT + duration]
 
 
 def _names_for_title(names: list[str], rest: str, columns: int) -> str:

@@ -115,6 +115,11 @@ def test_a_title_names_one_member_or_a_few_that_fit(names, expected):
     assert lines(trouble_record("disk", names)) == expected
 
 
+@pytest.mark.parametrize(("columns", "expected"), [(16, ["a: disk (for 5s)"]), (15, ["a: disk", "    (for 5s)"])])
+def test_the_duration_is_not_broken(columns, expected):
+    assert lines(trouble_record("disk", ["a"], 5), room=Room(columns))[-len(expected) :] == expected
+
+
 def test_reasons_that_differ_are_listed_in_place_of_the_names_unless_they_are_too_many():
     records = [trouble_record("loss", [name], 0, f"{number}% loss") for number, name in enumerate("abcd")]
     reasons = [f"    {name}: {number}% loss" for number, name in enumerate("abcd")]
