@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.names import brief_names
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit
 from gossipd.model.ranges import RangeError, names_for
 
@@ -16,7 +16,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-SUGGESTION_LINES_MAX = 3
+SUGGESTION_WIDTH_MAX = 200  # further names are only counted
 GUESSED_NAMES_MAX = 3  # only so many unknown names are compared with every member, which is slow
 CLOSE_CANDIDATES_MAX = 100  # how many members difflib compares with a name; it would take seconds for 10,000
 CLOSEST_NAMES_MAX = 5  # how many of the most similar names are examined for a typing error
@@ -72,13 +72,13 @@ def suggest_members(unknown: Iterable[str], known: Collection[str]) -> str:
     groups = [group for group in (same, similar - same) if group]
     if not groups:
         return ""
-    lines_max = SUGGESTION_LINES_MAX - (len(groups) - 1)
-    return f"; did you mean {' or '.join(_describe(group, lines_max) for group in groups)}?"
+    width = SUGGESTION_WIDTH_MAX // len(groups)
+    return f"; did you mean {' or '.join(_describe(group, width) for group in groups)}?"
 
 
-def _describe(names: set[str], lines_max: int) -> str:
+def _describe(names: set[str], width: int) -> str:
     """Return one name in quotes, or several as ranges."""
-    return repr(min(names)) if len(names) == 1 else brief_names(names, lines_max)
+    return repr(min(names)) if len(names) == 1 else names_in_sentence(names, width)
 
 
 class _Members:

@@ -72,10 +72,10 @@ TEXTS = {
             "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
             "The status alive also matches members that are suspect. With a single NAME, the command also shows "
             "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
-            "Exit status 4: only some of the NAMEs match. On a terminal, each member takes one line: long names lose "
-            "what they share, the tags that tell members apart are preferred, and a last line says what was cut. If "
-            "the list is taller than the screen, the latest failures come last, or first with --watch. In a pipe, "
-            "nothing is cut or moved."
+            "Exit status 4: only some of the NAMEs match. On a terminal, each member takes one line: names lose their "
+            "domains, the tags are cut after those that explain the latest failures and the usual ones, such as role "
+            "and rack, and a last line says what was cut. If the list is taller than the screen, the latest failures "
+            "come last, or first with --watch. In a pipe, nothing is cut or moved."
         ),
         examples=(
             ("gossipctl members", "list all members, sorted by name"),

@@ -40,8 +40,8 @@ GLOBAL_OPTIONS = (
     Option("--rpc-auth", "KEY", "authentication key of the daemon", may_be_empty=True),
     Option(
         "--timeout",
-        "SECONDS",
-        "how long to wait for the daemon's reply; default 10, or 60 for commands that change the cluster",
+        "DURATION",
+        "how long to wait for the daemon's reply; default 10s, or 60s for commands that change the cluster",
         may_be_empty=True,
     ),
     Option("-h --help", "", "show help and exit", FLAG),
@@ -54,7 +54,7 @@ _QUERY_OPTIONS = (
         "--node", "NAME", "select only this member, or a range such as 'web[1-3],db1'; repeatable", LIST, hint=MEMBERS
     ),
     Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
-    Option("--timeout", "SECONDS", "time limit of the query; by default it lasts as long as handlers run"),
+    Option("--timeout", "DURATION", "time limit of the query; by default it lasts as long as handlers run"),
     Option(
         "--batch", "N", "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed"
     ),
@@ -235,7 +235,7 @@ COMMANDS = {
         Command(
             "accept",
             "join a cluster with an invitation from gossipctl invite",
-            module="invite.command",
+            module="invite.accept",
             arguments="LINE|-",
             min_arguments=1,
             max_arguments=ANY_NUMBER,
@@ -285,8 +285,8 @@ COMMANDS = {
             options=(
                 Option(
                     "--wait",
-                    "SECONDS",
-                    "time to wait for responses to a new mDNS query; default 1; 0 sends no query",
+                    "DURATION",
+                    "time to wait for responses to a new mDNS query; default 1s; 0 sends no query",
                     may_be_empty=True,
                 ),
                 _output_option(TABLE, JSON),

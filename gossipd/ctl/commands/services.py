@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import Member
+from gossipd.client.daemon_state import DaemonState
 from gossipd.client.services import ServiceInstance, list_instances
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.service_names import suggest_service
-from gossipd.ctl.text.names import describe_names, list_names
+from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn, wrap_prose
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import (
@@ -17,10 +18,10 @@ from gossipd.ctl.text.tables import (
     WHOLE,
     count_states,
     is_taller_than_screen,
-    natural_order,
     table,
 )
 from gossipd.ctl.text.terminal import terminal_size
+from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import ServiceState, describe_reason
 from gossipd.text import format_duration, printable
 
@@ -32,17 +33,19 @@ COUNTED_SERVICES_MAX = 6  # up to so many services get a line of counts each
 def run(arguments: Arguments) -> int:
     """List the instances of the named services, or of all, and return the exit status."""
     with connect(arguments) as client, Progress(lambda: "waiting for the member list"):
-        stats = client.stats()  # first, so that a list that it calls complete is not older than that verdict
+        state = DaemonState(client.stats())  # first, so that a list that it calls complete is not older than it
         members = client.members()
     instances = list_instances(members, arguments.words)
     unknown = sorted(set(arguments.words) - {instance.name for instance in instances})
     arguments.check_names(unknown)
-    doubt = _doubt_about_list(stats, members)
+    doubt = _doubt_about_list(state, members)
     quoted = ", ".join(map(repr, unknown))
     if doubt and not instances:
         subject = f"a service named {quoted}" if unknown else "any service"
-        advice = _hint(unknown, members) or "; for the reason, run: gossipctl status"
-        raise CommandFailed(Exit.ERROR, f"cannot tell whether there is {subject}: {doubt}{advice}")
+        error = f"cannot tell whether there is {subject}: {doubt}"
+        if hint := _hint(unknown, members):
+            raise CommandFailed(Exit.ERROR, error + hint)
+        raise CommandFailed(Exit.ERROR, f"{error}; for the reason, run:", "gossipctl status")
     show(
         arguments,
         {"services": [instance_json(instance) for instance in instances]},
@@ -53,24 +56,23 @@ def run(arguments: Arguments) -> int:
         warn(f"{doubt}; the list may be incomplete or out of date")
     scope = " on this node, which is the only member" if len(members) == 1 else ""
     if unknown:
-        verdict = "this node knows no service named" if doubt else "no service is named"
-        warn(f"{verdict} {quoted}{scope}{_hint(unknown, members)}")
+        error = "this node knows no service named" if doubt else "no service is named"
+        warn(f"{error} {quoted}{scope}{_hint(unknown, members)}")
         return Exit.PARTIAL if instances else Exit.NO_MATCH
     if not instances:
-        warn(f"there are no services{scope}; to add one, see [[service]] in: man gossipd.toml")
+        warn(f"there are no services{scope}; to add one, see [[service]] in:", "man gossipd.toml")
         return Exit.NO_MATCH
     return Exit.OK
 
 
-def _doubt_about_list(stats: dict[str, dict[str, str]], members: list[Member]) -> str:
+def _doubt_about_list(state: DaemonState, members: list[Member]) -> str:
     """Return why the daemon's member list may lack services or have outdated ones, or "" if there is no such reason."""
-    own = stats.get("gossipd")
-    if own is None:  # Serf's agent reports nothing about its list
-        statuses = [member.status for member in members if member.name != stats["agent"]["name"]]
+    if not state.is_gossipd:  # Serf's agent reports nothing about its list
+        statuses = [member.status for member in members if member.name != state.name]
         return "this node reaches no other member" if "failed" in statuses and "alive" not in statuses else ""
-    if isolated_s := own.get("isolated_s"):
-        return f"this node is isolated, and no member has responded for {format_duration(int(isolated_s))}"
-    if "files_wait_until" in own or "adding_members" in own:
+    if state.isolated_s is not None:
+        return f"this node is isolated, and no member has responded for {format_duration(state.isolated_s)}"
+    if state.files_wait_until or state.is_adding_members:
         return "this node has not found all of its cluster yet"
     return ""
 
@@ -91,7 +93,7 @@ def _format_table(instances: list[ServiceInstance], members: list[Member], argum
         return ""
     footer = ""
     if size := terminal_size():
-        instances = sorted(instances, key=lambda one: (one.name, natural_order(one.member)))
+        instances = sorted(instances, key=lambda one: (one.name, name_order(one.member)))
         if is_taller_than_screen(len(instances)):
             footer = _count_instances(instances, size[0])
             instances.sort(key=lambda one: STATES.index(one.state))
@@ -125,7 +127,7 @@ def _explain_fallback(instances: list[ServiceInstance]) -> None:
     up = {instance.name for instance in instances if instance.state == ServiceState.UP}
     for name, members in fallback.items():
         cause = f"most members with {name} have failed together" if name in up else f"no instance of {name} is up"
-        warn(f"{cause}, so clients may still be sent to: {describe_names(members, list_names(members))}")
+        warn(f"{cause}, so clients may still be sent to: {names_in_sentence(members)}")
 
 
 def instance_json(instance: ServiceInstance) -> dict[str, object]:

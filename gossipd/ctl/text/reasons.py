@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from gossipd.model import failure_reasons
-from gossipd.model.failure_reasons import shows_daemon_ended as shows_daemon_ended
 
 _GISTS = {
     failure_reasons.KEY_MISMATCH: "key mismatch",

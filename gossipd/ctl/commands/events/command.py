@@ -8,10 +8,12 @@ from itertools import islice
 from time import localtime, monotonic, strftime, time
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Event, Member
+from gossipd.client.operations.reconnection import reconnect
+from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
-from gossipd.ctl.commands.events.lines import KIND_WIDTH, Bursts, Change
+from gossipd.ctl.commands.events.lines import KIND_WIDTH, Change, ChangeFormatter, journal_change
 from gossipd.ctl.commands.members.command import member_json, tags_text
-from gossipd.ctl.connection import connect, is_local_daemon, reconnect
+from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors_wanted, json_line, rfc3339, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
@@ -31,8 +33,8 @@ TIME_FORMAT = "%H:%M:%S"
 DETAILS_ARE_CUT = "details are cut"
 
 # On a terminal, an event that needs several lines waits for others like it, so that they can be written together.
-BURST_QUIET_S = 1.5  # it waits until no event has arrived for this long,
-BURST_DELAY_MAX_S = 4.0  # but no longer than this
+QUIET_S = 1.5  # it waits until no event has arrived for this long,
+DELAY_MAX_S = 4.0  # but no longer than this
 WAITING_EVENTS_MAX = 1000  # with so many events unwritten, the connection is not read any further
 
 # How long to retry when the connection is lost. This can be short, as systemd keeps the socket open during a restart.
@@ -53,7 +55,7 @@ def run(arguments: Arguments) -> int:
     try:
         events = islice(_follow_events(arguments), limit)
         if terminal_size() and not arguments.json:
-            _show_in_bursts(events, arguments)
+            _show_on_terminal(events, arguments)
             return Exit.OK
         for event in events:
             sys.stdout.write(json_line(event_json(event)) if arguments.json else _format_event(event, use_color))
@@ -65,17 +67,17 @@ def run(arguments: Arguments) -> int:
     return Exit.OK
 
 
-def _show_in_bursts(events: Iterator[Event], arguments: Arguments) -> None:
+def _show_on_terminal(events: Iterator[Event], arguments: Arguments) -> None:
     """Print the events on a terminal. Member events whose lines do not fit are delayed briefly, and combined."""
     from queue import Empty
 
     arrivals = _read_in_background(events)
-    bursts = Bursts(TIME_FORMAT)
+    formatter = ChangeFormatter(TIME_FORMAT)
     has_explained = False
 
     def write(text: str) -> None:
         nonlocal has_explained
-        if bursts.has_cut and not has_explained:
+        if formatter.has_cut and not has_explained:
             has_explained = True
             text += note_on_cuts(DETAILS_ARE_CUT, _width(), arguments)
         sys.stdout.write(text)
@@ -84,26 +86,26 @@ def _show_in_bursts(events: Iterator[Event], arguments: Arguments) -> None:
     try:
         while True:
             wait_s = None
-            if bursts.pending:
-                wait_s = min(BURST_QUIET_S, bursts.pending[0].moment + BURST_DELAY_MAX_S - time())
-                if wait_s <= 0 or bursts.fit(bursts.pending, _width()):
-                    write(bursts.flush(_width()))
+            if formatter.pending:
+                wait_s = min(QUIET_S, formatter.pending[0].moment + DELAY_MAX_S - time())
+                if wait_s <= 0 or formatter.fit(formatter.pending, _width()):
+                    write(formatter.flush(_width()))
                     continue
             try:
                 event = arrivals.get(timeout=wait_s)
             except Empty:
-                write(bursts.flush(_width()))
+                write(formatter.flush(_width()))
                 continue
             if event is None:
                 return
             if isinstance(event, Exception):
                 raise event
             if event.members:
-                write("".join(bursts.add(_as_change(event.kind, member), _width()) for member in event.members))
+                write("".join(formatter.add(_as_change(event.kind, member), _width()) for member in event.members))
             else:
-                write(bursts.flush(_width()) + _format_event(event, colors_wanted(), _width()))
+                write(formatter.flush(_width()) + _format_event(event, colors_wanted(), _width()))
     finally:
-        write(bursts.flush(_width()))
+        write(formatter.flush(_width()))
 
 
 def _read_in_background(events: Iterator[Event]) -> Queue[Event | Exception | None]:
@@ -161,8 +163,6 @@ def _tag_changes(before: dict[str, str], after: dict[str, str]) -> list[str]:
 
 def _show_past_events(arguments: Arguments, limit: int | None) -> int:
     """Print the journal's events since --since, at most `limit` unless that is None, and return the exit status."""
-    from gossipd.ctl import journal
-
     if not is_local_daemon(arguments):
         raise UsageError(
             "option --since reads the journal of this machine: it cannot be combined with --rpc-addr or GOSSIPCTL_RPC"
@@ -177,14 +177,14 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
         raise ClientError(journal.NO_ACCESS)
     count = 0
     size = None if arguments.json else terminal_size()
-    bursts = Bursts(journal.TIME_FORMAT)
+    formatter = ChangeFormatter(journal.TIME_FORMAT)
     try:
         since = journal.since_option(journal.with_year(arguments.text("since"), time()))
         for change in journal.read_events(since, journal.daemon_match(arguments), kinds=kinds):
             if count == limit:
                 break
             if size:
-                sys.stdout.write(bursts.add(journal.as_change(*change), size[0]))
+                sys.stdout.write(formatter.add(journal_change(*change), size[0]))
             elif arguments.json:
                 sys.stdout.write(json_line(journal.change_json(*change)))
             else:
@@ -196,8 +196,8 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
         return Exit.ERROR  # journalctl has printed its own error message
     finally:
         if size:
-            sys.stdout.write(bursts.flush(size[0]))
-            sys.stdout.write(note_on_cuts(DETAILS_ARE_CUT if bursts.has_cut else "", size[0], arguments))
+            sys.stdout.write(formatter.flush(size[0]))
+            sys.stdout.write(note_on_cuts(DETAILS_ARE_CUT if formatter.has_cut else "", size[0], arguments))
     if not count:
         warn(
             journal.future_warning(arguments.text("since"), time())
@@ -220,7 +220,9 @@ def _follow_events(arguments: Arguments) -> Iterator[Event]:
             short_connections = short_connections + 1 if monotonic() < connected_at + SHORT_CONNECTION_S else 0
             if short_connections > SHORT_CONNECTIONS_MAX:
                 raise
-            reconnected = reconnect(arguments, RECONNECT_TIMEOUT_S, lambda client: _subscribe(client, arguments))
+            reconnected = reconnect(
+                lambda: connect(arguments), RECONNECT_TIMEOUT_S, lambda client: _subscribe(client, arguments)
+            )
             if reconnected is None:
                 raise
             client, events = reconnected

@@ -1,25 +1,31 @@
 """Lays out member events for a terminal, so that the failure of a rack takes a few lines instead of several screens.
 
-Events of one kind that follow each other closely form a burst. Its members are written as ranges, under one heading for
-each reason. A few events whose lines fit the terminal look as they do in a pipe.
+Events of one kind that follow each other closely form an incident (model/incidents.py). Its members are written as
+ranges, under one heading for each reason. A few events whose lines fit the terminal look as they do in a pipe.
 """
 
 from __future__ import annotations
 
 from time import localtime, strftime
 
-from gossipd.ctl.text.names import name_lines
+from gossipd.ctl import journal
+from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, wrap_lines
+from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import GAP
+from gossipd.model.incidents import continues_incident
 from gossipd.text import display_width, format_duration, printable
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
 TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer text begins on the next line
-BURST_S = 60.0  # a burst ends this long after its first event
 SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their lines fit
 JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
-RANGE_LINES_MAX = 8  # the lines that the members of one burst may take for each reason
+RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for each reason
 
 
 class Change:
@@ -38,8 +44,8 @@ class Change:
         self.gist = printable(gist)
 
 
-class Bursts:
-    """Collects changes and formats them. `has_cut` becomes True when a text has left something out."""
+class ChangeFormatter:
+    """Collects the changes of an incident and formats them. `has_cut` becomes True when something was left out."""
 
     def __init__(self, time_format: str) -> None:
         self._time_format = time_format
@@ -48,14 +54,18 @@ class Bursts:
         self.has_cut = False
 
     def add(self, change: Change, width: int) -> str:
-        """Keep `change` for later. Return the text of the previous burst if this ends it, or else ""."""
-        first = self.pending[0] if self.pending else change
-        is_same_burst = change.kind == first.kind and 0 <= change.moment - first.moment <= BURST_S
-        # A burst is sorted by gist, which could put two changes of one member out of order.
-        text = "" if is_same_burst and self._pending_names.isdisjoint(change.names) else self.flush(width)
+        """Keep `change` for later. Return the text of the previous incident if this ends it, or else ""."""
+        text = "" if self._continues_pending(change) else self.flush(width)
         self.pending.append(change)
         self._pending_names.update(change.names)
         return text
+
+    def _continues_pending(self, change: Change) -> bool:
+        # An incident is sorted by gist, which could put two changes of one member out of order.
+        if not self.pending or not self._pending_names.isdisjoint(change.names):
+            return False
+        first, latest = self.pending[0], self.pending[-1]
+        return change.kind == first.kind and continues_incident(first.moment, latest.moment, change.moment)
 
     def fit(self, changes: list[Change], width: int) -> bool:
         """Return True if each of the changes fits on one line with all its details."""
@@ -86,11 +96,10 @@ class Bursts:
             summary += f": {explained[0].gist}"
             if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
                 summary += f" ({len(_names(explained))} of them)"
-        ranges, omitted = name_lines(names, width - len(INDENT), RANGE_LINES_MAX)
+        ranges, omitted = names_in_lines(names, width, RANGE_LINES_MAX, prefix=INDENT)
         if omitted or any(change.details != change.gist for change in group):
             self.has_cut = True
-        more = [f"and {omitted} more"] if omitted else []
-        return self._headed(first, summary, width) + [INDENT + line for line in ranges + more]
+        return self._headed(first, summary, width) + ranges
 
     def _single_lines(self, change: Change, width: int) -> list[str]:
         if self.fit([change], width):
@@ -124,6 +133,21 @@ class Bursts:
     def _head_width(self, change: Change) -> int:
         moment = strftime(self._time_format, localtime(change.moment))
         return display_width(moment + GAP + printable(change.kind).ljust(KIND_WIDTH) + GAP)
+
+
+def journal_change(moment: float, fields: dict[str, Any]) -> Change:
+    """Return an event from `journal.read_events` as a change."""
+    reason = fields.get("reason", "")
+    return Change(moment, fields["event"], journal.member_names(fields), reason, gist_of(reason))
+
+
+def history_lines(change: Change, width: int) -> str:
+    """Format an event in the history of one member. If it needs several lines, the name is left out."""
+    formatter = ChangeFormatter(journal.TIME_FORMAT)
+    if formatter.fit([change], width):
+        return formatter.add(change, width) + formatter.flush(width)
+    company = "with other members" if len(change.names) > 1 else ""
+    return formatter.whole(change, ": ".join(filter(None, [company, change.details])), width)
 
 
 def _line(change: Change) -> str:

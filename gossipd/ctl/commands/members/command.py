@@ -6,6 +6,7 @@ import sys
 from time import sleep, time
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, rfc3339, warn, wrap_prose
@@ -31,7 +32,7 @@ def run(arguments: Arguments) -> int:
     unmatched = sorted(set(names) - {member.name for member in members})
     if members and not unmatched:
         return Exit.OK
-    from gossipd.ctl.commands.members.hints import explain_mismatch
+    from gossipd.ctl.commands.members.mismatch import explain_mismatch
 
     explain_mismatch(arguments, names, unmatched, _fetch_cluster(arguments), is_partial=bool(members))
     return Exit.PARTIAL if members else Exit.NO_MATCH
@@ -93,11 +94,11 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
             check_expressions([status, name, *tags.values()])
             raise
         names = _requested_names(arguments, client)
-        stats = client.stats()
+        state = DaemonState(client.stats())
     warning = ""
-    if isolated_s := stats.get("gossipd", {}).get("isolated_s"):  # Serf's agent does not report this
+    if state.isolated_s is not None:
         warning = (
-            f"{stats['agent']['name']} is isolated: no member has responded for {format_duration(int(isolated_s))}; "
+            f"{state.name} is isolated: no member has responded for {format_duration(state.isolated_s)}; "
             "the list may be out of date"
         )
     if wanted := set(names):
@@ -216,7 +217,8 @@ def _table_cells(members: list[Member], wide: bool) -> tuple[list[str], list[lis
 
 def _format_details(member: Member, arguments: Arguments) -> str:
     """Format the reason for a member's state and, if the daemon is local, its recent events from the journal."""
-    from gossipd.ctl.journal import change_line, daemon_match, history_lines, read_events
+    from gossipd.ctl.commands.events.lines import history_lines, journal_change
+    from gossipd.ctl.journal import change_line, daemon_match, read_events
 
     duration = "" if member.since is None else f" for {format_duration(time() - member.since)}"
     text = fit_prose(f"\n{member.shown_status}{duration}: {printable(member.reason or 'no reason known')}\n")
@@ -225,7 +227,9 @@ def _format_details(member: Member, arguments: Arguments) -> str:
     changes = read_events("--quiet", f"--lines={RECENT_CHANGES_MAX}", daemon_match(arguments), member=member.name)
     size = terminal_size()
     try:
-        history = "".join(history_lines(*change, size[0]) if size else change_line(*change) for change in changes)
+        history = "".join(
+            history_lines(journal_change(*change), size[0]) if size else change_line(*change) for change in changes
+        )
     except (FileNotFoundError, ValueError):
         return text
     return f"{text}\n{history}" if history else text

@@ -1,4 +1,4 @@
-"""Lays out `gossipctl members` for a terminal: the order of the rows, what gives way, and one member in detail."""
+"""Lays out `gossipctl members` for a terminal: the order of the rows and of the tags, and one member in detail."""
 
 from __future__ import annotations
 
@@ -9,33 +9,43 @@ from gossipd.ctl.text.tables import (
     GAP,
     KEEP,
     MINOR,
+    NAMES,
     PROMPT_ROWS,
     REASON,
+    TEXT,
     WHOLE,
     align,
-    column_for,
     count_states,
     fill_lines,
-    fitted_table,
     is_taller_than_screen,
-    natural_order,
     note_on_cuts,
     table_width,
 )
+from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
+from gossipd.model.ranges import name_order
 from gossipd.text import display_width, pluralize, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from gossipd.ctl.text.table_columns import Column
-
 STATUSES = ("alive", "suspect", "leaving", "left", "failed")  # the order in which they are counted
 STATUS_COLUMN = 2
-INCIDENT_GAP_S = 30.0  # members whose failures are no further apart stay in the order of their names
-INCIDENT_MEMBERS_MIN = 3  # the tag that so many of them share is shown before the usual ones
+TROUBLED_STATUSES = ("failed", "suspect")
+# The end of the tags is cut, so these keys come first, after those that explain the latest incident.
+USUAL_KEYS = ("role", "rack", "zone", "az", "dc", "datacenter", "region")
 
-_ROLES = {"ADDRESS": WHOLE, "STATUS": KEEP, "SINCE": KEEP, "INCARNATION": MINOR, "RTT": MINOR, "PROTOCOL": MINOR}
+_ROLES = {
+    "NAME": NAMES,
+    "ADDRESS": WHOLE,
+    "STATUS": KEEP,
+    "SINCE": KEEP,
+    "INCARNATION": MINOR,
+    "RTT": MINOR,
+    "PROTOCOL": MINOR,
+    "TAGS": TEXT,
+    "REASON": REASON,
+}
 
 
 class MemberView:
@@ -56,7 +66,7 @@ class MemberView:
         self._arguments = arguments
         self._fetch_cluster = fetch_cluster
         self._cluster: list[Member] = []
-        self._members = sorted(rows, key=lambda member: natural_order(member.name))
+        self._members = sorted(rows, key=lambda member: name_order(member.name))
 
     def scrolling(self, width: int) -> str:
         """Return all rows. If the first ones scroll off the screen, the latest failures come last, and then a count."""
@@ -102,57 +112,41 @@ class MemberView:
         rows = [self._rows[member] for member in members]
         if table_width(self._heading, rows) <= width:
             return align(self._heading, rows, STATUS_COLUMN), ""
+        from gossipd.ctl.text.table_fitting import fit_table
+
         self._cluster = self._cluster or self._fetch_cluster()
-        columns = [
-            self._column(heading, [row[index] for row in rows], members) for index, heading in enumerate(self._heading)
-        ]
-        return fitted_table(columns, width, STATUS_COLUMN)
+        first_keys = (*_incident_keys(self._cluster), *USUAL_KEYS)
+        rows = [self._row_with_tags_in_order(member, first_keys) for member in members]
+        roles = [_ROLES[title] for title in self._heading]
+        names = [printable(member.name) for member in self._cluster]
+        return fit_table(self._heading, rows, roles, width, STATUS_COLUMN, names)
 
-    def _column(self, heading: str, cells: list[str], members: list[Member]) -> Column:
-        from gossipd.ctl.commands.members.tag_column import TagColumn
-        from gossipd.ctl.text.reasons import gist_of
-        from gossipd.ctl.text.table_columns import NameColumn, TextColumn
-
-        if heading == "NAME":
-            return NameColumn(heading, cells, [printable(member.name) for member in self._cluster])
-        if heading == "TAGS":
-            filters = [*self._arguments.texts("tag"), *(word for word in self._arguments.words if "=" in word)]
-            keys = [text.partition("=")[0] for text in filters]
-            return TagColumn(heading, cells, members, self._cluster, keys, _incident_key(self._cluster))
-        if heading == "REASON":
-            if all(member.shown_status in ("failed", "suspect") for member in members):
-                return column_for(REASON, heading, cells)
-            return TextColumn(heading, cells, [gist_of(cell) for cell in cells])
-        return column_for(_ROLES[heading], heading, cells)
+    def _row_with_tags_in_order(self, member: Member, first_keys: tuple[str, ...]) -> list[str]:
+        row = self._rows[member].copy()
+        if tags := member.tags:
+            keys = dict.fromkeys([*(key for key in first_keys if key in tags), *sorted(tags)])
+            row[self._heading.index("TAGS")] = printable(",".join([f"{key}={tags[key]}" for key in keys]))
+        return row
 
 
 def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Member]]]:
     """Return the members that are neither failed nor suspect, and the others by incident, the oldest first."""
-    rest: list[Member] = []
-    troubled: list[Member] = []
-    for member in members:
-        (troubled if member.shown_status in ("failed", "suspect") else rest).append(member)
-    incidents: list[list[Member]] = []
-    previous = 0.0
-    for member in sorted(troubled, key=lambda member: member.since or 0.0):
-        since = member.since or 0.0
-        if not incidents or since - previous > INCIDENT_GAP_S:
-            incidents.append([])
-        incidents[-1].append(member)
-        previous = since
-    return rest, [sorted(incident, key=lambda member: natural_order(member.name)) for incident in incidents]
+    rest = [member for member in members if member.shown_status not in TROUBLED_STATUSES]
+    troubled = [member for member in members if member.shown_status in TROUBLED_STATUSES]
+    incidents = find_incidents(troubled, lambda member: member.since or 0.0)
+    return rest, [sorted(incident, key=lambda member: name_order(member.name)) for incident in incidents]
 
 
-def _incident_key(cluster: list[Member]) -> str | None:
-    """Return the key of the tag that sets the members of the latest incident apart, as `gossipctl status` finds it."""
+def _incident_keys(cluster: list[Member]) -> list[str]:
+    """Return the keys of the tags that set the members of the latest incident apart, as in `gossipctl status`."""
     rest, incidents = _split_incidents(cluster)
-    latest = next((incident for incident in reversed(incidents) if len(incident) >= INCIDENT_MEMBERS_MIN), None)
+    latest = next((incident for incident in reversed(incidents) if len(incident) >= NOTABLE_MEMBERS_MIN), None)
     if latest is None:
-        return None
+        return []
     from gossipd.model.shared_tags import find_shared_tags
 
     alive = [member.tags for member in rest if member.status == "alive"]
-    return next((tag.key for tag in find_shared_tags([member.tags for member in latest], alive)), None)
+    return [tag.key for tag in find_shared_tags([member.tags for member in latest], alive)]
 
 
 def format_fields(heading: list[str], row: list[str], member: Member, width: int) -> str:
