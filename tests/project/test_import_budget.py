@@ -48,6 +48,7 @@ MEMBERS_MAY_IMPORT = {
     "gossipd.client",
     "gossipd.client.blocking",
     "gossipd.client.calls",
+    "gossipd.client.daemon_state",
     "gossipd.client.session",
     "gossipd.client.records",
     "gossipd.client.msgpack",

@@ -124,7 +124,7 @@ def names_by_reason(reasons: Mapping[str, str]) -> list[tuple[str, int, str]]:
     groups: dict[str, list[str]] = {}
     for name, reason in reasons.items():
         groups.setdefault(reason, []).append(name)
-    return [(describe_names(names), len(names), reason) for reason, names in groups.items()]
+    return [(names_in_sentence(names), len(names), reason) for reason, names in groups.items()]
 
 
 def fold_names(names: Collection[str], columns: int, lines_max: int | None) -> str:

@@ -12,6 +12,7 @@ from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
 from gossipd.ctl.cli.help import command_help, general_help
 from gossipd.ctl.cli.spec import COMMANDS
+from tests.support.screens import assert_screen
 
 
 def wider_than(columns, text):
@@ -25,6 +26,16 @@ def test_all_help_fits_80_columns(monkeypatch, size):
     text = "".join([general_help(), *map(command_help, COMMANDS.values()), parser().format_help()])
     assert wider_than(80, text) == [] and text.isascii() and " \n" not in text
     assert [line for line in text.splitlines() if line.count("`") % 2] == [], "commands stay on one line"
+
+
+def test_screen_of_the_general_help():
+    assert_screen("help/general", general_help())
+
+
+@pytest.mark.parametrize("columns", [50, 80])
+def test_screen_of_the_help_of_a_command(terminal, columns):
+    terminal(columns, 24)
+    assert_screen(f"help/members-{columns}", command_help(COMMANDS["members"]))
 
 
 def test_the_help_follows_a_narrow_terminal_but_its_examples_stay_whole(monkeypatch):

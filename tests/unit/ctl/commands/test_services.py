@@ -13,6 +13,8 @@ from gossipd.ctl.commands.metrics import SERVICES_MAX
 from gossipd.daemon.services.catalog import services_of
 from gossipd.model.services.catalog import Catalog
 from tests.support.members import build_member
+from tests.support.screens import assert_screen
+from tests.unit.ctl.fleet import a_fleet
 from tests.unit.daemon.rpc.fakes import a_member
 
 
@@ -42,6 +44,34 @@ def test_the_table_has_each_instance_with_its_reason_in_words(ctl, shop):
         "web      gamma   [fd00::5]:80     failed\n",
         "",
     )
+
+
+@pytest.mark.parametrize("columns", [50, 80, 120])
+def test_screen_with_the_instances_that_are_not_up_last(ctl, daemon, terminal, columns):
+    daemon.backend.member_list = a_fleet(12, failed_rack=1)
+    terminal(columns, 10)
+    assert_screen(f"services/fleet-{columns}", ctl("services")[1])
+
+
+def test_screen_in_a_pipe(ctl, daemon):
+    daemon.backend.member_list = a_fleet(6, failed_rack=1)
+    assert_screen("services/fleet-pipe", ctl("services")[1])
+
+
+@pytest.mark.parametrize(("count", "last"), [(6, "s5: 1 up"), (7, "7 instances: 7 up")])
+def test_up_to_six_services_are_counted_separately(ctl, daemon, terminal, count, last):
+    daemon.backend.member_list = [a_member("a", 1, tags={f"service:s{number}": "80" for number in range(count)})]
+    terminal(80, 5)
+    assert ctl("services")[1].splitlines()[-1] == last
+
+
+def test_the_name_of_an_instance_cannot_be_taken_for_a_member_without_the_service(ctl, daemon, terminal):
+    daemon.backend.member_list = [
+        a_member("db1.fra.production.example.com", 1, tags={"service:db": "5432"}),
+        a_member("db1.ams.production.example.com", 2),
+    ]
+    terminal(60, 24)
+    assert ctl("services")[1].splitlines()[1].split()[1] == "db1.fra…"
 
 
 def test_json_has_the_code_of_the_reason_and_says_what_is_used(ctl, shop):

@@ -83,7 +83,7 @@ def test_the_reference_to_the_help_is_not_broken(terminal, ctl):
 
 
 def test_many_members_with_one_reason_share_a_message_only_on_a_terminal(terminal):
-    reasons = {f"webserver{number}": "has failed" for number in range(SEPARATE_MESSAGES_MAX + 1)}
+    reasons = {f"web{number}": "has failed" for number in range(SEPARATE_MESSAGES_MAX + 1)}
     assert names_by_reason(reasons) == [(name, 1, "has failed") for name in reasons]
     terminal()
-    assert names_by_reason(reasons) == [("webserver[0-3]", 4, "has failed")]
+    assert names_by_reason(reasons) == [("web0, web1, web2, web3", 4, "has failed")]

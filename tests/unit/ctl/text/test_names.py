@@ -1,13 +1,13 @@
-"""Lists of names for messages: unchanged in a pipe, and folded and bounded on a terminal."""
+"""Lists of names for messages: complete in a pipe, and folded and bounded on a terminal."""
 
 from __future__ import annotations
 
+import sys
 from random import Random
 
 import pytest
 
-from gossipd.ctl.text import names as name_lists
-from gossipd.ctl.text.names import describe_names, fold_names, name_lines
+from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.model.ranges import expand, fold, fold_within
 from gossipd.text import display_width
 
@@ -34,13 +34,11 @@ SCHEMES = {
 @pytest.mark.parametrize("count", [1, 15, 300])
 def test_lines_fit_and_account_for_every_name(scheme, columns, count):
     names = SCHEMES[scheme](count, Random(1))
-    lines, omitted = name_lines(names, columns, 3)
-    assert 1 <= len(lines) <= 3 and max(map(display_width, lines)) <= columns
-    shown = [name for line in lines for piece in line.split(", ") for name in expand(piece)]
-    assert len(shown) + omitted == count
-    for name in shown:
-        middle = name.replace("...", "…").strip("…")
-        assert name in names if middle == name else any(middle in full for full in names)
+    lines, omitted = names_in_lines(names, columns, 3)
+    ranges = [line.partition("and ")[0].strip() for line in lines]
+    shown = [name for text in ranges if text for name in expand(text)]
+    assert 1 <= len(list(filter(None, ranges))) <= 3 and max(map(display_width, lines)) <= columns
+    assert len(shown) + omitted == count and set(shown) <= set(names)
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
@@ -54,62 +52,62 @@ def test_divided_ranges_stand_for_exactly_the_names(scheme, width):
 
 def test_names_that_fit_are_written_as_fold_writes_them():
     names = ["web1", "web2", "web3", "db1"]
-    assert name_lines(names, 80, 1) == ([fold(names)], 0)
+    assert names_in_lines(names, 80, 1) == ([fold(names)], 0)
 
 
 def test_a_long_bracket_list_becomes_several_ranges():
     names = [f"web{number}" for number in range(1, 20, 2)]
-    assert name_lines(names, 18, 5) == (["web[1,3,5,7,9,11]", "web[13,15,17,19]"], 0)
+    assert names_in_lines(names, 18, 5) == (["web[1,3,5,7,9,11]", "web[13,15,17,19]"], 0)
 
 
 def test_the_largest_ranges_are_kept():
     names = ["alpha", "beta", "gamma", *(f"web{number}" for number in range(100))]
-    assert fold_names(names, 16, 1) == "web[0-99], alpha and 2 more"
+    assert names_in_sentence(names, 16) == "web[0-99], alpha and 2 more"
 
 
-def test_a_shared_domain_is_written_once_if_the_names_do_not_fit_otherwise():
-    names = [f"ip-10-0-{number}-{number}{DOMAIN}" for number in range(1, 7)]
-    lines, omitted = name_lines(names, 76, 2)
-    assert omitted == 0 and lines[0].startswith(f"ip-10-0-1-1{DOMAIN}, ip-10-0-2-2") and DOMAIN not in lines[1]
-    assert name_lines(names, 76, 6) == (names, 0)
-
-
-def test_each_of_several_domains_is_named():
-    names = [f"{host}.{zone}.example.org" for host in ("ada", "bea", "cyd", "dot") for zone in ("east", "west")]
-    text = fold_names(names, 40, 2).replace("...", "…")
-    assert text == "ada.east.example.org, bea…, cyd…, dot…, ada.west.example.org, bea…, cyd…, dot…"
+@pytest.mark.parametrize(
+    ("columns", "lines"),
+    [
+        (35, ["ok  w[1-3]-and-more,alpha,beta", "    gamma-is-a-long-name", "    and 1 more; see"]),
+        (25, ["ok  w[1-3]-and-more,alpha", "    beta and 2 more; see"]),
+        (20, ["ok  w[1-3]-and-more", "    alpha,beta", "    and 2 more; see"]),
+    ],
+)
+def test_lines_are_aligned_after_the_prefix_and_say_what_is_left_out(columns, lines):
+    names = ["alpha", "beta", "gamma-is-a-long-name", "w1-and-more", "w2-and-more", "w3-and-more", "z" * 30]
+    assert names_in_lines(names, columns, 2, prefix="ok  ", remark="; see")[0] == lines
 
 
 def test_a_name_that_is_wider_than_the_lines_is_not_cut_and_uses_up_their_rows():
-    assert name_lines(["a" * 255, "b" * 255], 80, 3) == (["a" * 255], 1)
-
-
-def test_names_lose_their_domain_if_they_are_wider_than_the_lines():
-    names = scattered(300, Random(1))
-    assert max(map(display_width, name_lines(names, 30, 1)[0])) <= 30
-    lines, omitted = name_lines(names, 30, None)
-    assert omitted == 0 and sorted(name for line in lines for name in expand(line)) == sorted(names)
+    assert names_in_lines(["a" * 255, "b" * 255], 80, 3) == (["a" * 255, "and 1 more"], 1)
 
 
 def test_no_names_and_no_room():
-    assert name_lines([], 80, 3) == ([], 0)
-    assert name_lines(["web1"], 80, 0) == ([], 1)
-    assert name_lines(["web1"], 0, 1) == (["web1"], 0)
+    assert names_in_lines([], 80, 3) == ([], 0)
+    assert names_in_lines(["web1"], 80, 0) == (["and 1 more"], 1)
+    assert names_in_lines(["web1"], 0, 1) == (["web1"], 0)
 
 
 def test_control_characters_are_escaped():
-    assert name_lines(["a\x1b[2J"], 80, 1) == (["a\\x1b\\[2J"], 0)
-    assert describe_names(["a\x1b"]) == "a\\x1b"
+    assert names_in_lines(["a\x1b[2J"], 80, 1) == (["a\\x1b\\[2J"], 0)
+    assert names_in_sentence(["a\x1b"]) == "a\\x1b"
 
 
-def test_a_message_in_a_pipe_lists_every_name():
-    names = [f"web{number}" for number in range(300)]
-    assert describe_names(names) == ", ".join(names)
-    assert describe_names(names, "as before") == "as before"
+def test_up_to_ten_names_are_spelled_out_in_order_and_once():
+    names = [f"web{number}" for number in range(1, 11)]
+    assert names_in_sentence([*names, *names][::-1]) == ", ".join(names)
+    assert names_in_sentence([*names, "db"]) == "db,web[1-10]"
+    assert names_in_sentence([]) == ""
 
 
-def test_a_message_on_a_terminal_folds_all_but_short_lists(monkeypatch):
-    monkeypatch.setattr(name_lists, "terminal_size", lambda stream: (80, 24))
-    assert describe_names(["web1", "web2", "web3"]) == "web1, web2, web3"
-    assert describe_names([f"web{number}" for number in range(300)]) == "web[0-299]"
-    assert describe_names(SCHEMES["random"](300, Random(1))).endswith(" and 294 more")
+def test_names_that_exceed_a_width_become_ranges():
+    assert [names_in_sentence(["web1", "web2"], width) for width in (10, 9)] == ["web1, web2", "web[1-2]"]
+
+
+def test_a_sentence_is_complete_in_a_pipe_and_has_two_lines_on_a_terminal(terminal):
+    names = [letter * 7 for letter in "abcdefghijkl"]
+    terminal(20, 24)
+    assert names_in_sentence(names) == ",".join(names)
+    assert names_in_sentence(names, stream=sys.stdout) == ", ".join(names[:4]) + " and 8 more"
+    terminal(19, 24)
+    assert names_in_sentence(names, stream=sys.stdout) == ", ".join(names[:2]) + " and 10 more"

@@ -1,4 +1,4 @@
-"""The JSON encoding, escaping, tables and time formats of gossipctl."""
+"""The JSON encoding, escaping and time formats of gossipctl."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipd.ctl.text.output import json_line, json_text, rfc3339
-from gossipd.ctl.text.tables import table
 from gossipd.text import format_duration, printable
 
 VALUES = st.recursive(
@@ -46,10 +45,6 @@ def test_json_is_indented_for_documents():
 @given(st.text())
 def test_text_output_escapes_terminal_control_characters(text):
     assert printable(text).isprintable()
-
-
-def test_column_widths_follow_the_display_width():
-    assert table(["A", "B"], [["日本", "x"], ["n", "y"]]) == "A     B\n日本  x\nn     y\n"
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 
 from gossipd.ctl.cli.arguments import UsageError, parse
 from gossipd.ctl.text import progress
-from gossipd.ctl.text.payload import read_payload
+from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.text.stdout import OutputLost, TolerantStdout, raise_on_lost_output
 from tests.unit.ctl.stdin import stdin
 

@@ -13,20 +13,17 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 
 @pytest.mark.parametrize(
-    ("backend", "line", "code", "out", "err"),
-    [
-        (
-            {},
-            "events --type bogus",
-            2,
-            "",
-            "gossipctl: option --type: bogus: unknown kind of event (see: gossipctl events --help)\n",
-        ),
-    ],
+    ("given", "meant"),
+    [("failed", "member-failed"), ("joined,left", "member-join,member-leave"), ("users:deploy", "user:deploy")],
 )
-def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, code, out, err):
-    vars(daemon.backend).update(backend)
-    assert ctl(*line.split()) == (code, out, err)
+def test_an_unknown_kind_of_event_gets_a_suggestion(ctl, given, meant):
+    code, _, err = ctl("events", "--type", given)
+    assert code == 2 and f"; did you mean --type {meant}?" in err
+
+
+def test_an_unknown_kind_of_event_is_a_usage_error(ctl):
+    error = "gossipctl: option --type: bogus: unknown kind of event (see: gossipctl events --help)\n"
+    assert ctl("events", "--type", "bogus") == (2, "", error)
 
 
 HAPPENED = [
@@ -103,7 +100,7 @@ def test_events_resume_after_a_restart_of_the_daemon(ctl, daemon, monkeypatch):
 
 def test_events_exits_if_the_daemon_does_not_come_back(ctl, daemon, monkeypatch):
     monkeypatch.setattr(events, "SHORT_CONNECTION_S", 0.0)
-    monkeypatch.setattr("gossipd.ctl.connection.RETRY_S", 0.01)
+    monkeypatch.setattr("gossipd.client.operations.reconnection.RETRY_S", 0.01)
     monkeypatch.setattr(events, "RECONNECT_TIMEOUT_S", 0.05)
     connect = events.connect
 

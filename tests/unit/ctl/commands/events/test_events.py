@@ -16,6 +16,9 @@ from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.events import command as events
 from gossipd.ctl.commands.events import lines as event_lines
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
+from gossipd.model.incidents import GAP_MAX_S
+from tests.support.screens import assert_screen
+from tests.unit.ctl.fleet import DOMAIN, SILENT
 from tests.unit.daemon.rpc.fakes import a_member
 
 LOCAL_MORNING = mktime((2023, 11, 14, 9, 8, 7, 0, 0, -1))
@@ -65,7 +68,7 @@ def test_the_journal_is_asked_for_whole_entries_of_the_daemons_user_and_the_chos
     machine.journal()
     ctl("events", "--since=2h", *options)
     matches = [f"_UID={os.geteuid()}", *(f"GOSSIPD_EVENT={kind}" for kind in kinds.split())]
-    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--since=-2h", *matches]]
+    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--since=-7200s", *matches]]
 
 
 @pytest.mark.parametrize(
@@ -127,9 +130,22 @@ def test_the_events_of_a_stopped_daemon_are_those_of_the_user_that_would_run_it(
 
 
 @pytest.mark.parametrize(
-    ("typed", "passed"), [("2023-11-14t22:13:20z", "@1700000000.000000"), ("2023-13-14T22:13Z", "2023-13-14T22:13Z")]
+    ("typed", "passed"),
+    [
+        ("2h", "-7200s"),
+        ("1.5 hrs", "-5400s"),
+        ("1h 30m", "-5400s"),
+        ("24", "24"),
+        ("yesterday", "yesterday"),
+        ("2 hours ago", "2 hours ago"),
+        ("10:30", "10:30"),
+        ("2026-12-22 10:30", "2026-12-22 10:30"),
+        ("2023-11-14t22:13:20.123z", "@1700000000.123000"),
+        ("2023-11-14 23:13:20+01:00", "@1700000000.000000"),
+        ("2023-13-14T22:13Z", "2023-13-14T22:13Z"),
+    ],
 )
-def test_a_timestamp_may_be_in_lower_case_and_an_invalid_one_is_left_to_journalctl(typed, passed):
+def test_ages_and_timestamps_are_translated_and_the_rest_is_left_to_journalctl(typed, passed):
     assert journal.since_option(typed) == f"--since={passed}"
 
 
@@ -161,32 +177,54 @@ def test_events_gives_up_only_after_six_short_connections_in_a_row(
     starts = count(0, 10)
     moments = [moment for start, span in zip(starts, lasting_s, strict=False) for moment in (start, start + span)]
     monkeypatch.setattr(events, "monotonic", iter(moments).__next__)
-    monkeypatch.setattr("gossipd.ctl.connection.monotonic", lambda: 0.0)
+    monkeypatch.setattr("gossipd.client.operations.reconnection.monotonic", lambda: 0.0)
     daemon.events = [UserEvent("deploy", None, 1, True)]
     found, out, _ = ctl("events", "--count=12")
     assert (found, out.count("deploy")) == (code, connections)
 
 
-DOMAIN = ".eu-central-1.compute.internal"
-SILENT = f"declared dead by ip-10-0-1-1{DOMAIN}: no response for 4.1 s, suspected by ip-10-0-1-2{DOMAIN}"
-
-
-def test_on_a_terminal_a_failed_rack_in_the_journal_is_one_range(ctl, machine, terminal):
+@pytest.mark.parametrize("columns", [50, 80])
+def test_screen_with_a_failed_rack_in_the_journal(ctl, machine, terminal, columns):
     rack = [f"ip-10-0-7-{number}{DOMAIN}" for number in range(1, 26)]
     machine.journal(
         an_entry(LOCAL_MORNING - 3600, "member-failed", "ann", GOSSIPD_REASON="late"),
+        an_entry(LOCAL_MORNING - 600, "member-failed", f"db{DOMAIN}", GOSSIPD_REASON=SILENT),
         *(an_entry(LOCAL_MORNING, "member-failed", name, GOSSIPD_REASON=SILENT) for name in rack[:20]),
         an_entry(LOCAL_MORNING + 5, "member-failed", rack[20:]),
         an_entry(LOCAL_MORNING + 6, "member-join", "ann"),
     )
-    terminal(80, 24)
-    assert ctl("events", "--since=2h")[1].splitlines() == [
-        "Nov 14 08:08:07  member-failed  ann  late",
-        "Nov 14 09:08:07  member-failed  25 members in 5s: no response (20 of them)",
-        f"    ip-10-0-7-[1-25]{DOMAIN}",
-        "Nov 14 09:08:13  member-join    ann",
-        "details are cut; to see all, run: gossipctl events --since 2h | cat",
+    terminal(columns, 24)
+    assert_screen(f"events/past-{columns}", ctl("events", "--since=2h")[1])
+
+
+@pytest.mark.parametrize(
+    ("gap_s", "counts"), [(GAP_MAX_S, [30, 6]), (GAP_MAX_S + 1, [6] * 6), (-1, [6] * 6)], ids=["near", "far", "earlier"]
+)
+def test_events_are_combined_if_they_are_one_incident(gap_s, counts):
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    changes = [
+        event_lines.Change(LOCAL_MORNING + step * gap_s, "member-join", [f"r{step}n{n}" for n in range(6)], "", "")
+        for step in range(6)
     ]
+    text = "".join(formatter.add(change, 80) for change in changes) + formatter.flush(80)
+    assert [int(line.split()[2]) for line in text.splitlines()[::2]] == counts
+
+
+@pytest.mark.parametrize(("count", "lines"), [(5, 5), (6, 2)])
+def test_more_than_five_members_are_combined_even_if_their_lines_fit(count, lines):
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    for number in range(count):
+        formatter.add(event_lines.Change(LOCAL_MORNING, "member-join", [f"n{number}"], "", ""), 80)
+    assert (formatter.flush(80).count("\n"), formatter.has_cut) == (lines, False)
+
+
+def test_screen_with_the_history_of_one_member(ctl, machine, terminal):
+    machine.journal(
+        an_entry(LOCAL_MORNING, "member-failed", ["alpha", "beta"], GOSSIPD_REASON=SILENT),
+        an_entry(LOCAL_MORNING + 60, "member-join", "alpha"),
+    )
+    terminal(80, 24)
+    assert_screen("events/history-80", ctl("members", "alpha")[1].rpartition("\n\n")[2])
 
 
 def test_a_full_entry_of_the_journal_gives_only_a_lower_bound_and_takes_few_lines(ctl, machine, terminal):
@@ -194,15 +232,15 @@ def test_a_full_entry_of_the_journal_gives_only_a_lower_bound_and_takes_few_line
         an_entry(LOCAL_MORNING, "member-join", [f"n{7**number % 10**9:x}" for number in range(SUMMARY_FIELDS_MAX)])
     )
     terminal(80, 24)
-    heading, *ranges, more, note = ctl("events", "--since=2h")[1].splitlines()
-    assert heading.endswith("at least 200 members") and len(ranges) == event_lines.RANGE_LINES_MAX
-    assert more.endswith(" more") and note.startswith("details are cut")
+    heading, *ranges, note = ctl("events", "--since=2h")[1].splitlines()
+    assert heading.endswith("at least 200 members") and sum("," in line for line in ranges) == 8
+    assert ranges[-1].endswith(" more") and note.startswith("details are cut")
 
 
-def test_on_a_terminal_live_events_that_do_not_fit_are_combined(ctl, daemon, monkeypatch, terminal):
+def test_screen_with_live_events_that_do_not_fit(ctl, daemon, monkeypatch, terminal):
     monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
-    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
-    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    monkeypatch.setattr(events, "QUIET_S", 60.0)
+    monkeypatch.setattr(events, "DELAY_MAX_S", 60.0)
     rack = [a_member(f"ip-10-0-7-{host}{DOMAIN}", host, "failed", reason=SILENT) for host in range(1, 4)]
     updated = a_member(f"db{DOMAIN}", 9, tags={"v": "2", "x": "y" * 40}, previous={"tags": {"v": "1", "x": "y" * 40}})
     daemon.events = [
@@ -211,13 +249,7 @@ def test_on_a_terminal_live_events_that_do_not_fit_are_combined(ctl, daemon, mon
         MemberEvent("member-update", [updated]),
     ]
     terminal(80, 24)
-    assert ctl("events", "--count=5")[1].splitlines() == [
-        "09:08:07  member-failed  3 members: no response",
-        f"    ip-10-0-7-[1-3]{DOMAIN}",
-        "09:08:07  user           ping",
-        "details are cut; to see all, run: gossipctl events --count 5 | cat",
-        f"09:08:07  member-update  db{DOMAIN}  v=2 (was 1)",
-    ]
+    assert_screen("events/live-80", ctl("events", "--count=5")[1])
 
 
 def test_on_a_terminal_the_last_events_are_shown_before_a_lost_connection(ctl, daemon, monkeypatch, terminal):
@@ -229,8 +261,8 @@ def test_on_a_terminal_the_last_events_are_shown_before_a_lost_connection(ctl, d
 
 
 def test_on_a_terminal_the_changes_of_one_member_stay_in_order(ctl, daemon, monkeypatch, terminal):
-    monkeypatch.setattr(events, "BURST_QUIET_S", 60.0)
-    monkeypatch.setattr(events, "BURST_DELAY_MAX_S", 60.0)
+    monkeypatch.setattr(events, "QUIET_S", 60.0)
+    monkeypatch.setattr(events, "DELAY_MAX_S", 60.0)
     daemon.events = [
         MemberEvent("member-update", [a_member(f"db{DOMAIN}", 9, tags={"v": new}, previous={"tags": {"v": old}})])
         for old, new in ("12", "21", "12")

@@ -1,8 +1,6 @@
-"""Ranges in place of names, and the hints that follow a command line that matches nothing."""
+"""Ranges in place of names, and the message if a command line matches nothing."""
 
 from __future__ import annotations
-
-import shlex
 
 import pytest
 
@@ -48,51 +46,28 @@ def test_a_command_for_one_member_refuses_a_range(ctl, command, word):
 
 
 @pytest.mark.parametrize(
-    ("line", "names"),
+    ("line", "advice"),
     [
-        ("192.0.2.3", WEBS[2:]),
-        ("192.0.2.3:7946 odd1", ["odd1", WEBS[2]]),
-        ("192.0.2.4", ["odd[1,2]"]),
-        ("rak=b2", WEBS[1:2]),
-        ("--tag 'RACK=b[12]'", WEBS[:2]),
-        ("'web-*'", WEBS),
-        ("'web.*'", WEBS),
-        ("'*.com' odd1", ["odd1", *WEBS]),
-        ("'web-0[1-2]*' rack=b2", WEBS[1:2]),
+        ("zone=a", ""),
+        ("web-1.example.com", "; did you mean 'web-01.example.com'?"),
+        ("failed", "; to list failed members, run: gossipctl members --failed"),
+        ("dead", "; to list failed members, run: gossipctl members --failed"),
+        ("--status down", "; to list failed members, run: gossipctl members --failed"),
+        ("--status failed rack=b1", ""),
     ],
 )
-def test_the_command_in_a_hint_finds_the_members(ctl, line, names):
-    code, _, err = ctl("members", *shlex.split(line), "-o", "name")
-    assert code in (3, 4)
-    code, out, err = ctl(*shlex.split(err.partition("run: gossipctl ")[2]))
-    assert (code, out.split(), err) == (0, names, "")
+def test_if_nothing_matches_the_message_says_what_may_be_meant(ctl, line, advice):
+    assert ctl("members", *line.split()) == (3, "", f"gossipctl: no member matches{advice}\n")
+
+
+def test_a_warning_is_not_followed_by_a_suggestion(ctl):
+    assert ctl("members", "web-[01.example.com")[2].splitlines()[1:] == ["gossipctl: no member matches"]
 
 
 @pytest.mark.parametrize(
     ("word", "hint"),
     [
-        ("zone=a", "; none has the tag 'zone'"),
-        ("rack=z", ""),
-        ("x*", "; patterns need --name, which takes a regular expression"),
-    ],
-)
-def test_a_hint_has_no_command_if_none_would_help(ctl, word, hint):
-    assert ctl("members", word) == (3, "", f"gossipctl: no member matches{hint}\n")
-
-
-@pytest.mark.parametrize(
-    ("given", "meant"),
-    [("failed", "member-failed"), ("joined,left", "member-join,member-leave"), ("users:deploy", "user:deploy")],
-)
-def test_an_unknown_kind_of_event_gets_a_suggestion(ctl, given, meant):
-    code, _, err = ctl("events", "--type", given)
-    assert code == 2 and f"; did you mean --type {meant}?" in err
-
-
-@pytest.mark.parametrize(
-    ("word", "hint"),
-    [
-        ("web-04.example.com", "web-04.example.com is missing (failed long ago)"),
+        ("web-04.example.com", "web-04.example.com is missing"),
         ("web-[04-05].example.com", "web-04.example.com, web-05.example.com are missing"),
     ],
 )
