@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import CommandFailed, Exit
 from gossipd.model.ranges import RangeError, names_for
 
@@ -77,8 +77,11 @@ def suggest_members(unknown: Iterable[str], known: Collection[str]) -> str:
 
 
 def _describe(names: set[str], width: int) -> str:
-    """Return one name in quotes, or several as ranges."""
-    return repr(min(names)) if len(names) == 1 else names_in_sentence(names, width)
+    """Return one name in quotes, or several as ranges that can be pasted in its place."""
+    if len(names) == 1:
+        return repr(min(names))
+    lines, _ = names_in_lines(names, width, lines_max=1)
+    return " ".join(lines)
 
 
 class _Members:

@@ -53,7 +53,7 @@ def test_both_recipes_wait_for_status_and_do_not_accept_a_machine_that_is_alone(
         recipe = re.sub(r"\{\{ \[.*, 2\] \| max \}\}", "2", block_of("install.md", heading, "yaml"))
         (command,) = re.findall(r"gossipctl (status .*)", recipe)
         arguments = parse(shlex.split(command))
-        assert arguments.time_span("wait", 0.0) > 0 and arguments.text("members") == "2"
+        assert arguments.seconds("wait", 0.0) > 0 and arguments.text("members") == "2"
 
 
 def test_the_recipe_for_images_deletes_all_state_and_all_credentials_of_the_units():

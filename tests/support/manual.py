@@ -22,7 +22,7 @@ from gossipd.config.schema import (
 )
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
-from gossipd.ctl.cli.help import ENVIRONMENT, EXIT_CODES
+from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
@@ -183,6 +183,8 @@ def gossipctl_page() -> str:
             ".Pp\n",
             _text(f"All commands except {_commands_without_output()} also accept these options:"),
             _list(OUTPUT_OPTIONS),
+            ".Pp\n",
+            _text(DURATIONS),
             ".Sh COMMANDS\n",
             _text("The following sections describe the commands by task:"),
             ".Bl -tag -width Ds\n",

@@ -124,9 +124,6 @@ class Arguments:
             return value_s
         raise UsageError(f"option --{key.replace('_', '-')}: {text!r} {error}")
 
-    def duration(self, key: str, default_s: int, max_s: int) -> int:
-        return int(self.seconds(key, default_s, minimum=1, maximum=max_s))
-
     def time_span(self, key: str, default_s: float) -> float:
         return self.seconds(key, default_s, minimum=0)
 

@@ -17,6 +17,8 @@ WIDTH = 80  # the column at which help text is wrapped, unless the terminal is n
 DESCRIPTION_WIDTH_MIN = 24  # with less room beside an option, its description goes below it
 _JOINER = "\N{NO-BREAK SPACE}"  # stands for a space at which no line may end
 
+DURATIONS = "A DURATION is a number of seconds, or has units, as in 500ms, 2m, 1h30m or 1.5d."
+
 # The environment variables for the manual page, and the exit statuses for that page and the help.
 ENVIRONMENT = (
     ("GOSSIPCTL_KEY", "SSH key with which exec and query --sign sign, unless --key is given"),
@@ -55,6 +57,7 @@ def general_help() -> str:
             for title, names in GROUPS.items()
         ),
         _section("Options of all commands", [_option_entry(option) for option in GLOBAL_OPTIONS]),
+        _wrap(DURATIONS),
         _wrap(f"Exit status: {exit_codes}."),
         _wrap(
             "`gossipctl COMMAND --help` shows a command's options and examples. `man gossipctl` also lists the "

@@ -11,7 +11,7 @@ import sys
 from time import monotonic
 
 from gossipd.ctl.cli.arguments import Arguments, CommandLineError
-from gossipd.text import display_width, printable, to_bytes
+from gossipd.text import printable, to_bytes
 
 
 class Exit:
@@ -72,31 +72,21 @@ def warn(text: str, command: str = "") -> None:
 def warn_verbatim(text: str, command: str = "") -> None:
     """Write the printable `text` to standard error: as one line, or on a terminal wrapped at words.
 
-    A `command` follows the text, and is never changed. Use it for commands that contain text from the user.
+    A `command` follows the text in one piece, so that it can be copied.
     """
     from gossipd.ctl.text.terminal import terminal_size
 
-    line = f"{PREFIX}{text} {command}" if command else PREFIX + text
-    size = terminal_size(sys.stderr)
-    if size is None or display_width(line) <= size[0]:
-        write_error(f"{line}\n")
+    if size := terminal_size(sys.stderr):
+        write_error(wrap_prose(text, size[0], PREFIX, command))
     else:
-        write_error(wrap_prose(text, size[0], PREFIX) + (f"{2 * INDENT}{command}\n" if command else ""))
+        write_error(f"{PREFIX}{text} {command}\n" if command else f"{PREFIX}{text}\n")
 
 
-def wrap_prose(text: str, columns: int, prefix: str = "") -> str:
-    """Return the printable `text` after `prefix`, as lines that are wrapped at words. Commands stay whole."""
-    return "".join(f"{line}\n" for line in wrap_lines(text, columns, INDENT, prefix))
-
-
-def wrap_lines(text: str, columns: int, indent: str = "", first: str | None = None) -> list[str]:
-    """Return the result of `wrapping.wrap`, without its slow imports if the text fits one line."""
-    line = (indent if first is None else first) + text
-    if display_width(line) <= columns:
-        return [line]
+def wrap_prose(text: str, columns: int, prefix: str = "", command: str = "") -> str:
+    """Return the printable `text` after `prefix`, as lines that are wrapped at words, and then the whole `command`."""
     from gossipd.ctl.text.wrapping import wrap
 
-    return wrap(text, columns, indent, first)
+    return "".join(f"{line}\n" for line in wrap(text, columns, INDENT, prefix, command))
 
 
 def write_error(line: str) -> None:

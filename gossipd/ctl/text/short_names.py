@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from gossipd.ctl.text.cutting import ELLIPSIS as ELLIPSIS
 from gossipd.ctl.text.cutting import ellipsis as ellipsis
-from gossipd.ctl.text.name_shortener import NameShortener as NameShortener
-from gossipd.ctl.text.name_shortener import whole_where_fitting as whole_where_fitting
 from gossipd.text import display_width
 
 TYPE_CHECKING = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.output import BOLD, COLORS, DIM, colored, colors_wanted, wrap_lines
+from gossipd.ctl.text.output import BOLD, COLORS, DIM, colored, colors_wanted
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import display_width
 
@@ -85,13 +85,13 @@ def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: 
     if not losses:
         return ""
     from gossipd.ctl.cli.quoting import command_line
+    from gossipd.ctl.text.wrapping import wrap
 
     command = command_line(arguments, without) if arguments else ""
     if command and display_width(f"{command} | cat") <= width:
-        advice = f"run: {command} | cat"
+        lines = wrap(f"{losses}; to see all, run:", width, command=f"{command} | cat")
     else:
-        advice = "add '| cat' to the command"
-    lines = wrap_lines(f"{losses}; to see all, {advice}", width)
+        lines = wrap(f"{losses}; to see all, add '| cat' to the command", width)
     return "".join(f"{colored(line, DIM) if colors_wanted() else line}\n" for line in lines)
 
 

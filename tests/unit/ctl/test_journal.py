@@ -2,31 +2,27 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from gossipd.ctl.journal import may_read_system_journal, read_events
-from tests.unit.ctl.commands.status.test_status import fake_journalctl
 
 
-def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(tmp_path, monkeypatch):
+def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(machine):
     entry = {
         "__REALTIME_TIMESTAMP": "1700000000250000",
         "MESSAGE": "text",
         "GOSSIPD_EVENT": "member-join",
         "GOSSIPD_MEMBER": ["ann", list(b"bea")],
     }
-    fake_journalctl(tmp_path, monkeypatch, f"echo '{json.dumps(entry)}'")
+    machine.journal(entry)
     assert list(read_events()) == [(1700000000.25, {"event": "member-join", "member": ["ann", "bea"]})]
 
 
 @pytest.mark.parametrize(("script", "may_read"), [("echo '{}'", True), ("exit 0", False), ("exit 1", False)])
-def test_the_system_journal_is_readable_only_if_it_shows_an_entry(tmp_path, monkeypatch, script, may_read):
-    fake_journalctl(tmp_path, monkeypatch, script)
+def test_the_system_journal_is_readable_only_if_it_shows_an_entry(machine, script, may_read):
+    machine.journal(then=script)
     assert may_read_system_journal() is may_read
 
 
-def test_a_machine_without_journalctl_has_no_permission_problem(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", str(tmp_path))
+def test_a_machine_without_journalctl_has_no_permission_problem(machine):
     assert may_read_system_journal()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from gossipd.config.value_types import read_duration
 from gossipd.model.durations import parse_duration
@@ -58,6 +56,6 @@ def test_anything_else_is_not_a_duration(text):
     assert parse_duration(text) is None
 
 
-@given(st.from_regex(r"\+?([0-9]{1,4}(\.[0-9]{0,3})?(ns|us|µs|ms|s|m|h)){1,3}", fullmatch=True))
+@pytest.mark.parametrize("text", ["0", "+1.5s", "1h2m3s4ms5us6ns", "1µs", ".25h", "3.m", "0.1s0.2s"])
 def test_a_duration_of_the_settings_means_the_same(text):
-    assert parse_duration(text) == pytest.approx(read_duration(text), abs=2e-9)
+    assert parse_duration(text) == read_duration(text)

@@ -10,9 +10,10 @@ from time import localtime, strftime
 
 from gossipd.ctl import journal
 from gossipd.ctl.text.names import names_in_lines
-from gossipd.ctl.text.output import COLORS, colored, colors_wanted, wrap_lines
+from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import GAP
+from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import continues_incident
 from gossipd.text import display_width, format_duration, printable
 
@@ -109,7 +110,7 @@ class ChangeFormatter:
         line = GAP.join(filter(None, [name, change.gist]))
         if self._head_width(change) + display_width(line) <= width:
             return [self._head(change) + line]
-        return self._headed(change, name, width) + (wrap_lines(change.gist, width, INDENT) if change.gist else [])
+        return self._headed(change, name, width) + (wrap(change.gist, width, INDENT) if change.gist else [])
 
     def whole(self, change: Change, text: str, width: int) -> str:
         """Return the time and kind of `change`, followed by all of the printable `text`, wrapped at words."""
@@ -120,8 +121,8 @@ class ChangeFormatter:
         head_width = self._head_width(change)
         start_width = max(display_width(text.partition(" ")[0]), min(display_width(text), TEXT_START_WIDTH))
         if head_width + start_width > width:
-            return [head.rstrip(), *wrap_lines(text, width, INDENT)]
-        first, *rest = wrap_lines(text, width, INDENT, " " * head_width)
+            return [head.rstrip(), *wrap(text, width, INDENT)]
+        first, *rest = wrap(text, width, INDENT, " " * head_width)
         return [(head + first[head_width:]).rstrip(), *rest]
 
     def _head(self, change: Change) -> str:

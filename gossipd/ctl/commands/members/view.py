@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.output import COLORS, colored, colors_wanted, wrap_lines
+from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.tables import (
     GAP,
     KEEP,
@@ -21,6 +21,7 @@ from gossipd.ctl.text.tables import (
     note_on_cuts,
     table_width,
 )
+from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.ranges import name_order
 from gossipd.text import display_width, pluralize, printable
@@ -102,7 +103,7 @@ class MemberView:
     def _count(self, order: str, width: int) -> str:
         statuses = [printable(member.shown_status) for member in self._members]
         line = count_states(pluralize(len(statuses), "member"), statuses, STATUSES)
-        return "".join(f"{line}\n" for line in wrap_lines(line + order, width))
+        return "".join(f"{line}\n" for line in wrap(line + order, width))
 
     def _note(self, losses: str, width: int) -> str:
         return note_on_cuts(losses, width, self._arguments, without=["watch"])
@@ -163,7 +164,7 @@ def format_fields(heading: list[str], row: list[str], member: Member, width: int
         elif title == "STATUS" and cell in COLORS and colors_wanted():
             lines.append(first + colored(cell, COLORS[cell]))
         elif title == "REASON":
-            lines += wrap_lines(cell, width, indent, first)
+            lines += wrap(cell, width, indent, first)
         elif display_width(first + cell) > width:
             lines += [title, cell]  # on a line of its own, it is more likely to fit, and can be copied in one piece
         else:

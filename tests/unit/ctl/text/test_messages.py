@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from gossipd.ctl.text.names import SEPARATE_MESSAGES_MAX, names_by_reason
-from gossipd.ctl.text.output import fit_prose, warn, warn_verbatim
-from gossipd.errors import how_to_get_access
+from gossipd.ctl.text.output import CommandFailed, fit_prose, warn, warn_verbatim
 from gossipd.text import display_width
+from tests.support.screens import assert_screen
 
 
 @pytest.fixture
@@ -47,29 +47,39 @@ def test_a_result_wraps_on_a_terminal_and_a_warning_does_not_in_a_pipe(terminal,
     assert widest(fit_prose(text + "\n")) <= 40
 
 
+def test_a_command_follows_its_text_in_a_pipe_and_only_the_text_loses_spaces(capsys):
+    warn("to\n end  it,\x1b run:", "a  'b\x1b'")
+    assert capsys.readouterr().err == "gossipctl: to end it,\\x1b run: a  'b\\x1b'\n"
+
+
 @pytest.mark.parametrize(
-    ("text", "command"),
+    ("options", "out", "err"),
     [
-        ("interrupted; the drain stays in effect. To end it, run: gossipctl undrain web", "gossipctl undrain web"),
-        ("'a,b' is treated as one name; for several, write: --node a --node b", "--node a --node b"),
-        ("it has Windows line endings (CRLF); remove these with: tr -d '\\r'", "tr -d '\\r'"),
-        ("all would otherwise run the script at once; for one at a time, add --batch 1", "--batch 1"),
-        ("it needs a signature; use gossipctl exec, or gossipctl query --sign", "gossipctl query --sign"),
-        (how_to_get_access("read", "gossipctl"), "usermod -aG gossipctl USER"),
-        (how_to_get_access("read", ""), "gossipctl reload"),
+        ([], "", "gossipctl: it failed; run:\n    gossipctl info\n"),
+        (["--json"], "", '{"error": "it failed; run: gossipctl info", "exit_status": 4}\n'),
+        (["--nagios"], "UNKNOWN: it failed; run: gossipctl info\n", ""),
     ],
 )
-def test_a_command_in_a_message_stays_on_one_line_at_any_width(terminal, capsys, text, command):
-    for columns in range(36, 90):
-        terminal(columns)
-        warn(text)
-        err = capsys.readouterr().err
-        assert command in err and widest(err) <= columns
+def test_the_command_of_a_failure_is_part_of_every_format(terminal, ctl, monkeypatch, options, out, err):
+    def fail(arguments):
+        raise CommandFailed(4, "it failed; run:", "gossipctl info")
+
+    monkeypatch.setattr("gossipd.ctl.commands.status.command.run", fail)
+    terminal(36)
+    assert ctl("status", *options)[1:] == (out, err)
+
+
+@pytest.mark.parametrize(
+    ("name", "line"), [("unknown-command", "kick web1"), ("unreachable", "info --rpc-socket /nowhere/rpc.sock")]
+)
+def test_screen_of_an_error_with_a_command(terminal, ctl, name, line):
+    terminal(50)
+    assert_screen(f"errors/{name}", ctl(*line.split())[2])
 
 
 def test_a_command_with_the_text_of_the_user_is_never_changed(terminal, capsys):
     command = "gossipctl exec -- $'a;  then b. Run: c; d'"
-    terminal(30)
+    terminal(34)
     warn_verbatim("stopped. To resume:", command)
     assert capsys.readouterr().err == f"gossipctl: stopped. To resume:\n    {command}\n"
 

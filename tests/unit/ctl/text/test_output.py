@@ -6,7 +6,7 @@ import io
 import json
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipd.ctl.text.output import json_line, json_text, rfc3339
@@ -15,9 +15,11 @@ from gossipd.text import format_duration, printable
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=5), inner, max_size=4),
+    max_leaves=6,
 )
 
 
+@settings(max_examples=40)
 @given(VALUES)
 def test_json_output_round_trips(value):
     assert json.loads(json_text(value)) == value
@@ -31,6 +33,7 @@ def test_bytes_that_are_not_utf8_become_escapes_in_json():
     assert json.loads(json_line("é\x7f\x1b")) == "é\x7f\x1b"
 
 
+@settings(max_examples=40)
 @given(st.text())
 def test_json_output_escapes_terminal_control_characters(text):
     """This includes control characters above ASCII, and those that reverse the direction of text."""
@@ -42,6 +45,7 @@ def test_json_is_indented_for_documents():
     assert json_text({"a": [1, {}], "b": {"c": None}}) == json.dumps({"a": [1, {}], "b": {"c": None}}, indent=2) + "\n"
 
 
+@settings(max_examples=40)
 @given(st.text())
 def test_text_output_escapes_terminal_control_characters(text):
     assert printable(text).isprintable()

@@ -20,12 +20,15 @@ from gossipd.core.commands import QueryAnswer
 from gossipd.core.events import UserEvent
 from gossipd.ctl.commands.events import command as events
 from gossipd.ctl.main import main
+from gossipd.ctl.text import progress
+from gossipd.ctl.text.progress import Progress
 from tests.support.jsondocs import schema_problems
 from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import FakeDaemon, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend
 
 LAUNCHER = ROOT / "packaging/bin/gossipctl"
+SIZE = os.terminal_size((20, 24))
 CLEAR = "\r\x1b[K"
 
 
@@ -34,6 +37,66 @@ def slow_daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
     """A daemon that accepts commands and never finishes them."""
     with running_fake_daemon(tmp_path / "slow.sock", FakeBackend(slow=True)) as daemon:
         yield daemon
+
+
+@pytest.fixture
+def line(capsys, monkeypatch):
+    """Return a terminal line of 20 columns with a fake alarm. `attach` makes it standard error."""
+    line = SimpleNamespace(written=[], timers=[], handler=signal.SIG_DFL)
+
+    def set_handler(number, handler):
+        previous, line.handler = line.handler, handler
+        return previous
+
+    line.ring = lambda: line.handler(signal.SIGALRM, None)
+    fake = {"signal": set_handler, "setitimer": lambda which, *times: line.timers.append(times)}
+    monkeypatch.setattr(progress, "signal", SimpleNamespace(**vars(signal) | fake))
+    monkeypatch.setattr(progress, "_write_unbuffered", line.written.append)
+    monkeypatch.setattr(progress, "monotonic", iter(range(0, 100, 2)).__next__)
+    monkeypatch.setattr(progress, "os", SimpleNamespace(**vars(os) | {"get_terminal_size": lambda fd: SIZE}))
+    monkeypatch.setenv("TERM", "xterm")
+    line.attach = lambda: monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    return line
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"), [("x" * 13, "x" * 13), ("x" * 14, "x" * 10 + "..."), ("東" * 7, "東" * 5 + "...")]
+)
+def test_a_message_is_drawn_at_each_alarm_within_the_line_and_erased_at_the_end(line, text, shown):
+    line.attach()
+    with Progress(lambda: text):
+        line.ring()
+    assert line.written == [f"{CLEAR}{shown}, 2 s ", CLEAR]
+    assert (line.timers, line.handler) == ([(0.4, 0.25), (0.0,)], signal.SIG_DFL)
+
+
+@pytest.mark.parametrize(("is_terminal", "term"), [(False, "xterm"), (True, "dumb")])
+def test_no_alarm_is_set_unless_the_line_can_be_erased(line, monkeypatch, is_terminal, term):
+    if is_terminal:
+        line.attach()
+    monkeypatch.setenv("TERM", term)
+    with Progress(lambda: "x"):
+        pass
+    assert line.timers == line.written == []
+
+
+def test_an_inner_progress_takes_the_line_until_it_ends(line):
+    line.attach()
+    with Progress(lambda: "outer"):
+        line.ring()
+        with Progress(None):
+            line.ring()
+        assert (0.0,) not in line.timers
+        line.ring()
+    assert [text.partition(",")[0] for text in line.written] == [f"{CLEAR}outer", CLEAR] * 2
+
+
+def test_output_erases_the_message_and_is_not_interrupted_by_it(line, capsys):
+    line.attach()
+    with Progress(lambda: "x") as shown:
+        line.ring()
+        shown.print(line.ring() or piece for piece in ("a", "b\n"))
+        assert (line.written[1:], capsys.readouterr().out) == ([CLEAR], "ab\n")
 
 
 def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[int, str]:
@@ -54,8 +117,9 @@ def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[
     return process.wait(10), said.decode().replace("\r\n", "\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "progress"),
+    ("words", "message"),
     [
         (["leave"], "leaving the cluster"),
         (["keys", "list"], "waiting for all members"),
@@ -63,19 +127,21 @@ def on_a_terminal(daemon: FakeDaemon, *words: str, **environment: str) -> tuple[
         (["tags", "set", "a=b"], "updating the cluster"),
     ],
 )
-def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, progress):
+def test_a_terminal_shows_progress_and_erases_it_afterwards(slow_daemon, words, message):
     code, said = on_a_terminal(slow_daemon, "--timeout", "0.9", *words)
     assert code == 5
-    assert f"{CLEAR}{progress}, 0 s " in said
+    assert f"{CLEAR}{message}, 0 s " in said
     last = said.rpartition(CLEAR)[2]
     assert " ".join(last.split()) == f"gossipctl: no reply from {slow_daemon.path} within 0.9 s"
 
 
+@pytest.mark.slow
 def test_a_query_shows_how_many_members_have_ended(slow_daemon):
     slow_daemon.backend.parts = [QueryAnswer("beta", b"0.5")]
     assert f"{CLEAR}1 of 3 ended, 0 s " in on_a_terminal(slow_daemon, "--timeout", "0.9", "query", "load")[1]
 
 
+@pytest.mark.slow
 def test_a_query_that_never_starts_shows_progress_too(tmp_path):
     path = str(tmp_path / "hung.sock")
     with socket.socket(socket.AF_UNIX) as listener:
@@ -92,10 +158,11 @@ def test_gossipctl_gives_up_on_a_hung_daemon_at_the_deadline(tmp_path, capsys, w
         listener.bind(str(tmp_path / "hung.sock"))
         listener.listen()
         begun = time.monotonic()
-        assert main(["--timeout", "0.2", "--rpc-socket", str(tmp_path / "hung.sock"), *words]) == 5
+        assert main(["--timeout", "20ms", "--rpc-socket", str(tmp_path / "hung.sock"), *words]) == 5
     assert time.monotonic() - begun < 3.0 and capsys.readouterr().err.startswith("gossipctl: no reply from ")
 
 
+@pytest.mark.slow
 def test_completion_gives_up_on_a_hung_daemon(tmp_path):
     path = str(tmp_path / "hung.sock")
     with socket.socket(socket.AF_UNIX) as listener:
@@ -110,6 +177,7 @@ def test_a_quick_command_shows_no_progress(daemon):
     assert on_a_terminal(daemon, "tags", "set", "a=b") == (0, "")
 
 
+@pytest.mark.slow
 def test_pipes_and_terminals_that_cannot_erase_get_no_progress(slow_daemon):
     assert on_a_terminal(slow_daemon, "--timeout", "0.6", "leave", TERM="dumb")[1].startswith("gossipctl: no reply")
     done = subprocess.run(

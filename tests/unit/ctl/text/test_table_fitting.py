@@ -128,9 +128,9 @@ def test_any_table_fits_with_distinct_names_and_whole_states_and_addresses(seed)
 
     for _ in range(30):
         width = rng.choice([40, 60, 80, 160])
-        start = phrase("-.")
+        start = phrase("-")
         rows = [
-            [f"{start}{phrase('-.')}n{number}", f"[2001:db8::{number}]:7946", "failed", "5", phrase("/"), phrase(" ")]
+            [f"{start}n{number}.{phrase('.')}", f"[2001:db8::{number}]:7946", "failed", "5", phrase("/"), phrase(" ")]
             for number in range(rng.randint(1, 12))
         ]
         heading = ["NAME", "ADDRESS", "STATUS", "N", "FROM", "REASON"]

@@ -21,10 +21,10 @@ def test_a_table_that_fits_has_no_note(terminal):
 
 def test_by_default_the_last_column_is_cut_and_the_note_follows_the_footer(terminal):
     terminal(len("  ".join(ROW)) - 1, 24)
-    assert table(["K", "V"], [ROW], footer="end\n", arguments=parse(["tags"])).splitlines()[1:] == [
+    assert table(["K", "V"], [ROW], footer="end\n", arguments=parse(["info"])).splitlines()[1:] == [
         "key  one two three four five six seven eight nine ten eleven…",
         "end",
-        "V is cut; to see all, run: gossipctl tags | cat",
+        "V is cut; to see all, run: gossipctl info | cat",
     ]
 
 

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
+from gossipd.client.blocking import Client, Member
 from gossipd.model.incidents import GAP_MAX_S, NOTABLE_MEMBERS_MIN
-from tests.support.members import build_member
 from tests.support.screens import assert_screen
 from tests.unit.ctl.fleet import DOMAIN, a_fleet
 from tests.unit.daemon.rpc.fakes import a_member
@@ -40,7 +40,8 @@ def watch(ctl, terminal, monkeypatch):
 
 
 def failed(host, changed=0.0, **tags):
-    return a_member(f"n{host}{DOMAIN}", host, "failed", state="dead", changed=changed, tags={"x": "x" * 80} | tags)
+    tags["x"] = str(host) * 80  # keeps the table from fitting
+    return a_member(f"n{host}{DOMAIN}", host, "failed", state="dead", changed=changed, tags=tags)
 
 
 def first_words(text):
@@ -86,17 +87,21 @@ def test_a_watched_list_leaves_a_row_for_the_cursor_but_shows_at_least_one_membe
     "name", ["gke-production-europe-west3-default-pool-5f8c2a1b-highmem-{:05}.c.shop.internal", "ip-10-0-1-{}" + DOMAIN]
 )
 def test_each_of_300_members_with_long_names_and_ipv6_takes_one_line_with_the_tag_of_a_failed_rack(
-    ctl, daemon, terminal, name
+    ctl, terminal, monkeypatch, name
 ):
-    daemon.backend.member_list = [
-        build_member(
-            name.format(number),
-            b"\xfd\x11" * 7 + number.to_bytes(2, "big"),
-            {"role": "search-indexer", "env": "production", "switch": f"s{number // 25}"},
-            "failed" if number // 25 == 7 else "alive",
+    members = [
+        Member(
+            {
+                "Name": name.format(number),
+                "Addr": b"\xfd\x11" * 7 + number.to_bytes(2, "big"),
+                "Port": 7946,
+                "Tags": {"role": "search-indexer", "env": "production", "switch": f"s{number // 25}"},
+                "Status": "failed" if number // 25 == 7 else "alive",
+            }
         )
         for number in range(300)
     ]
+    monkeypatch.setattr(Client, "members", lambda client, **filters: members)
     terminal(80, 24)
     lines = ctl("members")[1].splitlines()
     assert max(map(len, lines)) <= 80 and len({line.split()[0] for line in lines[1:301]}) == 300
