@@ -61,7 +61,6 @@ class Memberlist:
         self.claim_verifier = ClaimVerifier(
             config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry
         )
-        self.claim_checks = self.claim_verifier  # TEMP
         self.push_pulls = PushPulls(config, self.states, self.claim_verifier, self.outbox, self.exchanges)
         self.gossiper = Gossiper(config, self.states, self.claim_verifier, self.outbox, self.push_pulls, rng)
 

@@ -67,10 +67,6 @@ class Departure:
     since: float  # When it failed or left. If that is unknown, when this process learned of the member.
     search_until: float | None = None  # When the search ends, unless this node is alone. None without a search.
 
-    @property
-    def failed_at(self) -> float:  # TEMP
-        return self.since
-
     def to_member(self, now: float) -> Member:
         """Create a record for a member that this process has never seen alive.
 

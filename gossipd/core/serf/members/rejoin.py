@@ -21,7 +21,7 @@ snapshot. A node that is alone never gives up on a member.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
@@ -88,9 +88,6 @@ class AddressSource:
     current_attempt: Address | None = None  # The address of the attempt in progress.
 
 
-KnownMember = Departure  # TEMP
-
-
 class Rejoiner:
     """Retries the addresses of all sources until a member is alive at each.
 
@@ -137,19 +134,6 @@ class Rejoiner:
             self._departures.put(replace(entry, search_until=search_until))
         if self._departures.searched:
             self.retry_all(now)
-
-    @property
-    def known(self) -> Mapping[str, Departure]:  # TEMP
-        return self._departures.searched
-
-    def missing_count(self) -> int:  # TEMP
-        return self._departures.unlisted_count()
-
-    def reaped_names(self) -> list[str]:  # TEMP
-        return list(self._departures.missing)
-
-    def failure_times(self) -> dict[str, float]:  # TEMP
-        return self._departures.failure_times()
 
     def add(self, name: str, address: Address, now: float) -> None:
         """Search for a member unless it is up. The search starts after a short pause, in case it joins by itself."""

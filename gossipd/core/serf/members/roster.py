@@ -133,14 +133,6 @@ class Roster:
         self.flaps = 0  # How many times a member came back within `flap_timeout_s` of its failure.
         self.version = 0  # Increases with every change of the table.
 
-    @property
-    def failed(self) -> dict[str, Member]:  # TEMP
-        return {name: self.table[name] for name in self.departures.failed}
-
-    @property
-    def left(self) -> dict[str, Member]:  # TEMP
-        return {name: self.table[name] for name in self.departures.left}
-
     def failed_members(self) -> list[Member]:
         """Return the records of the failed members, in the order in which they failed."""
         return [self.table[name] for name in self.departures.failed]
