@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.fleet import Fleet
 from tests.support.processes import wait_until
 
 
+@pytest.mark.slow
 def test_old_failures_and_then_a_fresh_one_are_forgotten_by_both_kinds_and_verified():
     with Fleet(4, healthy=True) as fleet:
         others = [fleet.lab.gossipd("g2", key=fleet.key), fleet.lab.serf("s1", key=fleet.key)]

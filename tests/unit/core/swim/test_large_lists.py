@@ -22,6 +22,7 @@ from tests.sim.real import real_world
 from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.support.crowd import CrowdBench, address, crowd
+from tests.support.slow import seeds
 
 MANY = crowd(1000)
 FEW = crowd(2, network=2)
@@ -70,6 +71,7 @@ def test_only_a_short_first_list_is_gossiped(count, gossiped):
     assert len(bench.gossiped - {"me"}) == gossiped
 
 
+@pytest.mark.slow
 def test_nodes_that_join_at_once_agree_before_their_second_push_pull():
     run = play("joins", Settings(seed=1, nodes=60))
     assert not run.problems and run.facts["agreed_after_s"] < 1
@@ -182,7 +184,7 @@ def test_peers_cannot_make_a_node_pass_lists_on_without_limit():
     assert EXTRA_SYNCS_AT_ONCE <= len(syncs) <= EXTRA_SYNCS_AT_ONCE + 5
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.parametrize(
     ("sizes", "joins"),
     [
@@ -195,6 +197,7 @@ def test_clusters_that_meet_learn_of_each_other_without_a_periodic_push_pull(see
     assert set(member_counts_after_meeting(seed, sizes, joins)) == {sum(sizes.values())}
 
 
+@pytest.mark.slow
 def test_two_clusters_that_one_join_names_usually_learn_of_each_other_without_a_periodic_push_pull(monkeypatch):
     """In about one run in ten, gossip misses some node, which then has to wait for its next push/pull."""
     monkeypatch.setattr(push_pull, "GOSSIPED_NEWS_MAX", 4)
@@ -202,6 +205,7 @@ def test_two_clusters_that_one_join_names_usually_learn_of_each_other_without_a_
     assert sum(set(counts) == {17} for counts in runs) >= 10
 
 
+@pytest.mark.slow
 def test_clusters_of_equal_size_learn_of_each_other_by_gossip():
     """Gossip misses about one member in a hundred, which then has to wait for a periodic push/pull."""
     counts = [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,11 +19,13 @@ from gossipd.core.serf.messages import (
     PING,
     JoinIntent,
     LeaveIntent,
+    PushPullState,
     QueryMessage,
     QueryResponse,
     decode,
     encode_join,
     encode_leave,
+    encode_push_pull,
     encode_query,
     encode_response,
 )
@@ -225,6 +228,40 @@ def test_the_overhead_of_a_request_is_within_its_bound():
 def test_a_name_that_does_not_fit_a_query_is_rejected():
     with pytest.raises(CommandError, match="does not fit"):
         SerfBench(query_bytes=300).run_command(ForgetMany(["x" * 200]))
+
+
+def test_a_request_that_cannot_be_sent_fails_the_command_and_frees_its_place(monkeypatch):
+    def refuse(*arguments, **options):
+        raise CommandError("too many queries")
+
+    bench = SerfBench()
+    monkeypatch.setattr(bench.serf.queries, "send", refuse)
+    for id in range(COMMANDS_MAX + 1):
+        bench.run_command(ForgetMany(fleet_names(300)), id)
+    bench.run_until(bench.now + 1.0)
+    assert bench.replies() == [Reply(id, error="too many queries") for id in range(COMMANDS_MAX + 1)]
+
+
+@pytest.mark.parametrize(
+    ("user_state", "reads"),
+    [(None, 1), (b"invalid", 1), (encode_push_pull(PushPullState(1, {"gone": 1}, [], 1, 1)), 10)],
+    ids=["unreachable", "invalid", "still listed"],
+)
+def test_a_list_that_does_not_show_the_removal_leaves_its_node_unconfirmed(user_state, reads):
+    read_at = []
+
+    def read_state(address, done, now, out):
+        read_at.append(now)
+        done(user_state and SimpleNamespace(user_state=user_state, entries=[], sender=""), now, out)
+
+    bench = make_cluster("serf")
+    bench.memberlist.push_pulls = SimpleNamespace(read_state=read_state)
+    bench.memberlist.send_users = lambda member, prunes, out: None
+    bench.run_command(ForgetMany(["gone"]), 7)
+    responds(bench, request(bench), "serf", flags=ACK_FLAG)
+    bench.run_until(bench.now + 10.0)
+    assert bench.replies() == [Reply(7, ForgetManyOutcome(confirmed=["me"], unconfirmed=["serf"]))]
+    assert [at - read_at[0] for at in read_at] == pytest.approx([0.3 * number for number in range(reads)])
 
 
 # One member

@@ -120,6 +120,17 @@ def test_members_reaped_while_unreachable_are_tried_for_days_and_those_that_left
     assert attempts_within(bench, 600.0) == []
 
 
+def test_the_searched_addresses_are_those_of_members_not_yet_found_with_their_last_failures():
+    bench = make_bench()
+    tried = finish_join(bench)
+    searched = bench.serf.rejoiner.searched_addresses()
+    assert {address: failure is not None for address, failure in searched.items()} == {
+        address: address == tried for address in (A, B, C)
+    }
+    bench.member_joins("b")
+    assert list(bench.serf.rejoiner.searched_addresses()) == [A, C]
+
+
 def test_a_node_that_is_alone_forgets_no_member():
     bench = make_bench(reconnect_timeout_s=100.0)
     before = saved_state(bench).peers("me")

@@ -28,6 +28,7 @@ from gossipd.core.swim.table import Member, MemberState
 from gossipd.daemon.rpc.records import member_record
 from gossipd.errors import ConfigError, WireError
 from tests.support.serf import SOURCE, SerfBench, Unexpected, broken
+from tests.support.slow import slow
 
 
 def leave(ltime: int, name: str, prune: bool = False) -> bytes:
@@ -41,7 +42,7 @@ def join(ltime: int, name: str) -> bytes:
 # how many
 
 
-@pytest.mark.parametrize(("name_bytes", "kept"), [(8, MEMBERS_MAX), (400, 10_100)])
+@pytest.mark.parametrize(("name_bytes", "kept"), [slow(8, MEMBERS_MAX), (400, 10_100)])
 def test_the_oldest_departed_members_are_removed_so_that_the_state_fits_a_push_pull(name_bytes: int, kept: int):
     bench = SerfBench()
     bench.member_joins("a")
@@ -56,6 +57,22 @@ def test_the_oldest_departed_members_are_removed_so_that_the_state_fits_a_push_p
     assert 0.9 * kept < len(state.status_ltimes) <= kept
     assert bench.status("a") == "alive" and bench.status(record.name) == "left"
     assert bench.status("0".rjust(name_bytes, "x")) == bench.status("1".rjust(name_bytes, "x")) == ""
+
+
+def test_a_full_table_makes_room_by_removing_the_member_that_departed_first(monkeypatch):
+    monkeypatch.setattr("gossipd.core.serf.members.roster.MEMBERS_MAX", 4)
+    bench = SerfBench()
+    for name in "abc":
+        bench.member_joins(name)
+        if name == "b":
+            bench.receive_message(encode_leave(LeaveIntent(5, name)))
+        bench.member_goes_down(name)
+        bench.now += 1.0
+    tables = []
+    for name in "wxyz":
+        bench.member_joins(name)
+        tables.append("".join(list(bench.serf.roster.table)[1:]))
+    assert tables == ["bcw", "cwx", "wxy", "wxyz"]
 
 
 # prune
@@ -121,7 +138,8 @@ def test_failed_and_left_members_outlive_memberlists_record_by_a_day():
     bench.member_joins("a", {"role": "db"})
     bench.member_goes_down("a")
     bench.memberlist.members.prune(bench.now + 31.0, 30.0)
-    bench.run_until(bench.now + 24 * 3600 - 1)
+    bench.now += 24 * 3600 - 1
+    bench.run_until(bench.now)
     info = bench.member("a")
     assert (info.status, info.table, info.addr) == ("failed", None, bytes([127, 0, 47, 2]))
     assert bench.tags("a") == {"role": "db"}
