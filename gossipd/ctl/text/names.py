@@ -121,3 +121,6 @@ list_names = names_in_sentence
 
 def name_lines(names: Collection[str], columns: int, lines_max: int) -> tuple[list[str], int]:
     return _range_lines(set(names), columns, lines_max, ",")
+
+
+brief_names = names_in_sentence

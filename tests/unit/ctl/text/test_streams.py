@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.ctl.cli.arguments import UsageError, parse
-from gossipd.ctl.text import progress
 from gossipd.ctl.cli.payload import read_payload
+from gossipd.ctl.text import progress
 from gossipd.ctl.text.stdout import OutputLost, TolerantStdout, raise_on_lost_output
 from tests.unit.ctl.stdin import stdin
 
