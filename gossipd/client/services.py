@@ -1,38 +1,15 @@
-"""Services for both clients: their instances, and the steps of a drain. Both exist only as tags of members.
+"""The instances of services, which exist only as tags of members.
 
-The clients import this module on first use, because the rules in `core.services` need `typing` and `enum`.
+The clients import this module on first use, because the rules in `model.services` need `typing` and `enum`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Mapping
-from typing import Any, Protocol
+from collections.abc import Collection, Iterable, Mapping
 
 from gossipd.client.records import Member
-from gossipd.errors import CommandError
 from gossipd.model.services.catalog import Catalog, Instance
-from gossipd.model.services.tags import (
-    DRAIN_ALL,
-    DRAIN_PREFIX,
-    SERVICE_PREFIX,
-    YES,
-    Announcement,
-    ServiceState,
-    announcements,
-)
-
-Steps = Generator[Any, Any, list[str]]
-"""Yields what each call of a client returns, and receives the call's result. The trio client awaits it in between.
-
-The clients pass a CommandError from the steps on as ClientError.
-"""
-
-
-class _Client(Protocol):
-    """The calls of either client that the steps make."""
-
-    def stats(self) -> object: ...
-    def change_tags(self, changes: dict[str, str] | None = None, delete: list[str] | None = None) -> object: ...
+from gossipd.model.services.tags import Announcement, announcements
 
 
 class ServiceInstance:
@@ -84,70 +61,3 @@ def list_instances(members: Collection[Member], names: Iterable[str] = ()) -> li
 def services_in(tags: Mapping[str, str]) -> dict[str, Announcement]:
     """Return what one member's tags announce, sorted by the name of the service."""
     return {announced.service: announced for announced in sorted(announcements(tags))}
-
-
-def drains_in(tags: Mapping[str, str]) -> list[str]:
-    """Return the names that have a drain tag of their own, whether or not there is such a service."""
-    keys = [key for key, value in tags.items() if key.startswith(DRAIN_PREFIX) and value == YES]
-    return sorted(key.removeprefix(DRAIN_PREFIX) for key in keys)
-
-
-def drain_steps(client: _Client, names: Collection[str]) -> Steps:
-    """Carry out `Calls.drain`."""
-    own = services_in(_tags((yield client.stats())))
-    _require_known(names, own)
-    yield client.change_tags(dict.fromkeys([DRAIN_PREFIX + name for name in names] or [DRAIN_ALL], YES))
-    after = services_in(_tags((yield client.stats())))
-    drained = sorted(set(names) or after)
-    if others := [name for name in drained if name not in after or after[name].state is not ServiceState.DRAINED]:
-        raise CommandError(f"this node does not announce {', '.join(others)} as drained: its tags have changed again")
-    return drained
-
-
-def undrain_steps(client: _Client, names: Collection[str]) -> Steps:
-    """Carry out `Calls.undrain`."""
-    tags = _tags((yield client.stats()))
-    own = services_in(tags)
-    drains = drains_in(tags)
-    is_all_drained = tags.get(DRAIN_ALL) == YES
-    if names or not is_all_drained:
-        _require_known(names, [*own, *drains])
-    if is_all_drained and own.keys() & names:
-        raise CommandError(
-            "the whole machine is drained, so one service cannot be undrained; nothing was changed. "
-            "To undrain all services, run: gossipctl undrain"
-        )
-    deleted = [DRAIN_PREFIX + name for name in drains if name in names or not names]
-    if is_all_drained and not names:
-        deleted.append(DRAIN_ALL)
-    yield client.change_tags(delete=deleted)
-    tags = _tags((yield client.stats()))
-    undrained = [announced for name, announced in services_in(tags).items() if name in names or not names]
-    if stuck := [announced for announced in undrained if announced.state is ServiceState.DRAINED]:
-        raise CommandError(_explain_still_drained(stuck, tags))
-    return [announced.service for announced in undrained]
-
-
-def _tags(stats: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-    """Return the tags that the daemon's own node announces."""
-    return stats.get("tags") or {}
-
-
-def _require_known(names: Collection[str], known: Collection[str]) -> None:
-    """Raise CommandError if one of the `names` is not `known`, or if nothing is."""
-    if unknown := [name for name in names if name not in known]:
-        raise CommandError(f"this node has no service named {', '.join(map(repr, unknown))}")
-    if not known:
-        raise CommandError("this node has no services")
-
-
-def _explain_still_drained(stuck: list[Announcement], tags: Mapping[str, str]) -> str:
-    """Return the error for services that are announced as drained although their drain tags have been deleted."""
-    names = [announced.service for announced in stuck]
-    if tags.get(DRAIN_ALL) == YES or set(names) & set(drains_in(tags)):
-        return f"still drained: {', '.join(names)}, because another client has drained again"
-    assignments = " ".join(f"{SERVICE_PREFIX}{announced.service}={announced.port}" for announced in stuck)
-    return (
-        f"still drained: {', '.join(names)}, because the service's tag was set to PORT:drained by hand; "
-        f"to change it, run: gossipctl tags set {assignments}"
-    )

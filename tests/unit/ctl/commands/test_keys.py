@@ -1,4 +1,4 @@
-"""gossipctl keys and keygen."""
+"""The wording, JSON and exit statuses of `gossipctl keys` and `keygen`. Rotation is tested in client/operations."""
 
 from __future__ import annotations
 
@@ -7,93 +7,44 @@ from base64 import b64decode, b64encode
 
 import pytest
 
-from gossipd.core.commands import (
-    ChangeKeys,
-    KeyOutcome,
-)
+from gossipd.config.fingerprint import fingerprint
+from gossipd.core.commands import ChangeKeys, KeyOutcome
+from gossipd.ctl.commands import keys as command
+from gossipd.daemon.rpc import session
+from tests.support.screens import assert_screen
+from tests.unit.client.operations.keyrings import NEW, OLD, OTHER, Keyrings
+from tests.unit.ctl.commands.progress_messages import record_progress
 from tests.unit.ctl.stdin import stdin
+from tests.unit.daemon.rpc.fakes import a_member
 
-NO_KEYS = KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}), "1/1 nodes reported failure"
-
-
-@pytest.mark.parametrize(
-    ("backend", "line", "code", "out", "err"),
-    [
-        (
-            {"results": {ChangeKeys: NO_KEYS}},
-            "keys list",
-            1,
-            "KEY  MEMBERS  IN USE\n",
-            "gossipctl: alpha: Keyring is empty\ngossipctl: 1/1 nodes reported failure\n",
-        ),
-        ({}, "keys use not_base64!", 1, "", "gossipctl: illegal base64 data at input byte 3\n"),
-    ],
-)
-def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, code, out, err):
-    vars(daemon.backend).update(backend)
-    assert ctl(*line.split()) == (code, out, err)
+KEY = b64encode(OLD).decode()
+TEXT = b64encode(NEW)
+REFUSED = {"beta": "Removing the primary key is not allowed"}
+PARTLY_DONE = KeyOutcome(3, 2, 1, REFUSED, {}, {}, ["alpha"], ["gamma"]), "1/3 nodes reported failure"
 
 
-KEY = "AAECAwQFBgcICQoLDA0ODw=="
-OUTCOME = KeyOutcome(3, 2, 1, {"beta": "Removing the primary key is not allowed"}, {}, {}, ["alpha"], ["gamma"])
+@pytest.fixture
+def cluster(daemon, monkeypatch):
+    daemon.backend = Keyrings(monkeypatch)
+    return daemon.backend
 
 
-@pytest.mark.parametrize("action", ["install", "use", "remove"])
-def test_a_key_change_shows_a_result_for_each_member(ctl, daemon, action, monkeypatch):
-    stdin(monkeypatch, KEY.encode() + b"\n")
-    daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
-    assert ctl("keys", action, "-") == (0, "NODE   RESULT\nalpha  done\n", "")
-    assert daemon.backend.commands == [ChangeKeys(action, b64decode(KEY))]
-    daemon.backend.results[ChangeKeys] = OUTCOME, "1/3 nodes reported failure"
-    assert ctl("keys", action, KEY) == (
-        4,
-        ("NODE   RESULT\nalpha  done\nbeta   Removing the primary key is not allowed\ngamma  no reply\n"),
-        "gossipctl: 1/3 nodes reported failure\n",
-    )
-    assert json.loads(ctl("keys", action, KEY, "-o", "json")[1]) == {
-        "error": "1/3 nodes reported failure",
-        "nodes": 3,
-        "responses": 2,
-        "errors": 1,
-        "messages": OUTCOME.messages,
-        "done": ["alpha"],
-        "silent": ["gamma"],
-    }
+@pytest.fixture
+def random_key(monkeypatch):
+    """Make NEW the key that gossipctl generates."""
+    monkeypatch.setattr(command, "urandom", lambda size: NEW[:size])
 
 
-def test_the_primary_key_is_listed_first(ctl, daemon):
+@pytest.fixture
+def listing(daemon):
     old, new, lost = (b64encode(bytes([number]) * 16).decode() for number in range(3))
-    keys, primaries = {old: 3, new: 3, lost: 1, "no": 1}, {new: 2, old: 1}
-    daemon.backend.results[ChangeKeys] = KeyOutcome(3, 3, 0, {}, keys, primaries), ""
-    assert ctl("keys", "list") == (
-        0,
-        (
-            "KEY               MEMBERS  IN USE\n"
-            "cc8cd41cef907c4d  3/3      2/3\n"
-            "374708fff7719dd5  3/3      1/3\n"
-            "292afde3b64e6636  1/3      0/3\n"
-            "invalid           1/3      0/3\n"
-        ),
+    daemon.backend.results[ChangeKeys] = (
+        KeyOutcome(3, 3, 0, {}, {old: 3, new: 3, lost: 2, "no": 1}, {new: 2, old: 1}),
         "",
     )
-    assert json.loads(ctl("keys", "list", "-o", "json")[1])["keys"] == [
-        {"fingerprint": "374708fff7719dd5", "key": "374708fff7719dd5", "nodes": 3, "in_use": 1},
-        {"fingerprint": "cc8cd41cef907c4d", "key": "cc8cd41cef907c4d", "nodes": 3, "in_use": 2},
-        {"fingerprint": "292afde3b64e6636", "key": "292afde3b64e6636", "nodes": 1, "in_use": 0},
-        {"fingerprint": "invalid", "key": "invalid", "nodes": 1, "in_use": 0},
-    ]
 
 
-def test_key_commands_show_less_detail_with_a_serf_agent(ctl, daemon, monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
-    daemon.backend.results[ChangeKeys] = OUTCOME, "1/3 nodes reported failure"
-    assert ctl("keys", "use", KEY) == (
-        4,
-        "done on 1 of 3 members\n",
-        ("gossipctl: beta: Removing the primary key is not allowed\ngossipctl: 1/3 nodes reported failure\n"),
-    )
-    daemon.backend.results[ChangeKeys] = KeyOutcome(2, 2, 0, {}, {KEY: 2}), ""
-    assert ctl("keys", "list") == (0, "KEY               MEMBERS\nbe45cb2605bf36be  2/2\n", "")
+# --- keygen ---
 
 
 @pytest.mark.parametrize(("words", "size"), [([], 32), (["--bytes", "16"], 16), (["--bytes=24"], 24)])
@@ -102,3 +53,188 @@ def test_keygen_needs_no_daemon(ctl, monkeypatch, words, size):
     code, one, _ = ctl("keygen", *words)
     assert (code, len(b64decode(one.strip(), validate=True))) == (0, size)
     assert ctl("keygen", *words)[1] != one
+
+
+def test_screen_of_keygen(transcript, random_key):
+    assert_screen("keygen/keygen", transcript("keygen", "keygen --bytes 16", "keygen --bytes 20"))
+
+
+# --- reading a key ---
+
+
+@pytest.mark.parametrize("action", ["rotate", "install", "use", "remove"])
+@pytest.mark.parametrize(
+    "written", [TEXT + b"\n", b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT[:20] + b" \r\n" + TEXT[20:], b"\n" + TEXT]
+)
+def test_a_key_is_read_from_standard_input_in_the_forms_that_editors_save(ctl, cluster, monkeypatch, action, written):
+    stdin(monkeypatch, written)
+    ctl("keys", action, "-")
+    assert ChangeKeys("install" if action == "rotate" else action, NEW) in cluster.commands
+
+
+@pytest.mark.parametrize("action", ["rotate", "install", "use", "remove"])
+@pytest.mark.parametrize(
+    ("written", "why"),
+    [
+        *(
+            (
+                b64encode(bytes(size)) + b"\n" + b64encode(bytes(range(size))),
+                "expected a key of 16, 24 or 32 bytes in base64, not 2 parts",
+            )
+            for size in (16, 24, 32)
+        ),
+        (TEXT.decode().encode("utf-16"), "standard input: is UTF-16 text: save it as UTF-8"),
+        (b"K\xf6", "standard input:1: is not UTF-8 text: save it as UTF-8"),
+    ],
+    ids=["two of 16", "two of 24", "two of 32", "UTF-16", "Latin-1"],
+)
+def test_several_keys_and_other_encodings_are_refused(ctl, cluster, monkeypatch, action, written, why):
+    stdin(monkeypatch, written)
+    code, _, err = ctl("keys", action, "-")
+    assert (code, cluster.commands) == (2, []) and err.startswith(f"gossipctl: {why}")
+
+
+def test_key_commands_accept_a_fingerprint(ctl, cluster):
+    cluster.rings["beta"].append(NEW)
+    for action, word in (
+        ("install", fingerprint(NEW)),
+        ("use", fingerprint(NEW)),
+        ("remove", fingerprint(OLD).upper()),
+    ):
+        assert ctl("keys", action, word)[0] == 0
+    assert list(cluster.rings.values()) == 3 * [[NEW]]
+
+
+def test_screen_of_wrong_command_lines_and_keys(transcript, cluster, monkeypatch):
+    stdin(monkeypatch, b"")
+    lines = ["keys rotate -", f"keys rotate {KEY}", "keys install", "keys list --force", f"keys list {KEY}"]
+    lines += ["keys use not_base64!", f"keys use {fingerprint(NEW)}"]
+    assert_screen("keys/errors", transcript(*lines))
+    assert cluster.actions == "list"
+
+
+# --- list, install, use and remove ---
+
+
+def test_screen_of_listings(transcript, daemon, listing, monkeypatch):
+    text = transcript("keys list")
+    with monkeypatch.context() as serf_agent:
+        serf_agent.setattr(session, "OWN_VIEW", "not this daemon's")
+        text += transcript("keys list")
+    daemon.backend.results[ChangeKeys] = (
+        KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}),
+        "1/1 nodes reported failure",
+    )
+    assert_screen("keys/list", text + transcript("keys list"))
+
+
+def test_screen_of_key_changes(transcript, daemon, monkeypatch):
+    daemon.backend.results[ChangeKeys] = KeyOutcome(1, 1, done=["alpha"]), ""
+    text = transcript(f"keys install {KEY}")
+    daemon.backend.results[ChangeKeys] = PARTLY_DONE
+    text += transcript(f"keys remove {KEY}")
+    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    assert_screen("keys/change", text + transcript(f"keys remove {KEY}"))
+
+
+def test_screen_of_results_that_do_not_fit_a_table(transcript, daemon):
+    daemon.backend.results[ChangeKeys] = PARTLY_DONE
+    text = "".join(transcript(f"keys remove {KEY}", columns=columns) for columns in (46, 45))
+    silent = [f"{first}{second}-database.example.org" for first in "abc" for second in "abcd"]
+    outcome = KeyOutcome(300, 288, done=[f"web{number}" for number in range(288)], silent=silent)
+    daemon.backend.results[ChangeKeys] = outcome, "288/300 nodes reported success"
+    assert_screen("keys/change-on-terminals", text + transcript(f"keys use {KEY}", columns=45))
+
+
+def test_the_json_of_a_change_has_each_members_result(ctl, daemon):
+    daemon.backend.results[ChangeKeys] = PARTLY_DONE
+    assert json.loads(ctl("keys", "use", KEY, "-o", "json")[1]) == {
+        "error": "1/3 nodes reported failure",
+        "nodes": 3,
+        "responses": 2,
+        "errors": 1,
+        "messages": REFUSED,
+        "done": ["alpha"],
+        "silent": ["gamma"],
+    }
+
+
+def test_the_json_of_a_listing_has_fingerprints_instead_of_keys(ctl, listing):
+    assert json.loads(ctl("keys", "list", "-o", "json")[1])["keys"] == [
+        {"fingerprint": "374708fff7719dd5", "key": "374708fff7719dd5", "nodes": 3, "in_use": 1},
+        {"fingerprint": "cc8cd41cef907c4d", "key": "cc8cd41cef907c4d", "nodes": 3, "in_use": 2},
+        {"fingerprint": "292afde3b64e6636", "key": "292afde3b64e6636", "nodes": 2, "in_use": 0},
+        {"fingerprint": "invalid", "key": "invalid", "nodes": 1, "in_use": 0},
+    ]
+
+
+# --- rotate ---
+
+
+def test_each_rotation_generates_another_key(ctl, cluster):
+    keys = set()
+    for _ in range(2):
+        code, out, _ = ctl("keys", "rotate", "--json")
+        (key,) = cluster.rings["gamma"]
+        assert (code, len(key), json.loads(out)) == (
+            0,
+            32,
+            {"error": "", "fingerprint": fingerprint(key), "missing": {}},
+        )
+        keys.add(key)
+    assert len(keys) == 2
+
+
+def test_the_json_of_a_stopped_rotation_has_the_missing_members(ctl, cluster):
+    cluster.set_status("beta", "failed")
+    record = json.loads(ctl("keys", "rotate", "--json")[1])
+    assert record["error"] and record["missing"] == {"beta": "has failed"}
+
+
+def test_screen_of_rotations(transcript, cluster, random_key):
+    text = transcript("keys rotate")
+    cluster.member_list += [a_member("db1", 1, "failed"), a_member("db2", 2, "left")]
+    cluster.errors["beta"] = "no space left"
+    cluster.silent.add("gamma")
+    text += transcript("keys rotate", "keys rotate --force")
+    cluster.member_list += [a_member(f"web{number}", 3, "failed") for number in range(1, 20)]
+    assert_screen("keys/rotate", text + transcript("keys rotate --force", columns=80))
+
+
+def test_screen_of_rotations_that_a_safeguard_stops(transcript, cluster, random_key, monkeypatch):
+    def rotate(**changes):
+        cluster.commands.clear()
+        with monkeypatch.context() as patch:
+            for name, value in ({"rings": {name: [OLD] for name in cluster.rings}} | changes).items():
+                patch.setattr(cluster, name, value)
+            return transcript("keys rotate")
+
+    text = rotate(errors={"alpha": "no space left"})
+    text += rotate(after={2: lambda: cluster.change("install", OTHER)})
+    text += rotate(after={2: lambda: cluster.stall(60.0)})
+    text += rotate(after=dict.fromkeys(range(100), lambda: cluster.change("install", OLD)))
+    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    assert_screen("keys/rotate-stopped", text + rotate())
+
+
+def test_the_progress_message_follows_the_steps(ctl, cluster, monkeypatch):
+    messages, _ = record_progress(monkeypatch, command, cluster)
+    ctl("keys", "rotate")
+    assert messages == [
+        "looking for all members",
+        "installing the new key",
+        "looking for other new keys",
+        "changing to the new key",
+        "looking for old keys",
+        "removing old keys",
+        "looking for old keys",
+    ]
+
+
+def test_ctrl_c_ends_a_rotation(ctl, cluster, monkeypatch):
+    def interrupt(seconds):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("gossipd.client.operations.rotation.sleep", interrupt)
+    cluster.change("install", OTHER)
+    assert (ctl("keys", "rotate"), cluster.actions) == ((130, "", ""), "list")

@@ -1,0 +1,142 @@
+"""The rules of a drain: which tags it changes, and what the node must announce afterwards.
+
+`Client.drain` and `undrain` apply these rules in a row. `operations/drain.py` applies them with waiting in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Generator, Mapping
+from typing import Any, Protocol
+
+from gossipd.client.daemon_state import DaemonState
+from gossipd.client.services import services_in
+from gossipd.errors import CommandError
+from gossipd.model.services.tags import DRAIN_ALL, DRAIN_PREFIX, SERVICE_PREFIX, YES, ServiceState
+
+Steps = Generator[Any, Any, list[str]]
+"""Yields what each call of a client returns, and receives the call's result. The trio client awaits it in between.
+
+The clients pass a CommandError from the steps on as ClientError.
+"""
+
+
+class _Client(Protocol):
+    """The calls of either client that the steps make."""
+
+    def stats(self) -> object: ...
+    def change_tags(self, changes: dict[str, str] | None = None, delete: list[str] | None = None) -> object: ...
+
+
+class UnknownServices(CommandError):
+    """The node has only the `known` services, which do not include `names`. If both are empty, it has no services."""
+
+    def __init__(self, names: list[str], known: list[str]) -> None:
+        lack = f"no service named {', '.join(map(repr, names))}" if names else "no services"
+        super().__init__(f"this node has {lack}")
+        self.names = names
+        self.known = known
+
+
+class NotDrained(CommandError):
+    """The node does not announce the services `names` as drained. If `names` is empty, it has lost all its services."""
+
+    def __init__(self, names: list[str]) -> None:
+        services = ", ".join(names) or "any service"
+        super().__init__(f"this node does not announce {services} as drained: its tags have changed again")
+        self.names = names
+
+
+class StillDrained(CommandError):
+    """The services `names` stay drained. `explanation` says why, and may end by introducing a `command` that helps."""
+
+    def __init__(self, names: list[str], explanation: str, command: str = "") -> None:
+        super().__init__(f"{explanation} {command}".rstrip())
+        self.names = names
+        self.explanation = explanation
+        self.command = command
+
+
+def drain_steps(client: _Client, names: Collection[str]) -> Steps:
+    """Carry out `Calls.drain`."""
+    before = DaemonState((yield client.stats()))
+    yield client.change_tags(tags_to_set(before.tags, names))
+    after = DaemonState((yield client.stats()))
+    return verify_drained(after.tags, names)
+
+
+def undrain_steps(client: _Client, names: Collection[str]) -> Steps:
+    """Carry out `Calls.undrain`."""
+    before = DaemonState((yield client.stats()))
+    yield client.change_tags(delete=tags_to_delete(before.tags, names))
+    after = DaemonState((yield client.stats()))
+    return verify_undrained(after.tags, names)
+
+
+def tags_to_set(tags: Mapping[str, str], names: Collection[str]) -> dict[str, str]:
+    """Return the tags that drain the named services of a node with `tags`, or else all. Raises UnknownServices."""
+    _require_known(names, list(services_in(tags)))
+    return dict.fromkeys([DRAIN_PREFIX + name for name in names] or [DRAIN_ALL], YES)
+
+
+def tags_to_delete(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
+    """Return the keys of the `tags` that hold the named drains, or else all. Raises UnknownServices or StillDrained."""
+    services = services_in(tags)
+    drains = _drains_in(tags)
+    is_machine_drained = tags.get(DRAIN_ALL) == YES
+    if names or not is_machine_drained:
+        _require_known(names, [*services, *obsolete_drains(tags)])
+    if is_machine_drained and (stuck := sorted(services.keys() & names)):
+        raise StillDrained(
+            stuck,
+            "the whole machine is drained, so one service cannot be undrained; nothing was changed. "
+            "To undrain all services, run:",
+            "gossipctl undrain",
+        )
+    keys = [DRAIN_PREFIX + name for name in drains if name in names or not names]
+    return [*keys, DRAIN_ALL] if is_machine_drained and not names else keys
+
+
+def verify_drained(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
+    """Return the named services, or else all. Raises NotDrained unless `tags` announce them as drained."""
+    services = services_in(tags)
+    expected = sorted(set(names) or services)
+    lost = [name for name in expected if name not in services or services[name].state is not ServiceState.DRAINED]
+    if lost or not expected:
+        raise NotDrained(lost)
+    return expected
+
+
+def verify_undrained(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
+    """Return the named services, or else all. Raises StillDrained if `tags` announce one of them as drained."""
+    services = {name: service for name, service in services_in(tags).items() if name in names or not names}
+    stuck = [name for name, service in services.items() if service.state is ServiceState.DRAINED]
+    if not stuck:
+        return list(services)
+    subject = f"still drained: {', '.join(stuck)}"
+    if tags.get(DRAIN_ALL) == YES or set(stuck) & set(_drains_in(tags)):
+        raise StillDrained(stuck, f"{subject}, because another client has drained again")
+    assignments = " ".join(f"{SERVICE_PREFIX}{name}={services[name].port}" for name in stuck)
+    raise StillDrained(
+        stuck,
+        f"{subject}, because the service's tag was set to PORT:drained by hand; to change it, run:",
+        f"gossipctl tags set {assignments}",
+    )
+
+
+def obsolete_drains(tags: Mapping[str, str]) -> list[str]:
+    """Return the names that have a drain tag of their own, although the node has no such service."""
+    services = services_in(tags)
+    return [name for name in _drains_in(tags) if name not in services]
+
+
+def _drains_in(tags: Mapping[str, str]) -> list[str]:
+    """Return the names that have a drain tag of their own."""
+    keys = [key for key, value in tags.items() if key.startswith(DRAIN_PREFIX) and value == YES]
+    return sorted(key.removeprefix(DRAIN_PREFIX) for key in keys)
+
+
+def _require_known(names: Collection[str], known: list[str]) -> None:
+    """Raise UnknownServices if one of the `names` is not `known`, or if nothing is."""
+    unknown = [name for name in names if name not in known]
+    if unknown or not known:
+        raise UnknownServices(unknown, known)

@@ -1,0 +1,301 @@
+"""Selecting and forgetting members, through current and earlier daemons."""
+
+from __future__ import annotations
+
+from functools import partial
+from threading import Event
+
+import pytest
+
+from gossipd.client.blocking import (
+    Client,
+    ClientError,
+    ConnectionLost,
+    Forgotten,
+    Member,
+    TimedOut,
+    Unreachable,
+    start_forget,
+)
+from gossipd.client.operations import forget
+from gossipd.client.operations.forget import (
+    FailureTimesUnavailable,
+    MembersAlive,
+    Outcome,
+    Selection,
+    UnknownMembers,
+    View,
+    forget_members,
+    read_view,
+    select_by_age,
+    select_by_name,
+)
+from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
+from gossipd.daemon.rpc import session
+from tests.unit.daemon.rpc.fakes import a_member
+
+HOUR_S = 3600.0
+WAIT_S = 20.0  # only prevents a hang
+
+
+@pytest.fixture
+def connect(daemon):
+    return partial(Client, daemon.path)
+
+
+def a_view(statuses, failed_s, isolated_s=None, reasons=None, since=0.0):
+    """Return a view of alpha, of the members in `statuses`, and of those in `failed_s`, which are failed or "old"."""
+    statuses = {"alpha": "alive"} | statuses | {name: "failed" for name in failed_s if name != "old"}
+    members = {
+        name: Member({"Name": name, "Status": status, "Since": since, "Reason": (reasons or {}).get(name)})
+        for name, status in statuses.items()
+    }
+    return View(members, failed_s, isolated_s, forgets_many=True)
+
+
+VIEW = a_view(
+    {"beta": "alive", "db1": "left", "db2": "leaving"},
+    {"web1": 2 * HOUR_S, "web2": HOUR_S, "web3": HOUR_S - 1, "old": 48 * HOUR_S},
+)
+
+
+# --- reading the view ---
+
+
+@pytest.fixture
+def backend(daemon, monkeypatch):
+    """Return a backend at whose time 500 web1 has been failed for 400 s, "old" is missing, and "lost" is unlisted."""
+    backend = daemon.backend
+    monkeypatch.setattr(forget, "time", lambda: backend.wall(500.0))
+    backend.member_list[2] = a_member("web1", 4, "failed")
+    backend.member_list[2].since = backend.member_list[2].changed = 100.0
+    backend.not_found = [a_member("lost", 5, "left")]
+    backend.failure_ages = {"web1": 401.0, "old": 9000.0}
+    backend.troubles = [a_trouble("missing", ["old"], 0.0), a_trouble("overloaded", ["beta"], 0.0)]
+    return backend
+
+
+def a_trouble(cause, members, since):
+    return {"Cause": cause, "Members": members, "Since": since, "Reason": "", "Advice": ""}
+
+
+def test_the_view_has_listed_unlisted_and_missing_members(connect, backend):
+    view = read_view(connect)
+    assert view.names == {"alpha", "beta", "web1", "lost", "old"}
+    assert (view.failed_s, view.isolated_s, view.forgets_many) == (backend.failure_ages, None, True)
+
+
+@pytest.mark.parametrize("unsupported", [[], ["failure-ages"]])
+def test_the_view_says_for_how_long_the_node_has_been_isolated(connect, backend, monkeypatch, unsupported):
+    for command in unsupported:
+        monkeypatch.delitem(session.COMMANDS, command)
+    backend.troubles.append(a_trouble("isolated", [], backend.wall(470.0)))
+    assert read_view(connect).isolated_s == 30.0
+
+
+def test_the_ages_of_an_earlier_daemon_come_from_its_members_and_troubles(connect, backend, monkeypatch):
+    monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    view = read_view(connect)
+    assert (view.failed_s, view.forgets_many) == ({"web1": 400.0, "old": None}, False)
+    monkeypatch.delitem(session.COMMANDS, "health")
+    assert read_view(connect).failed_s == {"web1": 400.0}
+    assert read_view(partial(connect, own_view=False)).failed_s == {"web1": None}
+
+
+# --- selecting ---
+
+
+def test_failed_left_and_missing_members_can_be_named():
+    assert select_by_name(VIEW, ["web1", "old", "db1", "web1"]) == Selection(["db1", "old", "web1"], forgets_many=True)
+
+
+def test_members_that_are_up_cannot_be_named():
+    with pytest.raises(MembersAlive) as raised:
+        select_by_name(VIEW, ["web1", "beta", "db2"])
+    assert raised.value.names == ["beta", "db2"]
+
+
+@pytest.mark.parametrize("select", [select_by_name, lambda view, names: select_by_age(view, 0.0, names)])
+def test_unknown_names_select_nothing(select):
+    with pytest.raises(UnknownMembers) as raised:
+        select(VIEW, ["web1", "wbe2", "beta"])
+    assert raised.value.names == ["wbe2"]
+
+
+@pytest.mark.parametrize(
+    ("failed_for_s", "among", "names"),
+    [
+        (0.0, None, ["old", "web1", "web2", "web3"]),
+        (HOUR_S, None, ["old", "web1", "web2"]),
+        (49 * HOUR_S, None, []),
+        (HOUR_S, ["web2", "web3", "alpha", "db1"], ["web2"]),
+        (0.0, [], []),
+    ],
+)
+def test_members_are_selected_by_the_age_of_their_failure(failed_for_s, among, names):
+    assert select_by_age(VIEW, failed_for_s, among) == Selection(names, forgets_many=True)
+
+
+def test_a_failure_of_unknown_age_is_not_selected():
+    view = a_view({"beta": "alive"}, {"web1": 1.0, "old": None})
+    assert select_by_age(view, 0.0) == Selection(["web1"], True, undated=["old"])
+    assert select_by_age(view, 0.0, ["web1"]) == Selection(["web1"], True)
+
+
+def test_a_serf_agent_cannot_select_by_age():
+    with pytest.raises(FailureTimesUnavailable):
+        select_by_age(a_view({}, {}, since=None), HOUR_S)
+
+
+@pytest.mark.parametrize(("beta", "isolated_s"), [("alive", 0.0), ("left", None)], ids=["isolated", "the last one"])
+def test_a_node_that_may_be_cut_off_selects_the_members_that_it_lost_only_if_they_are_named(beta, isolated_s):
+    view = a_view({"beta": beta}, {"web1": 2 * HOUR_S, "web2": 2 * HOUR_S}, isolated_s)
+    assert select_by_age(view, HOUR_S) == Selection([], True, maybe_running=["web1", "web2"])
+    assert select_by_age(view, 3 * HOUR_S) == Selection([], True)
+    assert select_by_age(view, HOUR_S, ["web1"]) == Selection(["web1"], True)
+
+
+@pytest.mark.parametrize(("last_s", "isolated_s"), [(HOUR_S, None), (HOUR_S, 10.0), (10.0, HOUR_S)])
+def test_a_lone_node_selects_members_that_crashed_or_failed_well_before_it_was_alone(last_s, isolated_s):
+    ages_s = {"crashed": HOUR_S, "last": last_s, "close": HOUR_S + 120, "early": HOUR_S + 121}
+    reasons = {"crashed": "declared dead by alpha: port refused, seen by alpha", "close": "no response"}
+    selection = select_by_age(a_view({}, ages_s, isolated_s, reasons), 0.0)
+    assert (selection.names, selection.maybe_running) == (["crashed", "early"], ["close", "last"])
+
+
+def test_a_lone_node_without_failures_selects_nothing():
+    assert select_by_age(a_view({}, {}), 0.0) == Selection([], True)
+
+
+# --- forgetting ---
+
+
+def reply_to(backend, monkeypatch, replies):
+    """Make the backend answer each command with the next (result, error), or hang up at a None."""
+    submit = backend.submit
+
+    def next_reply(command, done, part=None):
+        backend.results[type(command)] = replies.pop(0)
+        if backend.results[type(command)] is None:
+            raise ConnectionResetError
+        submit(command, done, part)
+
+    monkeypatch.setattr(backend, "submit", next_reply)
+
+
+def outcome_after(error_class, connect, selection):
+    """Return the last progress of an operation that raises `error_class`."""
+    progress = []
+    with pytest.raises(error_class):
+        forget_members(connect, selection, progress.append)
+    return progress[-1]
+
+
+def test_the_members_are_forgotten_in_one_request(connect, backend):
+    backend.results[ForgetMany] = ForgetManyOutcome(["web2"], ["alpha"], ["beta"], ["gamma"]), ""
+    assert forget_members(connect, Selection(["web1", "web2"], True)) == Outcome(
+        forgotten={"web1"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}, silent={"gamma"}
+    )
+    assert backend.commands == [ForgetMany(["web1", "web2"])]
+
+
+def test_an_empty_selection_needs_no_request():
+    assert forget_members(pytest.fail, Selection([], True)) == Outcome()
+
+
+@pytest.mark.parametrize(("count", "length", "sizes"), [(1025, 4, [1024, 1]), (513, 250, [256, 256, 1])])
+def test_batches_are_limited_in_names_and_in_bytes(connect, backend, count, length, sizes):
+    backend.results[ForgetMany] = ForgetManyOutcome(), ""
+    names = [str(number).zfill(length) for number in range(count)]
+    assert forget_members(connect, Selection(names, True)).forgotten == set(names)
+    assert [len(command.names) for command in backend.commands] == sizes
+
+
+def test_each_node_counts_by_its_worst_response():
+    outcome = Outcome()
+    outcome.add_nodes(Forgotten({"Confirmed": ["a", "b", "fails"], "Unconfirmed": ["c", "d"], "Silent": ["e"]}))
+    outcome.add_nodes(Forgotten({"Confirmed": ["a", "c", "joins"], "Unconfirmed": ["b", "e"], "Silent": ["d"]}))
+    assert outcome == Outcome(confirmed={"a"}, unconfirmed={"b", "c"}, silent={"d", "e"})
+
+
+@pytest.mark.parametrize("first", ["Confirmed", "Unconfirmed", "Silent"])
+def test_a_node_that_was_not_in_the_first_reply_has_not_confirmed_all(first):
+    outcome = Outcome()
+    outcome.add_nodes(Forgotten({"Confirmed": [], "Unconfirmed": [], "Silent": [], first: ["a"]}))
+    outcome.add_nodes(Forgotten({"Confirmed": ["b"], "Unconfirmed": [], "Silent": []}))
+    assert outcome.confirmed == set()
+
+
+@pytest.mark.parametrize(
+    ("error", "uncertain"),
+    [(ClientError(), set()), (TimedOut(), {"web2"}), (ConnectionLost(), {"web2"}), (KeyboardInterrupt(), {"web2"})],
+)
+def test_after_a_failed_batch_the_progress_has_the_fate_of_each_member(connect, backend, monkeypatch, error, uncertain):
+    def forget_many(client, names, original=Client.forget_many):
+        if names == ["web2"]:
+            raise error
+        return original(client, names)
+
+    monkeypatch.setattr(forget, "FORGET_NAMES_MAX", 1)
+    monkeypatch.setattr(Client, "forget_many", forget_many)
+    backend.results[ForgetMany] = ForgetManyOutcome(confirmed=["alpha"]), ""
+    assert outcome_after(type(error), connect, Selection(["web1", "web2", "web3"], True)) == Outcome(
+        remaining={"web2", "web3"} - uncertain, uncertain=uncertain, forgotten={"web1"}, confirmed={"alpha"}
+    )
+
+
+@pytest.mark.parametrize("forgets_many", [False, True])
+def test_no_member_is_uncertain_if_the_daemon_is_unreachable(tmp_path, forgets_many):
+    connect = partial(Client, str(tmp_path / "none.sock"))
+    assert outcome_after(Unreachable, connect, Selection(["web1"], forgets_many)) == Outcome(remaining={"web1"})
+
+
+def test_an_earlier_daemon_gets_a_request_for_each_member(connect, backend, monkeypatch):
+    replies = [
+        (ForgetOutcome(["alpha"], ["beta"]), ""),
+        (None, "'web2' is alive: stop it first"),
+        (None, "no member is named 'web3'"),
+    ]
+    reply_to(backend, monkeypatch, replies)
+    assert forget_members(connect, Selection(["web1", "web2", "web3"], False)) == Outcome(
+        forgotten={"web1", "web3"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}
+    )
+    assert backend.commands == [Forget("web1"), Forget("web2"), Forget("web3")]
+
+
+def test_a_request_is_sent_before_its_reply_is_awaited(connect, backend, monkeypatch):
+    received = Event()
+    monkeypatch.setattr(backend, "submit", lambda command, done: received.set())
+    with connect() as client:
+        start_forget(client, "web1")
+        assert received.wait(WAIT_S)
+
+
+def test_an_earlier_daemon_gets_32_requests_before_a_reply_is_read(connect, backend, monkeypatch):
+    def start_and_record(client, name):
+        wait_for_reply = start_forget(client, name)
+        order.append("send")
+        return lambda: order.append("read") or wait_for_reply()
+
+    order = []
+    monkeypatch.setattr(forget, "start_forget", start_and_record)
+    backend.results[Forget] = ForgetOutcome(["alpha"]), ""
+    forget_members(connect, Selection([f"web{number}" for number in range(33)], False))
+    assert order == 32 * ["send"] + 32 * ["read"] + ["send", "read"]
+
+
+def test_the_other_replies_of_an_earlier_daemon_are_read_after_an_error(connect, backend, monkeypatch):
+    monkeypatch.setattr(forget, "SINGLE_REQUESTS_AT_ONCE", 3)
+    reply_to(backend, monkeypatch, [None, (None, "busy"), (ForgetOutcome(["alpha"]), "")])
+    assert outcome_after(ConnectionLost, connect, Selection(["web1", "web2", "web3", "web4"], False)) == Outcome(
+        uncertain={"web1"}, remaining={"web2", "web4"}, forgotten={"web3"}, confirmed={"alpha"}
+    )
+
+
+def test_an_interrupt_leaves_the_requests_to_an_earlier_daemon_uncertain(connect, monkeypatch):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(forget, "start_forget", lambda client, name: interrupt)
+    selection = Selection(["web1", "web2"], False)
+    assert outcome_after(KeyboardInterrupt, connect, selection) == Outcome(uncertain={"web1", "web2"})
