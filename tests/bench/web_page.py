@@ -1,6 +1,6 @@
 """Measures how long the page of `gossipctl web` takes to draw an update: `python -m tests.bench.web_page`.
 
-The data comes from a real daemon, before and after a rack and then half the fleet fail. A measurement includes parsing
+The data is that of a fleet before and after a rack and then half of all members fail. A measurement includes parsing
 the JSON, updating the document, and the browser's next frame with its layout and painting, but not the idle time before
 that frame. The CPU time is the mean of the page's main thread, and depends less on the machine's load. The exit status
 is 1 if a median misses the target.
@@ -15,10 +15,11 @@ from pathlib import Path
 from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
-from typing import Any
 
-from tests.support.fleet import Condition, Fleet
-from tests.support.web_page import Page, write_snapshot
+from gossipd.ctl.commands.web.document import render_page
+from tests.support.web_page import Page
+from tests.support.web_readings import trouble
+from tests.support.web_scene import Scene
 
 TARGET_MS = 100.0
 RUNS = 20
@@ -40,20 +41,15 @@ return times.slice(1);
 """
 
 
-def with_round_trips(data: dict[str, Any], seed: int) -> dict[str, Any]:
-    """Return `data` with a round-trip time for each member, which a new daemon takes many minutes to measure."""
+def fleet(count: int, seed: int = 1, rack_fails: bool = True) -> Scene:
+    """Return `count` members with round-trip times that depend on `seed`."""
+    scene = Scene(count)
     rng = Random(seed)
-    return data | {"members": [one | {"rtt_ms": round(rng.lognormvariate(0, 0.7), 3)} for one in data["members"]]}
-
-
-def with_problems(data: dict[str, Any], count: int) -> dict[str, Any]:
-    """Return `data` with further problems, which cannot be grouped because each has a reason of its own."""
-    groups = data["status"]["groups"]
-    added = [
-        groups[0] | {"cause": "handler", "members": [one["name"]], "reason": f"handler {n} fails", "shared_tags": []}
-        for n, one in enumerate(data["members"][:count])
-    ]
-    return data | {"status": data["status"] | {"groups": groups + added}}
+    for member in scene.members.values():
+        member.rtt_s = rng.lognormvariate(0, 0.7) / 1000
+    if rack_fails:
+        scene.fail(scene.rack())
+    return scene
 
 
 def cpu_ms(page: Page) -> float:
@@ -69,18 +65,20 @@ def main() -> int:
     medians = []
     with TemporaryDirectory() as directory, Page() as page:
         path = Path(directory) / "page.html"
-        with Fleet(options.members) as fleet:
-            before = with_round_trips(write_snapshot(fleet, path), 1)
-            fleet.fail_rack()
-            after = with_round_trips(write_snapshot(fleet, path), 1)
-            fleet.fail([name for name, machine in fleet.machines.items() if machine.condition is Condition.UP][::2])
-            half = with_round_trips(write_snapshot(fleet, Path(directory) / "half.html"), 1)
+        before = fleet(options.members, rack_fails=False).data()
+        after = fleet(options.members).data()
+        path.write_text(render_page(after), "utf-8")
+        half = fleet(options.members)
+        half.fail([name for name, member in half.members.items() if member.status == "alive"][1::2])
+        troubled = fleet(options.members)
+        # Each of these has a reason of its own, so they cannot be grouped.
+        troubled.troubles += [trouble("handler", name, reason=f"{name} fails") for name in list(troubled.members)[:500]]
         polls = {
             "nothing changes": (POLL, [after]),
             "a rack fails or returns": (POLL, [before, after]),
-            "half the fleet fails or returns": (POLL, [after, half]),
-            "nothing changes, with 500 problems": (POLL, [with_problems(after, 500)]),
-            "all round-trip times change": (POLL, [after, with_round_trips(after, 2)]),
+            "half the fleet fails or returns": (POLL, [after, half.data()]),
+            "nothing changes, with 500 troubles": (POLL, [troubled.data()]),
+            "all round-trip times change": (POLL, [after, fleet(options.members, seed=2).data()]),
         }
         views = {"table": polls | {"the order is reversed": (REVERSE, [])}, "map": polls}
         page.resize(1280, 800)

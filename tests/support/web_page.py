@@ -1,28 +1,25 @@
-"""Runs `gossipctl web` for a fleet, and reads its page in a browser."""
+"""Runs `gossipctl web`, and reads its page in a browser."""
 
 from __future__ import annotations
 
 import json
 import os
-import re
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 from tests.support.browser import Browser
-from tests.support.fleet import Fleet
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S, die_with_parent, wait_until
 
 # In a long table, the members far from the window are lines in a gap. See rows.js.
 _ROWS = """
-const names = new Map(latest?.cluster.members.map(member => [member.label, member.name]));
+const names = new Map(latest?.members.map(member => [member.label, member.name]));
 return [...document.querySelectorAll("tr[data-name], tr.gap")]
   .flatMap(row => row.dataset.name ?? row.textContent.split("\\n").map(label => names.get(label)));
 """
 _SCROLL_TO_NAME = """
-const {label} = latest.cluster.byName.get(arguments[0]), lines = cell => cell.textContent.split("\\n");
+const {label} = latest.byName.get(arguments[0]), lines = cell => cell.textContent.split("\\n");
 const cell = [...document.querySelectorAll("td.name")].find(cell => lines(cell).includes(label));
 const {top, height} = cell.parentElement.getBoundingClientRect();
 scrollBy(0, top + height * lines(cell).indexOf(label) / lines(cell).length - innerHeight / 2);
@@ -31,12 +28,12 @@ await new Promise(requestAnimationFrame);
 
 
 @contextmanager
-def serving(fleet: Fleet) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """Run `gossipctl web`, and yield its process and the URL that it prints."""
+def serving(environment: Mapping[str, str]) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """Run `gossipctl web` with these variables, and yield its process and the URL that it prints."""
     process = subprocess.Popen(
         [*GOSSIPCTL, "web"],
         cwd=ROOT,
-        env=os.environ | fleet.environment,
+        env=os.environ | dict(environment),
         text=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -48,19 +45,6 @@ def serving(fleet: Fleet) -> Iterator[tuple[subprocess.Popen[str], str]]:
     finally:
         process.kill()
         process.communicate(timeout=WAIT_S)
-
-
-def write_snapshot(fleet: Fleet, path: Path, *options: str) -> dict[str, Any]:
-    """Run `gossipctl web --write`, and return the data in the file."""
-    assert fleet.ctl("web", "--write", str(path), *options) == (0, "", "")
-    return read_snapshot(path)
-
-
-def read_snapshot(path: Path) -> dict[str, Any]:
-    """Return the data in a file that `gossipctl web --write` has written."""
-    embedded = re.search(r'id="data">(.*?)</script>', path.read_text("utf-8"), re.DOTALL)
-    assert embedded
-    return dict(json.loads(embedded[1]))
 
 
 class Page(Browser):

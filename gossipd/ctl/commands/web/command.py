@@ -12,11 +12,14 @@ from socket import gethostname
 from time import monotonic, strftime, time
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.web.data import fetch_data, read_changes
+from gossipd.ctl.commands.web.cluster import Cluster
+from gossipd.ctl.commands.web.data import page_data
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed
+from gossipd.ctl.commands.web.history import History
 from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
+from gossipd.ctl.commands.web.sources import read_changes, read_daemon
 from gossipd.ctl.journal import future_warning, with_date
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 
@@ -38,10 +41,9 @@ def run(arguments: Arguments) -> int:
         if warning := future_warning(since, time()):
             warn(warning)
     # The server needs this too, so that a missing daemon or permission is reported on the terminal.
-    data = fetch_data(arguments)
-    changes = read_changes(arguments)
+    history = History(Cluster(read_daemon(arguments)), read_changes(arguments))
     if path := arguments.text("write"):
-        page = render_page(data | {"live": False, "changes": changes})
+        page = render_page(page_data(history, arguments.text("since"), live=False))
         try:
             save(path, page.encode())
         except BrokenPipeError:
@@ -50,7 +52,7 @@ def run(arguments: Arguments) -> int:
             raise CommandFailed(Exit.ERROR, f"cannot write {path}: {error.strerror}") from None
         return Exit.OK
 
-    with Server(Feed(arguments, changes)) as server:
+    with Server(Feed(arguments, history)) as server:
         received = _serve(server)
     reason = STOP_REASONS[received] if received else f"no browser has asked for the page for {IDLE_HOURS_MAX} hours"
     warn(f"the server stopped at {strftime('%Y-%m-%d %H:%M:%S %Z')}, because {reason}")

@@ -30,9 +30,9 @@ function dataAge() {
 function currentDoubt(cluster) {
   const {serverTime, failure} = connection,
     age = dataAge();
-  const own = cluster?.data.doubt,
-    since = own ? Date.parse(own.since) : serverTime;
-  if (!cluster || (cluster.data.live && (failure || age > CURRENT_MS))) {
+  const own = cluster?.doubt,
+    since = own ? own.since : serverTime;
+  if (!cluster || (cluster.live && (failure || age > CURRENT_MS))) {
     const silence = {
       reason: "No update has arrived. The daemon, the tunnel or this computer is stalled, or was asleep.",
     };

@@ -1,180 +1,228 @@
-"""The data of the page of `gossipctl web`, from the daemon and the journal."""
+"""Builds the JSON data that the page of `gossipctl web` draws. Times are in milliseconds since 1970.
+
+The page only filters, formats and lays out this data. Both come from the same process, so the keys are no interface.
+"""
 
 from __future__ import annotations
 
-import re
-from datetime import datetime
-from functools import lru_cache
-from shlex import quote
-from time import time
+from collections import Counter
+from functools import cache, lru_cache, partial
+from math import inf
 from typing import Any
 
-from gossipd.client.blocking import Client, ClientError, Health, Member
-from gossipd.client.services import list_instances
-from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.members.command import member_json
-from gossipd.ctl.commands.status.command import ISOLATING_CAUSES, headline, outages_suffix, status_json
-from gossipd.ctl.commands.status.health_watch import Report
-from gossipd.ctl.connection import connect, is_local_daemon
-from gossipd.ctl.journal import (
-    NO_ACCESS,
-    change_json,
-    daemon_match,
-    lacks_journal_access,
-    read_events,
-    since_option,
-    with_date,
-)
-from gossipd.ctl.text.output import rfc3339, warn
-from gossipd.ctl.text.short_names import ELLIPSIS, shorten_names
-from gossipd.ctl.text.wrapping import split_commands
-from gossipd.text import pluralize, printable
+from gossipd.client.blocking import Trouble
+from gossipd.ctl.commands.status.document import advice_json
+from gossipd.ctl.commands.web.cluster import Cluster, State, natural_order
+from gossipd.ctl.commands.web.history import Episode, History
+from gossipd.ctl.commands.web.inventory import Inventory
+from gossipd.ctl.commands.web.sources import CHANGES_MAX, period_start
+from gossipd.ctl.commands.web.timeline import Row, incidents_of, ranges_of, row_tag, rows_of
+from gossipd.ctl.text.cutting import ELLIPSIS
+from gossipd.ctl.text.short_names import shorten_names
+from gossipd.model.incidents import LENGTH_MAX_S
+from gossipd.model.services.tags import ServiceState
+from gossipd.model.shared_tags import SharedTag
+from gossipd.model.trouble_groups import RECENT_S, as_example
+from gossipd.text import printable
 
-CHANGES_MAX = 5000  # how many of the newest journal events the page gets
-NAME_WIDTH = 24  # longer names lose the parts that they share
-DEFAULT_SINCE = "1h"
-# If this machine has one of these troubles, its member list says nothing about the present state of the cluster.
-BLINDING_CAUSES = (*ISOLATING_CAUSES, "starting", "seeds", "own firewall")
+NAME_WIDTH = 24  # longer names lose their domains
+TAG_VALUES_MAX = 100  # a tag with more values than this is not offered as a filter, but can be searched
+EARLIER_MAX = 8  # how many past episodes the details of a member show
+ROWS_MAX = 200  # how many rows a range of the timeline has
+BARS_MAX = 200  # a row has no room for more bars than this
 
-# The units of an age, as in systemd.time(7), and their lengths in seconds.
-_UNITS_S = {
-    "s|sec|seconds?": 1,
-    "m|min|minutes?": 60,
-    "h|hr|hours?": 3600,
-    "d|days?": 86400,
-    "w|weeks?": 7 * 86400,
-    "months?": 2_629_800,
-    "y|years?": 31_557_600,
-}
+Json = dict[str, Any]
 
 
-def fetch_data(arguments: Arguments) -> dict[str, Any]:
-    """Return the page's data from the daemon. It lacks the journal's "changes".
-
-    The status and the members are as in docs/json.md, with a few more keys.
-    """
-    with connect(arguments) as client:
-        health = client.health()
-        members = client.members()
-        doubt = _doubt(health, client)
-    now = time()
-    since = arguments.text("since")
-    report = Report(health, members=members)
-    status: dict[str, Any] = status_json(report)
-    for trouble in status["troubles"]:
-        parts = split_commands(printable(_advice_for_each(trouble["advice"], trouble["members"])))
-        trouble["advice_parts"] = [{"text": part.text, "command": part.is_command} for part in parts]
-    start = period_start(since or DEFAULT_SINCE, now)
+def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
+    """Return the data for the page. `since` is the value of --since, and a page that is not `live` is a snapshot."""
+    cluster = history.cluster
+    inventory = Inventory(cluster)
     return {
-        "live": True,
-        "now": rfc3339(now),
-        "since": since or None,
-        "period_start": None if start is None else rfc3339(start),
-        "changes_max": CHANGES_MAX,
-        "headline": f"State unknown: {printable(doubt['reason'])}" if doubt else _headline(report, members),
-        "doubt": doubt,
-        "status": status,
-        "members": _members_json(members),
+        "live": live,
+        "now": _ms(cluster.now),
+        "node": cluster.health.node,
+        "headline": cluster.headline,
+        "level": cluster.level,
+        "failed": len(cluster.health.failed),
+        "suspects": cluster.suspects,
+        "doubt": cluster.doubt and {"reason": cluster.doubt.reason, "since": _ms(cluster.doubt.since)},
+        "groups": [_group_json(cluster, group_id) for group_id in cluster.groups],
+        "main_failure": cluster.failures[0] if cluster.failures else None,
+        "hint": _hint(cluster),
+        "timeline": _timeline_json(history, since),
+        "members": _members_json(history, inventory),
+        "services": [_service_json(name, counts) for name, counts in inventory.service_states().items()],
+        "tags": _tags_json(cluster, inventory),
     }
 
 
-def _advice_for_each(advice: str, names: list[str]) -> str:
-    """Return a trouble's advice for the details of any of its members. The daemon names the first as an example."""
-    if len(names) < 2 or "gossipctl reachability" in advice:  # a path is tested from the member that has reported it
-        return advice
-    return re.sub(f"^on (-- )?{re.escape(quote(names[0]))}, ", "on this member, ", advice)
+def error_data(error: str, now: float) -> Json:
+    """Return the data for a page that only says why the daemon cannot be read, and recovers by polling."""
+    return {"live": True, "now": _ms(now), "error": printable(error)}
 
 
-def _headline(report: Report, members: list[Member]) -> str:
-    """Return the headline of `gossipctl status`, but claim less than that command, which also tests the paths."""
-    suspects = sum(member.status == "alive" and member.state == "suspect" for member in members)
-    if report.has_problem or report.health.failed:
-        return headline(report) + outages_suffix(report) + (f", {suspects} suspect" if suspects else "")
-    if not suspects:
-        return f"{headline(report)} as far as this node knows"
-    cluster = f"{printable(report.health.cluster)} cluster: " if report.health.cluster else ""
-    return f"{cluster}{pluralize(report.health.members, 'member')}, {suspects} suspect"
+def _ms(moment: float | None) -> int | None:
+    """Convert a Unix time. One that is unknown, or the end of something that lasts, becomes None."""
+    return None if moment is None or moment == inf else round(moment * 1000)
 
 
-def _doubt(health: Health, client: Client) -> dict[str, str] | None:
-    """Return why and since when the daemon does not know the state of the cluster, or None if it does."""
-    own = [trouble for trouble in health.troubles if trouble.cause in BLINDING_CAUSES and not trouble.members]
-    lost = [trouble for trouble in health.troubles if trouble.cause == "address" and not trouble.members]
-    # The lost address may be one that only the name server or the RPC port needs.
-    if lost and "advertise" not in client.stats().get("gossipd", {}):
-        own += lost
-    if not own:
+def _onset(first: float, latest: float) -> Json:
+    """Say when several things began. The latest time is left out if the first can stand for all."""
+    return {"since": _ms(first), "latest": _ms(latest) if latest - first > LENGTH_MAX_S else None}
+
+
+def _tag_text(tag: SharedTag) -> str:
+    return f"{tag.key}={tag.value}"
+
+
+def _group_json(cluster: Cluster, group_id: str) -> Json:
+    group = cluster.groups[group_id]
+    size = len(group.members)
+    return {
+        "id": group_id,
+        "level": cluster.levels[group_id],
+        "harmless": group.is_harmless,
+        "members": group.members,
+        "reason": group.reason,
+        **_onset(group.since, group.latest),
+        "shared_tags": [
+            {"tag": _tag_text(tag), "key": tag.key, "around": tag.words_around(size)} for tag in group.shared_tags
+        ],
+        # The table shows this tag first in each row that has it.
+        "typical_tag": next((_tag_text(tag) for tag in group.shared_tags[:1] if 2 * tag.affected > size), None),
+        "advice": [part for sentence in group.advice for part in advice_json(sentence)],
+    }
+
+
+def _hint(cluster: Cluster) -> str | None:
+    """Return the tag of a recent main failure, if more urgent groups may push that failure out of sight.
+
+    Those are the outages of services, which the failure has often caused.
+    """
+    if not cluster.failures or cluster.failures[0] == next(iter(cluster.groups)):
         return None
-    first = min(own, key=lambda trouble: trouble.since)
-    return {"reason": first.reason, "since": rfc3339(first.since)}
+    failure = cluster.groups[cluster.failures[0]]
+    if cluster.now - failure.latest > RECENT_S:
+        return None
+    return next((_tag_text(tag) for tag in failure.shared_tags if tag.affected == len(failure.members)), None)
 
 
-def _members_json(members: list[Member]) -> list[dict[str, object]]:
-    """Return the JSON record of each member, with its short name and its services."""
-    short_names = _short_names(frozenset(printable(member.name) for member in members))
-    services: dict[str, list[dict[str, object]]] = {}
-    for one in list_instances(members):
-        record = {"name": one.name, "port": one.port, "state": one.state, "reason": one.reason}
-        services.setdefault(one.member, []).append(record)
+def _timeline_json(history: History, since: str) -> Json:
+    cluster = history.cluster
+    incidents = incidents_of(history.episodes)
+    row_json = cache(partial(_row_json, cluster))  # most rows are in several ranges, and finding their tags takes time
+    ranges = {}
+    for name, shown in ranges_of(history, incidents, period_start(since, cluster.now)).items():
+        rows = rows_of(cluster, incidents, shown)
+        ranges[name] = {
+            "start": _ms(shown.start),
+            "end": _ms(shown.end),
+            "rows": [row_json(row) for row in rows[:ROWS_MAX]],
+            "rows_omitted": max(len(rows) - ROWS_MAX, 0),
+        }
+    return {
+        "since": since or None,
+        "ranges": ranges,
+        "journal_events": len(history.changes),
+        "is_journal_cut": len(history.changes) >= CHANGES_MAX,
+        "watched_since": _ms(history.watched_since),
+    }
+
+
+def _row_json(cluster: Cluster, row: Row) -> Json:
+    last = row.incidents[-1]
+    tag = row_tag(cluster, row)
+    return {
+        "key": row.key,
+        "state": row.state,
+        "members": sorted(row.names, key=natural_order),
+        "tag": tag and _tag_text(tag),
+        "reason": last.reason if row.state is State.TROUBLE else None,
+        **_onset(row.incidents[0].start, last.latest_start),
+        "repeats": len(row.incidents) if row.repeats else None,
+        "lasts": row.lasts,
+        "ending": last.ending,
+        "is_old": row.is_old,
+        "bars": [(_ms(incident.start), _ms(incident.end)) for incident in row.incidents[-BARS_MAX:]],
+    }
+
+
+def _members_json(history: History, inventory: Inventory) -> list[Json]:
+    """Return a record for each member, in natural order."""
+    cluster = history.cluster
+    labels = _labels(frozenset(cluster.members))
+    ranks = inventory.ranks()
+    troubles = {
+        (group_id, name): trouble
+        for group_id, group in cluster.groups.items()
+        for trouble in group.troubles
+        for name in trouble.members
+    }
+    earlier: dict[str, list[Episode]] = {}
+    for episode in reversed(history.episodes):
+        if not episode.lasts:
+            earlier.setdefault(episode.name, []).append(episode)
     return [
-        member_json(member)
-        | {"short_name": short_names[printable(member.name)], "services": services.get(member.name, [])}
-        for member in members
+        {
+            "name": name,
+            "label": labels[name],
+            "address": member.address,
+            "state": cluster.states[name],
+            "since": _ms(member.since),
+            "reason": member.reason,
+            "rtt": round(member.rtt_s * 1000, 3) if member.status == "alive" and member.rtt_s is not None else None,
+            "tags": list(inventory.tags[name].items()),
+            "service_tags": [(key, value) for key, value in member.tags.items() if key not in inventory.tags[name]],
+            "services": [
+                {"name": one.name, "port": one.port, "state": one.state, "reason": one.reason}
+                for one in inventory.instances[name]
+            ],
+            "troubles": [
+                _member_trouble_json(name, group_id, troubles[group_id, name])
+                for group_id in cluster.groups_of.get(name, ())
+            ],
+            "earlier": [
+                {"state": one.state, "start": _ms(one.start), "end": _ms(one.end), "reason": one.reason}
+                for one in earlier.get(name, [])[:EARLIER_MAX]
+            ],
+            "ranks": ranks[name],
+        }
+        for name, member in cluster.members.items()
     ]
 
 
+def _member_trouble_json(name: str, group_id: str, trouble: Trouble) -> Json:
+    """Return a member's own reason and advice, because those of its group may be about another member."""
+    is_example = trouble.advice_member not in ("", name)
+    advice = as_example(trouble.advice_parts) if is_example else trouble.advice_parts
+    return {"group": group_id, "reason": trouble.reason, "advice": advice_json(advice)}
+
+
 @lru_cache(maxsize=1)  # the names rarely change between two polls
-def _short_names(names: frozenset[str]) -> dict[str, str]:
-    return shorten_names(names, NAME_WIDTH, ELLIPSIS)
+def _labels(names: frozenset[str]) -> dict[str, str]:
+    """Return the short and printable form of each name."""
+    short = shorten_names(map(printable, names), NAME_WIDTH, ELLIPSIS)
+    return {name: short[printable(name)] for name in names}
 
 
-def period_start(since: str, now: float) -> float | None:
-    """Return the Unix time that a value of --since stands for, or None if only journalctl understands it.
-
-    The timeline needs the time itself, and must also work on a machine without journalctl.
-    """
-    text = with_date(since.strip().removeprefix("-").removesuffix(" ago"), now)
-    try:
-        if re.fullmatch(r"([0-9]+ *[a-z]+ *)+", text):
-            return max(now - sum(int(n) * _unit_s(unit) for n, unit in re.findall(r"([0-9]+) *([a-z]+)", text)), 0.0)
-        return max(datetime.fromisoformat(text.upper()).timestamp(), 0.0)
-    except (ValueError, OverflowError):
-        return None
+def _service_json(name: str, counts: Counter[str]) -> Json:
+    total = counts.total()
+    is_out = not counts[ServiceState.UP] and counts[ServiceState.DRAINED] < total
+    return {"name": name, "total": total, "is_out": is_out, **{state.value: counts[state] for state in ServiceState}}
 
 
-def _unit_s(unit: str) -> int:
-    """Return the length of a unit of time in seconds. Raises ValueError."""
-    for pattern, seconds in _UNITS_S.items():
-        if re.fullmatch(pattern, unit):
-            return seconds
-    raise ValueError(unit)
-
-
-def read_changes(arguments: Arguments, silent: bool = False) -> list[dict[str, object]]:
-    """Return the JSON records of the journal's events since --since, oldest first, or none if it is unavailable.
-
-    Unless `silent` is set, problems are reported on standard error, and an invalid --since raises ClientError.
-    """
-    if not is_local_daemon(arguments):
-        return []
-    if lacks_journal_access(arguments):
-        if not silent:
-            warn(f"the page shows no past events, because {NO_ACCESS}")
-        return []
-    since = arguments.text("since")
-    # When daylight saving time ends, journalctl and the timeline could read a local time as two different moments.
-    start = period_start(since, time()) if re.match(r"[0-9]{4}-", since) else None
-    since_text = (since or DEFAULT_SINCE) if start is None else f"@{start:.6f}"
-    try:
-        # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
-        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since_text))
-        newest_first = [
-            change_json(*change) for change in read_events(*options, daemon_match(arguments), silent=silent)
-        ]
-        return newest_first[::-1]
-    except ValueError:
-        if since and not silent:
-            raise ClientError(f"option --since: journalctl does not accept {since!r}") from None
-    except FileNotFoundError:
-        pass
-    return []
+def _tags_json(cluster: Cluster, inventory: Inventory) -> list[Json]:
+    """Return the tags that are offered as filters, with the numbers of all and of failed members for each value."""
+    failed = {name for name, state in cluster.states.items() if state is State.FAILED}
+    return [
+        {
+            "key": key,
+            "values": [
+                {"value": value, "size": len(names), "failed": len(failed.intersection(names))}
+                for value, names in holders.items()
+            ],
+        }
+        for key, holders in inventory.holders.items()
+        if len(holders) <= TAG_VALUES_MAX
+    ]

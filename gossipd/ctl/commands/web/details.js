@@ -1,7 +1,6 @@
 // The details of one member. They open below its row in the table, and elsewhere in a box beside what was clicked.
 "use strict";
 
-const DETAILS_EPISODES_MAX = 8;
 const POPOVER_MARGIN = 8; // in pixels
 
 // Returns the attributes of a button that opens the details of the member `name`.
@@ -55,15 +54,11 @@ function placePopover() {
   box.style.top = `${scrollY + (selected.isAbove ? opener.top - height - 4 : opener.bottom + 4)}px`;
 }
 
-function detailsView({cluster, episodes}, doubt) {
+function detailsView(cluster, doubt) {
   const {member, inTable} = view.selected,
-    {name, state, record, since} = member,
+    {name, state, reason, address, since, troubles, earlier} = member,
     {now} = cluster;
   const field = (label, ...content) => h("div", {key: label}, h("dt", {}, label), h("dd", {}, ...content));
-  const past = episodes
-    .filter(episode => episode.name === name && episode.to !== Infinity)
-    .slice(-DETAILS_EPISODES_MAX)
-    .reverse();
   return h(
     "div",
     {
@@ -96,16 +91,16 @@ function detailsView({cluster, episodes}, doubt) {
         h("b", {class: state}, state === "trouble" ? "alive" : state),
         since !== null && ` since ${formatMoment(since, now)}`,
         since !== null && h("span", {class: "dim"}, ` · ${formatDuration(now - since)}`),
-        record.reason && h("div", {class: "dim"}, printable(record.reason)),
+        reason && h("div", {class: "dim"}, printable(reason)),
       ),
-      member.problems.length > 0 &&
+      troubles.length > 0 &&
         field(
-          "Problems",
-          member.problems.map(problem => memberProblemView(name, problem)),
+          "Troubles",
+          troubles.map(trouble => memberTroubleView(cluster, trouble)),
         ),
       field(
         "Address",
-        h("code", {}, record.address),
+        h("code", {}, address),
         name === cluster.node
           ? " · this node"
           : member.rtt !== null && h("span", {class: "dim"}, ` · round trip ${formatRtt(member.rtt)}`),
@@ -123,13 +118,13 @@ function detailsView({cluster, episodes}, doubt) {
             ),
           ),
         ),
-      member.tags.size > 0 &&
+      member.tags.length > 0 &&
         field(
           "Tags",
           h(
             "div",
             {class: "names", "data-list": true},
-            Array.from(member.tags, ([key, value]) =>
+            member.tags.map(([key, value]) =>
               h(
                 "button",
                 {key, class: "tag", ...ITEM, onclick: () => showMembers({tags: [`${key}=${value}`]})},
@@ -138,16 +133,16 @@ function detailsView({cluster, episodes}, doubt) {
             ),
           ),
         ),
-      past.length > 0 &&
+      earlier.length > 0 &&
         field(
           "Earlier",
-          past.map(({state, from, to, reason}) =>
+          earlier.map(({state, start, end, reason}) =>
             h(
               "div",
               {},
-              h("span", {class: "dim"}, `${formatMoment(from, now)} `),
+              h("span", {class: "dim"}, `${formatMoment(start, now)} `),
               state,
-              to - from >= SECOND && ` for ${formatDuration(to - from)}`,
+              end - start >= SECOND && ` for ${formatDuration(end - start)}`,
               reason && `: ${printable(reason)}`,
             ),
           ),
@@ -156,14 +151,13 @@ function detailsView({cluster, episodes}, doubt) {
   );
 }
 
-// Describes a problem with the member's own reason and advice, because those of a group may name another member.
-function memberProblemView(name, problem) {
-  const trouble = problem.troubles.find(trouble => trouble.members.includes(name));
+function memberTroubleView(cluster, {group, reason, advice}) {
+  const size = cluster.groupsById.get(group)?.members.length; // the group of a member that is gone may be gone too
   return h(
     "div",
-    {key: problem.id},
-    printable((trouble ?? problem).reason),
-    problem.names.size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(problem.names.size, "member")}`),
-    adviceView(trouble?.advice_parts ?? []),
+    {key: group},
+    printable(reason),
+    size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(size, "member")}`),
+    adviceView(advice),
   );
 }

@@ -21,11 +21,10 @@ SCRIPTS = (
     "dom.js",
     "keyboard.js",
     "cluster.js",
-    "history.js",
     "view.js",
     "widgets.js",
     "header.js",
-    "problems.js",
+    "troubles.js",
     "timeline.js",
     "rows.js",
     "table.js",
@@ -66,15 +65,15 @@ def _csp_hash(text: str) -> str:
 
 
 def _noscript_table(data: dict[str, Any]) -> Iterator[str]:
-    """Yield the HTML of a plain member table, with live members last, for browsers without JavaScript."""
-    moment = f"{datetime.fromisoformat(data['now']).astimezone():%Y-%m-%d %H:%M:%S %Z (UTC%z)}"
+    """Yield the HTML of a plain member table, with healthy members last, for browsers without JavaScript."""
+    moment = f"{datetime.fromtimestamp(data['now'] / 1000).astimezone():%Y-%m-%d %H:%M:%S %Z (UTC%z)}"
     if data.get("error"):
         yield f"<h1>The state of the cluster is unknown</h1><p>{moment}: {escape(data['error'])}</p>"
         return
     advice = "Reload the page to update it." if data["live"] else "It is not updated."
     yield f"<p>This is a snapshot from {moment}. {advice}</p>"
     yield f"<h1>{escape(data['headline'])}</h1><table>"
-    for member in sorted(data["members"], key=lambda member: member["status"] == "alive"):
-        cells = (member["name"], member["address"], member["status"], member["reason"] or "")
+    for member in sorted(data["members"], key=lambda member: member["ranks"]["state"]):
+        cells = (member["name"], member["address"], member["state"], member["reason"] or "")
         yield f"<tr>{''.join(f'<td>{escape(printable(cell))}</td>' for cell in cells)}</tr>"
     yield "</table>"

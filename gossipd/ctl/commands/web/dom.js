@@ -137,7 +137,7 @@ function longestOrderedRun(nodes) {
 // Calls `change`, and scrolls so that what was in the window stays there. Elements with the attribute data-anchor serve
 // as landmarks. The browser's own anchoring would follow a single row, even one that a failure has moved to the top.
 function keepingScrollPosition(change) {
-  if (scrollY === 0) return change(); // at the top, new problems are meant to appear
+  if (scrollY === 0) return change(); // at the top, new troubles are meant to appear
   const visible = [];
   for (const element of document.querySelectorAll("[data-anchor]")) {
     const {top, bottom} = element.getBoundingClientRect();

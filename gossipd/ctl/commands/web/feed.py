@@ -9,16 +9,19 @@ The daemon and the journal are each read in a thread, at most one at a time, so 
 from __future__ import annotations
 
 import gzip
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from functools import partial
 from threading import Lock, Thread
 from time import monotonic, sleep
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.web.data import fetch_data, read_changes
+from gossipd.ctl.commands.web.cluster import Cluster
+from gossipd.ctl.commands.web.data import Json, page_data
+from gossipd.ctl.commands.web.history import History
+from gossipd.ctl.commands.web.sources import Change, Reading, read_changes, read_daemon
 from gossipd.ctl.text.output import encode_json
 
 FETCH_INTERVAL_S = 1.0  # the shortest time between the starts of two fetches
@@ -29,13 +32,13 @@ JOURNAL_LAG_S = 5.0  # the journal is read again this long after a change, becau
 GZIP_LEVEL = 6  # higher levels take several times as long, and save almost nothing
 
 T = TypeVar("T")
-Changes = list[dict[str, object]]
+Changes = Sequence[Change]
 
 
 class Fetched(NamedTuple):
     """The result of one fetch: the page's data, the same as JSON, and that JSON compressed."""
 
-    data: dict[str, Any]
+    data: Json
     json: bytes
     gzipped_json: bytes
 
@@ -46,11 +49,12 @@ def compress(body: bytes) -> bytes:
 
 
 class Feed:
-    """The source of the page's data. Any thread may use it. `changes` are the journal's events so far."""
+    """The source of the page's data. Any thread may use it. Each fetch continues the `history`."""
 
-    def __init__(self, arguments: Arguments, changes: Changes) -> None:
+    def __init__(self, arguments: Arguments, history: History) -> None:
         self._arguments = arguments
-        self._journal = JournalCache(arguments, changes)
+        self._history = history
+        self._journal = JournalCache(arguments, history.changes)
         self._lock = Lock()
         self._fetch: Future[Fetched] | None = None
         self._starts_at = monotonic() - FETCH_INTERVAL_S
@@ -76,8 +80,10 @@ class Feed:
 
     def _run_fetch(self) -> Fetched:
         sleep(self._delay_s())
-        data = fetch_data(self._arguments)
-        data["changes"] = self._journal.changes(data)
+        reading = read_daemon(self._arguments)
+        cluster = Cluster(reading, self._history.cluster)
+        self._history = History(cluster, self._journal.changes(reading), self._history)
+        data = page_data(self._history, self._arguments.text("since"))
         body = encode_json(data, for_terminal=False).encode()
         return Fetched(data, body, compress(body))
 
@@ -88,25 +94,25 @@ class JournalCache:
     def __init__(self, arguments: Arguments, changes: Changes) -> None:
         self._arguments = arguments
         self._changes = changes
-        self._reading: Future[Changes] | None = None
+        self._read: Future[Changes] | None = None
         self._next_read_at = 0.0
         self._state: object = None
 
-    def changes(self, data: dict[str, Any]) -> Changes:
-        """Return the events, and read them again if the members or troubles in `data` have changed, or it is time."""
+    def changes(self, reading: Reading) -> Changes:
+        """Return the events, and read them again if the members or the troubles have changed, or it is time."""
         state = (
-            [(trouble["cause"], trouble["members"]) for trouble in data["status"]["troubles"]],
-            [{**member, "rtt_ms": None} for member in data["members"]],
+            [(trouble.cause, trouble.members) for trouble in reading.health.troubles],
+            [(one.name, one.shown_status, one.incarnation) for one in reading.members],
         )
-        if self._reading is None and (state != self._state or monotonic() >= self._next_read_at):
+        if self._read is None and (state != self._state or monotonic() >= self._next_read_at):
             self._next_read_at = monotonic() + (JOURNAL_INTERVAL_S if state == self._state else JOURNAL_LAG_S)
             self._state = state
-            self._reading = _in_thread(partial(read_changes, self._arguments, silent=True))
-            wait([self._reading], JOURNAL_WAIT_S)
-        if self._reading is not None and self._reading.done():
-            reading = self._reading
-            self._reading = None
-            self._changes = reading.result()
+            self._read = _in_thread(partial(read_changes, self._arguments, silent=True))
+            wait([self._read], JOURNAL_WAIT_S)
+        if self._read is not None and self._read.done():
+            finished = self._read
+            self._read = None
+            self._changes = finished.result()
         return self._changes
 
 

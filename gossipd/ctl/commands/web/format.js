@@ -21,9 +21,6 @@ const pluralize = (count, noun) => `${formatCount(count)} ${noun}${count === 1 ?
 const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1);
 const twoDigits = number => String(number).padStart(2, "0");
 
-// Returns a key that sorts web9 before web10. Comparing such keys is much faster than Intl.Collator.
-const naturalKey = text =>
-  text.toLowerCase().replace(/\d+/g, digits => `0${String(digits.length).padStart(3, "0")}${digits}`);
 const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0); // false sorts before true
 
 // Formats a duration in one unit, rounded down.
@@ -57,11 +54,9 @@ function formatPeriod(from, word, to, now) {
   return `${format(from)} ${word} ${format(to)}`;
 }
 
-const isSpread = (first, last) => last - first > 2 * MINUTE;
-
-// Says when several things began: "at 10:30:00", or "between 10:30:00 and 10:45:00" if one time would mislead.
-function formatOnset(first, last, now) {
-  return isSpread(first, last) ? `between ${formatPeriod(first, "and", last, now)}` : `at ${formatMoment(first, now)}`;
+// Says when several things began: "at 10:30:00", or "between 10:30:00 and 10:45:00" if there is a `latest` time.
+function formatOnset({since, latest}, now) {
+  return latest ? `between ${formatPeriod(since, "and", latest, now)}` : `at ${formatMoment(since, now)}`;
 }
 
 // Returns the time zone as an offset, such as "UTC+05:30", because abbreviations are ambiguous.

@@ -2,7 +2,7 @@
 "use strict";
 
 const ICONS = {
-  well: '<circle cx="8" cy="8" r="8" fill="#1a7f4b" stroke="none"/><path d="M4.5 8.3l2.4 2.4 4.6-5"/>',
+  alive: '<circle cx="8" cy="8" r="8" fill="#1a7f4b" stroke="none"/><path d="M4.5 8.3l2.4 2.4 4.6-5"/>',
   trouble: '<path d="M8 0l8 15.5H0z" fill="#b36b00" stroke="none"/><path d="M8 6v3.5M8 12.6v.1"/>',
   failed: '<rect width="16" height="16" rx="3" fill="#cf2e25" stroke="none"/><path d="M5 5l6 6M11 5l-6 6"/>',
   unknown:
@@ -10,7 +10,7 @@ const ICONS = {
     '<path d="M5.7 6a2.3 2.3 0 1 1 3.4 2Q8 8.6 8 9.5M8 12.4v.1"/>',
   snapshot: '<path d="M1 0h10l4 4v12H1z" fill="#2b62c9" stroke="none"/><path d="M5 7h6M5 11h6"/>',
 };
-const TITLE_MARKS = {well: "✓ ", trouble: "▲ ", failed: "✕ ", unknown: "? ", snapshot: ""};
+const TITLE_MARKS = {alive: "✓ ", trouble: "▲ ", failed: "✕ ", unknown: "? ", snapshot: ""};
 
 function iconUrl(level) {
   const pen = 'fill="none" stroke="#fff" stroke-width="1.9" stroke-linecap="round" stroke-linejoin="round"';
@@ -20,18 +20,15 @@ function iconUrl(level) {
 
 // Returns {level, headline, title}. `doubt` is as `currentDoubt` returns it.
 function summarize(cluster, doubt) {
-  if (doubt && (!cluster || cluster.data.live)) {
+  if (doubt && (!cluster || cluster.live)) {
     const headline = `State unknown since ${formatMoment(doubt.since, doubt.now)}`;
     return {level: "unknown", headline, title: headline};
   }
-  const {status, live} = cluster.data;
-  const headline = doubt ? `State unknown since ${formatMoment(doubt.since, cluster.now)}` : cluster.data.headline;
+  const {level, live, failed} = cluster;
+  const headline = doubt ? `State unknown since ${formatMoment(doubt.since, cluster.now)}` : cluster.headline;
   if (!live) return {level: "snapshot", headline, title: `Snapshot of ${formatFullTime(cluster.now)}: ${headline}`};
-  const has = level => cluster.problems.some(problem => problem.level === level);
-  const isUneasy = !status.ok || cluster.members.some(member => member.state === "suspect");
-  const level = status.failed || has("failed") ? "failed" : isUneasy ? "trouble" : "well";
   // A tab shows only the first few words.
-  return {level, headline, title: status.failed ? `${formatCount(status.failed)} failed · ${headline}` : headline};
+  return {level, headline, title: failed ? `${formatCount(failed)} failed · ${headline}` : headline};
 }
 
 function updateTab({level, title}) {
@@ -49,7 +46,7 @@ function announce({headline}) {
 
 function headerView(cluster, doubt, {level, headline}) {
   let source = null;
-  if (cluster && !cluster.data.live) source = h("b", {}, `Snapshot of ${formatFullTime(cluster.now)}`);
+  if (cluster && !cluster.live) source = h("b", {}, `Snapshot of ${formatFullTime(cluster.now)}`);
   else if (doubt?.isStale && cluster)
     source = `last update ${formatMoment(cluster.now, doubt.now)} ${formatZone(cluster.now)}`;
   else if (cluster) source = `updated ${formatClock(cluster.now)} ${formatZone(cluster.now)}`;
@@ -57,7 +54,7 @@ function headerView(cluster, doubt, {level, headline}) {
     "header",
     {},
     h("h1", {}, h("img", {src: iconUrl(level), alt: ""}), h("span", {id: "headline"}, headline)),
-    cluster && !doubt && failureHint(cluster),
+    cluster?.hint && !doubt && failureHint(cluster),
     cluster &&
       h(
         "p",
@@ -68,28 +65,21 @@ function headerView(cluster, doubt, {level, headline}) {
   );
 }
 
-// Outages of services are listed before the failure that has caused them, and must not push it out of sight.
-function failureHint(cluster) {
-  const failure = mainFailure(cluster),
-    tag = failure?.shared_tags.find(tag => tag.affected === failure.names.size);
-  return (
-    tag &&
-    failure !== cluster.problems[0] &&
-    cluster.now - failure.latest < HOUR &&
-    h(
-      "p",
-      {id: "hint"},
-      `${pluralize(failure.names.size, "member")} with `,
-      h("b", {}, printable(tag.tag)),
-      ` failed ${formatOnset(failure.since, failure.latest, cluster.now)}`,
-    )
+function failureHint({hint, main_failure, groupsById, now}) {
+  const failure = groupsById.get(main_failure);
+  return h(
+    "p",
+    {id: "hint"},
+    `${pluralize(failure.members.length, "member")} with `,
+    h("b", {}, printable(hint)),
+    ` failed ${formatOnset(failure, now)}`,
   );
 }
 
 function noticeView(cluster, doubt) {
   const snapshot =
     cluster &&
-    !cluster.data.live &&
+    !cluster.live &&
     h(
       "p",
       {},

@@ -24,16 +24,13 @@ function mapView(cluster, members) {
     `${(5 + (90 * Math.log(Math.min(high, Math.max(low, ms)) / low)) / Math.log(high / low || 1)).toFixed(1)}%`;
   const ticks = RTT_TICKS_MS.filter(ms => low <= ms && ms <= high);
   const usual = medianOf(times);
-  const lanes = [...groupBy(members, laneOf)].map(([label, members]) => {
-    const failed = countFailed(members),
+  const lanes = lanesOf(cluster, members).map(([label, members]) => {
+    const failed = members.filter(member => member.state === "failed").length,
       median = medianOf(members.filter(isMeasured).map(member => member.rtt));
     return {label, members, failed, median, standsOut: 2 * failed > members.length || median > SLOW_FACTOR * usual};
   });
   const lost = lane => lane.failed / lane.members.length;
-  lanes.sort(
-    (a, b) =>
-      compare(b.standsOut, a.standsOut) || lost(b) - lost(a) || compare(naturalKey(a.label), naturalKey(b.label)),
-  );
+  lanes.sort((a, b) => compare(b.standsOut, a.standsOut) || lost(b) - lost(a));
   const slowest = members
     .filter(isMeasured)
     .sort((a, b) => b.rtt - a.rtt)
@@ -98,26 +95,30 @@ const medianOf = numbers => Float64Array.from(numbers).sort()[numbers.length >> 
 // Returns the label of each way to form lanes, by its value in the view.
 function laneChoices(cluster) {
   const choices = new Map(cluster.members.length <= LANES_MAX ? [["member", "member"]] : []);
-  for (const [key, values] of cluster.tags) if (values.size <= LANES_MAX) choices.set(`tag ${key}`, printable(key));
+  for (const {key, values} of cluster.tags) if (values.length <= LANES_MAX) choices.set(`tag ${key}`, printable(key));
   return choices.set("state", "state of health");
 }
 
-// Prefers the tag that the members of a problem share, and then the one that divides the cluster most finely.
+// Prefers the tag that the members with a trouble share, and then the one that divides the cluster most finely.
 function defaultLanes(cluster, choices) {
   if (cluster.members.length <= OWN_LANES_DEFAULT_MAX) return "member";
-  const shared = cluster.problems.flatMap(problem => problem.shared_tags.map(tag => tag.key));
-  const finest = [...cluster.tags]
-    .filter(([, values]) => values.size > 1 && values.size <= cluster.members.length / 4)
-    .sort(([, a], [, b]) => b.size - a.size)
-    .map(([key]) => key);
+  const shared = cluster.groups.flatMap(group => group.shared_tags.map(tag => tag.key));
+  const finest = cluster.tags
+    .filter(({values}) => values.length > 1 && values.length <= cluster.members.length / 4)
+    .sort((a, b) => b.values.length - a.values.length)
+    .map(({key}) => key);
   return [...shared, ...finest].map(key => `tag ${key}`).find(choice => choices.has(choice)) ?? "state";
 }
 
-function laneOf(member) {
-  if (view.lanes === "member") return member.label;
-  if (view.lanes === "state") return member.state;
-  const key = view.lanes.slice("tag ".length);
-  return member.tags.has(key) ? tagText(key, member.tags.get(key)) : `no ${printable(key)}`;
+// Returns [label, members] for each lane, in the server's order.
+function lanesOf(cluster, members) {
+  if (view.lanes === "member") return members.map(member => [member.label, [member]]);
+  if (view.lanes === "state") return [...membersByState(members)];
+  const {key, values} = cluster.tags.find(({key}) => view.lanes === `tag ${key}`);
+  const byValue = groupBy(members, member => member.tags.find(([own]) => own === key)?.[1]);
+  return [...values.map(({value}) => value), undefined]
+    .filter(value => byValue.has(value))
+    .map(value => [value === undefined ? `no ${printable(key)}` : tagText(key, value), byValue.get(value)]);
 }
 
 function laneView(cluster, lane, isMeasured, position) {
@@ -125,7 +126,7 @@ function laneView(cluster, lane, isMeasured, position) {
     median = lane.median ? formatRtt(lane.median) : "";
   // The unhealthy members are drawn last, so that no dot covers them.
   const measured = members.filter(isMeasured).sort((a, b) => compare(a.state !== "alive", b.state !== "alive"));
-  const isOwn = view.lanes === "member" && members.length === 1,
+  const isOwn = view.lanes === "member",
     isCrowded = measured.length > CROWDED_MEMBERS;
   const marked = members.filter(member => !isMeasured(member) && (isOwn || member.state !== "alive"));
   const waiting = members.length - measured.length - marked.length;
@@ -187,9 +188,8 @@ function dotView(member, x, hasOthers) {
     tag = state === "alive" ? "circle" : "text";
   return memo(tag, name, [x, state, hasOthers, isSelected(name)], () => {
     // The height means nothing. It comes from the name, so that dots neither hide each other nor jump.
-    member.fixed.height ??=
-      20 + (([...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0) * 37) % 61);
-    const y = `${hasOthers ? member.fixed.height : 50}%`;
+    const hash = [...name].reduce((hash, character) => (hash * 131 + character.codePointAt(0)) % 9973, 0);
+    const y = `${hasOthers ? 20 + ((hash * 37) % 61) : 50}%`;
     if (tag === "circle") return h(tag, {...markAttributes(member), cx: x, cy: y, r: 4});
     return h(tag, {...markAttributes(member), x, y}, MARKS[state]);
   });

@@ -3,9 +3,8 @@
 
 const TAG_KEYS_SHOWN = 12; // further tags are behind a button
 
-function membersView(past, doubt) {
-  const {cluster} = past,
-    matching = matchingMembers(cluster);
+function membersView(cluster, doubt) {
+  const matching = matchingMembers(cluster);
   const shown = view.state ? matching.filter(member => member.state === view.state) : matching;
   const total = formatCount(cluster.members.length);
   return h(
@@ -42,7 +41,7 @@ function membersView(past, doubt) {
         stateFilters(matching),
         activeFilters(cluster),
       ),
-      view.mode === "map" ? mapView(cluster, shown) : tableView(past, shown, doubt),
+      view.mode === "map" ? mapView(cluster, shown) : tableView(cluster, shown, doubt),
       !shown.length && h("p", {class: "empty"}, "No member matches."),
     ),
     h("aside", {}, servicesView(cluster, doubt), tagsView(cluster)),
@@ -50,16 +49,17 @@ function membersView(past, doubt) {
 }
 
 function stateFilters(members) {
-  const byState = groupBy(members, member => member.state);
+  const byState = membersByState(members);
+  if (view.state && !byState.has(view.state)) byState.set(view.state, []); // or the filter could not be turned off
   return h(
     "div",
     {id: "states", role: "group", "aria-label": "Filter by state"},
-    STATES.filter(state => byState.has(state) || state === view.state).map(state =>
+    Array.from(byState, ([state, {length}]) =>
       h(
         "button",
         {key: state, class: "chip", ...chooses("state", state, "")},
         mark(state),
-        `${formatCount(byState.get(state)?.length ?? 0)} ${state === "trouble" ? "in trouble" : state}`,
+        `${formatCount(length)} ${state === "trouble" ? "in trouble" : state}`,
       ),
     ),
   );
@@ -78,11 +78,11 @@ function activeFilters(cluster) {
       text,
       h("span", {class: "remove"}, "×"),
     );
-  const problem = cluster.problems.find(problem => problem.id === view.problem);
+  const group = cluster.groupsById.get(view.trouble);
   return h(
     "div",
     {id: "active"},
-    view.problem && chip(problem ? `problem: ${printable(problem.reason)}` : "a problem that is over", {problem: ""}),
+    view.trouble && chip(group ? `trouble: ${printable(group.reason)}` : "a trouble that is over", {trouble: ""}),
     view.service && chip(`service ${printable(view.service)}`, {service: ""}),
     view.tags.map(tag => chip(printable(tag), {tags: view.tags.filter(other => other !== tag)})),
     hasFilters() &&
@@ -112,7 +112,7 @@ function servicesView(cluster, doubt) {
           h("b", {}, service.name),
           h(
             "span",
-            {class: service.up || service.drained === service.total ? "" : "failed"},
+            {class: service.is_out && "failed"},
             `${formatCount(service.up)} of ${formatCount(service.total)} up`,
           ),
           h(
@@ -136,8 +136,7 @@ function servicesView(cluster, doubt) {
   );
 }
 
-function tagsView(cluster) {
-  const tags = [...cluster.tags].filter(([, values]) => values.size <= TAG_VALUES_MAX);
+function tagsView({tags}) {
   const isLong = tags.length > TAG_KEYS_SHOWN;
   return (
     tags.length > 0 &&
@@ -148,7 +147,7 @@ function tagsView(cluster) {
       h(
         "div",
         {class: "facets", "data-list": true},
-        (isExpanded("tags") ? tags : tags.slice(0, TAG_KEYS_SHOWN)).map(([key, values]) =>
+        (isExpanded("tags") ? tags : tags.slice(0, TAG_KEYS_SHOWN)).map(({key, values}) =>
           h(
             "div",
             {key, class: isExpanded(`tag ${key}`) ? "open" : null},
@@ -156,7 +155,7 @@ function tagsView(cluster) {
               "button",
               {class: "facet key", ...ITEM, ...toggles(`tag ${key}`)},
               h("span", {}, printable(key)),
-              h("span", {class: "dim"}, pluralize(values.size, "value")),
+              h("span", {class: "dim"}, pluralize(values.length, "value")),
             ),
             isExpanded(`tag ${key}`) && tagValuesView(key, values),
           ),
@@ -173,9 +172,8 @@ function tagsView(cluster) {
 }
 
 function tagValuesView(key, values) {
-  const counted = [...values].map(([value, members]) => ({value, size: members.length, failed: countFailed(members)}));
-  counted.sort((a, b) => b.failed - a.failed || compare(naturalKey(a.value), naturalKey(b.value)));
-  return counted.map(({value, size, failed}) => {
+  const failedFirst = [...values].sort((a, b) => b.failed - a.failed);
+  return failedFirst.map(({value, size, failed}) => {
     const tag = `${key}=${value}`,
       isActive = view.tags.includes(tag);
     const onclick = () => changeView({tags: isActive ? view.tags.filter(other => other !== tag) : [...view.tags, tag]});

@@ -1,15 +1,15 @@
 // Starts the page, and draws it. Each section is a function from the data and the view to a description (see dom.js).
 "use strict";
 
-let latest = null; // the history of the latest data, which includes the cluster; null until there is any
+let latest = null; // the cluster in the latest data; null until there is any
 
 function accept(data) {
-  latest = readHistory(readCluster(data, latest?.cluster), latest);
-  connection.serverTime = latest.cluster.now;
+  latest = readCluster(data);
+  connection.serverTime = latest.now;
 }
 
 function draw() {
-  const cluster = latest?.cluster,
+  const cluster = latest,
     doubt = currentDoubt(cluster),
     summary = summarize(cluster, doubt);
   const {selected} = view,
@@ -24,10 +24,10 @@ function draw() {
         "main",
         {},
         noticeView(cluster, doubt),
-        cluster && h("div", {id: "overview"}, problemsView(cluster, doubt), timelineView(latest, doubt)),
-        cluster && membersView(latest, doubt),
+        cluster && h("div", {id: "overview"}, troublesView(cluster, doubt), timelineView(cluster, doubt)),
+        cluster && membersView(cluster, doubt),
       ),
-      selected && !selected.inTable && h("div", {id: "popover"}, detailsView(latest, doubt)),
+      selected && !selected.inTable && h("div", {id: "popover"}, detailsView(cluster, doubt)),
     ]);
   });
   placePopover();
@@ -49,7 +49,7 @@ function restoreFocus(element, neighbors) {
 }
 
 function drawIfInDoubt() {
-  if (currentDoubt(latest?.cluster)?.isStale) draw();
+  if (currentDoubt(latest)?.isStale) draw();
 }
 
 function handleKey(event) {
@@ -75,10 +75,10 @@ function start() {
   if (data.error === undefined) {
     accept(data);
   } else {
-    connection.serverTime = Date.parse(data.now);
+    connection.serverTime = data.now;
     connection.failure = daemonFailure(data.error);
   }
-  loadView(latest?.cluster);
+  loadView(latest);
   if (data.live) startPolling();
   document.addEventListener("keydown", handleKey);
   document.addEventListener("focusin", moveTabStop);
@@ -89,7 +89,7 @@ function start() {
   addEventListener("beforeprint", () => drawForPrinting(true));
   addEventListener("afterprint", () => drawForPrinting(false));
   addEventListener("hashchange", () => {
-    loadView(latest?.cluster);
+    loadView(latest);
     draw();
   });
   draw();

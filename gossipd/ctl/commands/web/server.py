@@ -16,9 +16,9 @@ from urllib.parse import parse_qs
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
+from gossipd.ctl.commands.web.data import error_data
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed, compress
-from gossipd.ctl.text.output import rfc3339
 from gossipd.text import printable
 
 HOST = "127.0.0.1"
@@ -118,8 +118,7 @@ class RequestHandler(BoundedHandler):
     def _serve_error(self, path: str, error: str) -> None:
         """Say why there is no data. The page is still served, and recovers by polling."""
         if path == "/":
-            data = {"live": True, "now": rfc3339(time()), "error": printable(error)}
-            self._reply(200, render_page(data), "text/html")
+            self._reply(200, render_page(error_data(error, time())), "text/html")
         else:
             self._reply(503, printable(error))
 

@@ -1,9 +1,8 @@
-// The timeline, with one row for the members that failed together. history.js decides what the rows are.
+// The timeline, with one row for the members that failed together. timeline.py decides what the rows are.
 "use strict";
 
 const TIMELINE_ROWS_SHOWN = 6; // further rows are behind a button
 const TIMELINE_NAMES_SHOWN = 24;
-const BARS_MAX = 200; // a row has no room for more bars than this
 const TICKS_MAX = 5;
 const TICK_STEPS = [
   ...[10, 15, 30].map(n => n * SECOND),
@@ -12,20 +11,17 @@ const TICK_STEPS = [
   ...[1, 2, 7, 14, 30, 90, 365].map(n => n * DAY),
 ];
 
-function timelineView(past, doubt) {
-  const {cluster} = past,
-    {data, now} = cluster;
-  const first = Math.min(past.bursts[0]?.from ?? now, periodStart(cluster));
-  const ranges = new Map([
-    ["incident", ["Incident", incidentRange(past)]],
-    ["period", [data.since ? `Since ${data.since}` : "Last hour", [periodStart(cluster), now]]],
-    ["all", ["All", [first - (now - first) / 20, now]]],
+function timelineView(cluster, doubt) {
+  const {timeline, now} = cluster;
+  const labels = new Map([
+    ["incident", "Incident"],
+    ["period", timeline.since ? `Since ${timeline.since}` : "Last hour"],
+    ["all", "All"],
   ]);
-  const chosen = ranges.has(view.range) ? view.range : data.since ? "period" : "incident";
-  const [start, end] = ranges.get(chosen)[1];
+  const chosen = labels.has(view.range) ? view.range : timeline.since ? "period" : "incident";
+  const {start, end, rows, rows_omitted: omitted} = timeline.ranges[chosen];
   const position = time => (100 * (Math.max(start, Math.min(end, time)) - start)) / (end - start);
-  const rows = timelineRows(past, start, end),
-    ticks = timeTicks(start, end, now);
+  const ticks = timeTicks(start, end, now);
   const shown = rows.filter(
     (row, i) => i < TIMELINE_ROWS_SHOWN || isExpanded("timeline") || isExpanded(`row ${row.key}`),
   );
@@ -40,7 +36,7 @@ function timelineView(past, doubt) {
       lastKnown(doubt),
       segments(
         "Range",
-        [...ranges].map(([name, [label]]) =>
+        [...labels].map(([name, label]) =>
           h("button", {...chooses("range", name), "aria-pressed": String(name === chosen)}, label),
         ),
       ),
@@ -71,16 +67,17 @@ function timelineView(past, doubt) {
       "p",
       {class: "note"},
       `${formatPeriod(start, "to", end, now)} ${formatZone(end)}. `,
-      sourceNote(past),
+      omitted > 0 && `The ${formatCount(omitted)} least urgent rows are left out. `,
+      sourceNote(cluster),
     ),
   );
 }
 
-function sourceNote({cluster: {data, now}, watchedSince}) {
-  if (data.changes.length >= data.changes_max)
-    return `Only the journal's last ${formatCount(data.changes_max)} events were read.`;
-  if (data.changes.length) return "";
-  const seen = data.live ? `, and what this page has seen since ${formatMoment(watchedSince, now)}` : "";
+function sourceNote({timeline, live, now}) {
+  if (timeline.is_journal_cut)
+    return `Only the journal's last ${formatCount(timeline.journal_events)} events were read.`;
+  if (timeline.journal_events) return "";
+  const seen = live ? `, and what the server has seen since ${formatMoment(timeline.watched_since, now)}` : "";
   return `No journal entries are available, so this shows only each member's last change${seen}.`;
 }
 
@@ -104,20 +101,18 @@ function timeTicks(start, end, now) {
 }
 
 function timelineRowView(cluster, row, position) {
-  const {state, names, bursts} = row,
-    id = `row ${row.key}`,
-    tag = isBad(row) && rowTag(row, cluster);
+  const {state, members: names, tag} = row,
+    id = `row ${row.key}`;
   const isOneMember = names.length === 1 && cluster.byName.has(names[0]);
-  const bars = bursts.slice(-BARS_MAX).map(({from, to}) =>
+  const bars = row.bars.map(([start, end]) =>
     h("i", {
-      class: to === Infinity ? "lasts" : "over",
-      style: {left: `${position(from)}%`, width: `${position(to) - position(from)}%`},
+      class: end === null ? "lasts" : "over",
+      style: {left: `${position(start)}%`, width: `${position(end ?? Infinity) - position(start)}%`},
     }),
   );
-  const byName = (a, b) => compare(cluster.byName.get(a)?.nameKey ?? a, cluster.byName.get(b)?.nameKey ?? b);
   return h(
     "li",
-    {key: row.key, class: `is-${state}${row.isOld ? " old" : ""}`, "data-anchor": "item"},
+    {key: row.key, class: `is-${state}${row.is_old ? " old" : ""}`, "data-anchor": "item"},
     h(
       "button",
       {class: "row", ...(isOneMember ? opensDetails(names[0]) : toggles(id))},
@@ -126,30 +121,27 @@ function timelineRowView(cluster, row, position) {
         {class: "what"},
         mark(state),
         h("b", {}, names.length === 1 ? labelOf(cluster, names[0]) : pluralize(names.length, "member")),
-        tag && h("span", {class: "tag"}, tag),
+        tag && h("span", {class: "tag"}, printable(tag)),
       ),
       h("span", {class: "when"}, rowText(row, cluster.now)),
       h("span", {class: "track"}, bars),
     ),
-    !isOneMember && isExpanded(id) && nameList(cluster, [...names].sort(byName), `names ${id}`, TIMELINE_NAMES_SHOWN),
+    !isOneMember && isExpanded(id) && nameList(cluster, names, `names ${id}`, TIMELINE_NAMES_SHOWN),
   );
 }
 
-function rowText({state, names, bursts, from, lasts}, now) {
-  const last = bursts.at(-1);
-  const verb = state === "trouble" ? `${printable(last.episodes[0].reason ?? "in trouble")},` : state;
-  if (bursts.length > 1 && last.names.size === names.length) {
-    return `${verb} ${bursts.length} times, ${lasts ? "now since" : "last at"} ${formatMoment(last.from, now)}`;
-  }
-  const latest = last.episodes.at(-1).from;
-  if (isSpread(from, latest)) return `${verb} ${formatOnset(from, latest, now)}`;
-  if (lasts) return `${verb} since ${formatMoment(from, now)}`;
-  return `${verb} at ${formatMoment(from, now)}${endingText(last, last.to - from)}`;
+function rowText(row, now) {
+  const {state, reason, since, latest, repeats, lasts} = row,
+    [lastStart, lastEnd] = row.bars.at(-1);
+  const verb = state === "trouble" ? `${printable(reason ?? "in trouble")},` : state;
+  if (repeats) return `${verb} ${repeats} times, ${lasts ? "now since" : "last at"} ${formatMoment(lastStart, now)}`;
+  if (latest) return `${verb} ${formatOnset(row, now)}`;
+  if (lasts) return `${verb} since ${formatMoment(since, now)}`;
+  return `${verb} at ${formatMoment(since, now)}${endingText(row, lastEnd - since)}`;
 }
 
-function endingText(burst, duration) {
-  if (burst.state === "failed" && burst.ending === undefined) return ", no longer listed";
-  if (burst.ending === "failed") return `, until ${burst.names.size === 1 ? "the member" : "the members"} failed`;
-  if (duration <= 0 || !isBad(burst)) return "";
-  return `, ${burst.ending === "removed" ? "removed" : "over"} after ${formatDuration(duration)}`;
+function endingText({ending, members}, duration) {
+  if (ending === "unknown") return ", no longer listed";
+  if (ending === "failed") return `, until ${members.length === 1 ? "the member" : "the members"} failed`;
+  return ending && duration > 0 ? `, ${ending} after ${formatDuration(duration)}` : "";
 }

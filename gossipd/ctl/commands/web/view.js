@@ -1,7 +1,7 @@
 // What the user has chosen to see. The filters, the order and the view are also kept in the fragment of the URL.
 "use strict";
 
-const NO_FILTERS = {search: "", state: "", service: "", problem: "", tags: []};
+const NO_FILTERS = {search: "", state: "", service: "", trouble: "", tags: []};
 const VIEW_DEFAULTS = {...NO_FILTERS, mode: "table", sort: "state", order: "ascending", lanes: "", range: ""};
 
 const view = {
@@ -15,8 +15,8 @@ function loadView(cluster) {
   const parameters = new URLSearchParams(location.hash.slice(1));
   for (const [name, value] of Object.entries(VIEW_DEFAULTS)) view[name] = parameters.get(name) ?? value;
   view.tags = [...new Set(parameters.getAll("tag"))];
-  // An unknown ID does not show that the problem is over, because the ID depends on when the page first saw it.
-  if (!cluster?.problems.some(problem => problem.id === view.problem)) view.problem = "";
+  // An unknown ID does not show that the trouble is over, because the ID depends on when the server first saw it.
+  if (!cluster?.groupsById.has(view.trouble)) view.trouble = "";
 }
 
 function saveView() {
@@ -78,23 +78,28 @@ function chooses(field, value, off = value) {
   };
 }
 
-const hasFilters = () => Boolean(view.search || view.state || view.service || view.problem || view.tags.length);
+const hasFilters = () => Boolean(view.search || view.state || view.service || view.trouble || view.tags.length);
 const searchTerms = () => view.search.toLowerCase().split(/\s+/).filter(Boolean);
+
+function searchText(member) {
+  const tags = () => [...member.tags, ...member.service_tags].map(tag => tag.join("="));
+  return (member.searchText ??= printable([member.name, member.address, ...tags()].join(" ")).toLowerCase());
+}
 
 // Returns the members that pass all filters except the one for the state, whose buttons show how many each would leave.
 function matchingMembers(cluster) {
-  const tagsOf = member => Array.from(member.tags, tag => tag.join("="));
   const tests = searchTerms().map(term => {
     // A complete tag matches only itself, so that rack=r1 does not also find rack=r10.
-    const hasTag = member => ` ${member.searchText} `.includes(` ${term} `);
+    const hasTag = member => ` ${searchText(member)} `.includes(` ${term} `);
     if (term.includes("=") && cluster.members.some(hasTag)) return hasTag;
-    return member => member.searchText.includes(term) || member.state === term || member.label.toLowerCase() === term;
+    return member =>
+      searchText(member).includes(term) || member.state === term || member.label.toLowerCase() === term;
   });
   // Several values of one tag are alternatives.
   for (const tags of groupBy(view.tags, tag => tag.split("=")[0]).values()) {
-    tests.push(member => tagsOf(member).some(tag => tags.includes(tag)));
+    tests.push(member => member.tags.some(tag => tags.includes(tag.join("="))));
   }
   if (view.service) tests.push(member => member.services.some(service => service.name === view.service));
-  if (view.problem) tests.push(member => member.problems.some(problem => problem.id === view.problem));
+  if (view.trouble) tests.push(member => member.troubles.some(trouble => trouble.group === view.trouble));
   return cluster.members.filter(member => tests.every(test => test(member)));
 }

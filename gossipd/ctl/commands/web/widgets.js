@@ -46,8 +46,7 @@ function adviceView(parts) {
     {class: "advice"},
     parts.map(({text, command}, i) => {
       if (command) return h("div", {class: "command"}, h("code", {}, text), copyButton(text, "the command"));
-      const prose = text.replace(/^[\s,;.]+|\s+$/g, "");
-      return prose && h("p", {}, i === 0 || !parts[i - 1].command ? capitalize(prose) : prose);
+      return h("p", {}, parts[i - 1]?.command ? text : capitalize(text));
     }),
   );
 }

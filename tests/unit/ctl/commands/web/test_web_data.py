@@ -1,107 +1,211 @@
-"""The data of the page of `gossipctl web`. tests/processes/test_web.py shows it in a browser."""
+"""The data that the page of `gossipctl web` draws. tests/processes/test_web.py shows it in a browser."""
 
 from __future__ import annotations
 
-import os
-from datetime import datetime
 from json import loads
 
 import pytest
 
-from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.commands.web.data import fetch_data, period_start
-from gossipd.ctl.journal import NO_ACCESS
-from gossipd.ctl.text.output import encode_json, json_line, rfc3339
+from gossipd.ctl.commands.web import data
+from gossipd.ctl.commands.web.data import page_data
+from gossipd.ctl.text.output import encode_json, json_line
+from tests.support.web_readings import NOW, change, history_of, member, reading, trouble
+
+RESTART = [{"Text": "on a, run:", "Command": False}, {"Text": "reboot", "Command": True}]
+
+
+def ms(seconds):
+    return (NOW + seconds) * 1000
+
+
+def sent(members, troubles=(), changes=(), **options):
+    """Return the data as the page gets it."""
+    return loads(encode_json(page_data(history_of(reading(members, troubles), changes=changes), **options)))
+
+
+def racks(failed="", since=-60):
+    """Return the members a to p, in racks of four."""
+    return [
+        member(name, "failed" if name in failed else "alive", since, Tags={"rack": f"r{place // 4}"})
+        for place, name in enumerate("abcdefghijklmnop")
+    ]
 
 
 def test_the_page_gets_bytes_that_are_not_utf_8_as_gossipctl_prints_them():
     for text in ("é<b>", "x\udcff"):
         assert loads(encode_json({"note": text}, for_terminal=False)) == loads(json_line({"note": text}))
+    found = sent([member("x\udcff", "failed")])
+    assert found["members"][0]["label"] == found["timeline"]["ranges"]["all"]["rows"][0]["members"][0] == "x\\xff"
 
 
-def test_a_failure_of_journalctl_is_an_error_only_if_a_time_was_given(ctl, machine, tmp_path):
-    machine.journal(then="exit 1")
-    error = "gossipctl: option --since: journalctl does not accept 'never'\n"
-    assert ctl("web", f"--write={tmp_path}/page", "--since=never") == (1, "", error)
-    assert not (tmp_path / "page").exists()
-    assert ctl("web", f"--write={tmp_path}/page") == (0, "", "")
-    assert "--since=-1h" in machine.calls("journalctl")[-1]
+def test_the_summary_of_the_cluster():
+    members = [member("a"), member("b", "failed"), member("c", "suspect"), member("d", "suspect")]
+    found = sent(members, [trouble("isolated", since=-5)], live=False)
+    assert {key: found[key] for key in found.keys() - {"groups", "timeline", "members", "services", "tags"}} == {
+        "live": False,
+        "now": ms(0),
+        "node": "a",
+        "headline": "State unknown: why",
+        "level": "failed",
+        "failed": 1,
+        "suspects": 2,
+        "doubt": {"reason": "why", "since": ms(-5)},
+        "main_failure": None,
+        "hint": None,
+    }
+    assert sent(members)["live"] and sent(members)["doubt"] is None
 
 
-def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, machine, monkeypatch, tmp_path):
-    machine.journal()
-    monkeypatch.setattr("os.getuid", lambda: os.geteuid() + 1)
-    warning = f"gossipctl: the page shows no past events, because {NO_ACCESS}\n"
-    assert ctl("web", f"--write={tmp_path}/page") == (0, "", warning)
+def test_a_failed_rack_is_a_group_a_row_and_a_value_of_a_tag():
+    found = sent(racks("abcd"), [trouble("crash", name, AdviceParts=RESTART, reason="dead") for name in "abcd"])
+    group_id = f"crash-{NOW - 60:.0f}"
+    assert (found["main_failure"], found["hint"]) == (group_id, None)
+    assert found["groups"] == [
+        {
+            "id": group_id,
+            "level": "failed",
+            "harmless": False,
+            "members": list("abcd"),
+            "reason": "dead",
+            "since": ms(-60),
+            "latest": None,
+            "shared_tags": [
+                {"tag": "rack=r0", "key": "rack", "around": ["all have ", "; no other live member has it"]}
+            ],
+            "typical_tag": "rack=r0",
+            "advice": [{"text": "on a, run:", "command": False}, {"text": "reboot", "command": True}],
+        }
+    ]
+    row = {
+        "key": f"failed group {group_id}",
+        "state": "failed",
+        "members": list("abcd"),
+        "tag": "rack=r0",
+        "reason": None,
+        "since": ms(-60),
+        "latest": None,
+        "repeats": None,
+        "lasts": True,
+        "ending": None,
+        "is_old": False,
+        "bars": [[ms(-60), None]],
+    }
+    assert found["timeline"]["ranges"]["incident"] == {"start": ms(-90), "end": ms(0), "rows": [row], "rows_omitted": 0}
+    (tag,) = found["tags"]
+    assert tag["key"] == "rack"
+    assert tag["values"][:2] == [{"value": "r0", "size": 4, "failed": 4}, {"value": "r1", "size": 4, "failed": 0}]
+
+
+@pytest.mark.parametrize(("first", "latest"), [(-180, None), (-181, ms(-60))])
+def test_the_latest_start_is_given_only_if_the_first_would_mislead(first, latest):
+    found = sent(racks(), [trouble("loss", "a", since=first), trouble("loss", "b")])
+    (row,) = found["timeline"]["ranges"]["all"]["rows"]
+    assert (found["groups"][0]["since"], found["groups"][0]["latest"]) == (row["since"], row["latest"])
+    assert (row["since"], row["latest"], row["reason"]) == (ms(first), latest, "why")
+
+
+@pytest.mark.parametrize(("names", "typical"), [("abcde", "rack=r0"), ("abcdefgh", None)])
+def test_a_tag_is_typical_of_a_group_if_most_members_have_it(names, typical):
+    (group,) = sent(racks(), [trouble("loss", *names)])["groups"]
+    assert group["shared_tags"][0]["tag"] == "rack=r0" and group["typical_tag"] == typical
 
 
 @pytest.mark.parametrize(
-    ("since", "start"),
+    ("names", "since", "hint"), [("abcd", -3600, "rack=r0"), ("abcd", -3601, None), ("abcde", -60, None)]
+)
+def test_the_header_points_to_a_recent_failed_rack_that_follows_an_outage(names, since, hint):
+    found = sent(racks(names, since), [trouble("outage", "a"), trouble("split", *names, since=since)])
+    assert (found["hint"], found["main_failure"]) == (hint, found["groups"][1]["id"])
+
+
+def test_the_record_of_a_member():
+    tags = {"role": "db", "service:web": "80:down:refused"}
+    changes = [
+        change(-90, "member-failed", "b.example.org", reason="silent"),
+        change(-80, "member-join", "b.example.org"),
+    ]
+    members = [
+        member("c", "failed", RTT=0.5),
+        member("b.example.org", since=-80, Tags=tags, RTT=0.0012344, Reason="back"),
+    ]
+    found = sent(members, [trouble("loss", "b.example.org")], changes)
+    assert found["members"][0] == {
+        "name": "b.example.org",
+        "label": "b.example.org",
+        "address": "192.0.2.1:7946",
+        "state": "trouble",
+        "since": ms(-80),
+        "reason": "back",
+        "rtt": 1.234,
+        "tags": [["role", "db"]],
+        "service_tags": [["service:web", "80:down:refused"]],
+        "services": [{"name": "web", "port": 80, "state": "down", "reason": "refused"}],
+        "troubles": [{"group": found["groups"][0]["id"], "reason": "why", "advice": []}],
+        "earlier": [{"state": "failed", "start": ms(-90), "end": ms(-80), "reason": "silent"}],
+        "ranks": {"state": 1, "address": 0, "services": 0, "tags": 0},
+    }
+    assert found["members"][1]["rtt"] is None
+
+
+def test_long_names_lose_their_domain_and_all_are_printable():
+    names = ["a\u202eb", *(f"{start}{'w' * length}.internal" for start, length in (("b", 14), ("c", 15)))]
+    labels = [one["label"] for one in sent(map(member, names))["members"]]
+    assert labels == ["a\\u202eb", names[1], "c" + "w" * 15 + "…"]
+
+
+def test_a_member_has_its_own_reason_and_advice_about_another_member_is_an_example():
+    troubles = [trouble("loss", "a", "b", AdviceParts=RESTART, AdviceMember="a"), trouble("tcp", "c", reason="own")]
+    found = sent(map(member, "abcd"), [*troubles, trouble("tcp", "d")])
+    a, b, c, _ = (one["troubles"][0] for one in found["members"])
+    assert [one["advice"][0]["text"] for one in (a, b)] == ["on a, run:", "for example, on a, run:"]
+    assert c["reason"] == "own"
+
+
+def test_a_member_has_only_its_latest_eight_episodes():
+    changes = [change(-10 * age, "member-leave", "a") for age in range(9, 0, -1)]
+    (found,) = sent([member("a")], changes=changes)["members"]
+    assert [one["start"] for one in found["earlier"]] == [ms(-10 * age) for age in range(1, 9)]
+
+
+@pytest.mark.parametrize(
+    ("tags", "counts", "is_out"),
     [
-        ("1h 30m", "2026-06-10 10:30"),
-        ("2 days ago", "2026-06-08 12:00"),
-        ("yesterday", "2026-06-09 00:00"),
-        ("9:15", "2026-06-10 09:15"),
-        ("2026-06-01 10:30", "2026-06-01 10:30"),
-        ("2026-06-01t10:30:00z", "2026-06-01 10:30+00:00"),
-        ("9" * 30 + "y", "1970-01-01 00:00+00:00"),
-        ("3 fortnights", None),
-        ("25:00", None),
+        (["80", "80:down"], {"up": 1, "down": 1}, False),
+        (["80:drained", "80:down"], {"drained": 1, "down": 1}, True),
+        (["80:drained", "80:drained"], {"drained": 2}, False),
     ],
 )
-def test_the_start_of_the_period_is_known_without_journalctl(since, start):
-    expected = start and datetime.fromisoformat(start).timestamp()
-    assert period_start(since, datetime(2026, 6, 10, 12).timestamp()) == expected
+def test_a_service_is_out_if_no_instance_is_up_unless_all_are_drained(tags, counts, is_out):
+    found = sent(member(name, Tags={"service:web": tag}) for name, tag in zip("ab", tags, strict=True))
+    empty = {"up": 0, "down": 0, "drained": 0, "failed": 0}
+    assert found["services"] == [{"name": "web", "total": 2, "is_out": is_out} | empty | counts]
 
 
-@pytest.mark.parametrize(
-    ("cause", "members", "is_unknown"),
-    [("isolated", [], True), ("starting", [], True), ("disk", [], False), ("unreachable", ["beta"], False)],
-)
-def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster(ctl, daemon, cause, members, is_unknown):
-    daemon.backend.troubles = [{"Cause": cause, "Members": members, "Since": 1.7e9, "Reason": "why", "Advice": ""}]
-    data = fetch_data(parse(["web"]))
-    assert data["doubt"] == ({"reason": "why", "since": "2023-11-14T22:13:20.000Z"} if is_unknown else None)
-    assert data["headline"] == ("State unknown: why" if is_unknown else "3 members, 1 trouble")
+def test_a_tag_with_more_than_100_values_is_no_filter():
+    members = [member(f"m{n}", Tags={"many": f"{n}", "few": f"{n % 100}"}) for n in range(101)]
+    assert [tag["key"] for tag in sent(members)["tags"]] == ["few"]
 
 
-@pytest.mark.parametrize(
-    ("members", "advice", "shown"),
-    [
-        (["a b", "beta"], "on 'a b', run: gossipctl status", "on this member, run:"),
-        (["-a", "beta"], "on -- -a, run: gossipctl status", "on this member, run:"),
-        (["beta"], "on beta, run: gossipctl status", "on beta, run:"),
-        (["alpha", "beta"], "on alpha, run: gossipctl reachability beta", "on alpha, run:"),
-        (["alpha", "beta"], "on beta, run: gossipctl reachability alpha", "on beta, run:"),
-    ],
-)
-def test_the_advice_in_the_details_of_a_member_names_no_other_as_an_example(ctl, daemon, members, advice, shown):
-    daemon.backend.troubles = [{"Cause": "disk", "Members": members, "Since": 1.7e9, "Reason": "", "Advice": advice}]
-    prose, command = fetch_data(parse(["web"]))["status"]["troubles"][0]["advice_parts"]
-    assert prose["text"].strip() == shown and advice.endswith(f"run: {command['text']}")
+def test_a_range_has_at_most_200_rows_and_a_row_200_bars():
+    changes = []
+    for number in range(202):
+        start = 100 * (number - 202)
+        changes += [change(start, "member-failed", f"m{number}"), change(start + 5, "member-join", f"m{number}")]
+        changes += [change(start + 40, "trouble", "a"), change(start + 50, "trouble-over", "a")]
+    shown = sent([], changes=changes)["timeline"]["ranges"]["all"]
+    assert (len(shown["rows"]), shown["rows_omitted"], shown["rows"][0]["members"]) == (200, 3, ["m201"])
+    (row,) = sent([], changes=[one for one in changes if one.names == ["a"]])["timeline"]["ranges"]["all"]["rows"]
+    assert (row["repeats"], row["ending"], len(row["bars"]), row["bars"][-1]) == (202, "over", 200, [ms(-60), ms(-50)])
 
 
-@pytest.mark.parametrize(
-    ("since", "start"), [("22:00", "2026-06-10 22:00"), ("today", "2026-06-10"), ("yesterday", "2026-06-09")]
-)
-def test_the_period_does_not_move_at_midnight(ctl, machine, monkeypatch, tmp_path, since, start):
-    machine.journal()
-    started = datetime(2026, 6, 10, 23, 59).timestamp()
-    monkeypatch.setattr("gossipd.ctl.commands.web.command.time", lambda: started)
-    monkeypatch.setattr("gossipd.ctl.commands.web.data.time", lambda: started + 120)
-    assert ctl("web", f"--write={tmp_path}/page", f"--since={since}") == (0, "", "")
-    data = loads((tmp_path / "page").read_text("utf-8").partition('id="data">')[2].partition("</script>")[0])
-    moment = datetime.fromisoformat(start).timestamp()
-    assert (data["since"], data["period_start"]) == (start, rfc3339(moment))
-    assert f"--since=@{moment:.6f}" in machine.calls("journalctl")[-1]
+@pytest.mark.parametrize(("events", "is_cut"), [(4999, False), (5000, True)])
+def test_the_timeline_says_where_it_comes_from(events, is_cut):
+    assert data.CHANGES_MAX == 5000
+    timeline = sent([], changes=[change(-5, "member-update", "a")] * events, since="2h")["timeline"]
+    assert timeline.pop("ranges")["period"]["start"] == ms(-7200)
+    assert timeline == {"since": "2h", "journal_events": events, "is_journal_cut": is_cut, "watched_since": ms(0)}
 
 
-@pytest.mark.parametrize(("command", "module", "status"), [("web", "web.command", 0), ("events", "events.command", 3)])
-def test_a_time_in_the_future_is_pointed_out(ctl, machine, monkeypatch, tmp_path, command, module, status):
-    machine.journal()
-    now = datetime(2026, 6, 11, 0, 5).timestamp()
-    monkeypatch.setattr(f"gossipd.ctl.commands.{module}.time", lambda: now)
-    options = [f"--write={tmp_path}/page"] if command == "web" else []
-    found, _, err = ctl(command, "--since=23:50", *options)
-    assert found == status and "2026-06-11 23:50 is in the future" in err
-    assert "future" not in ctl(command, "--since=0:01", *options)[2]
+def test_the_members_of_a_row_are_in_natural_order():
+    found = sent([], changes=[change(-5, "member-join", "web10", "web9", "db")])
+    assert found["timeline"]["ranges"]["period"]["rows"][0]["members"] == ["db", "web9", "web10"]

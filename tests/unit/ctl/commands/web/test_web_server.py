@@ -18,6 +18,7 @@ from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.web import bounded_http, command, feed
 from gossipd.ctl.commands.web.server import FORWARDING_PAGE, Server
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S
+from tests.support.web_readings import history_of, reading
 
 CLICKED_ELSEWHERE = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
 
@@ -28,7 +29,7 @@ def server(daemon, machine, monkeypatch):
     monkeypatch.setattr(feed, "FETCH_WAIT_S", WAIT_S)
     monkeypatch.setattr(bounded_http, "CONNECTIONS_MAX", 4)
     monkeypatch.setattr(bounded_http, "ROOM_WAIT_S", WAIT_S)
-    with Server(feed.Feed(parse(["web", f"--rpc-socket={daemon.path}"]), [])) as running:
+    with Server(feed.Feed(parse(["web", f"--rpc-socket={daemon.path}"]), history_of(reading()))) as running:
         running.last_request_at = 0.0
         yield running
 
@@ -140,9 +141,9 @@ def test_without_the_daemon_the_page_is_served_with_the_reason_and_without_the_o
 
 
 def test_a_malformed_reply_of_the_daemon_is_reported_to_the_page(server, monkeypatch):
-    monkeypatch.setattr(feed, "fetch_data", lambda arguments: {})
+    monkeypatch.setattr(feed, "read_daemon", lambda arguments: {})
     status, _, body = get(server, "/data", Cookie=cookie(server))
-    assert status == 503 and body.startswith("internal error: KeyError")
+    assert status == 503 and body.startswith("internal error: AttributeError")
 
 
 # --- limits ---

@@ -1,0 +1,174 @@
+"""Works out the present state of the cluster for the page: of each member, of each group of troubles, and overall."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from functools import lru_cache
+from itertools import count
+
+from gossipd.client.blocking import Member, Trouble
+from gossipd.client.operations.health import Report
+from gossipd.ctl.commands.status.screen import headline
+from gossipd.ctl.commands.web.sources import Reading
+from gossipd.model.ranges import name_order
+from gossipd.model.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.troubles import TroubleCause, traits_of
+from gossipd.text import pluralize, printable
+
+SORT_KEYS_MAX = 16384  # enough for the names, addresses and tags of several thousand members
+
+natural_order = lru_cache(SORT_KEYS_MAX)(name_order)
+"""The same texts are sorted for every update, and their keys would be the largest part of its cost."""
+
+Group = TroubleGroup[Trouble]
+
+
+class State(StrEnum):
+    """How the page shows a member, a group or an episode, the most urgent first. Each has a mark and a color."""
+
+    FAILED = "failed"
+    SUSPECT = "suspect"
+    TROUBLE = "trouble"
+    LEAVING = "leaving"
+    LEFT = "left"
+    ALIVE = "alive"
+    JOINED = "joined"  # only for episodes
+
+
+URGENCY = {state: rank for rank, state in enumerate(State)}
+_STATE_OF_STATUS = {state.value: state for state in (State.FAILED, State.SUSPECT, State.LEAVING, State.ALIVE)}
+
+
+class Cluster:
+    """One reading of the daemon, and what follows from it. Groups keep the IDs that they had in the `previous` one.
+
+    Attributes:
+        members: The members by name, in natural order.
+        groups: The groups of troubles by ID, the most urgent first.
+        groups_of: The IDs of each member's groups, beginning with the one that explains its state.
+        states: The state of each member.
+        levels: The state whose mark and color each group gets.
+        failures: The IDs of the groups that explain why members have failed.
+        doubt: The trouble because of which this node does not know the state of the cluster, or None.
+    """
+
+    def __init__(self, reading: Reading, previous: Cluster | None = None) -> None:
+        self.now = reading.now
+        self.health = reading.health
+        self.members = {one.name: one for one in sorted(reading.members, key=lambda one: natural_order(one.name))}
+        groups = group_troubles(reading.health.troubles, reading.members, reading.now)
+        self.groups: dict[str, Group] = identify_groups(groups, previous.groups if previous else {})
+        self.groups_of: dict[str, list[str]] = {}
+        for group_id, group in sorted(self.groups.items(), key=lambda item: _relevance(item[1])):
+            for name in group.members:
+                self.groups_of.setdefault(name, []).append(group_id)
+        self.states = {name: self._member_state(member) for name, member in self.members.items()}
+        self.levels = {group_id: self._group_level(group) for group_id, group in self.groups.items()}
+        self.failures = [
+            group_id
+            for group_id, group in self.groups.items()
+            if self.levels[group_id] is State.FAILED and not traits_of(group.cause).concerns_service
+        ]
+        self.doubt = _doubt(reading)
+
+    def _member_state(self, member: Member) -> State:
+        state = _STATE_OF_STATUS.get(member.shown_status, State.LEFT)
+        has_trouble = any(not self.groups[group_id].is_harmless for group_id in self.groups_of.get(member.name, ()))
+        return State.TROUBLE if state is State.ALIVE and has_trouble else state
+
+    def _group_level(self, group: Group) -> State:
+        if group.is_harmless:
+            return State.LEFT
+        has_failed_member = any(self.states.get(name) is State.FAILED for name in group.members)
+        if has_failed_member or group.cause == TroubleCause.OUTAGE or group.cause == TroubleCause.MISSING:
+            return State.FAILED
+        return State.TROUBLE
+
+    @property
+    def suspects(self) -> int:
+        """The number of members that are under suspicion."""
+        return sum(state is State.SUSPECT for state in self.states.values())
+
+    @property
+    def level(self) -> State:
+        """The state of the whole cluster: FAILED, TROUBLE, or ALIVE if all is well."""
+        if self.health.failed or State.FAILED in self.levels.values():
+            return State.FAILED
+        return State.TROUBLE if self.suspects or State.TROUBLE in self.levels.values() else State.ALIVE
+
+    @property
+    def headline(self) -> str:
+        """The headline of `gossipctl status`. It claims less than that command, which also tests the paths."""
+        if self.doubt:
+            return f"State unknown: {printable(self.doubt.reason)}"
+        report = Report(self.health)
+        if report.has_trouble or self.health.failed:
+            return headline(report) + (f", {self.suspects} suspect" if self.suspects else "")
+        if not self.suspects:
+            return f"{headline(report)} as far as this node knows"
+        cluster = f"{printable(self.health.cluster)} cluster: " if self.health.cluster else ""
+        return f"{cluster}{pluralize(self.health.members, 'member')}, {self.suspects} suspect"
+
+
+def _relevance(group: Group) -> tuple[bool, bool]:
+    """Return a sort key for the groups of one member. The trouble of a service may only follow from its failure."""
+    return group.is_harmless, traits_of(group.cause).concerns_service
+
+
+def _doubt(reading: Reading) -> Trouble | None:
+    """Return the oldest trouble because of which the node's member list says nothing about the cluster, if any."""
+
+    def hides_cluster(cause: str) -> bool:
+        return traits_of(cause).hides_cluster or (cause == TroubleCause.ADDRESS and not reading.has_address)
+
+    own = [trouble for trouble in reading.health.troubles if not trouble.members and hides_cluster(trouble.cause)]
+    return min(own, key=lambda trouble: trouble.since, default=None)
+
+
+def identify_groups(groups: Sequence[Group], earlier: Mapping[str, Group]) -> dict[str, Group]:
+    """Give each group an ID, by which the page keeps it open and filters by it.
+
+    While an incident develops, its size, its reason and even its cause change. A group therefore inherits the ID of the
+    `earlier` group with which it has the most members in common, and among those of one with the same reason.
+    """
+    earlier_ids: dict[tuple[str, str], list[str]] = {}
+    for group_id, group in earlier.items():
+        for subject in _subjects(group):
+            earlier_ids.setdefault(subject, []).append(group_id)
+    common = Counter(
+        (position, group_id)
+        for position, group in enumerate(groups)
+        for subject in _subjects(group)
+        for group_id in earlier_ids.get(subject, ())
+    )
+
+    def likeness(pair: tuple[int, str]) -> tuple[int, bool]:
+        position, group_id = pair
+        return common[pair], groups[position].reason == earlier[group_id].reason
+
+    ids: dict[int, str] = {}
+    taken: set[str] = set()
+    for position, group_id in sorted(common, key=likeness, reverse=True):
+        if position not in ids and group_id not in taken:
+            ids[position] = group_id
+            taken.add(group_id)
+    serials = count(2)
+    for position, group in enumerate(groups):
+        if position not in ids:
+            group_id = stem = f"{_family(group)}-{group.since:.0f}"
+            while group_id in taken or group_id in earlier:
+                group_id = f"{stem}-{next(serials)}"
+            ids[position] = group_id
+            taken.add(group_id)
+    return {ids[position]: group for position, group in enumerate(groups)}
+
+
+def _subjects(group: Group) -> list[tuple[str, str]]:
+    """Return the kind of the group's troubles with each member's name, or with "" for this machine."""
+    return [(_family(group), name) for name in group.members or [""]]
+
+
+def _family(group: Group) -> str:
+    return TroubleCause.DOWN if group.cause == TroubleCause.SPLIT else group.cause

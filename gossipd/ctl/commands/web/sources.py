@@ -1,0 +1,102 @@
+"""Reads what the page of `gossipctl web` shows: the present from the daemon, and the past from the journal."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from time import time
+from typing import NamedTuple
+
+from gossipd.client.blocking import ClientError, Health, Member
+from gossipd.client.daemon_state import DaemonState
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.journal import (
+    NO_ACCESS,
+    daemon_match,
+    lacks_journal_access,
+    member_names,
+    read_events,
+    since_option,
+    with_date,
+)
+from gossipd.ctl.text.output import warn
+from gossipd.model.durations import parse_duration
+from gossipd.model.troubles import TroubleCause
+
+CHANGES_MAX = 5000  # how many of the newest journal events are read
+DEFAULT_SINCE = "1h"
+
+
+class Reading(NamedTuple):
+    """The daemon's view of the cluster at the Unix time `now`."""
+
+    now: float
+    health: Health
+    members: list[Member]
+    has_address: bool = True  # False if the node has lost the address at which other members reach it
+
+
+class Change(NamedTuple):
+    """An event in the journal. `kind` is one of its EVENT_KINDS, and `time` is in Unix seconds."""
+
+    time: float
+    kind: str
+    names: list[str]
+    reason: str | None = None
+
+
+def read_daemon(arguments: Arguments) -> Reading:
+    """Ask the daemon for its health and its members. Raises ClientError."""
+    with connect(arguments) as client:
+        health = client.health()
+        members = client.members()
+        # A lost address may be one that only the name server or the RPC port needs.
+        has_lost_one = any(one.cause == TroubleCause.ADDRESS and not one.members for one in health.troubles)
+        has_address = not has_lost_one or bool(DaemonState(client.stats()).address)
+    return Reading(time(), health, members, has_address)
+
+
+def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
+    """Return the journal's events since --since, oldest first, or none if the journal is unavailable.
+
+    Unless `silent` is set, errors are reported on standard error, and an invalid --since raises ClientError.
+    """
+    if not is_local_daemon(arguments):
+        return []
+    if lacks_journal_access(arguments):
+        if not silent:
+            warn(f"the page shows no past events, because {NO_ACCESS}")
+        return []
+    since = arguments.text("since")
+    # When daylight saving time ends, journalctl and the timeline could read a local time as two different moments.
+    start = period_start(since, time()) if re.match(r"[0-9]{4}-", since) else None
+    since_text = (since or DEFAULT_SINCE) if start is None else f"@{start:.6f}"
+    try:
+        # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
+        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since_text))
+        newest_first = [
+            Change(moment, fields["event"], member_names(fields), fields.get("reason"))
+            for moment, fields in read_events(*options, daemon_match(arguments), silent=silent)
+        ]
+        return newest_first[::-1]
+    except ValueError:
+        if since and not silent:
+            raise ClientError(f"option --since: journalctl does not accept {since!r}") from None
+    except FileNotFoundError:
+        pass
+    return []
+
+
+def period_start(since: str, now: float) -> float | None:
+    """Return the Unix time that a value of --since stands for, or None if only journalctl understands it.
+
+    The timeline needs the time itself, and must also work on a machine without journalctl.
+    """
+    text = with_date((since or DEFAULT_SINCE).strip().removeprefix("-").removesuffix(" ago"), now)
+    if (age_s := parse_duration(text, require_unit=True)) is not None:
+        return max(now - age_s, 0.0)
+    try:
+        return max(datetime.fromisoformat(text.upper()).timestamp(), 0.0)
+    except (ValueError, OverflowError):
+        return None

@@ -1,0 +1,104 @@
+// The list of troubles, in groups: what is broken, since when, and what the broken members have in common.
+"use strict";
+
+const GROUPS_SHOWN = 6; // further groups are behind a button
+const GROUP_NAMES_SHOWN = 8;
+
+function troublesView(cluster, doubt) {
+  const {groups} = cluster;
+  // The most urgent group opens by itself. None closes by itself, because the user may be reading it.
+  if (groups.length && !view.expanded.has(groups[0].id)) view.expanded.set(groups[0].id, true);
+  const shown = groups.filter(
+    ({id}, i) => i < GROUPS_SHOWN || isExpanded("troubles") || isExpanded(id) || id === cluster.main_failure,
+  );
+  const hidden = groups.length - shown.length;
+  return h(
+    "section",
+    {id: "troubles", "aria-labelledby": "troubles-title", "data-anchor": "section"},
+    h(
+      "div",
+      {class: "bar"},
+      h("h2", {id: "troubles-title"}, "Troubles"),
+      groups.length > 0 && h("span", {class: "dim"}, formatCount(groups.length)),
+      lastKnown(doubt && (doubt.isStale || groups.some(group => group.members.length))),
+      h("button", {class: "link skip", onclick: goToMembers}, "Go to members"),
+    ),
+    !groups.length && h("p", {class: "empty"}, noTroublesText(cluster, doubt)),
+    !groups.length &&
+      !doubt &&
+      cluster.live &&
+      adviceView([
+        {text: "This page does not test the paths to other members. To test them, run:"},
+        {text: "gossipctl status", command: true},
+      ]),
+    h(
+      "ul",
+      {},
+      shown.map(group => groupView(cluster, group)),
+    ),
+    (hidden > 0 || (isExpanded("troubles") && groups.length > GROUPS_SHOWN)) &&
+      h(
+        "button",
+        {class: "link more", ...toggles("troubles")},
+        hidden ? `Show ${pluralize(hidden, "more trouble")}` : "Show fewer",
+      ),
+  );
+}
+
+function noTroublesText(cluster, doubt) {
+  if (doubt) return `None was known at ${formatMoment(cluster.now, doubt.now)}. There may be some now.`;
+  const {suspects} = cluster;
+  return suspects
+    ? `None is confirmed yet, but ${pluralize(suspects, "member")} did not respond to a probe.`
+    : "This node knows of none.";
+}
+
+function groupView(cluster, group) {
+  const {id, members, level} = group;
+  let subject = pluralize(members.length, "member");
+  if (members.length <= 1) subject = members.length ? labelOf(cluster, members[0]) : "This machine";
+  const isListed = members.some(name => cluster.byName.has(name));
+  return h(
+    "li",
+    {key: id, class: `group is-${level}`, "data-anchor": "item"},
+    h(
+      "button",
+      {class: "summary", ...toggles(id)},
+      mark(level),
+      h("span", {class: "what"}, h("b", {}, subject), ": ", h("span", {}, printable(group.reason))),
+      h("span", {class: "when"}, groupTime(group, cluster.now)),
+    ),
+    group.shared_tags.length > 0 &&
+      h("ul", {class: "shared"}, group.shared_tags.slice(0, isExpanded(id) ? undefined : 1).map(sharedTagView)),
+    isExpanded(id) &&
+      h(
+        "div",
+        {class: "body"},
+        members.length > 0 && nameList(cluster, members, `names ${id}`, GROUP_NAMES_SHOWN),
+        adviceView(group.advice),
+        isListed &&
+          members.length > 1 &&
+          h("button", {class: "link", onclick: () => showMembers({trouble: id})}, "Show only these members"),
+      ),
+  );
+}
+
+function groupTime({since, latest, harmless}, now) {
+  return [
+    harmless && h("span", {}, "harmless · "),
+    h("span", {title: formatFullTime(since)}, `since ${formatMoment(since, now)}`),
+    " · ",
+    h("b", {}, formatDuration(now - since)),
+    latest && h("span", {}, `, latest ${formatDuration(now - latest)} ago`),
+  ];
+}
+
+// Describes the sentence about a shared tag, in which the tag is a button.
+function sharedTagView({tag, around: [before, after]}) {
+  const button = h(
+    "button",
+    {class: "tag", title: "Show the members with this tag", onclick: () => showMembers({tags: [tag]})},
+    printable(tag),
+  );
+  return h("li", {key: tag}, capitalize(before), button, after);
+}
