@@ -143,6 +143,10 @@ def test_nothing_is_offered_for_a_command_that_runs_on_other_machines(offered):
     assert offered("gossipctl", "exec", "-") and not offered("gossipctl", "exec", "--", "ls", "-")
 
 
+def test_an_option_without_its_equals_sign_is_completed_as_an_option(offered):
+    assert offered("gossipctl", "query", "--node") == offered("gossipctl", "query", "-")
+
+
 def test_gossipd_is_offered_no_commands(offered):
     assert offered("gossipd", "") == set()
 

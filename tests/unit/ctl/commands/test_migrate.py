@@ -192,6 +192,12 @@ def test_an_existing_snapshot_is_checked_and_reused(migrate, tmp_path):
     assert migrate({}, str(snapshot))[::2] == (4, "gossipctl: snap: 1 unknown lines, which gossipd will ignore\n")
 
 
+@pytest.mark.parametrize(("size", "status"), [(2**16, 0), (2**16 + 1, 4)])
+def test_a_line_of_a_snapshot_is_read_only_up_to_a_limit(migrate, tmp_path, size, status):
+    (tmp_path / "snap").write_bytes(b"#".ljust(size, b"x"))
+    assert migrate({}, str(tmp_path / "snap"))[0] == status
+
+
 def test_unusual_file_names_do_not_break_the_toml(tmp_path, capsys):
     odd = tmp_path / "a\x01\x7f\n[node]\udcff"
     odd.write_text('{"node_name": "x", "statsd_addr": "y"}')

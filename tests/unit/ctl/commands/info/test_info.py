@@ -121,6 +121,20 @@ def test_long_lists_fit_the_terminal_and_count_what_is_missing(columns, value):
     assert tags.endswith(f" and {100 - tags.count('key')} more")
 
 
+@pytest.mark.parametrize(
+    ("columns", "tags"),
+    [(33, ["tags        a=12345678 b=12345678"]), (32, ["tags        a=12345678", "            b=12345678"])],
+)
+def test_a_line_of_a_list_may_be_exactly_full(columns, tags):
+    text = summary(DaemonState({"tags": {"a": "12345678", "b": "12345678"}}), OWN, columns)
+    assert text.split("\n\n")[1].splitlines() == tags
+
+
+def test_the_last_item_needs_no_room_for_a_count():
+    name = "x" * 27
+    assert f"handlers    {name}\n" in summary(DaemonState({"event_handlers": {name: "true"}}), OWN, 39)
+
+
 def test_screen_with_long_lists():
     assert_screen("info/long-lists-80", summary(with_long_lists("x"), OWN, 80))
 

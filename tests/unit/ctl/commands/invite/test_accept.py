@@ -8,6 +8,7 @@ import pytest
 
 from gossipd.daemon.rpc.session import COMMANDS
 from tests.support.screens import assert_screen
+from tests.unit.ctl.stdin import stdin
 
 LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
 
@@ -20,12 +21,11 @@ def test_accept_takes_the_line_or_the_whole_command(ctl, daemon, words):
     assert daemon.backend.invitations.asked == [(LINE,)]
 
 
-def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, tmp_path):
-    (tmp_path / "line").write_text(f"gossipctl accept '{LINE}'\n")
-    with (tmp_path / "line").open() as stdin:
-        monkeypatch.setattr("sys.stdin", stdin)
-        assert ctl("accept", "-")[0] == 0
-    assert daemon.backend.invitations.asked == [(LINE,)]
+@pytest.mark.parametrize(("text", "status", "asked"), [(f"gossipctl accept '{LINE}'\n", 0, [(LINE,)]), ("", 1, [])])
+@pytest.mark.parametrize("words", [["-"], ["gossipctl", "accept", "-"]])
+def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, words, text, status, asked):
+    stdin(monkeypatch, text.encode())
+    assert (ctl("accept", *words)[0], daemon.backend.invitations.asked) == (status, asked)
 
 
 @pytest.mark.parametrize("flag", ["Encrypted", "Already", "Udp", "Kept"])

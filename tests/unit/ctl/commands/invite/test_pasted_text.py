@@ -90,8 +90,15 @@ def test_all_addresses_of_an_invitation_are_extracted(addresses, command, wrap):
         ("and/or '10.0.0.5/short' please", "10.0.0.5/short"),
         (f"(10.0.0.5/{SECRET}x)", f"(10.0.0.5/{SECRET}x)"),
         ("no invitation", ""),
+        (f"please use web1/{SECRET}", f"web1/{SECRET}"),
+        (f"use 10. 0. 0.5/{SECRET}", f"10.0.0.5/{SECRET}"),
+        (f"use 10. 0. 0. 5/{SECRET}", f"5/{SECRET}"),
+        (f"/{SECRET}", f"/{SECRET}"),
+        (
+            ",".join(f"10.0.0.{host}" for host in range(8)) + f"/{SECRET}.",
+            ",".join(f"10.0.0.{host}" for host in range(8)) + f"/{SECRET}",
+        ),
     ],
-    ids=["last", "dash", "wide slash", "option", "long host", "other address", "short secret", "long secret", "none"],
 )
 def test_what_is_extracted_from_unusual_text(text, found):
     assert extract_invitation(text) == found

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from gossipd.client.blocking import Client
 from gossipd.ctl.commands.render.selection import members_in_text
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.managed_file import ManagedFile
@@ -111,6 +112,18 @@ def test_members_that_failed_together_between_two_infrequent_runs_all_stay(rende
     render(NAMES)
     daemon.backend.member_list[:4] = [failed(name, host, 10 * host) for host, name in enumerate("abcd")]
     assert render(NAMES)[2] == "a,b,c,d,e"
+
+
+@pytest.mark.parametrize(("tag", "lists"), [("role=web", 1), ("role=old", 2)])
+def test_with_a_filter_the_whole_list_is_fetched_only_if_a_selected_member_has_failed(
+    render, daemon, monkeypatch, tag, lists
+):
+    calls, members = [], Client.members
+    daemon.backend.member_list.append(failed("old", 1, 100, tags={"role": "old"}))
+    monkeypatch.setattr(
+        Client, "members", lambda client, **filters: calls.append(filters) or members(client, **filters)
+    )
+    assert (render(NAMES, "--tag", tag)[0], len(calls)) == (0, lists)
 
 
 def test_right_after_a_restart_the_failed_members_are_known(render, daemon):
