@@ -13,10 +13,6 @@ ERROR_PRIORITY = 3  # syslog's LOG_ERR
 _PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
 
 
-def describe_service_failure() -> str:
-    return str(service_failure() or "")
-
-
 def service_failure() -> CommandFailed | None:
     """Return an error that says why the service's last process failed, or None if it did not or there is no systemd."""
     try:

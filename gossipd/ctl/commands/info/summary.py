@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.client.daemon_state import DaemonState
+from gossipd.ctl.text.cutting import cut_end, ellipsis
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
-from gossipd.ctl.text.short_names import ellipsis
-from gossipd.ctl.text.table_columns import cut_end
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.services.tags import DRAIN_ALL, YES
 from gossipd.text import display_width, format_duration, printable

@@ -7,7 +7,6 @@ from time import time
 
 from gossipd.client.blocking import NewInvitation
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse_integer
-from gossipd.ctl.commands.invite import accept
 from gossipd.ctl.commands.invite.autostart import connect_or_start_service
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, rfc3339, show, warn
@@ -23,8 +22,6 @@ ALL_INVITATIONS = 0  # in a revoke request, the number that means all invitation
 
 def run(arguments: Arguments) -> int:
     """Run `invite`, `invite list` or `invite revoke`, and return the exit status."""
-    if arguments.name == "accept":
-        return accept.run(arguments)
     words = arguments.words
     if words == ["list"]:
         return _list_invitations(arguments)
