@@ -186,14 +186,14 @@ def leave_command(agent: Agent) -> list[str]:
 
 
 @pytest.mark.slow
-def test_a_failed_member_is_forgotten_by_both_kinds_and_gossipd_confirms_it(clusters):
+def test_a_failed_member_is_forgotten_by_both_kinds_and_verified(clusters):
     for cluster in clusters:
         cluster.s2.kill()
     for cluster in clusters:
         cluster.wait_until_all_see(FAIL_S, s2="failed")
         with cluster.g1.client() as client:
             nodes = client.forget("s2")
-        assert (sorted(nodes.confirmed), nodes.unconfirmed, nodes.silent) == (["g1", "g2"], ["s1"], [])
+        assert (sorted(nodes.confirmed), nodes.unconfirmed, nodes.silent) == (["g1", "g2", "s1"], [], [])
         cluster.wait_until_all_see(EVENT_S)
         assert not [line for line in cluster.s1.complaints() if "serf: " in line or "agent: " in line]
 

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from gossipd.ctl.commands.query import readiness
+from gossipd.client.operations import readiness
 from gossipd.ctl.main import main
 from tests.support.processes import GOSSIPCTL, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
 from tests.support.require import need_program
