@@ -57,6 +57,9 @@ class Cluster:
         self._events: list[tuple[float, Callable[[], object]]] = []
         self.add("lb", {})
 
+    def connect(self) -> ClusterClient:
+        return ClusterClient(self)
+
     def add(self, name: str, tags: dict[str, str]) -> None:
         self.machines[name] = Machine(dict(tags), listed_tags=dict(tags))
 
@@ -209,5 +212,5 @@ def virtual_cluster(monkeypatch: Any) -> Cluster:
 def install_cluster(monkeypatch: Any) -> Cluster:
     """Return a `virtual_cluster` to which gossipctl connects."""
     cluster = virtual_cluster(monkeypatch)
-    monkeypatch.setattr("gossipd.ctl.connection.Client", lambda *words, **options: ClusterClient(cluster))
+    monkeypatch.setattr("gossipd.ctl.connection.Client", lambda *words, **options: cluster.connect())
     return cluster

@@ -169,6 +169,7 @@ def peak_mib(cluster, *words):
         return int(subprocess.run(argv, stdout=file, stderr=subprocess.PIPE, cwd=ROOT, timeout=120).stderr) / 1024
 
 
+@pytest.mark.slow
 def test_json_needs_less_than_twice_the_memory_of_the_outputs(cluster):
     def output(number):
         return (b"\xff" if number % 2 else "😀".encode()).ljust(MIB - 2, b"\x01") + b"%02d" % number
@@ -178,6 +179,7 @@ def test_json_needs_less_than_twice_the_memory_of_the_outputs(cluster):
     assert peak_mib(cluster, "-o", "json") < 2 * HELD_BYTES_MAX / MIB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["-o", "text"], ["-o", "jsonl"], ["--output-dir", "DIR"]])
 def test_the_other_formats_hold_no_total(cluster, tmp_path, words):
     for number in range(400):

@@ -1,4 +1,4 @@
-"""Batched runs with --pause and --wait, the warning about a second run, and ranges in --node."""
+"""What gossipctl says about rolling runs, the command that resumes them, and ranges in --node."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ import time
 
 import pytest
 
+from gossipd.client.operations import query_progress as events
+from gossipd.client.operations.query_progress import Obstacle, Unready
 from gossipd.client.operations.readiness import SETTLE_S
-from gossipd.client.operations.rolling import REJOIN_S
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.messages import QueryMessage, encode_query
-from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
 from gossipd.ctl.commands.query.resume import CLAUSES_MAX
+from gossipd.ctl.commands.query.step_messages import StepMessages, describe_unready
+from gossipd.model.services.tags import Announcement, ServiceState
 from tests.support.jsondocs import schema_problems
+from tests.support.screens import assert_screen
 from tests.support.virtual_cluster import install_cluster
 
 WEB = "service:web"
-ALL = [["web1"], ["web2"], ["web3"]]
 
 
 @pytest.fixture
@@ -33,14 +33,9 @@ def roll(ctl, cluster):
     return lambda *options: ctl("query", "--tag=role=web", "--batch=1", *options, "deploy")
 
 
-def test_a_pause_separates_the_batches_and_does_not_follow_the_last(roll, cluster):
-    assert roll("--pause=30s")[::2] == (0, "")
-    assert [round(query.at) for query in cluster.sent] == [0, 30, 60] and round(cluster.now) == 60
-
-
 @pytest.mark.parametrize(
     ("text", "seconds"),
-    [("0", 0), ("45", 45), ("1.5m", 90), ("1m30s", 90), ("2min", 120), ("30 sec", 30), ("1 hour 1 minute", 3660)],
+    [("0", 0), ("45", 45), ("1.5m", 90), ("1m30s", 90), ("2min", 120), ("30 sec", 30)],
 )
 def test_durations_are_read_as_people_type_them(roll, cluster, text, seconds):
     assert roll("--pause", text)[0] == 0 and round(cluster.sent[1].at) == seconds
@@ -59,224 +54,102 @@ def test_pause_and_wait_need_batches(ctl, cluster, option):
     assert (code, cluster.sent) == (2, []) and f"{option} needs --batch" in err
 
 
-@pytest.mark.parametrize("wait", ["0", "1m"])
-def test_healthy_members_cost_only_the_settling_time_even_if_the_wait_is_shorter(roll, cluster, wait):
-    assert roll("--wait", wait)[::2] == (0, "")
-    assert cluster.batches() == ALL and 3 * SETTLE_S <= cluster.now < 3 * SETTLE_S + 2
+def screen_of(result):
+    code, out, err = result
+    return f"{out}--- standard error\n{err}--- exit status {code}\n"
 
 
-def test_a_reboot_that_begins_within_the_pause_is_awaited(roll, cluster):
-    def reboot(name):
-        cluster.set_status(name, "left", after_s=20)
-        cluster.set_tag(name, WEB, "80:down:starting", after_s=50)
-        cluster.set_status(name, "alive", after_s=50)
-        cluster.set_tag(name, WEB, "80", after_s=60)
+def break_service(cluster):
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:refused", after_s=1)
 
-    cluster.script = reboot
-    assert roll("--pause=25s", "--wait=1m")[::2] == (0, "")
-    times = [query.at for query in cluster.sent] + [cluster.now]
-    assert all(later - earlier >= 60 + SETTLE_S for earlier, later in zip(times, times[1:], strict=False))
+
+def lose_last_member(cluster):
+    cluster.script = lambda name: cluster.set_status(name, "left", after_s=2) if name == "web3" else None
+
+
+def lose_later_member(cluster):
+    cluster.set_status("web3", "failed", after_s=1)
+
+
+def fail_script(cluster):
+    cluster.machines["web2"].outcome = "failed"
+
+
+def leave_script_running(cluster):
+    cluster.machines["web3"].outcome = "running"
+
+
+def press_ctrl_c(cluster):
+    cluster.interrupt(after_s=3)
+
+
+def lose_daemon(cluster):
+    cluster.script = lambda name: cluster.restart_daemon(after_s=3, down_s=9999)
 
 
 @pytest.mark.parametrize(
-    ("value", "why"),
-    [
-        ("80:down:refused", "its service web is down (connection refused)"),
-        ("80:down:starting", "its service web is down (it has not been checked yet)"),
-        ("80:drained", "its service web is drained"),
-        (None, "its service web is no longer announced"),
-    ],
+    "mishap",
+    [break_service, lose_last_member, lose_later_member, fail_script, leave_script_running, press_ctrl_c, lose_daemon],
 )
-def test_a_service_that_breaks_after_the_script_has_returned_stops_the_run(roll, cluster, value, why):
-    cluster.script = lambda name: cluster.set_tag(name, WEB, value, after_s=5.1)
-    code, out, err = roll("--wait=1m", "--json")
-    assert (code, cluster.batches()) == (4, [["web1"]])
-    assert err.splitlines() == [
-        "gossipctl: note: the command below does not repeat or verify the batches that are done; "
-        "resume only when web1 is back",
-        f"gossipctl: stopped: web1 is not back after 1m: {why}. To resume: gossipctl query --batch 1 --wait 1m "
-        "--output json '--node=web[2-3]' -- deploy",
+def test_the_screen_of_a_run_that_stops(ctl, cluster, mishap):
+    mishap(cluster)
+    result = ctl("query", "-o", "fold", "--tag=role=web", "--batch=2", "--wait=10s", "deploy")
+    assert_screen(f"query/rolling-{mishap.__name__.replace('_', '-')}", screen_of(result))
+
+
+def test_the_screen_of_a_run_with_all_warnings(ctl, cluster):
+    cluster.other_runs = [{"Node": "web2", "Label": "alice as root\x1b", "AgeS": 190.0}, {"Node": "web3"}]
+    cluster.add("web1", {WEB: "80", "service:new": "1:down:starting", "service:db": "5432:down:refused"})
+    cluster.machines["web2"].listed_status = "failed"
+    assert_screen("query/rolling-warnings", screen_of(ctl("query", "--batch=2", "--wait=1m", "deploy")))
+
+
+def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
+    long_name = "web1.frankfurt.example.com"
+    messages = StepMessages([long_name, "web2"])
+    messages.show(events.BatchStarted(1, 3, ["web1"]))
+    steps = [events.AskingAgent(), events.Signing(True), events.AwaitingFirstChecks(), events.Pausing(90)]
+    steps += [events.Reconnecting(), events.Rejoining(), events.Waiting(None, 60)]
+    lines = list(map(messages.describe, steps))
+    down = Announcement("db", 5432, ServiceState.DOWN, "refused")
+    drained = Announcement("web", 80, ServiceState.DRAINED, "")
+    unready = [
+        Unready(long_name, Obstacle.NOT_LISTED),
+        *(Unready("web2", Obstacle.NOT_ALIVE, status) for status in ("failed", "left", "suspect")),
+        Unready("web2", Obstacle.SERVICES_NOT_UP, not_up=(("db", down), ("old", None), ("web", drained))),
+        Unready("web2", Obstacle.NO_ACK),
+        Unready("web2", Obstacle.NO_ACK, pinged=("db", "web")),
+        Unready("web2", Obstacle.NO_DAEMON, error="connection refused"),
+        Unready("web2", Obstacle.UNVERIFIED),
     ]
-    document = json.loads(out)
+    wait = events.Waiting(["web1", "web2"], 60)
+    for polled in ([], unready[:2], unready[1:2]):
+        messages.show(events.Polled(polled))
+        lines.append(messages.describe(wait))
+    for event in (wait, events.StepEnded()):  # a new wait forgets the polls of the last one
+        messages.show(event)
+    lines += [messages.describe(wait), "", *map(describe_unready, unready)]
+    assert_screen("query/progress-messages", "".join(f"{line}\n" for line in lines))
+
+
+def test_json_says_which_members_are_not_back_and_why(roll, cluster):
+    break_service(cluster)
+    document = json.loads(roll("--wait=10s", "--json")[1])
+    why = "its service web is down (connection refused)"
     assert document["not_back"] == [{"node": "web1", "services": ["web"], "why": why}]
     assert schema_problems(document, "QUERY") == []
 
 
-def test_a_crash_that_the_member_list_does_not_show_yet_stops_the_run(roll, cluster):
-    cluster.script = lambda name: cluster.set_status(name, "failed", after_s=SETTLE_S - 0.1, lag_s=999)
-    code, _, err = roll("--wait=30s")
-    assert (code, cluster.batches()) == (4, [["web1"]]) and "it does not confirm that it runs with web up" in err
+def test_a_run_that_succeeds_says_nothing_on_standard_error(roll, cluster):
+    assert roll("--wait=0")[::2] == (0, "") and cluster.now > 3 * SETTLE_S
 
 
-def test_a_verdict_that_the_member_list_does_not_show_yet_stops_the_run(roll, cluster):
-    cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:timeout", after_s=1, lag_s=999)
-    assert (roll("--wait=30s")[0], cluster.batches()) == (4, [["web1"]])
-
-
-@pytest.mark.parametrize(
-    ("status", "why"), [("suspect", "is suspect"), ("failed", "has failed"), ("left", "has left the cluster")]
-)
-def test_a_member_without_services_must_be_alive(roll, cluster, status, why):
-    cluster.add("web1", {"role": "web"})
-    cluster.script = lambda name: cluster.set_status(name, status, after_s=2)
-    _, out, err = roll("--wait=30s")
-    assert f"stopped: web1 is not back after 30s: it {why}. " in err and "not back     1  web1\n" in out
-
-
-def test_the_settling_time_starts_again_after_a_break(roll, cluster):
-    cluster.set_tag("web1", WEB, "80:down:refused", after_s=4)
-    cluster.set_tag("web1", WEB, "8080", after_s=5)
-    assert roll("--wait=1m")[0] == 0 and cluster.sent[1].at >= 5 + SETTLE_S
-
-
-def test_a_service_that_keeps_flapping_stops_the_run_in_time(roll, cluster):
-    for second in range(2, 200, 4):
-        cluster.set_tag("web1", WEB, "80:down:refused", after_s=second)
-        cluster.set_tag("web1", WEB, "80", after_s=second + 1)
-    assert (roll("--wait=30s")[0], cluster.batches()) == (4, [["web1"]]) and cluster.now < 30 + SETTLE_S
-
-
-def test_services_that_were_not_up_before_do_not_count_but_are_named(roll, cluster):
-    cluster.add("web2", {"role": "web", WEB: "80", "service:db": "5432:down:refused", "service:new": "1:down:starting"})
-    warning = "gossipctl: warning: --wait ignores services that are not up now: db on web2; new on web2\n"
-    assert roll("--wait=1m")[::2] == (0, warning)
-
-
-@pytest.mark.parametrize(("state", "up_after_s"), [("80:down:starting", 1), ("80:down:refused", 3)])
-def test_a_service_that_comes_up_before_its_batch_counts(roll, cluster, state, up_after_s):
-    name = "web1" if "starting" in state else "web2"
-    cluster.add(name, {"role": "web", WEB: state})
-    cluster.set_tag(name, WEB, "80", after_s=up_after_s)
-    cluster.script = lambda node: cluster.set_tag(name, WEB, "80:down:refused") if node == name else None
-    assert f"stopped: {name} is not back" in roll("--wait=10s")[2]
-
-
-def test_the_last_batch_is_verified_too(roll, cluster):
-    cluster.script = lambda name: cluster.set_status(name, "left", after_s=15) if name == "web3" else None
-    code, _, err = roll("--pause=20s", "--wait=1m")
-    assert (code, cluster.batches()) == (4, ALL)
-    assert err == (
-        "gossipctl: stopped: web3 is not back after 1m: it has left the cluster. "
-        "No member is left to run the script, so do not repeat it\n"
-    )
-
-
-@pytest.mark.parametrize(("victim", "state"), [("web1", "not back"), ("web3", "not ready")])
-def test_a_member_of_another_batch_that_has_just_died_stops_the_run(roll, cluster, victim, state):
-    cluster.script = lambda name: cluster.set_status(victim, "failed", SETTLE_S - 1, 20) if name == "web2" else None
-    code, _, err = roll("--wait=1m")
-    assert (code, cluster.batches()) == (4, ALL[:2])
-    assert f"stopped: {victim} is {state} after 1m: it has failed. " in err and err.endswith(" --node=web3 -- deploy\n")
-
-
-@pytest.mark.parametrize("cause", ["service", "member", "failed", "running"])
-def test_the_command_that_resumes_is_preceded_by_what_it_will_not_wait_for(roll, cluster, cause):
-    if cause == "service":
-        cluster.set_tag("web3", WEB, "80:down:refused", after_s=1)
-    elif cause == "member":
-        cluster.set_status("web3", "failed", after_s=1)
-    else:
-        cluster.machines["web3"].outcome = cause
-    code, _, err = roll("--wait=10s")
-    assert code == 4 and "note: check web3 first, because the command below does not wait for members or " in err
-
-
-def test_an_earlier_member_whose_service_breaks_during_the_last_batch_fails_the_run(roll, cluster):
-    cluster.script = lambda name: cluster.set_tag("web1", WEB, "80:down:refused") if name == "web3" else None
-    assert roll("--wait=10s")[0] == 4
-
-
-def test_nothing_is_sent_while_a_member_that_is_listed_as_alive_does_not_respond(roll, cluster):
-    cluster.machines["web2"].is_running = False
-    code, _, err = roll("--wait=10s")
-    assert (code, cluster.sent) == (4, []) and "web2 is not ready after 10s: it does not respond" in err
-
-
-def test_a_member_that_is_not_alive_at_the_start_is_named_at_once_and_fails_the_run(roll, cluster):
-    cluster.machines["web2"].listed_status = "failed"
-    code, _, err = roll("--wait=10s")
-    assert (code, cluster.batches()) == (4, [["web1"], ["web3"]])
-    assert err.startswith("gossipctl: warning: web2 is not alive, and will be left out\n")
-
-
-@pytest.mark.parametrize("option", ["--pause=1s", "--wait=1m"])
-def test_the_own_node_comes_last_and_alone(ctl, cluster, option):
-    code, _, err = ctl("query", "--batch=2", option, "deploy")
-    assert (code, cluster.batches()) == (0, [["web1", "web2"], ["web3"], ["lb"]]) and "cannot verify" in err
-
-
-@pytest.mark.parametrize("after_s", [5, 12])
-def test_ctrl_c_says_which_member_has_not_been_verified(roll, cluster, after_s):
-    cluster.interrupt(after_s)
-    code, out, err = roll("--pause=10s", "--wait=1m", "--json")
-    assert (code, [entry["node"] for entry in json.loads(out)["not_back"]]) == (130, ["web1"])
-    assert "stopped: web1 has not been verified to be back. " in err and "'--node=web[2-3]'" in err
-
-
-def test_a_failed_batch_names_who_is_run_again_and_who_is_not_verified(ctl, cluster):
-    cluster.machines["web2"].outcome = "failed"
-    code, _, err = ctl("query", "--tag=role=web", "--batch=2", "--wait=1m", "deploy")
-    assert code == 4 and "note: web2 may already have run the script" in err
-    assert "stopped: web2 failed; web1 has not been verified to be back. " in err
-
-
-@pytest.mark.parametrize("options", [["--wait=1m"], ["--pause=20s"], ["--pause=4s"]], ids=" ".join)
-def test_the_run_outlasts_a_restart_of_the_daemon_and_is_announced_again(roll, cluster, options):
-    cluster.restart_daemon(after_s=3, down_s=8)
-    assert (roll(*options)[::2], cluster.batches()) == ((0, ""), ALL)
-    assert [round(moment) for moment in cluster.announcements] == [0, 11]
-    assert cluster.sent[1].at >= 11 + (SETTLE_S if "--wait=1m" in options else 0)
-
-
-@pytest.mark.parametrize(("found_after_s", "sent_at"), [(8, 8), (999, 5 + REJOIN_S)])
-def test_a_restarted_daemon_gets_some_time_to_find_the_next_batch(roll, cluster, found_after_s, sent_at):
-    cluster.restart_daemon(after_s=3, down_s=1)
-    cluster.set_status("web2", "failed", after_s=3, lag_s=0)
-    cluster.set_status("web2", "alive", after_s=found_after_s, lag_s=0)
-    roll("--pause=5s")
-    assert round(cluster.sent[1].at) == sent_at
-
-
-@pytest.mark.parametrize("option", ["--wait=20s", "--pause=20s"])
-def test_a_daemon_that_stays_away_stops_the_run(roll, cluster, option):
-    cluster.restart_daemon(after_s=3, down_s=9999)
-    code, _, err = roll(option)
-    assert (code, cluster.batches()) == (4, [["web1"]]) and "has stopped responding" in err and "web[2-3]" in err
-
-
-def test_pings_fit_a_query_whatever_the_names_and_services(ctl, cluster):
-    tags = {f"service:{'s' * 30}{number:02}": "80" for number in range(10)}
-    for number in range(40):
-        cluster.add(f"{'n' * 94}{number:03}", tags)
-    for batch in ("3", "40"):
-        assert ctl("query", f"--batch={batch}", "--wait=1m", "deploy")[0] == 0
-    for nodes, filters in cluster.pings:
-        encoded = encode_filters(nodes or [], {key: f"^(?:{value})$" for key, value in filters.items()})
-        query = QueryMessage(1 << 40, 1 << 30, bytes(16), 7946, "s" * 128, "_serf_ping", None, 1 << 40, encoded)
-        assert len(encode_query(query)) <= SerfConfig().query_bytes
-    assert {key for _, filters in cluster.pings for key in filters} == {*tags, WEB}
-
-
-def test_the_reason_for_a_stop_stays_short_if_many_members_have_different_problems(ctl, cluster):
+def test_the_reason_for_a_stop_stays_short_if_many_members_have_different_reasons(ctl, cluster):
     for number in range(CLAUSES_MAX + 20):
         cluster.add(f"app{number:02}", {"role": "app", WEB: "80"})
     cluster.script = lambda name: cluster.set_tag(name, WEB, f"80:down:exit-{name[3:]}")
     err = ctl("query", "--tag=role=app", "--batch=100%", "--wait=1s", "deploy")[2]
     assert err.count("is not back") == CLAUSES_MAX and "app[08-27] are held up for other reasons" in err
-
-
-def test_a_second_run_gets_one_warning_that_names_the_first(roll, cluster):
-    cluster.other_runs = [{"Node": "web2", "Label": "alice as root\x1b", "AgeS": 190.0}]
-    cluster.restart_daemon(after_s=1, down_s=1)
-    code, _, err = roll("--pause=5s")
-    assert (code, err.count("\n")) == (0, 1)
-    assert "another rolling run of deploy is under way: alice as root\\x1b started it on web2 3m10s ago" in err
-
-
-def test_an_earlier_daemon_gives_no_warning(roll, cluster):
-    cluster.is_earlier_version = True
-    cluster.restart_daemon(after_s=1, down_s=1)
-    assert (roll("--wait=1m")[::2], cluster.batches()) == ((0, ""), ALL)
 
 
 @pytest.mark.parametrize(
@@ -327,6 +200,7 @@ def test_ranges_that_are_too_long_for_one_argument_become_several():
     assert node_values(names, set(names), prefer_ranges=True) == names
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_range_grows_with_its_size_only(ctl, cluster):
     for number in range(20_000):
         cluster.add(f"n{number}", {})

@@ -1,0 +1,166 @@
+"""Selecting the targets of a query, sending it to all of them at once, and collecting their results."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.client.blocking import ConnectionLost, Member, Query
+from gossipd.client.operations import query_sender, targets
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.rolling import Plan
+from gossipd.client.operations.targets import Targets, UnknownTargets
+from tests.support.virtual_cluster import ClusterClient, virtual_cluster
+from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    return virtual_cluster(monkeypatch)
+
+
+@pytest.fixture
+def caller(cluster):
+    return Caller(cluster.connect)
+
+
+def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
+    cluster.machines["web2"].listed_status = "failed"
+    found = Targets(cluster.connect(), ["web2", "web1", "lb", "web9"], {"role": "w.*", "service:web": "80"})
+    assert (found.alive, found.not_alive, found.expected_back) == (["web1"], ["web2", "web9"], ["web2"])
+    assert (found.unknown_names, found.filtered_out, found.filter_error) == (["web9"], ["lb"], "")
+    assert found.member_names == {"lb", "web1", "web2", "web3"}
+
+
+@pytest.mark.parametrize(("expression", "alive"), [("we", []), ("", ["lb"]), ("db|web", ["web1", "web2", "web3"])])
+def test_an_expression_matches_a_whole_value_and_a_missing_tag_is_empty(cluster, expression, alive):
+    assert Targets(cluster.connect(), [], {"role": expression}).alive == alive
+
+
+@pytest.mark.parametrize(
+    ("status", "since", "is_expected"),
+    [("left", 100, True), ("left", 99, False), ("left", None, True), ("leaving", 0, True), ("failed", 0, True)],
+)
+def test_a_member_that_left_more_than_a_quarter_of_an_hour_ago_is_not_expected(monkeypatch, status, since, is_expected):
+    monkeypatch.setattr(targets, "time", lambda: 1000)
+    member = Member({"Name": "a", "Status": status})
+    member.since = since
+    found = Targets(SimpleNamespace(members=lambda unlisted: [member] if unlisted else []), [], {})
+    assert found.expected_back == (["a"] if is_expected else [])
+
+
+@pytest.mark.parametrize("options", [{"plan": Plan(1)}, {"is_signed": True}])
+def test_a_query_that_needs_the_names_of_its_targets_is_not_sent_without_them(caller, cluster, options):
+    with pytest.raises(UnknownTargets) as raised:
+        caller.run(tags={"role": "("}, **options)
+    assert cluster.sent == [] and raised.value.filter_error.startswith("expression '(': ")
+
+
+@pytest.mark.parametrize(
+    ("outcome", "group", "has_ended", "is_unsuccessful"),
+    [
+        ("failed", "failed", True, True),
+        ("running", "no_result", False, True),
+        ("no handler", "no_handler", True, False),
+        ("unsupported", "unsupported", True, True),
+        ("unknown", "unknown", False, True),
+    ],
+)
+def test_each_member_is_in_the_group_for_its_result(caller, cluster, outcome, group, has_ended, is_unsuccessful):
+    cluster.machines["web2"].outcome = outcome
+    summary = caller.run(nodes=["web1", "web2"])
+    assert (summary.acked, groups(summary)) == (["web1", "web2"], {"done": ["web1"], group: ["web2"]})
+    assert summary.unsuccessful(require_handler=False) == (["web2"] if is_unsuccessful else [])
+    assert summary.unsuccessful(require_handler=True) == ["web2"]
+    assert ("web2" in caller.sender.ended, "web2" in caller.sender.failed) == (has_ended, outcome == "failed")
+    assert (summary.interruption, caller.events) == (None, [])
+
+
+@pytest.mark.parametrize("group", [key for key, value in vars(QuerySummary()).items() if value == []])
+def test_any_member_that_was_or_would_have_been_queried_counts_as_live(group):
+    summary = QuerySummary()
+    setattr(summary, group, ["a"])
+    assert summary.has_live_members() == (group not in ("not_alive", "missed", "not_back"))
+
+
+@pytest.mark.parametrize(
+    ("options", "missed"), [({}, []), ({"nodes": ["web1", "web2"]}, ["web2"]), ({"plan": Plan(9)}, ["web2"])]
+)
+def test_a_dead_member_is_missed_if_it_was_named_or_belongs_to_a_rolling_run(caller, cluster, options, missed):
+    cluster.set_status("web2", "failed", lag_s=0)
+    cluster.sleep(0)
+    summary = caller.run(**options)
+    assert (summary.not_alive, summary.missed) == (["web2"], missed)
+
+
+def test_a_member_that_responds_although_it_is_listed_as_failed_is_not_missed(caller, cluster):
+    cluster.machines["web2"].listed_status = "failed"
+    assert groups(caller.run(nodes=["web2"])) == {"done": ["web2"]}
+
+
+@pytest.mark.parametrize(("nodes", "sent"), [(["web1", "new", "gap"], [["web1", "new"]]), (["gap"], [])])
+def test_unknown_names_are_sent_unless_they_are_skipped(caller, cluster, nodes, sent):
+    caller.run(nodes=nodes, skipped={"gap"})
+    assert cluster.batches() == sent
+
+
+def lose_the_daemon(monkeypatch, cluster, first, down_s):
+    """Make the daemon stop after the `first` record of a query. Return the timeouts with which it is resumed."""
+    timeouts = []
+
+    def records():
+        yield first
+        cluster.restart_daemon(after_s=0, down_s=down_s)
+        cluster.sleep(0)
+        raise ConnectionLost("the daemon closed the connection")
+
+    def resume(client, query, timeout_s):
+        timeouts.append(timeout_s)
+        rest = [{"Type": "result", "From": "web1", "Status": 0}, {"Type": "done", "Silent": []}]
+        return Query(record for record in rest)
+
+    monkeypatch.setattr(query_sender, "monotonic", lambda: cluster.now)
+    monkeypatch.setattr(ClusterClient, "query", lambda *words, **options: Query(records()))
+    monkeypatch.setattr(ClusterClient, "resume_query", resume, raising=False)
+    return timeouts
+
+
+ACK = {"Type": "ack", "From": "web1", "LTime": 1, "ID": 1}
+
+
+@pytest.mark.parametrize(("timeout_s", "left_s"), [(0, 0), (20, 15)])
+def test_a_query_is_resumed_for_the_rest_of_its_time(caller, cluster, monkeypatch, timeout_s, left_s):
+    timeouts = lose_the_daemon(monkeypatch, cluster, ACK, down_s=4.95)
+    summary = caller.run(tags=WEB_SERVERS, timeout_s=timeout_s)
+    assert (summary.acked, groups(summary)) == (["web1"], {"done": ["web1"], "no_ack": ["web2", "web3"]})
+    assert (summary.interruption, timeouts) == (None, [pytest.approx(left_s)])
+    assert caller.arrivals["web1"].after_ms == 5000
+
+
+@pytest.mark.parametrize(("timeout_s", "waited_s", "is_interrupted"), [(0, 30, True), (60, 30, True), (9, 9, False)])
+def test_a_daemon_that_stays_away_interrupts_a_query_that_has_time_left(
+    caller, cluster, monkeypatch, timeout_s, waited_s, is_interrupted
+):
+    lose_the_daemon(monkeypatch, cluster, ACK, down_s=999)
+    summary = caller.run(nodes=["web1"], timeout_s=timeout_s)
+    assert (summary.unknown, isinstance(summary.interruption, ConnectionLost)) == (["web1"], is_interrupted)
+    assert round(cluster.now) == waited_s
+
+
+def test_a_query_that_cannot_be_identified_is_not_resumed(caller, cluster, monkeypatch):
+    lose_the_daemon(monkeypatch, cluster, {"Type": "ack", "From": "web1"}, down_s=1)
+    with pytest.raises(ConnectionLost):
+        caller.run()
+
+
+def test_a_batch_that_may_have_been_sent_does_not_count_as_not_asked(caller, cluster, monkeypatch):
+    cluster.script = lambda name: lose_the_daemon(monkeypatch, cluster, {"Type": "ack", "From": "web2"}, down_s=1)
+    summary = caller.run(Plan(1), tags=WEB_SERVERS)
+    assert groups(summary) == {"done": ["web1"], "no_ack": ["web2"], "not_asked": ["web3"]}
+
+
+def test_a_rolling_run_is_announced_again_before_its_query_is_resumed(caller, cluster, monkeypatch):
+    lose_the_daemon(monkeypatch, cluster, ACK, down_s=4.95)
+    assert caller.run(Plan(1), nodes=["web1"]).done == ["web1"]
+    assert cluster.announcements == [0, pytest.approx(5)]

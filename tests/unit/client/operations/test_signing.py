@@ -1,0 +1,354 @@
+"""Signed queries and rolling runs, with the real ssh-keygen and ssh-agent, and keys that the tests create."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from gossipd.client.blocking import ClientError
+from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.operations import readiness, rolling, signing, signing_key
+from gossipd.client.operations.query_progress import Polled, SignatureAged, Signing, TouchNeeded
+from gossipd.client.operations.rolling import Plan
+from gossipd.client.operations.signing_errors import (
+    KeygenFailed,
+    KeygenMissing,
+    KeyNotInAgent,
+    NoKey,
+    SignedQueryTooLarge,
+    SigningError,
+    UnusableKey,
+)
+from gossipd.client.operations.signing_key import SigningKey, select_key
+from tests.support.paths import ROOT
+from tests.support.processes import WAIT_S, die_with_parent, wait_until
+from tests.support.ssh_keys import make_home, make_keys, signed_by, statement_of
+from tests.support.virtual_cluster import EPOCH, virtual_cluster
+from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups
+
+
+@pytest.fixture(scope="module")
+def keys(tmp_path_factory):
+    return make_keys(tmp_path_factory.mktemp("keys"))
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path, monkeypatch, keys):
+    return make_home(tmp_path, monkeypatch, keys)
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    """Return a virtual cluster in which the runs poll so rarely that an hour passes quickly."""
+    monkeypatch.setattr(rolling, "PAUSE_POLL_INTERVAL_S", 60.0)
+    monkeypatch.setattr(readiness, "POLL_INTERVAL_S", 10.0)
+    return virtual_cluster(monkeypatch)
+
+
+@pytest.fixture
+def caller(cluster):
+    return Caller(cluster.connect)
+
+
+@pytest.fixture
+def ssh_add(tmp_path, monkeypatch):
+    """Start an agent without keys, and return a function that runs ssh-add on it."""
+    path = tmp_path / "agent"
+    with subprocess.Popen(["ssh-agent", "-Da", path], stdout=subprocess.DEVNULL, preexec_fn=die_with_parent) as agent:
+        try:
+            wait_until(path.exists, "the agent listens")
+            monkeypatch.setenv("SSH_AUTH_SOCK", str(path))
+            yield lambda *words: subprocess.run(["ssh-add", "-q", *words], check=True)
+        finally:
+            agent.kill()
+
+
+def key_for(path=""):
+    return select_key(str(path), lambda event: None)
+
+
+def statements(cluster):
+    return [statement_of(sent.signature) for sent in cluster.sent]
+
+
+# --- a whole run ---
+
+PROGRAM = """
+import json, sys
+from gossipd.client.operations import readiness
+from gossipd.client.operations.arrivals import Receiver
+from gossipd.client.operations.query_sender import QuerySender, Request
+from gossipd.client.operations.rolling import Plan, run_in_batches
+from gossipd.client.operations.targets import Targets
+from tests.support.virtual_cluster import Cluster
+
+cluster = Cluster()
+cluster.add("web1", {"role": "web", "service:web": "80"})
+cluster.add("web2", {"role": "web", "service:web": "80"})
+readiness.SETTLE_S = 0.0
+statuses = {}
+
+class Statuses(Receiver):
+    def receive(self, arrival):
+        statuses[arrival.answer.node] = arrival.answer.status
+
+with QuerySender(cluster.connect, Request("exec", b"reboot", is_signed=True), Statuses()) as sender:
+    targets = Targets(sender.client, [], {"role": "web"})
+    summary = run_in_batches(sender, targets, Plan(1, wait_s=60), lambda event: None)
+assert not [name for name in sys.modules if name.startswith("gossipd.ctl")]
+print(json.dumps([summary.done, statuses, cluster.sent[1].signature.decode()]))
+"""
+
+
+def test_a_program_does_a_signed_rolling_run_with_waiting_without_gossipctl_and_without_any_output(keys):
+    done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=ROOT, capture_output=True, text=True, timeout=WAIT_S)
+    assert (done.returncode, done.stderr) == (0, "")
+    succeeded, statuses, signature = json.loads(done.stdout)
+    assert (succeeded, statuses) == (["web1", "web2"], {"web1": 0, "web2": 0})
+    assert signed_by(signature.encode(), keys) == "one"
+
+
+def test_a_signed_rolling_run_reports_each_step_and_its_end(caller, cluster):
+    summary = caller.run(Plan(2, pause_s=5, wait_s=60), tags=WEB_SERVERS, is_signed=True)
+    assert groups(summary) == {"done": ["web1", "web2", "web3"]}
+    assert [(type(event).__name__, *event) for event in caller.events if not isinstance(event, Polled)] == [
+        *[("AwaitingFirstChecks",), ("StepEnded",), ("Signing", False), ("StepEnded",)],
+        *[("Waiting", None, 60), ("StepEnded",), ("BatchStarted", 1, 2, ["web1", "web2"])],
+        *[("Pausing", 5), ("StepEnded",), ("Waiting", ["web1", "web2"], 60), ("StepEnded",)],
+        *[("Waiting", None, 60), ("StepEnded",), ("BatchStarted", 2, 2, ["web3"])],
+        *[("Pausing", 5), ("StepEnded",), ("Waiting", ["web3"], 60), ("StepEnded",)],
+        *[("Waiting", None, 60), ("StepEnded",)],
+    ]
+
+
+# --- the statement ---
+
+
+def test_the_statement_names_the_query_its_input_the_cluster_and_the_live_targets(caller, cluster, keys):
+    cluster.machines["web3"].listed_status = "failed"
+    caller.run(tags=WEB_SERVERS, payload=b"ls -l", is_signed=True)
+    (sent,) = cluster.sent
+    assert (sent.payload, sent.nodes, sent.tags, signed_by(sent.signature, keys)) == (b"ls -l", [], WEB_SERVERS, "one")
+    statement = statement_of(sent.signature)
+    assert len(bytes.fromhex(statement.pop("nonce"))) == 16
+    assert statement == {
+        "query": "deploy",
+        "input_sha256": hashlib.sha256(b"ls -l\n").hexdigest(),
+        "cluster": "shop",
+        "nodes": ["web1", "web2"],
+        "tags": {"role": "^(?:web)$"},
+        "signed": EPOCH,
+        "expires": EPOCH + 300,
+    }
+
+
+def test_a_query_for_named_members_goes_only_to_those_that_are_in_the_statement(caller, cluster):
+    caller.run(nodes=["web1", "db1"], is_signed=True)
+    assert (cluster.batches(), statements(cluster)[0]["input_sha256"]) == ([["web1"]], hashlib.sha256().hexdigest())
+
+
+@pytest.mark.parametrize("plan", [None, Plan(1)])
+def test_without_a_live_member_nothing_is_signed_or_sent(caller, cluster, plan):
+    caller.run(plan, tags={"role": "db"}, is_signed=True)
+    assert (caller.events, cluster.sent) == ([], [])
+
+
+def test_a_member_that_fails_during_the_prompt_is_not_forgotten(caller, cluster):
+    cluster.machines["web2"].is_running = False
+    assert caller.run(is_signed=True).no_ack == ["web2"]
+
+
+def test_ctrl_c_is_the_interruption_of_a_signed_query(caller, cluster):
+    cluster.interrupt(after_s=0.05)
+    assert isinstance(caller.run(is_signed=True).interruption, KeyboardInterrupt)
+
+
+def test_the_limit_on_the_size_includes_the_signature(caller, cluster):
+    caller.run(is_signed=True)
+    room = BODY_BYTES_MAX - len(cluster.sent[0].signature)
+    caller.run(payload=bytes(room), is_signed=True)
+    with pytest.raises(SignedQueryTooLarge) as raised:
+        caller.run(payload=bytes(room + 1), is_signed=True)
+    assert (raised.value.payload_bytes, raised.value.signature_bytes) == (room + 1, BODY_BYTES_MAX - room)
+
+
+def test_an_earlier_daemon_is_sent_nothing(caller, cluster):
+    cluster.is_earlier_version = True
+    with pytest.raises(ClientError):
+        caller.run(is_signed=True)
+    assert cluster.sent == []
+
+
+def test_a_daemon_that_is_downgraded_during_a_run_is_sent_nothing_more(caller, cluster):
+    cluster.after(1, lambda: setattr(cluster, "is_earlier_version", True))
+    cluster.restart_daemon(after_s=1, down_s=1)
+    summary = caller.run(Plan(1, pause_s=5), is_signed=True)
+    assert (len(cluster.sent), type(summary.interruption)) == (1, ClientError)
+
+
+# --- renewal ---
+
+
+@pytest.mark.parametrize(("pause_s", "renewed_at"), [(1649, None), (1650, 3300)])
+def test_a_rolling_run_signs_for_an_hour_and_again_five_minutes_before_its_end(caller, cluster, pause_s, renewed_at):
+    caller.run(Plan(1, pause_s=pause_s), tags=WEB_SERVERS, is_signed=True)
+    first, second, third = statements(cluster)
+    assert first == second and (first["nodes"], first["expires"]) == (["web1", "web2", "web3"], EPOCH + 3600)
+    assert (third["nodes"], third["signed"] - EPOCH) == (["web3"], renewed_at) if renewed_at else third == first
+
+
+def test_a_signature_that_ages_during_a_wait_is_renewed_and_the_members_are_polled_again(caller, cluster):
+    cluster.machines["web2"].listed_status = "suspect"
+    cluster.set_status("web2", "alive", after_s=3500)
+    caller.run(Plan(3, wait_s=7200), tags=WEB_SERVERS, is_signed=True)
+    assert statements(cluster)[0]["signed"] - EPOCH == int(cluster.sent[0].at)
+    steps = [type(event).__name__ for event in caller.events]
+    assert [step for step in steps if step in ("Signing", "Waiting")][:4] == ["Signing", "Waiting"] * 2
+
+
+def delay_prompts(monkeypatch, cluster, delays_s):
+    def prompt(*arguments):
+        cluster.sleep(delays_s.pop(0))
+        return b"signature"
+
+    monkeypatch.setattr(signing, "_run_ssh_keygen", prompt)
+
+
+def test_a_signature_that_has_lost_half_of_its_time_at_the_prompt_is_made_again(caller, cluster, monkeypatch):
+    delay_prompts(monkeypatch, cluster, [150, 150, 149])
+    caller.run(is_signed=True)
+    assert (statements(cluster)[0]["signed"] - EPOCH, len(caller.reported(SignatureAged))) == (300, 2)
+
+
+def test_after_three_slow_prompts_nothing_is_sent(caller, cluster, monkeypatch):
+    delay_prompts(monkeypatch, cluster, [150, 150, 150])
+    with pytest.raises(SigningError):
+        caller.run(is_signed=True)
+    assert cluster.sent == []
+
+
+def test_a_key_that_is_gone_at_the_renewal_interrupts_the_run(caller, cluster, home):
+    cluster.after(1, (home / "id_ed25519").unlink)
+    summary = caller.run(Plan(1, pause_s=3600), tags=WEB_SERVERS, is_signed=True)
+    assert (summary.not_asked, type(summary.interruption)) == (["web2", "web3"], KeygenFailed)
+
+
+# --- ssh-keygen ---
+
+
+def test_a_missing_ssh_keygen_is_detected(caller, monkeypatch, home):
+    monkeypatch.setenv("PATH", str(home))
+    with pytest.raises(KeygenMissing):
+        caller.run(is_signed=True)
+
+
+def test_a_complaint_of_ssh_keygen_is_passed_on(caller, home):
+    (home / "id_ed25519").chmod(0o644)
+    with pytest.raises(KeygenFailed, match="too open") as raised:
+        caller.run(is_signed=True)
+    assert (raised.value.key_file, raised.value.needs_terminal) == (str(home / "id_ed25519"), False)
+
+
+def fake_ssh_keygen(monkeypatch, directory, script):
+    (directory / "ssh-keygen").write_text(f"#!/bin/sh\n{script}\n")
+    (directory / "ssh-keygen").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
+
+
+def test_a_request_to_touch_the_key_is_reported(caller, monkeypatch, home):
+    fake_ssh_keygen(monkeypatch, home, "echo 'Confirm user presence for key' >&2; echo signature")
+    caller.run(is_signed=True)
+    assert caller.reported(TouchNeeded) == [TouchNeeded("Confirm user presence for key")]
+
+
+@pytest.mark.parametrize(
+    ("script", "has_terminal", "needs_terminal"),
+    [
+        ("echo incorrect passphrase >&2", False, True),
+        ("echo incorrect passphrase >&2", True, False),
+        ("echo signature; exit 1", False, False),
+    ],
+)
+def test_ssh_keygen_must_succeed_and_sign(caller, monkeypatch, home, script, has_terminal, needs_terminal):
+    fake_ssh_keygen(monkeypatch, home, script)
+    monkeypatch.setattr(signing, "_has_terminal", lambda: has_terminal)
+    with pytest.raises(KeygenFailed) as raised:
+        caller.run(is_signed=True)
+    assert raised.value.needs_terminal == needs_terminal
+
+
+# --- the key ---
+
+
+def test_the_key_is_the_named_one_or_that_of_the_agent_or_of_the_home(caller, cluster, keys, home, ssh_add):
+    caller.run(is_signed=True)  # the agent is empty
+    ssh_add(keys / "two")
+    caller.run(is_signed=True)
+    caller.run(is_signed=True, key_file="~/.ssh/id_ed25519")
+    caller.run(is_signed=True, key_file=shutil.copy(keys / "two.pub", home))  # only the agent has its private key
+    caller.run(is_signed=True, key_file=str(keys / "one.pub"))  # its private key is beside it
+    assert [signed_by(sent.signature, keys) for sent in cluster.sent] == ["one", "two", "one", "two", "one"]
+    assert [step.is_in_agent for step in caller.reported(Signing)] == [False, True, False, True, False]
+
+
+def test_a_key_file_with_an_unusual_name_is_used_only_without_a_usual_one(home):
+    for name in ("id_a.pub", "id_b", "config"):
+        (home / name).touch()
+    assert key_for().name == str(home / "id_ed25519")
+    (home / "id_ed25519").unlink()
+    assert key_for().name == str(home / "id_b")
+
+
+@pytest.mark.parametrize(
+    ("name", "why"),
+    [
+        ("missing", "No such file or directory"),
+        ("two-cert.pub", "is a certificate"),
+        (".", "Is a directory"),
+        ("/dev/zero", "neither a private nor a public key"),
+    ],
+)
+def test_an_unusable_key_is_named_with_the_reason(keys, name, why):
+    with pytest.raises(UnusableKey, match=why) as raised:
+        key_for(keys / name)
+    assert raised.value.path == str(keys / name)
+
+
+def test_a_public_key_that_the_agent_lacks_is_not_replaced_by_another(keys, home, ssh_add):
+    ssh_add(keys / "one")
+    with pytest.raises(KeyNotInAgent):
+        key_for(shutil.copy(keys / "two.pub", home))
+
+
+def test_a_certificate_in_the_agent_is_not_used(keys, home, ssh_add):
+    (home / "id_ed25519").unlink()
+    with pytest.raises(NoKey, match="has no keys"):
+        key_for()
+    ssh_add(keys / "two")
+    ssh_add("-dk", keys / "two.pub")
+    with pytest.raises(NoKey, match="has only certificates"):
+        key_for()
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_dead_agent_is_skipped_and_is_named_if_there_is_no_other_key(caller, home, monkeypatch, hangs):
+    monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
+    monkeypatch.setattr(signing_key, "AGENT_TIMEOUT_S", 0.05)
+    path = home / "id_ed25519"
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(home / "agent"))
+        if hangs:
+            listener.listen()
+        assert key_for(path) == SigningKey(str(path), may_use_agent=False)
+        assert caller.run(nodes=["web1"], is_signed=True).done == ["web1"]
+        path.unlink()
+        with pytest.raises(NoKey, match="/agent does not respond") as raised:
+            key_for()
+    assert raised.value.directory == str(home)
