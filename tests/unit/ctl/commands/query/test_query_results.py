@@ -10,6 +10,7 @@ import pytest
 
 from gossipd.client.blocking import Client
 from gossipd.client.operations import query_sender
+from gossipd.client.operations.query_progress import BatchStarted
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
 from gossipd.ctl.commands.query import reporter
 from gossipd.ctl.text.progress import Progress
@@ -154,3 +155,21 @@ def test_a_query_is_labelled_with_its_caller_and_batch(ctl, daemon, monkeypatch,
     ctl("query", "deploy")
     ctl("query", "--batch=2", "deploy")
     assert labels == [caller, f"{caller}, batch 1 of 2", f"{caller}, batch 2 of 2"]
+
+
+def test_the_progress_message_names_the_batch_and_counts_the_fetches():
+    shown = reporter.Reporter()
+    sender = SimpleNamespace(query=None, ended={"a", "b"}, failed=set(), fetching={"a"})
+    shown.watch(sender, SimpleNamespace(alive=["a"]))
+    assert shown._describe() == "sending query"
+    sender.query = SimpleNamespace(running=[])
+    shown.report(BatchStarted(2, 4, ["a"]))
+    assert shown._describe() == "2 of 2 ended, batch 2 of 4, fetching 1 output"
+    shown.watch(sender, SimpleNamespace(alive=[]))
+    assert shown._describe().startswith("2 ended, ")
+
+
+@pytest.mark.parametrize("option", ["--batch=1", "--sign"])
+def test_a_filter_that_gossipctl_cannot_evaluate_is_a_usage_error_if_the_names_are_needed(ctl, daemon, option):
+    code, _, err = ctl("query", "--tag=role=(", option, "deploy")
+    assert (code, daemon.backend.commands, "option --batch" in err) == (2, [], option == "--batch=1")

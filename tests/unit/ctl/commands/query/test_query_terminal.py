@@ -9,6 +9,7 @@ import pytest
 
 from gossipd.ctl.commands.query.member_lines import MemberLines
 from gossipd.ctl.commands.query.summary_text import format_briefly, format_with_ranges
+from gossipd.ctl.text.output import BOLD, RED, colored
 from gossipd.model.ranges import expand
 from tests.support.screens import assert_screen
 
@@ -142,3 +143,34 @@ def test_the_command_that_resumes_a_run_has_a_line_of_its_own(terminal, ctl, clu
     assert command[:4] == ["gossipctl", "query", "--batch", "2"] and command[-3:] == ["--", "x", "a;  then b"]
     assert sorted(expand(command[4].removeprefix("--node="))) == names
     assert " ".join(" ".join(lines).split()).endswith(" failed. The command above resumes the run")
+
+
+def test_a_result_without_news_after_a_response_gets_no_line(terminal, ctl, cluster):
+    cluster.steps.append({"Type": "response", "From": "a", "Payload": b"early"})
+    for name in "abcdef":
+        cluster.add(name, b"")
+    terminal()
+    assert ctl("query", "x")[1].startswith("a  early\nb  [no output]\n")
+
+
+def test_a_failed_name_is_red_and_a_name_above_its_output_is_bold(monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.commands.query.member_lines.colors_wanted", lambda: True)
+    lines = MemberLines(["a"], ["a"], 20)
+    cases = [("x", True), ("x\ny", False), ("x", False)]
+    starts = [next(lines.format("a", [], output, has_failed)) for output, has_failed in cases]
+    assert starts == [colored("a", RED), colored("a", BOLD), "a"]
+
+
+@pytest.mark.parametrize(("columns", "separator"), [(23, " "), (22, "\n")])
+def test_the_count_of_a_group_moves_to_the_next_line_if_it_does_not_fit(terminal, ctl, cluster, columns, separator):
+    for number in range(1, 7):
+        cluster.add(f"frankfurt-web-{number}", b"")
+    terminal(columns)
+    assert ctl("query", "x", "-o", "fold")[1].startswith(f"frankfurt-web-[1-6]{separator}(6)\n")
+
+
+def test_the_reason_for_a_stop_only_counts_members_that_do_not_fit_a_line(terminal, ctl, cluster):
+    for name in fleet_names(3):
+        cluster.add(name, b"", Status=1)
+    terminal()
+    assert "gossipctl: stopped: 3 members failed. To resume:\n" in ctl("query", "x", "--batch=3")[2]

@@ -13,7 +13,7 @@ from gossipd.client.operations.query_progress import Obstacle, Unready
 from gossipd.client.operations.readiness import SETTLE_S
 from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
 from gossipd.ctl.commands.query.resume import CLAUSES_MAX
-from gossipd.ctl.commands.query.step_messages import StepMessages, describe_unready
+from gossipd.ctl.commands.query.step_messages import StepMessages, describe_notice, describe_unready
 from gossipd.model.services.tags import Announcement, ServiceState
 from tests.support.jsondocs import schema_problems
 from tests.support.screens import assert_screen
@@ -98,10 +98,13 @@ def test_the_screen_of_a_run_that_stops(ctl, cluster, mishap):
 
 
 def test_the_screen_of_a_run_with_all_warnings(ctl, cluster):
-    cluster.other_runs = [{"Node": "web2", "Label": "alice as root\x1b", "AgeS": 190.0}, {"Node": "web3"}]
+    cluster.other_runs = [{"Node": "web2", "Label": "alice as root\x1b", "AgeS": 190.0}]
+    cluster.other_runs.append({"Node": "web3", "Label": "", "AgeS": 5.0})
     cluster.add("web1", {WEB: "80", "service:new": "1:down:starting", "service:db": "5432:down:refused"})
     cluster.machines["web2"].listed_status = "failed"
-    assert_screen("query/rolling-warnings", screen_of(ctl("query", "--batch=2", "--wait=1m", "deploy")))
+    result = ctl("query", "--batch=2", "--wait=1m", "deploy")
+    assert result[0] == 4
+    assert_screen("query/rolling-warnings", screen_of(result))
 
 
 def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
@@ -128,7 +131,8 @@ def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
         lines.append(messages.describe(wait))
     for event in (wait, events.StepEnded()):  # a new wait forgets the polls of the last one
         messages.show(event)
-    lines += [messages.describe(wait), "", *map(describe_unready, unready)]
+    lines += [messages.describe(wait), "", *map(describe_unready, unready), ""]
+    lines += map(describe_notice, [events.TouchNeeded("Confirm user presence for key"), events.SignatureAged()])
     assert_screen("query/progress-messages", "".join(f"{line}\n" for line in lines))
 
 
