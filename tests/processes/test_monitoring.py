@@ -167,4 +167,4 @@ def test_each_cause_has_its_row_on_the_page_about_troubles():
     (documented,) = re.findall(r"^\| `cause` \| string \| (`.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
     assert {cause for _, cause in rows} == set(re.findall(r"`([a-z ]+)`", documented))
     said = {cause: " ".join(text for text, of in rows if of == cause) for _, cause in rows}
-    assert [reason for cause, reason, _ in EXPLANATIONS.values() if reason. not in said[cause]] == []
+    assert [reason for cause, reason, _ in EXPLANATIONS.values() if reason.singular not in said[cause]] == []
