@@ -45,10 +45,3 @@ def _command_indent(command: str, columns: int, indent: str) -> str:
 def rows_needed(lines: list[str], columns: int) -> int:
     """Return how many rows of a terminal the printable `lines` occupy, including those that it wraps."""
     return sum(max(-(-display_width(line) // columns), 1) for line in lines)
-
-
-def split_commands(text: str) -> list:  # type: ignore[type-arg]
-    """Return `text` as one piece of prose. The web page still imports this."""
-    from gossipd.model.advice import advise
-
-    return list(advise(text))

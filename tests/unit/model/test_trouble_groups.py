@@ -179,6 +179,19 @@ def test_the_summary_of_further_services_is_not_combined_with_the_first_of_them(
     assert [group.reason for group in groups(cluster)] == ["further services are down", "web is down"]
 
 
+def test_two_members_can_share_a_tag(cluster):
+    for number in (0, 25):
+        cluster.members[host(number)].tags["host"] = "h1"
+    cluster.add("tcp", [host(0), host(25)])
+    assert summary(cluster) == [("tcp", 2, ["h1"])]
+
+
+def test_a_trouble_is_recent_as_long_as_its_last_failure_is(cluster):
+    cluster.fail("split", {0: HOUR - 5, 25: HOUR + 5})
+    cluster.fail("down", {50: 10})
+    assert sizes(cluster) == [3]
+
+
 def test_only_other_live_members_count_against_a_shared_tag(cluster):
     cluster.fail("crash", {199: 9})
     cluster.add("tcp", map(host, range(175, 198)), 9)

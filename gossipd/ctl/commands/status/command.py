@@ -160,13 +160,3 @@ def _local_failure(unknown: HealthUnknown, arguments: Arguments) -> CommandFaile
     if failure := service_failure():
         return failure
     return CommandFailed(Exit.UNREACHABLE, "gossipd is not running") if unknown.is_daemon_absent else None
-
-
-# The web page still imports these.
-from gossipd.ctl.commands.status.screen import headline as headline  # noqa: E402
-
-ISOLATING_CAUSES = ("isolated", "own key", "advertise", "rejected", "unlisted", "unreachable")
-
-
-def outages_suffix(report: Report) -> str:
-    return ""

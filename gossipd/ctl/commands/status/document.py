@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from time import time
 
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import Report
@@ -12,7 +11,7 @@ from gossipd.model.trouble_groups import TroubleGroup, by_importance, group_trou
 from gossipd.text import printable
 
 
-def status_json(report: Report, now: float = 0.0) -> dict[str, object]:
+def status_json(report: Report, now: float) -> dict[str, object]:
     """Return the STATUS object. `now` is in Unix seconds."""
     health = report.health
     troubles = by_importance(health.troubles)
@@ -25,9 +24,7 @@ def status_json(report: Report, now: float = 0.0) -> dict[str, object]:
         "members_needed": report.members_needed,
         "ok": not report.has_trouble,
         "troubles": [trouble_json(trouble) for trouble in troubles],
-        "groups": [
-            _group_json(group, positions) for group in group_troubles(health.troubles, report.members, now or time())
-        ],
+        "groups": [_group_json(group, positions) for group in group_troubles(health.troubles, report.members, now)],
         "left": [{"name": name, "since": rfc3339(since)} for name, since in sorted(health.left.items())],
     }
 
