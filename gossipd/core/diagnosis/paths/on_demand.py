@@ -15,7 +15,7 @@ from math import inf
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import PathResult, PathTest
-from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Symptom, Test
+from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test
 from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.results import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
@@ -222,9 +222,7 @@ class OnDemandTests:
             if not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
                 observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
-                results[0] = Result(
-                    Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started, Symptom.UNEXPLAINED
-                )
+                results[0] = Result(Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started)
             self._tester.conclude(path, results, now)
         for path in current.paths:
             if path.confirmed_at == now and path.finding is not None:

@@ -59,8 +59,6 @@ class Symptom(Enum):
     """This machine has no route to the member, whatever other members do."""
     NO_WAY_BACK = auto()
     """The member receives this node's pings, but cannot reach it."""
-    UNEXPLAINED = auto()
-    """The member has acknowledged no ping, and the time was up before anything showed why."""
     UNSERVED = auto()
     """A TCP connection is accepted, but the request fails."""
 

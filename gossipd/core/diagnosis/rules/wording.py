@@ -201,6 +201,7 @@ _ABOUT_MEMBER = {
     TroubleCause.UDP_THERE: advise(
         "allow UDP port {port} in the firewall of {name}, and in any firewall or NAT in between"
     ),
+    TroubleCause.UNKNOWN: advise("run:", command("gossipctl reachability {name}")),
     TroubleCause.UNREACHABLE: advise(
         "a firewall or a route blocks port {port}, or another machine has the address {host}; on both machines, run:",
         command("ip addr; ip route; nft list ruleset"),
@@ -220,7 +221,6 @@ _ABOUT_MEMBERS_SYMPTOM = {
     Symptom.NO_WAY_BACK: advise(
         "allow incoming UDP and TCP on port {own_port} of this machine, and outgoing traffic on {name}"
     ),
-    Symptom.UNEXPLAINED: advise("run:", command("gossipctl reachability {name}")),
     Symptom.UNSERVED: advise(
         "a firewall, a proxy or a wrong MTU may drop the data, or gossipd may lack resources; on {name}, run:",
         command("gossipctl status; ss -tlnp"),

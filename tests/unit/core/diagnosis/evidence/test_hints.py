@@ -1,0 +1,112 @@
+"""The hints that a node holds and passes on."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.core.diagnosis.paths.messages import Hint, decode_hints
+from gossipd.model.troubles import Trouble, TroubleCause
+from tests.unit.core.diagnosis.rig import Rig
+
+DISK, HANDLER = TroubleCause.DISK, TroubleCause.HANDLER
+FULL = Hint("ann", DISK, "full", 20, 4)
+
+
+def shown(hints):
+    return [(trouble.members[0], trouble.cause, trouble.reason) for trouble in hints.troubles_of_others()]
+
+
+def test_a_hint_keeps_its_start_and_ages_with_each_hop_and_until_its_packet_may_leave():
+    hints = Rig("ann").hints
+    assert not hints and hints.encode_sample(100.0) == b""
+    hints.on_received([FULL], 100.0)
+    assert hints and hints.troubles_of_others() == [Trouble(DISK, ("ann",), 75.0, "full")]
+    assert decode_hints(hints.encode_sample(102.0)) == [Hint("ann", DISK, "full", 20, 8)]
+
+
+@pytest.mark.parametrize(("age_s", "reason"), [(6, "fuller"), (7, "full")])
+def test_only_a_copy_that_is_no_older_replaces_the_reason_and_the_start_stays(age_s, reason):
+    hints = Rig("ann").hints
+    hints.on_received([FULL], 100.0)
+    hints.on_received([Hint("ann", DISK, "fuller", 1, age_s)], 102.0)
+    assert hints.troubles_of_others() == [Trouble(DISK, ("ann",), 75.0, reason)]
+
+
+def test_a_members_own_statement_replaces_its_troubles_and_one_that_returns_starts_anew():
+    hints = Rig("ann", "bea").hints
+    hints.on_received([FULL, FULL._replace(name="bea"), Hint("ann", None)], 100.0)
+    hints.replace_troubles("ann", [Hint("bea", HANDLER, "fails", 0, 50), Hint("", None)], 101.0)
+    assert shown(hints) == [("bea", DISK, "full"), ("ann", HANDLER, "fails")]
+    hints.replace_troubles("ann", [FULL], 102.0)
+    assert hints.troubles_of_others()[0] == Trouble(DISK, ("ann",), 82.0, "full")
+
+
+def test_the_end_of_a_trouble_is_not_renewed_so_that_it_expires():
+    hints = Rig("ann").hints
+    hints.on_received([FULL], 100.0)
+    hints.replace_troubles("ann", [], 101.0)
+    hints.replace_troubles("ann", [], 150.0)
+    hints.expire(161.0)
+    assert not hints
+
+
+def test_only_this_node_decides_about_its_own_troubles():
+    hints = Rig("ann").hints
+    hints.replace_troubles("me", [FULL], 100.0)
+    hints.on_received([Hint("me", DISK, "forged"), Hint("me", HANDLER, "old"), Hint("me", TroubleCause.NAME)], 105.0)
+    assert {(hint.cause, hint.reason) for hint in decode_hints(hints.encode_sample(105.0))} == {
+        (DISK, "full"),
+        (HANDLER, ""),
+    }
+    assert shown(hints) == [] and not hints.suggests_testing("me")
+    hints.on_received([Hint("me", None)], 105.0)
+    assert hints.suggests_testing("me")
+
+
+@pytest.mark.parametrize(("interval_s", "kept_s"), [(0.2, 60), (5.0, 300)])
+def test_a_hint_expires_after_sixty_probe_intervals_or_seconds(interval_s, kept_s):
+    hints = Rig("ann", probe_interval_s=interval_s, probe_timeout_s=0.1).hints
+    hints.add(Hint("ann", None), 100.0)
+    hints.expire(99.9 + kept_s)
+    assert hints
+    hints.expire(100.0 + kept_s)
+    assert not hints
+
+
+def test_hints_are_held_only_about_members_that_are_up():
+    rig = Rig("ann")
+    rig.hints.add(FULL, 100.0)
+    rig.fail("ann")
+    rig.hints.expire(100.0)
+    rig.hints.add(FULL, 100.0)
+    rig.hints.add(FULL._replace(name="stranger"), 100.0)
+    assert not rig.hints
+
+
+def test_a_member_that_is_behind_is_spared_but_neither_shown_nor_worth_testing():
+    hints = Rig("ann", "bea").hints
+    hints.note_behind(100.0)
+    hints.on_received([FULL, Hint("bea", None), Hint("ann", None)], 100.0)
+    assert hints.is_behind("me") and not hints.is_behind("ann")
+    assert hints.names() == ["ann", "bea"] and shown(hints) == [("ann", DISK, "full")]
+
+
+def test_a_full_table_still_takes_updates_and_own_troubles_which_come_first_in_a_sample():
+    names = [f"n{number}" for number in range(7)]
+    hints = Rig(*names).hints
+    hints.on_received([Hint(name, cause, "x") for name in names for cause in TroubleCause], 100.0)
+    hints.add(Hint("n0", DISK, "y"), 101.0)
+    hints.replace_troubles("me", [FULL], 101.0)
+    assert len(shown(hints)) == 256 and ("n0", DISK, "y") in shown(hints)
+    sample = decode_hints(hints.encode_sample(101.0))
+    assert (sample[0].name, len(sample)) == ("me", 7)
+
+
+def test_one_hint_is_always_sent_and_further_ones_only_up_to_a_size():
+    long_name = "n" * 300
+    rig = Rig(long_name, "ann")
+    rig.hints.add(Hint(long_name, DISK, "x" * 200), 100.0)
+    assert len(decode_hints(rig.hints.encode_sample(100.0))) == 1
+    hints = Rig("ann").hints
+    hints.replace_troubles("ann", [Hint("", cause, "x" * 150) for cause in TroubleCause], 100.0)
+    assert (len(shown(hints)), len(decode_hints(hints.encode_sample(100.0)))) == (3, 2)

@@ -1,0 +1,25 @@
+"""Advice as prose and commands."""
+
+from __future__ import annotations
+
+from gossipd.model.advice import AdvicePart, advice_text, advise, command, shell_word
+
+
+def test_prose_is_joined_and_commands_stay_apart():
+    advice = advise("look", "", *advise("run:", command("ls; df")), "then wait", "or run:", command("a"), command("b"))
+    assert advice == (
+        AdvicePart("look; run:", False),
+        AdvicePart("ls; df", True),
+        AdvicePart("then wait; or run:", False),
+        AdvicePart("a", True),
+        AdvicePart("b", True),
+    )
+    assert advice_text(advice) == "look; run: ls; df; then wait; or run: a; b"
+
+
+def test_no_advice_is_no_text():
+    assert (advise(""), advice_text(())) == ((), "")
+
+
+def test_a_name_cannot_become_a_command_or_an_option():
+    assert [shell_word(name) for name in ("web1", "$(reboot)", "-f x")] == ["web1", "'$(reboot)'", "-- '-f x'"]
