@@ -189,7 +189,7 @@ def test_a_shared_tag_or_a_trouble_filters_the_table(page, scene):
     scene.bring_back(rack[:1])
     page.update(scene.data())
     assert page.rows() == rack[1:] and "24 members" in page.text_of(".summary[aria-expanded=true]")
-    page.run("location.hash = 'trouble=down-1'")
+    page.run("location.hash = 'trouble=down-1&state=constructor'")
     page.reload()
     assert len(page.rows()) == 300 and page.text_of("#active") == "", "an unknown trouble is not said to be over"
 

@@ -85,7 +85,7 @@ def _announce(server: Server) -> None:
     sys.stdout.write(f"http://{HOST}:{port}/?k={server.key}\n")
     sys.stdout.flush()
     tunnel = shlex.join(["ssh", "-L", f"{port}:{HOST}:{port}", "-N", *_ssh_destination()])
-    warn(f"to open it on another machine, go there and run: {tunnel}")
+    warn("to open it on another machine, go there and run:", tunnel)
     warn(f"any local port will do: change the first {port}, and the URL to match")
     warn(f"serving until Ctrl-C, or for {IDLE_HOURS_MAX} hours after the last request")
 

@@ -15,6 +15,7 @@ function loadView(cluster) {
   const parameters = new URLSearchParams(location.hash.slice(1));
   for (const [name, value] of Object.entries(VIEW_DEFAULTS)) view[name] = parameters.get(name) ?? value;
   view.tags = [...new Set(parameters.getAll("tag"))];
+  if (!Object.hasOwn(MARKS, view.state)) view.state = "";
   // An unknown ID does not show that the trouble is over, because the ID depends on when the server first saw it.
   if (!cluster?.groupsById.has(view.trouble)) view.trouble = "";
 }

@@ -18,6 +18,7 @@ from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.web import bounded_http, command, feed
 from gossipd.ctl.commands.web.server import FORWARDING_PAGE, Server
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S
+from tests.support.screens import assert_screen
 from tests.support.web_readings import history_of, reading
 
 CLICKED_ELSEWHERE = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
@@ -190,11 +191,13 @@ def hours(monkeypatch):
     return now
 
 
-def test_a_forgotten_server_stops_a_day_after_the_last_request_and_says_so(ctl, machine, hours):
+def test_the_screen_of_a_forgotten_server_that_stops_a_day_after_the_last_request(ctl, machine, hours, monkeypatch):
+    monkeypatch.setattr(command, "_ssh_destination", lambda: ["ana@web1"])
     code, out, err = ctl("web")
-    assert (code, hours) == (0, [2 + 24]) and re.fullmatch(r"http://127\.0\.0\.1:\d+/\?k=[\w-]+\n", out)
-    assert "until Ctrl-C, or for 24 hours after the last request" in err
-    assert re.search(r"stopped at \d{4}-\d\d-\d\d [\d:]{8} \S+, because no browser has asked .* 24 hours\n$", err)
+    port, key = re.fullmatch(r"http://127\.0\.0\.1:(\d+)/\?k=([\w-]+)\n", out).groups()
+    assert (code, hours) == (0, [2 + 24])
+    screen = re.sub(r"\d{4}-\d\d-\d\d [\d:]{8} \S+,", "TIME,", out + err)
+    assert_screen("web/forgotten", screen.replace(key, "KEY").replace(port, "PORT"))
 
 
 @pytest.mark.parametrize(
@@ -211,7 +214,7 @@ def test_the_hint_logs_in_as_this_session_did(ctl, machine, hours, monkeypatch, 
     monkeypatch.setattr(command, "gethostname", lambda: "web1")
     _, out, err = ctl("web")
     port = re.search(r":(\d+)/", out)[1]
-    assert f"run: ssh -L {port}:127.0.0.1:{port} -N {destination}\n" in err and "any local port will do" in err
+    assert err.splitlines()[0].endswith(f" ssh -L {port}:127.0.0.1:{port} -N {destination}")
 
 
 @pytest.mark.parametrize(
