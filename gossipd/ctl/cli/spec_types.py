@@ -109,5 +109,5 @@ class Command:
         self.options = options
         self.hint = hint
         for option in options:
-            if option.key == "output" and option.json_choice:
+            if "--output" in option.names and option.json_choice:
                 self.options += (Option("--json", "", f"the same as -o {option.json_choice}", FLAG),)

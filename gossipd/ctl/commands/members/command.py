@@ -8,13 +8,12 @@ from time import sleep, time
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, rfc3339, warn, wrap_prose
 from gossipd.ctl.text.tables import align
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import format_duration, printable
 
-RECENT_CHANGES_MAX = 10  # how many journal events are shown for a single member
 WATCH_INTERVAL_S = 1.0  # how often --watch polls the daemon
 
 
@@ -137,17 +136,21 @@ def _format_output(members: list[Member], names: list[str], arguments: Arguments
     else:
         text = _format_list(members, format) if members or format == "json" else ""
     if is_single and format == "table":
-        text += _format_details(members[0], arguments)
+        from gossipd.ctl.commands.members.details import format_details
+
+        text += format_details(members[0], arguments)
     return text
 
 
 def _format_for_terminal(members: list[Member], arguments: Arguments, is_single: bool, width: int, height: int) -> str:
     """Format the table for a terminal of this size. A single member that was named is shown completely."""
-    from gossipd.ctl.commands.members.view import MemberView, format_fields
-
     heading, rows = _table_cells(members, wide=arguments.text("output") == "wide")
     if is_single:
+        from gossipd.ctl.commands.members.details import format_fields
+
         return format_fields(heading, rows[0], members[0], width)
+    from gossipd.ctl.commands.members.view import MemberView
+
     is_filtered = arguments.words or arguments.values.keys() & {"status", "name", "tag", "failed"}
     view = MemberView(
         heading,
@@ -213,26 +216,6 @@ def _table_cells(members: list[Member], wide: bool) -> tuple[list[str], list[lis
             ]
         rows.append(row)
     return heading, rows
-
-
-def _format_details(member: Member, arguments: Arguments) -> str:
-    """Format the reason for a member's state and, if the daemon is local, its recent events from the journal."""
-    from gossipd.ctl.commands.events.lines import history_lines, journal_change
-    from gossipd.ctl.journal import change_line, daemon_match, read_events
-
-    duration = "" if member.since is None else f" for {format_duration(time() - member.since)}"
-    text = fit_prose(f"\n{member.shown_status}{duration}: {printable(member.reason or 'no reason known')}\n")
-    if not is_local_daemon(arguments):
-        return text
-    changes = read_events("--quiet", f"--lines={RECENT_CHANGES_MAX}", daemon_match(arguments), member=member.name)
-    size = terminal_size()
-    try:
-        history = "".join(
-            history_lines(journal_change(*change), size[0]) if size else change_line(*change) for change in changes
-        )
-    except (FileNotFoundError, ValueError):
-        return text
-    return f"{text}\n{history}" if history else text
 
 
 def tags_text(tags: dict[str, str]) -> str:

@@ -1,12 +1,11 @@
-"""Lays out `gossipctl members` for a terminal: the order of the rows and of the tags, and one member in detail."""
+"""Lays out the list of `gossipctl members` for a terminal: the order of the rows and of the tags."""
 
 from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.output import COLORS, colored, colors_wanted
+from gossipd.ctl.text.output import wrap_prose
 from gossipd.ctl.text.tables import (
-    GAP,
     KEEP,
     MINOR,
     NAMES,
@@ -16,15 +15,12 @@ from gossipd.ctl.text.tables import (
     WHOLE,
     align,
     count_states,
-    fill_lines,
     is_taller_than_screen,
     note_on_cuts,
     table_width,
 )
-from gossipd.ctl.text.wrapping import wrap
-from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.ranges import name_order
-from gossipd.text import display_width, pluralize, printable
+from gossipd.text import pluralize, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -103,7 +99,7 @@ class MemberView:
     def _count(self, order: str, width: int) -> str:
         statuses = [printable(member.shown_status) for member in self._members]
         line = count_states(pluralize(len(statuses), "member"), statuses, STATUSES)
-        return "".join(f"{line}\n" for line in wrap(line + order, width))
+        return wrap_prose(line + order, width)
 
     def _note(self, losses: str, width: int) -> str:
         return note_on_cuts(losses, width, self._arguments, without=["watch"])
@@ -132,6 +128,8 @@ class MemberView:
 
 def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Member]]]:
     """Return the members that are neither failed nor suspect, and the others by incident, the oldest first."""
+    from gossipd.model.incidents import find_incidents
+
     rest = [member for member in members if member.shown_status not in TROUBLED_STATUSES]
     troubled = [member for member in members if member.shown_status in TROUBLED_STATUSES]
     incidents = find_incidents(troubled, lambda member: member.since or 0.0)
@@ -140,6 +138,8 @@ def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Mem
 
 def _incident_keys(cluster: list[Member]) -> list[str]:
     """Return the keys of the tags that set the members of the latest incident apart, as in `gossipctl status`."""
+    from gossipd.model.incidents import NOTABLE_MEMBERS_MIN
+
     rest, incidents = _split_incidents(cluster)
     latest = next((incident for incident in reversed(incidents) if len(incident) >= NOTABLE_MEMBERS_MIN), None)
     if latest is None:
@@ -148,25 +148,3 @@ def _incident_keys(cluster: list[Member]) -> list[str]:
 
     alive = [member.tags for member in rest if member.status == "alive"]
     return [tag.key for tag in find_shared_tags([member.tags for member in latest], alive)]
-
-
-def format_fields(heading: list[str], row: list[str], member: Member, width: int) -> str:
-    """Format one member completely: as a table if that fits, or else with lines of its own for each field."""
-    if table_width(heading, [row]) <= width:
-        return align(heading, [row], STATUS_COLUMN)
-    indent = " " * max(map(len, heading)) + GAP
-    lines = []
-    for title, cell in zip(heading, row, strict=True):
-        first = title.ljust(len(indent))
-        if title == "TAGS" and member.tags:
-            tags = [printable(f"{key}={member.tags[key]}") for key in sorted(member.tags)]
-            lines += fill_lines(tags, width, first, GAP)
-        elif title == "STATUS" and cell in COLORS and colors_wanted():
-            lines.append(first + colored(cell, COLORS[cell]))
-        elif title == "REASON":
-            lines += wrap(cell, width, indent, first)
-        elif display_width(first + cell) > width:
-            lines += [title, cell]  # on a line of its own, it is more likely to fit, and can be copied in one piece
-        else:
-            lines.append(first + cell)
-    return "".join(f"{line.rstrip()}\n" for line in lines)

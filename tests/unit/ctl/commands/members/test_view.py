@@ -17,7 +17,8 @@ CLEAR_SCREEN = "\x1b[H\x1b[J"
 
 @pytest.fixture(autouse=True)
 def two_minutes_later(monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.commands.members.command.time", lambda: 1_700_000_120.0)
+    for module in ("command", "details"):
+        monkeypatch.setattr(f"gossipd.ctl.commands.members.{module}.time", lambda: 1_700_000_120.0)
 
 
 @pytest.fixture
