@@ -397,7 +397,7 @@ COMMANDS = {
         Command(
             "keys",
             "rotate, list or change the encryption keys of all members",
-            module="keys",
+            module="keys.command",
             arguments="rotate [-] | list | install KEY | use KEY | remove KEY",
             min_arguments=1,
             max_arguments=2,
@@ -409,7 +409,7 @@ COMMANDS = {
         Command(
             "keygen",
             "generate an encryption key",
-            module="keys",
+            module="keys.command",
             options=(
                 Option("--bytes", "N", "key length in bytes: 16, 24 or 32 (default)", choices=("16", "24", "32")),
             ),

@@ -9,7 +9,8 @@ import pytest
 
 from gossipd.config.fingerprint import fingerprint
 from gossipd.core.commands import ChangeKeys, KeyOutcome
-from gossipd.ctl.commands import keys as command
+from gossipd.ctl.commands.keys import command
+from gossipd.ctl.commands.keys import rotate as rotate_command
 from gossipd.daemon.rpc import session
 from tests.support.screens import assert_screen
 from tests.unit.client.operations.keyrings import NEW, OLD, OTHER, Keyrings
@@ -32,7 +33,8 @@ def cluster(daemon, monkeypatch):
 @pytest.fixture
 def random_key(monkeypatch):
     """Make NEW the key that gossipctl generates."""
-    monkeypatch.setattr(command, "urandom", lambda size: NEW[:size])
+    for module in (command, rotate_command):
+        monkeypatch.setattr(module, "urandom", lambda size: NEW[:size])
 
 
 @pytest.fixture
@@ -218,7 +220,7 @@ def test_screen_of_rotations_that_a_safeguard_stops(transcript, cluster, random_
 
 
 def test_the_progress_message_follows_the_steps(ctl, cluster, monkeypatch):
-    messages, _ = record_progress(monkeypatch, command, cluster)
+    messages, _ = record_progress(monkeypatch, rotate_command, cluster)
     ctl("keys", "rotate")
     assert messages == [
         "looking for all members",
