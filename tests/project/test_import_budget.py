@@ -66,7 +66,7 @@ MEMBERS_MAY_IMPORT = {
     "gossipd.ctl.commands",
     "gossipd.ctl.commands.members.command",
     "gossipd.ctl.text.stdout",
-    "gossipd.ctl.text.tables",
+    "gossipd.ctl.text.columns",
     "gossipd.ctl.text.terminal",
 }
 SCRIPT = """

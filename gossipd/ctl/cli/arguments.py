@@ -124,9 +124,6 @@ class Arguments:
             return value_s
         raise UsageError(f"option --{key.replace('_', '-')}: {text!r} {error}")
 
-    def time_span(self, key: str, default_s: float) -> float:
-        return self.seconds(key, default_s, minimum=0)
-
     def service(self) -> str:
         """Return the value of --service, or "" if it was not given. Raises UsageError if no service can have it."""
         name = self.text("service")

@@ -8,18 +8,11 @@ from gossipd.client.services import ServiceInstance, list_instances
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.service_names import suggest_service
+from gossipd.ctl.text.columns import KEEP, NAMES, REASON, WHOLE
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn, wrap_prose
 from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.tables import (
-    KEEP,
-    NAMES,
-    REASON,
-    WHOLE,
-    count_states,
-    is_taller_than_screen,
-    table,
-)
+from gossipd.ctl.text.tables import count_states, is_taller_than_screen, table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import ServiceState, describe_reason

@@ -107,20 +107,3 @@ def _pack(ranges: list[tuple[str, int]], columns: int, lines_max: int, separator
             lines.append(printable(text))
         shown += count
     return lines, shown
-
-
-NAMES_WIDTH_MAX = 400  # old
-
-
-def describe_names(names: Collection[str], plain: str = "") -> str:
-    return names_in_sentence(names)
-
-
-list_names = names_in_sentence
-
-
-def name_lines(names: Collection[str], columns: int, lines_max: int) -> tuple[list[str], int]:
-    return _range_lines(set(names), columns, lines_max, ",")
-
-
-brief_names = names_in_sentence

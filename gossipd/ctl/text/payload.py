@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.cli.payload import read_payload as read_payload
 from gossipd.text import printable, to_text
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.ctl.text.cutting import ELLIPSIS as ELLIPSIS
-from gossipd.ctl.text.cutting import ellipsis as ellipsis
+from gossipd.ctl.text.cutting import ellipsis
 from gossipd.text import display_width
 
 TYPE_CHECKING = False

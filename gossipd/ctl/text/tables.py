@@ -1,9 +1,18 @@
-"""Formats tables with aligned columns. On a terminal they fit its width, and elsewhere they are complete."""
+"""Formats tables and the notes below them. On a terminal they fit its width, and elsewhere they are complete."""
 
 from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.output import BOLD, COLORS, DIM, colored, colors_wanted
+from gossipd.ctl.text.columns import GAP as GAP
+from gossipd.ctl.text.columns import KEEP as KEEP
+from gossipd.ctl.text.columns import MINOR as MINOR
+from gossipd.ctl.text.columns import NAMES as NAMES
+from gossipd.ctl.text.columns import PATH as PATH
+from gossipd.ctl.text.columns import TEXT as TEXT
+from gossipd.ctl.text.columns import WHOLE as WHOLE
+from gossipd.ctl.text.columns import align as align
+from gossipd.ctl.text.columns import table_width as table_width
+from gossipd.ctl.text.output import DIM, colored, colors_wanted
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import display_width
 
@@ -11,17 +20,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-GAP = "  "  # separates the columns
 PROMPT_ROWS = 1  # the rows of a screen that the shell's next prompt takes
-
-# The roles of columns, which decide how they give way on a narrow terminal. `table_fitting.py` has the steps.
-KEEP = "keep"  # is cut only if nothing else helps
-NAMES = "names"  # the names of members, which lose their domains
-TEXT = "text"  # loses its end
-REASON = "reason"  # says what is wrong; it is reduced to its gist, and outlasts other texts
-PATH = "path"  # loses its start
-WHOLE = "whole"  # is shown whole or not at all, like an address
-MINOR = "minor"  # the same, but is hidden sooner
 
 
 def table(
@@ -49,32 +48,6 @@ def table(
     roles = roles or [*[KEEP] * (len(heading) - 1), TEXT]
     text, losses = fit_table(heading, rows, roles, size[0], color_column, member_names)
     return text + footer + note_on_cuts(losses, size[0], arguments)
-
-
-def table_width(heading: list[str], rows: list[list[str]]) -> int:
-    """Return the number of terminal columns that the complete table takes."""
-    return sum(_widths([heading, *rows])) + len(GAP) * (len(heading) - 1)
-
-
-def _widths(lines: list[list[str]]) -> list[int]:
-    return [max(map(display_width, column)) for column in zip(*lines, strict=True)]
-
-
-def align(heading: list[str], rows: list[list[str]], color_column: int | None = None) -> str:
-    """Format a table as `table` does, but whatever the width of the terminal."""
-    lines = [heading, *rows]
-    widths = _widths(lines)
-    use_color = colors_wanted()
-    text = []
-    for number, line in enumerate(lines):
-        cells = [cell + " " * (widths[i] - display_width(cell)) for i, cell in enumerate(line[:-1])] + line[-1:]
-        if use_color and number == 0:
-            cells = [colored(cell, BOLD) for cell in cells]
-        elif use_color and color_column is not None and line[color_column] in COLORS:
-            state = line[color_column]
-            cells[color_column] = colored(state, COLORS[state]) + cells[color_column].removeprefix(state)
-        text.append(GAP.join(cells).rstrip() + "\n")
-    return "".join(text)
 
 
 def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: Sequence[str] = ()) -> str:

@@ -9,10 +9,10 @@ from __future__ import annotations
 from time import localtime, strftime
 
 from gossipd.ctl import journal
+from gossipd.ctl.text.columns import GAP
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.reasons import gist_of
-from gossipd.ctl.text.tables import GAP
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import continues_incident
 from gossipd.text import display_width, format_duration, printable

@@ -9,8 +9,8 @@ from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
+from gossipd.ctl.text.columns import align
 from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, rfc3339, warn, wrap_prose
-from gossipd.ctl.text.tables import align
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import format_duration, printable
 

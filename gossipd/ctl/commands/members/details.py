@@ -9,8 +9,9 @@ from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.events.lines import history_lines, journal_change
 from gossipd.ctl.connection import is_local_daemon
 from gossipd.ctl.journal import change_line, daemon_match, read_events
+from gossipd.ctl.text.columns import GAP, align, table_width
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, fit_prose
-from gossipd.ctl.text.tables import GAP, align, fill_lines, table_width
+from gossipd.ctl.text.tables import fill_lines
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.text import display_width, format_duration, printable

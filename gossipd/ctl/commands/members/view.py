@@ -4,21 +4,9 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, REASON, TEXT, WHOLE, align, table_width
 from gossipd.ctl.text.output import wrap_prose
-from gossipd.ctl.text.tables import (
-    KEEP,
-    MINOR,
-    NAMES,
-    PROMPT_ROWS,
-    REASON,
-    TEXT,
-    WHOLE,
-    align,
-    count_states,
-    is_taller_than_screen,
-    note_on_cuts,
-    table_width,
-)
+from gossipd.ctl.text.tables import PROMPT_ROWS, count_states, is_taller_than_screen, note_on_cuts
 from gossipd.model.ranges import name_order
 from gossipd.text import pluralize, printable
 

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE
 from gossipd.ctl.text.table_fitting import fit_table
-from gossipd.ctl.text.tables import KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE
 from gossipd.text import display_width
 
 HOST = "gke-shop-default-pool-x7kq"
