@@ -36,6 +36,25 @@ def test_every_anchor_leads_to_a_heading():
     assert anchored and [(name, anchor) for name, path, anchor in anchored if anchor not in anchors(path)] == []
 
 
+def test_every_source_file_that_the_pages_for_contributors_name_exists():
+    pages = ("CONTRIBUTING.md", "docs/architecture.md", "docs/compatibility.md", "docs/style.md")
+    named = {path for page in pages for path in re.findall(r"`([\w/]+\.py)`", (ROOT / page).read_text())}
+    files = [f"/{path.relative_to(ROOT)}" for folder in ("gossipd", "tests") for path in (ROOT / folder).rglob("*.py")]
+    missing = {path for path in named if not any(file.endswith(f"/{path}") for file in files)}
+    assert named and missing == {"setup.py"}  # It is at the top level.
+
+
+def test_the_map_has_exactly_the_folders_of_the_package():
+    block = (ROOT / "docs/architecture.md").read_text().partition("## Map")[2].partition("\nman/")[0]
+    mapped = set()
+    parents = []
+    for indent, name in re.findall(r"^( *)(\w+)/", block, re.MULTILINE):
+        parents[len(indent) // 2 :] = [name]
+        mapped.add(ROOT.joinpath(*parents))
+    folders = {path.parent for path in (ROOT / "gossipd").rglob("__init__.py")}
+    assert mapped == {folder for folder in folders if folder.parent.name != "commands"}
+
+
 def test_readme_links_every_document():
     documents = {path for folder in ("docs", "man") for path in (ROOT / folder).rglob("*") if path.is_file()}
     documents -= {path for path in documents if "__pycache__" in path.parts}
