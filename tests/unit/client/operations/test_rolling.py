@@ -335,3 +335,9 @@ def test_pings_fit_a_query_whatever_the_names_and_services(caller, cluster, batc
         query = QueryMessage(1 << 40, 1 << 30, bytes(16), 7946, "s" * 128, "_serf_ping", None, 1 << 40, encoded)
         assert len(encode_query(query)) <= SerfConfig().query_bytes and bool(nodes) == has_names
     assert {key for _, filters in cluster.pings for key in filters} == set(tags)
+
+
+def test_settling_ends_with_a_ping_even_if_none_is_due(roll, cluster, monkeypatch):
+    monkeypatch.setattr("gossipd.client.operations.readiness.PING_INTERVAL_S", 99.0)
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:timeout", after_s=SETTLE_S - 0.1, lag_s=999)
+    assert (obstacles(roll(wait_s=0)), cluster.batches()) == ({"web1": Obstacle.NO_ACK}, ALL[:1])

@@ -349,3 +349,11 @@ def test_a_signal_that_arrives_twice_interrupts_once(ctl, cluster, monkeypatch):
     monkeypatch.setattr(command, "monotonic", lambda: 5.0)
     monkeypatch.setattr(fold_view.FoldView, "finish", send_twice)
     assert ctl("exec", "--", "true")[0] == 0
+
+
+@pytest.mark.parametrize("payload", [b"-", b"a\0b"])
+def test_the_command_that_resumes_asks_for_a_payload_that_cannot_be_an_argument(ctl, cluster, monkeypatch, payload):
+    cluster.machines["lb"].outcome = "failed"
+    give_stdin(monkeypatch, payload)
+    err = ctl("query", "--batch=1", "x", "-")[2]
+    assert err.endswith(" -- x -\n") and "the same payload on its standard input" in err

@@ -11,8 +11,11 @@ import pytest
 from gossipd.client.blocking import Client
 from gossipd.client.operations import query_sender
 from gossipd.client.operations.query_progress import BatchStarted
+from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
-from gossipd.ctl.commands.query import reporter
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.commands.query import command, reporter
+from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.text.progress import Progress
 from tests.unit.ctl.commands.query.test_query_batches import succeed_everywhere
 from tests.unit.daemon.rpc.fakes import a_member
@@ -173,3 +176,25 @@ def test_the_progress_message_names_the_batch_and_counts_the_fetches():
 def test_a_filter_that_gossipctl_cannot_evaluate_is_a_usage_error_if_the_names_are_needed(ctl, daemon, option):
     code, _, err = ctl("query", "--tag=role=(", option, "deploy")
     assert (code, daemon.backend.commands, "option --batch" in err) == (2, [], option == "--batch=1")
+
+
+@pytest.mark.parametrize(
+    ("line", "fields", "code"),
+    [
+        ("query x", "answered", 0),
+        ("query x", "done no_handler not_alive", 0),
+        *(("query x", f"done {field}", 4) for field in ("failed", "no_result", "no_ack", "unsupported", "missed")),
+        *(("query x", f"done {field}", 4) for field in ("not_asked", "not_back", "interruption")),
+        ("query x", "unknown", 0),
+        *((f"query x {option}", "done unknown", 4) for option in ("--batch=1", "--require-handler", "--sign")),
+        ("query x", "not_alive missed", 3),
+        ("query x", "no_handler", 3),
+        ("query x --require-handler", "no_handler", 4),
+        ("exec -- x", "no_handler", 3),
+        ("exec -- x", "done no_handler", 4),
+    ],
+)
+def test_the_exit_status_for_a_summary_in_which_these_fields_are_set(line, fields, code):
+    summary = QuerySummary()
+    vars(summary).update(dict.fromkeys(fields.split(), ["a"]))
+    assert command._exit_status(QueryOptions(parse(line.split())), summary, "") == code

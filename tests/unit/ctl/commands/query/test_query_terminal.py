@@ -174,3 +174,10 @@ def test_the_reason_for_a_stop_only_counts_members_that_do_not_fit_a_line(termin
         cluster.add(name, b"", Status=1)
     terminal()
     assert "gossipctl: stopped: 3 members failed. To resume:\n" in ctl("query", "x", "--batch=3")[2]
+
+
+def test_the_reason_for_a_stop_names_members_that_fit_a_line(terminal, ctl, cluster):
+    for name in "ab":
+        cluster.add(name, b"", Status=1)
+    terminal()
+    assert ctl("query", "x", "--batch=2")[2].startswith("gossipctl: stopped: a, b failed. To resume:")
