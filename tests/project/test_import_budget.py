@@ -106,10 +106,10 @@ SERF_MAY_IMPORT = {
 }
 
 
-def gossipctl(daemon, line):
+def gossipctl(daemon, line, script=SCRIPT):
     """Run gossipctl in a fresh interpreter, and return its standard output and the modules that it imported."""
     done = subprocess.run(
-        [sys.executable, "-IS", "-c", SCRIPT, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
+        [sys.executable, "-IS", "-c", script, str(ROOT), *line.split(), "--rpc-socket", daemon.path],
         capture_output=True,
         text=True,
     )
@@ -130,6 +130,13 @@ def test_gossipctl_members_imports_only_the_allowed_modules(tmp_path, format):
     with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, f"members -o {format}")
     assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT == set()
+
+
+def test_a_list_that_fits_a_terminal_adds_only_the_order_of_names(tmp_path):
+    script = SCRIPT.replace("code = ", "sys.stdout.isatty = lambda: True\ncode = ")
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
+        _, imported = gossipctl(daemon, "members", script)
+    assert imported - INTERPRETER - MEMBERS_MAY_IMPORT == {"gossipd.model", "gossipd.model.ranges"}
 
 
 def test_gossipctl_lists_a_large_cluster_without_the_package_msgpack(tmp_path):

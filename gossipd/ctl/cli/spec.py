@@ -34,6 +34,9 @@ def _output_option(*formats: str) -> Option:
     return Option("-o --output", "FORMAT", help, choices=formats)
 
 
+_TEXT_OR_JSON = _output_option(TEXT, JSON)
+_TABLE_OR_JSON = _output_option(TABLE, JSON)
+
 GLOBAL_OPTIONS = (
     Option("--rpc-socket", "PATH", "unix socket of the daemon", hint=FILES),
     Option("--rpc-addr", "HOST:PORT", "TCP address of a daemon or Serf agent; the default port is 7373"),
@@ -104,7 +107,7 @@ COMMANDS = {
                     "report CRITICAL only if N or more have failed; default 1, or never if only --warn-failed is given",
                     may_be_empty=True,
                 ),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
         ),
         Command(
@@ -135,7 +138,7 @@ COMMANDS = {
             module="services",
             arguments="[NAME]...",
             max_arguments=ANY_NUMBER,
-            options=(_output_option(TABLE, JSON),),
+            options=(_TABLE_OR_JSON,),
             hint=SERVICES,
         ),
         Command(
@@ -146,7 +149,7 @@ COMMANDS = {
             max_arguments=ANY_NUMBER,
             options=(
                 Option("--wait", "TIME", "how long to wait for clients to follow, such as 0, 30s or 2m; default 5s"),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
             hint=OWN_SERVICES,
         ),
@@ -158,7 +161,7 @@ COMMANDS = {
             max_arguments=ANY_NUMBER,
             options=(
                 Option("--wait", "TIME", "wait up to TIME, such as 30s or 2m, until they are up; default 60s"),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
             hint=OWN_SERVICES,
         ),
@@ -209,7 +212,7 @@ COMMANDS = {
             max_arguments=ANY_NUMBER,
             options=(
                 Option("--replay", "", "also deliver user events that were sent before the join", FLAG),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
         ),
         Command(
@@ -229,7 +232,7 @@ COMMANDS = {
                     "the address at which new machines can reach this one; default: its gossip address",
                     may_be_empty=True,
                 ),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
         ),
         Command(
@@ -239,13 +242,13 @@ COMMANDS = {
             arguments="LINE|-",
             min_arguments=1,
             max_arguments=ANY_NUMBER,
-            options=(_output_option(TEXT, JSON),),
+            options=(_TEXT_OR_JSON,),
         ),
         Command(
             "leave",
             "make the daemon leave the cluster permanently and stop",
             module="leave",
-            options=(_output_option(TEXT, JSON),),
+            options=(_TEXT_OR_JSON,),
         ),
         Command(
             "force-leave",
@@ -256,7 +259,7 @@ COMMANDS = {
             max_arguments=1,
             options=(
                 Option("--prune", "", "also remove the member from the member list, unless it is alive", FLAG),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
             hint=MEMBERS,
         ),
@@ -274,7 +277,7 @@ COMMANDS = {
                     hint=("5m", "1h", "1d"),
                 ),
                 Option("--dry-run", "", "show which members would be forgotten, and change nothing", FLAG),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
             hint=MEMBERS,
         ),
@@ -289,7 +292,7 @@ COMMANDS = {
                     "time to wait for responses to a new mDNS query; default 1s; 0 sends no query",
                     may_be_empty=True,
                 ),
-                _output_option(TABLE, JSON),
+                _TABLE_OR_JSON,
             ),
         ),
         Command(
@@ -304,7 +307,7 @@ COMMANDS = {
                     "line that set each one, and whether it needs a restart to take effect",
                     FLAG,
                 ),
-                _output_option(TABLE, JSON),
+                _TABLE_OR_JSON,
             ),
         ),
         Command(
@@ -326,7 +329,7 @@ COMMANDS = {
             "reload",
             "make the daemon reload its settings",
             module="reload",
-            options=(_output_option(TEXT, JSON),),
+            options=(_TEXT_OR_JSON,),
         ),
         Command(
             "event",
@@ -338,7 +341,7 @@ COMMANDS = {
             options=(
                 Option("--coalesce", "", "listeners may skip all but the latest event of this name (default)", FLAG),
                 Option("--no-coalesce", "", "listeners receive every event without delay", FLAG),
-                _output_option(TEXT, JSON),
+                _TEXT_OR_JSON,
             ),
         ),
         Command(
@@ -373,7 +376,7 @@ COMMANDS = {
             arguments="QUERY [PAYLOAD]",
             min_arguments=1,
             max_arguments=2,
-            options=(_output_option(TEXT, JSON),),
+            options=(_TEXT_OR_JSON,),
         ),
         Command(
             "reachability",
@@ -381,7 +384,7 @@ COMMANDS = {
             module="reachability",
             arguments="[NAME]",
             max_arguments=1,
-            options=(_output_option(TABLE, JSON),),
+            options=(_TABLE_OR_JSON,),
             hint=MEMBERS,
         ),
         Command(
@@ -391,7 +394,7 @@ COMMANDS = {
             arguments="NODE [NODE]",
             min_arguments=1,
             max_arguments=2,
-            options=(_output_option(TEXT, JSON),),
+            options=(_TEXT_OR_JSON,),
             hint=MEMBERS,
         ),
         Command(
@@ -403,7 +406,7 @@ COMMANDS = {
             max_arguments=2,
             options=(
                 Option("--force", "", "with rotate: continue without members that do not receive the new key", FLAG),
-                _output_option(TABLE, JSON),
+                _TABLE_OR_JSON,
             ),
         ),
         Command(
@@ -485,7 +488,7 @@ COMMANDS = {
             arguments="list | set KEY=VALUE... | unset KEY...",
             min_arguments=1,
             max_arguments=ANY_NUMBER,
-            options=(_output_option(TABLE, JSON),),
+            options=(_TABLE_OR_JSON,),
         ),
     )
 }

@@ -66,7 +66,10 @@ class Option:
     @property
     def json_choice(self) -> str:
         """The first of the choices that is a JSON format, or "" if there is none."""
-        return next((choice for choice in self.choices if choice in JSON_FORMATS), "")
+        for choice in self.choices:
+            if choice in JSON_FORMATS:
+                return choice
+        return ""
 
 
 class Command:
@@ -109,5 +112,5 @@ class Command:
         self.options = options
         self.hint = hint
         for option in options:
-            if "--output" in option.names and option.json_choice:
-                self.options += (Option("--json", "", f"the same as -o {option.json_choice}", FLAG),)
+            if option.choices and (json_choice := option.json_choice):
+                self.options += (Option("--json", "", f"the same as -o {json_choice}", FLAG),)

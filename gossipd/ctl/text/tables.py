@@ -13,14 +13,12 @@ from gossipd.ctl.text.columns import WHOLE as WHOLE
 from gossipd.ctl.text.columns import align as align
 from gossipd.ctl.text.columns import table_width as table_width
 from gossipd.ctl.text.output import DIM, colored, colors_wanted
-from gossipd.ctl.text.terminal import terminal_size
+from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
 from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
-
-PROMPT_ROWS = 1  # the rows of a screen that the shell's next prompt takes
 
 
 def table(

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 COLUMNS_DEFAULT = 80
 ROWS_DEFAULT = 24
 
+PROMPT_ROWS = 1  # the rows of a screen that the shell's next prompt takes
+
 
 def terminal_size(stream: TextIO | None = None) -> tuple[int, int] | None:
     """Return the columns and rows of `stream`, by default of standard output, or None if it is not a terminal.

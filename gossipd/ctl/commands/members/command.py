@@ -9,9 +9,9 @@ from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.text.columns import align
+from gossipd.ctl.text.columns import align, table_width
 from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, rfc3339, warn, wrap_prose
-from gossipd.ctl.text.terminal import terminal_size
+from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
 from gossipd.text import format_duration, printable
 
 WATCH_INTERVAL_S = 1.0  # how often --watch polls the daemon
@@ -144,11 +144,16 @@ def _format_output(members: list[Member], names: list[str], arguments: Arguments
 
 def _format_for_terminal(members: list[Member], arguments: Arguments, is_single: bool, width: int, height: int) -> str:
     """Format the table for a terminal of this size. A single member that was named is shown completely."""
+    from gossipd.model.ranges import name_order
+
+    members = sorted(members, key=lambda member: name_order(member.name))
     heading, rows = _table_cells(members, wide=arguments.text("output") == "wide")
     if is_single:
         from gossipd.ctl.commands.members.details import format_fields
 
         return format_fields(heading, rows[0], members[0], width)
+    if 1 + len(rows) + PROMPT_ROWS <= height and table_width(heading, rows) <= width:
+        return align(heading, rows, heading.index("STATUS"))
     from gossipd.ctl.commands.members.view import MemberView
 
     is_filtered = arguments.words or arguments.values.keys() & {"status", "name", "tag", "failed"}

@@ -1,4 +1,4 @@
-"""Lays out the list of `gossipctl members` for a terminal: the order of the rows and of the tags."""
+"""Lays out a list of members that is too wide or too tall for the terminal: the order of its rows and of the tags."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, REASON, TEXT, WHOLE, align, table_width
 from gossipd.ctl.text.output import wrap_prose
-from gossipd.ctl.text.tables import PROMPT_ROWS, count_states, is_taller_than_screen, note_on_cuts
+from gossipd.ctl.text.table_fitting import fit_table
+from gossipd.ctl.text.tables import count_states, is_taller_than_screen, note_on_cuts
+from gossipd.ctl.text.terminal import PROMPT_ROWS
+from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.ranges import name_order
 from gossipd.text import pluralize, printable
 
@@ -34,7 +37,7 @@ _ROLES = {
 
 
 class MemberView:
-    """A table of members on a terminal. `rows` has the complete cells of each member.
+    """A table of members on a terminal. `rows` has the complete cells of each member, in the order of their names.
 
     `fetch_cluster` returns all members, whatever the filters. It is called only if something must be cut.
     """
@@ -51,7 +54,7 @@ class MemberView:
         self._arguments = arguments
         self._fetch_cluster = fetch_cluster
         self._cluster: list[Member] = []
-        self._members = sorted(rows, key=lambda member: name_order(member.name))
+        self._members = list(rows)
 
     def scrolling(self, width: int) -> str:
         """Return all rows. If the first ones scroll off the screen, the latest failures come last, and then a count."""
@@ -97,8 +100,6 @@ class MemberView:
         rows = [self._rows[member] for member in members]
         if table_width(self._heading, rows) <= width:
             return align(self._heading, rows, STATUS_COLUMN), ""
-        from gossipd.ctl.text.table_fitting import fit_table
-
         self._cluster = self._cluster or self._fetch_cluster()
         first_keys = (*_incident_keys(self._cluster), *USUAL_KEYS)
         rows = [self._row_with_tags_in_order(member, first_keys) for member in members]
@@ -116,8 +117,6 @@ class MemberView:
 
 def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Member]]]:
     """Return the members that are neither failed nor suspect, and the others by incident, the oldest first."""
-    from gossipd.model.incidents import find_incidents
-
     rest = [member for member in members if member.shown_status not in TROUBLED_STATUSES]
     troubled = [member for member in members if member.shown_status in TROUBLED_STATUSES]
     incidents = find_incidents(troubled, lambda member: member.since or 0.0)
@@ -126,8 +125,6 @@ def _split_incidents(members: list[Member]) -> tuple[list[Member], list[list[Mem
 
 def _incident_keys(cluster: list[Member]) -> list[str]:
     """Return the keys of the tags that set the members of the latest incident apart, as in `gossipctl status`."""
-    from gossipd.model.incidents import NOTABLE_MEMBERS_MIN
-
     rest, incidents = _split_incidents(cluster)
     latest = next((incident for incident in reversed(incidents) if len(incident) >= NOTABLE_MEMBERS_MIN), None)
     if latest is None:

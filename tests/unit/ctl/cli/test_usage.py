@@ -7,18 +7,31 @@ import shlex
 import pytest
 
 from gossipd import __version__
+from gossipd.ctl.cli.arguments import UsageError, parse
 from gossipd.ctl.cli.spec import COMMANDS
 
 
+def test_the_version_is_printed(ctl):
+    assert ctl("--version") == (0, f"gossipctl {__version__}\n", "")
+
+
 @pytest.mark.parametrize(
-    ("backend", "line", "code", "out", "err"),
+    ("typed", "command"),
     [
-        ({}, "--version", 0, f"gossipctl {__version__}\n", ""),
+        ("tag role=web", "gossipctl tags set role=web"),
+        ("list", "gossipctl members"),
+        ("remove 'a b'", "gossipctl forget 'a b'"),
+        ("show web1", "gossipctl members web1"),
+        ("logs", "journalctl -u gossipd"),
+        ("exec uptime", "gossipctl exec --node web1 -- uptime"),
+        ("ssh web1 reboot", "gossipctl exec --node NAME -- COMMAND"),
+        ("send deploy v2", "gossipctl event deploy v2"),
     ],
 )
-def test_output_and_exit_status_of_command_lines(ctl, daemon, backend, line, code, out, err):
-    vars(daemon.backend).update(backend)
-    assert ctl(*line.split()) == (code, out, err)
+def test_a_command_from_another_tool_gets_a_suggestion(typed, command):
+    with pytest.raises(UsageError) as raised:
+        parse(shlex.split(typed))
+    assert raised.value.command == command
 
 
 DIGITS = "9" * 5000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.text.tables import count_states, is_taller_than_screen, note_on_cuts, table
+from gossipd.ctl.text.tables import count_states, fill_lines, is_taller_than_screen, note_on_cuts, table
 
 ROW = ["key", "one two three four five six seven eight nine ten eleven twelve"]
 
@@ -61,3 +61,8 @@ def test_the_heading_and_the_prompt_count_towards_the_height(terminal):
 
 def test_states_are_counted_in_order_with_unknown_ones_last():
     assert count_states("web", ["odd", "down", "up", "up"], ["up", "failed", "down"]) == "web: 2 up, 1 down, 1 odd"
+
+
+def test_items_are_aligned_below_the_first_unless_that_leaves_them_no_room():
+    lines = fill_lines(["a b", "cde", "f", "g" * 7, "h" * 8], 10, "T: ")
+    assert lines == ["T: a b cde", "   f", "   ggggggg", "hhhhhhhh"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 
 import pytest
@@ -109,3 +110,48 @@ def test_colors_are_used_only_on_terminals_that_allow_them(ctl, daemon, monkeypa
         monkeypatch.setenv(key, value)
     shown = ctl("members")[1]
     assert ("\x1b[31mfailed" in shown) == ("\x1b" in shown) == colored
+
+
+def test_a_watched_list_is_shown_again_when_it_changes_but_not_because_time_passes(ctl, daemon, monkeypatch):
+    slept = []
+
+    def sleep(seconds):
+        slept.append(seconds)
+        daemon.backend.numbers = {"isolated_s": str(10 + len(slept))}
+        daemon.backend.member_list[0].rtt_s = 0.001 * len(slept)
+        if len(slept) == 4:
+            daemon.backend.member_list.append(SUSPECT)
+            daemon.backend.members_version += 1
+        elif len(slept) == 6:
+            raise KeyboardInterrupt
+
+    daemon.backend.numbers = {"isolated_s": "0"}
+    monkeypatch.setattr("gossipd.ctl.commands.members.command.sleep", sleep)
+    monkeypatch.setattr("gossipd.ctl.commands.members.command.time", lambda: 1.8e9 + len(slept))
+    code, out, err = ctl("members", "--watch", "-o", "wide")
+    assert (code, out.count("NAME"), out.count("delta"), err.count("alpha is isolated")) == (0, 2, 1, 2)
+    assert slept == [1.0] * 6
+
+
+def test_a_watched_list_ends_only_if_the_first_poll_fails(ctl, daemon, monkeypatch):
+    def sleep(seconds):
+        if not os.path.exists(daemon.path):
+            raise KeyboardInterrupt
+        os.unlink(daemon.path)
+
+    monkeypatch.setattr("gossipd.ctl.commands.members.command.sleep", sleep)
+    code, out, _ = ctl("members", "--watch", "nobody")
+    assert (code, out) == (0, f"no member matches\n{daemon.path}: No such file or directory\n")
+    assert ctl("members", "--watch")[0] == 6
+
+
+def test_filters_have_short_forms(ctl, daemon):
+    daemon.backend.member_list.append(a_member("omega", 15, "failed"))
+    assert [ctl("members", word, "-o", "name")[1] for word in ("role=web", "--failed")] == ["alpha\n", "omega\n"]
+
+
+def test_the_last_ten_events_of_one_member_are_read_with_a_match_for_its_name(ctl, machine):
+    machine.journal({"__REALTIME_TIMESTAMP": "0", "GOSSIPD_EVENT": "member-join", "GOSSIPD_MEMBER": "beta"})
+    code, out, _ = ctl("members", "beta")
+    assert (code, out.split()[-2:]) == (0, ["member-join", "beta"])
+    assert {"GOSSIPD_MEMBER=beta", "--lines=10"} <= set(machine.calls("journalctl")[0])
