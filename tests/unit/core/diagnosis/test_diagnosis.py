@@ -491,3 +491,32 @@ def test_a_member_that_has_joined_with_the_right_key_is_not_blamed_for_its_old_o
 def test_a_program_can_add_mismatches_of_its_own():
     (trouble,) = Rig("ann").node.troubles({"10.7.7.7": (90.0, False)}, START)
     assert (trouble.cause, trouble.members, trouble.since) == ("stranger", ("10.7.7.7",), 90.0)
+
+
+@pytest.mark.parametrize("respond", ["ack", "ping", "stream"])
+def test_the_last_response_that_a_round_awaits_brings_its_next_step_forward(respond):
+    rig = Rig("ann")
+    rig.ask()
+    rig.diagnosis.advance(START, out := [])
+    ping = decode(rig.envelope.open(out[-1].data)[0][0])
+    assert rig.diagnosis.next_deadline() == START + 0.02 and not rig.diagnosis.on_ack(Ack(ping.seq + 1), START)
+    if respond == "ack":
+        assert rig.diagnosis.on_ack(Ack(ping.seq), START)
+    else:
+        rig.tester.on_ack(Ack(ping.seq), START)
+        observe = rig.diagnosis.on_ping if respond == "ping" else rig.diagnosis.on_stream
+        observe(Ping(1, "me", source_node="ann"), ANN, START)
+    assert rig.diagnosis.next_deadline() == START
+
+
+def test_a_connection_in_return_has_two_seconds():
+    ping = Ping(1, "me", source_node="ann", check=encode_request(Request(call_back=True)))
+    _, (exchange,) = Rig("ann").node.receive_stream(ping, ELSEWHERE, START)
+    back = decode(exchange.request)
+    assert (exchange.to, exchange.deadline, back.node, back.source_node) == (ANN, START + 2, "ann", "me")
+
+
+def test_names_of_nodes_that_are_no_longer_members_are_ignored():
+    rig = Rig("ann")
+    rig.history.add("gone", ProbeResult.LATE, START)
+    assert targets(rig) == ["ann"]

@@ -76,3 +76,10 @@ def test_a_summary_appears_only_beyond_the_limit():
     assert len(troubles_of_many(TROUBLES_MAX)) == TROUBLES_MAX == 32
     summary = troubles_of_many(TROUBLES_MAX + 1)[-1]
     assert summary.reason == "further services have no instance that is up: out6, out7, out8 and 1 more"
+
+
+def test_a_trouble_and_a_summary_date_from_their_earliest_instance():
+    tags = [{f"service:s{n:02}": DOWN} for n in range(40) for _ in range(2)]
+    members = [build_member(str(n), bytes([10, 1, 0, n]), one) for n, one in enumerate(tags)]
+    found = service_troubles(catalog_of(*members), "m1", {}, lambda one: float(one.member.name), sees_cluster=True)
+    assert [trouble.since for trouble in found] == [2.0 * n for n in range(30)]

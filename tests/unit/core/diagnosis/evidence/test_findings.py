@@ -387,3 +387,19 @@ def test_a_pair_is_left_out_for_a_minute_after_this_node_has_had_a_finding_about
     assert bench.findings.between_others(START) == []
     bench.findings.refresh(START + 60)
     assert len(bench.findings.between_others(START)) == 1
+
+
+def test_a_failed_member_has_had_its_trouble_since_its_test_first_failed():
+    bench = Bench()
+    bench.fail("ann")
+    bench.find("ann", cause="udp there", since=START - 9)
+    assert bench.only().result.since == START - 9
+
+
+def test_a_member_whose_address_leads_back_is_elsewhere_only_if_it_sends_from_another_host():
+    bench = Bench()
+    bench.signs.note_echo(ANN, START)
+    bench.fail("ann")
+    assert bench.current() == {}
+    bench.signs.note_sender("ann", ANN, START - 1)
+    assert bench.current() == {}

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from gossipd.core.diagnosis.paths.loss import REPAIRED_AFTER, evidence_of_acks, summarize
+from gossipd.core.diagnosis.paths.loss import FAILS_AT, REPAIRED_AFTER, evidence_of_acks, summarize
 from gossipd.core.diagnosis.paths.path import Trial
 
 
@@ -39,3 +39,20 @@ def test_a_failure_lasts_until_enough_acks_in_a_row():
 def test_acks_behind_a_ping_that_may_still_be_answered_do_not_count():
     loss = summarize(pings("..x" + "." * 50), 0.0, lost_by=1.0)
     assert loss.fresh_sent == 2 and evidence_of_acks(3) < loss.fresh_evidence <= evidence_of_acks(2)
+
+
+def test_a_run_of_lost_pings_counts_as_two():
+    one, two, three = (summarize(pings("x" * count), 0.0, inf).evidence for count in (1, 2, 3))
+    assert two == three == 2 * one > 0
+
+
+def test_a_failure_outlasts_a_drop_of_the_evidence():
+    loss = summarize(pings("x." * 10 + "." * 20), 0.0, inf)
+    assert loss.has_failed and loss.evidence < FAILS_AT
+
+
+@pytest.mark.parametrize("pattern", ["...", "x." * 20 + "." * REPAIRED_AFTER])
+def test_a_new_stretch_begins_when_the_old_one_has_ended_and_the_current_run_is_counted_apart(pattern):
+    end = float(len(pattern))
+    loss = summarize(pings(pattern + "x.x"), since=end + 1, lost_by=end + 2)
+    assert (loss.since, loss.sent, loss.lost, loss.fresh_sent, loss.fresh_lost) == (end, 3, 2, 2, 1)

@@ -316,3 +316,80 @@ def test_equal_troubles_of_several_members_are_combined_and_get_local_advice():
     reported = [Trouble(TroubleCause.HANDLER, (name,), at, "it fails") for name, at in (("bea", 5.0), ("ann", 7.0))]
     (trouble,) = troubles(reported=reported)
     assert (trouble.members, trouble.since) == (("ann", "bea"), 5.0) and trouble.advice.startswith("on ann, run: ")
+
+
+def starts(**evidence: Any) -> list[tuple[str, float]]:
+    return [(trouble.cause, trouble.since) for trouble in troubles(**evidence)]
+
+
+@pytest.mark.parametrize(
+    ("evidence", "expected"),
+    [
+        ({"stalls": [NOW - 30, NOW - 10]}, [("own overload", NOW - 30)]),
+        ({"stalls": [NOW - 30, NOW - 10], "stall_s": 5.0}, [("own overload", NOW - 10)]),
+        ({"stalls": [NOW - 10], "stall_s": 4.9}, []),
+        ({"stalls": [NOW - STALL_WINDOW_S], "stall_s": 5.0}, []),
+        ({"outages": {"ann": [970.0, 980.0, 990.0]}}, [("flapping", 970.0)]),
+        ({"outages": {"me": [970.0, 980.0, 990.0]}}, [("flapping", 970.0)]),
+        ({"outages": {"ann": [700.0, 980.0, 990.0]}}, []),
+        ({"outages": {"ann": [700.1, 980.0, 990.0]}}, [("flapping", 700.1)]),
+        ({"outages": {"ann": [960.0, 965.0, 970.1]}}, [("flapping", 960.0)]),
+        ({"outages": {"ann": [870.0, 880.0, 920.0]}}, []),
+        ({"outages": {"ann": [870.0, 880.0, 920.1]}}, [("flapping", 870.0)]),
+        ({"outages": {"me": [970.0, 980.0, 990.0]}, **uncontrolled("tcp", "tcp")}, [("tcp", 950.0)]),
+        ({"isolated_since": 990.0}, [("isolated", 990.0)]),
+        ({"missing": {"cal": 1.0}, "up": []}, [("isolated", NOW)]),
+        ({"key_mismatches": {HOSTS["cal"]: 840.1}, "failed": [member("cal", SILENT)]}, [("key", 840.1)]),
+        ({"key_mismatches": {OTHER_HOST: 990.0}, "up": []}, [("own key", 990.0)]),
+        ({"up": ["eve"], "failed": [member("dora", SILENT)]}, [("renamed", 900.0)]),
+    ],
+)
+def test_a_trouble_dates_from_its_first_evidence_and_ends_when_that_is_old(evidence, expected):
+    assert starts(**evidence) == expected
+
+
+FLAPS = {"outages": {"ann": [970.0, 980.0, 990.0]}}
+CLONE = {"name_conflicts": {OTHER_HOST: ("ann", 990.0)}}
+NEWCOMER = {"newcomers": [finding("dan", "unreachable")]}
+
+
+@pytest.mark.parametrize(
+    ("evidence", "expected"),
+    [
+        # Silence is isolation unless a member has shown a reason of its own.
+        ({"isolated_since": 990.0, "findings": [finding("ann", "down")]}, [("isolated", "")]),
+        ({"isolated_since": 990.0, "findings": [finding("ann", "unknown")]}, [("isolated", "")]),
+        ({"isolated_since": 990.0, "findings": [finding("ann", "crash")]}, [("crash", "ann")]),
+        (
+            {"missing": {"cal": 1.0}, "up": [], "findings": [finding("ann", "crash")]},
+            [("missing", "cal"), ("crash", "ann")],
+        ),
+        # Each member has one trouble about its path.
+        (CLONE | {"findings": [finding("ann", "tcp", "tcp")]}, [("name", "ann")]),
+        (CLONE | {"findings": [finding("ann", "down")]}, [("name", "ann"), ("down", "ann")]),
+        (FLAPS | {"findings": [finding("ann", "tcp", "tcp")]}, [("tcp", "ann")]),
+        (FLAPS | {"findings": [finding("ann", "down")]}, [("flapping", "ann")]),
+        (FLAPS | {"up": ["bea"], "failed": [member("ann", SILENT)]}, [("flapping", "ann")]),
+        # A newcomer is neither a stranger nor merely missing.
+        (NEWCOMER | {"key_mismatches": {HOSTS["dan"]: 990.0}}, [("unreachable", "dan")]),
+        (NEWCOMER | {"missing": {"dan": 1.0}, "missing_with_life": {"dan"}}, [("unreachable", "dan")]),
+        # Only a trouble of this machine makes it unnecessary to say that it is starting.
+        ({"is_confirmed": False, "failed": [member("cal", SILENT)]}, [("down", "cal"), ("starting", "")]),
+        ({"stalls": [NOW, NOW], "isolated_since": 990.0}, [("own overload", ""), ("isolated", "")]),
+        # A member's own report adds nothing to what this node has seen.
+        (FLAPS | {"reported": [Trouble(TroubleCause.FLAPPING, ("ann",), 1.0, "restarts")]}, [("flapping", "ann")]),
+    ],
+)
+def test_the_most_telling_evidence_takes_precedence(evidence, expected):
+    assert causes(**evidence) == expected
+
+
+def test_with_a_single_member_either_end_may_be_down():
+    assert troubles(isolated_since=990.0)[0].reason == "no member responds: either ann or the network is down"
+    assert troubles(up=["ann", "bea"], isolated_since=990.0)[0].reason == "no member responds"
+
+
+def test_the_reason_agrees_with_the_number_of_members():
+    (one,), (two,) = troubles(missing={"cal": 1.0}), troubles(missing={"cal": 1.0, "dan": 1.0})
+    assert (one.reason, two.reason) == ("failed long ago and has not returned", "failed long ago and have not returned")
+    assert one.plural_reason == two.reason and two.advice_member == "cal"
