@@ -167,7 +167,7 @@ NO_CONTROL = "no other member could be compared, so the fault may also be on thi
 _START = advise(
     "on {name}, run:",
     command("journalctl -eu gossipd; systemctl start gossipd"),
-    "if it is running, a firewall rejects port {port}",
+    "if it runs, a firewall rejects port {port}",
 )
 _CHECK_LOAD = advise("on {name}, run:", command("uptime; systemctl status gossipd"))
 _OPEN_OUTGOING_UDP = advise("allow outgoing UDP to port {port} in the firewall of this machine")

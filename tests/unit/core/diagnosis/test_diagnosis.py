@@ -149,7 +149,7 @@ def test_a_node_that_is_behind_says_so_at_once():
         (lambda rig: setattr(rig.config, "background_checks", False), False),
         (lambda rig: setattr(rig.node.serf.roster, "leaving", True), False),
         (lambda rig: setattr(rig.history, "late_timers", 1), False),
-        (lambda rig: (rig.ask(), rig.diagnosis.advance(rig.now, [])), False),
+        (lambda rig: rig.ask(), False),
     ],
     ids=["usual", "turned off", "leaving", "late", "round"],
 )
@@ -157,7 +157,9 @@ def test_background_tests_pause_when_they_could_do_harm(change, is_tested):
     rig = Rig("ann")
     rig.end_probe("ann", ProbeResult.RELAYED)
     change(rig)
-    rig.now += 5
+    rig.run_until(START)
+    rig.trials.clear()
+    rig.now += 1
     rig.tick()
     assert bool(rig.trials) == is_tested
 
@@ -361,7 +363,9 @@ def test_a_claim_to_a_name_counts_once_its_host_shows_life_and_until_the_member_
     rig.memberlist.states.on_alive(alive("ann", 5, addr=pack_ip(ELSEWHERE[0])), None, START, [])
     assert rig.troubles() == []
     rig.signs.note_packet(ELSEWHERE, START)
+    rig.member("ann").since = START
     assert rig.troubles() == ["name ann"]
+    rig.member("ann").since = 0.0
     assert (report_for(rig, "ann").namesake_host, report_for(rig, "bea").namesake_host) == (ELSEWHERE[0], "")
     rig.member("ann").move(pack_ip(ELSEWHERE[0]), 7946)
     assert report_for(rig, "ann").namesake_host == ELSEWHERE[0]
@@ -520,3 +524,19 @@ def test_names_of_nodes_that_are_no_longer_members_are_ignored():
     rig = Rig("ann")
     rig.history.add("gone", ProbeResult.LATE, START)
     assert targets(rig) == ["ann"]
+
+
+@pytest.mark.parametrize("members", [["ann"], []])
+def test_a_node_that_is_confirmed_or_alone_works_only_on_every_tenth_tick(members):
+    rig, worked = Rig(*members), []
+    rig.diagnosis._background.advance = lambda now, out: None
+    rig.hints.expire = lambda now: worked.append(now - START)
+    rig.tick_for(21)
+    assert worked == [0, 10, 20]
+
+
+def test_a_new_node_stops_asking_for_pings_once_one_has_arrived():
+    rig = Rig()
+    rig.add("ann")
+    rig.tick_for(3)
+    assert set(rig.sent("ann", "request")) == {0.0}

@@ -403,3 +403,17 @@ def test_a_member_whose_address_leads_back_is_elsewhere_only_if_it_sends_from_an
     assert bench.current() == {}
     bench.signs.note_sender("ann", ANN, START - 1)
     assert bench.current() == {}
+
+
+def test_a_finding_that_has_expired_is_not_reported_even_before_it_is_dropped():
+    bench = Bench()
+    bench.find("ann", "tcp", "tcp")
+    bench.now += 99
+    assert bench.current() == {}
+
+
+def test_a_refused_node_that_has_since_joined_is_no_newcomer():
+    bench = Bench()
+    bench.refuse(ANN, "ann")
+    bench.hear("ann", ANN)
+    assert bench.newcomers() == {}

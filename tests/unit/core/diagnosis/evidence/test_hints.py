@@ -110,3 +110,10 @@ def test_one_hint_is_always_sent_and_further_ones_only_up_to_a_size():
     hints = Rig("ann").hints
     hints.replace_troubles("ann", [Hint("", cause, "x" * 150) for cause in TroubleCause], 100.0)
     assert (len(shown(hints)), len(decode_hints(hints.encode_sample(100.0)))) == (3, 2)
+
+
+def test_a_trouble_that_its_member_states_again_keeps_its_start():
+    hints = Rig("ann").hints
+    hints.replace_troubles("ann", [FULL], 100.0)
+    hints.replace_troubles("ann", [FULL], 110.0)
+    assert hints.troubles_of_others()[0].since == 80.0

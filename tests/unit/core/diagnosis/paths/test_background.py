@@ -8,6 +8,7 @@ import pytest
 
 from gossipd.core.diagnosis.paths.background import BackgroundTests
 from gossipd.core.diagnosis.paths.messages import Hint, PathReport
+from gossipd.core.diagnosis.paths.path import Trial
 from gossipd.model.troubles import TroubleCause
 from tests.unit.core.diagnosis.rig import OWN, REFUSED, START, Rig
 
@@ -127,7 +128,9 @@ def test_a_silent_member_is_tried_by_other_routes_after_three_pings_and_then_rar
     bench = started({"udp": False, "rtt_s": 0.001})
     bench.tick_for(9)
     assert bench.background.silent_members() == []
-    bench.tick_for(4)
+    bench.tick_for(1)
+    assert bench.background.silent_members() == ["a"]
+    bench.tick_for(3)
     assert bench.background.silent_members() == ["a"] and bench.deadline == START + 14
     assert bench.kinds("a") == ["padded", "ping", "ping", "ping", "connect", "relay", "ping"]
     bench.tick_for(50)
@@ -198,6 +201,7 @@ def test_the_runs_are_limited_in_number_and_share_a_budget_in_turn():
     assert len(bench.tested()) == 8 and len(bench.trials) == 12  # These cost the whole burst of 24 packets.
     bench.tick_for(13)
     assert len(bench.trials) == 12 + 12
+    assert len(bench.tested()) == 8
     assert {len(bench.sent(name, "ping")) for name in bench.tested()} == {2, 3}
 
 
@@ -225,3 +229,51 @@ def test_requests_for_a_ping_go_to_a_watched_member_within_the_budget():
     assert bench.trials == [(START, "c", "request")] * 6
     Bench("").background.request_ping(START, out := [])
     assert out == []
+
+
+@pytest.mark.parametrize(
+    ("lost", "tried_by", "tries_routes"),
+    [(2, "", False), (4, "", True), (4, "relayed", False), (4, "connections", False), (15, "relayed", True)],
+)
+def test_other_routes_are_tried_once_in_a_run_and_again_after_every_twelve_lost_pings(lost, tried_by, tries_routes):
+    bench = Bench()
+    bench.lose_probe("b", 3)
+    path = bench.path("b")
+    for number in range(lost):
+        path.pings.add(Trial(float(number)))
+    if tried_by:
+        getattr(path, tried_by).add(Trial(START, START, REFUSED))
+    bench.tick()
+    assert bench.kinds("b") == (["connect", "relay", "ping"] if tries_routes else ["ping"])
+
+
+def test_a_cheap_trial_does_not_overtake_one_that_waits_for_the_budget():
+    bench = Bench()
+    for _ in range(5):
+        bench.background.request_ping(START, [])
+    for name in "bd":
+        bench.lose_probe(name, 3)
+    for number in range(3):
+        bench.path("b").pings.add(Trial(float(number)))
+    bench.tick_for(6)
+    assert bench.trials == []
+    bench.tick_for(2)
+    assert (bench.sent("b", "connect"), bench.sent("d")) == ([6], [7])
+
+
+def test_a_member_that_is_being_tested_keeps_its_tests_when_it_becomes_a_control():
+    bench = started({"large": False})
+    bench.tick_for(35)
+    bench.lose_probe("e")
+    bench.tick_for(3)
+    assert bench.background.awaits_control("g")
+    bench.tick_for(300)
+    assert "connect" in bench.kinds("e") and len(bench.sent("e", "ping")) > 64
+
+
+def test_a_finding_of_another_test_calls_for_controls_again():
+    bench = Bench()
+    bench.find("a", "tcp", "tcp")
+    bench.peers["a"].vanish()
+    bench.tick_for(80)
+    assert bench.path("a").finding.test == "ping" and bench.tested() == ["a", "e", "g"]

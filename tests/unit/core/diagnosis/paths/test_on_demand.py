@@ -208,3 +208,12 @@ def test_a_round_starts_again_once_if_this_process_has_stalled(stalls, ends_s):
         rig.apply(out)
     rig.run_until(START + 9, lambda: id in rig.replies)
     assert rig.now - START == pytest.approx(ends_s, abs=0.021) and (rig.path("ann") is path) == (ends_s < 2)
+
+
+def test_responses_from_an_earlier_round_do_not_show_that_a_member_keeps_up():
+    rig = cluster()
+    rig.round()
+    rig.peers["ann"].vanish()
+    rig.trials.clear()
+    rig.round()
+    assert len(rig.sent("ann", "ping")) == 15

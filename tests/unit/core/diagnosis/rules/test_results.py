@@ -9,7 +9,7 @@ import pytest
 from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign
 from gossipd.core.diagnosis.paths.messages import PathReport
 from gossipd.core.diagnosis.paths.path import Outcome, Path, Symptom, Test, Trial
-from gossipd.core.diagnosis.rules.results import Judge, describe
+from gossipd.core.diagnosis.rules.results import Judge, describe, explain_running
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.reasons import DECRYPT_FAILED, OTHER_CLUSTER, WRONG_LABEL
@@ -129,6 +129,7 @@ def rejected(reason):
         (SILENT | signed(12, HOST, DECRYPT_FAILED) | {"relayed": []}, "key"),
         (SILENT | signed(11, HOST, DECRYPT_FAILED), "down"),
         (SILENT | signed(12, HOST, WRONG_LABEL), "rejected"),
+        (SILENT | signed(11.5, HOST), "unreachable"),
         # A member that responds by another route must lose more pings, and twice as many on a lossy path.
         (BLOCKED, "udp here"),
         (BLOCKED | {"pings": lost(*range(10, 23))}, OPEN),
@@ -138,6 +139,7 @@ def rejected(reason):
         (BLOCKED | {"connections": acked(22, rtt_s=1)}, "udp here"),
         (BLOCKED | {"connections": acked(23)}, OPEN),
         (BLOCKED | {"connections": broken(TIMEOUT, 11), "relayed": acked(11)}, "unreachable"),
+        (BLOCKED | {"connections": [], "tcp_pings": False, "relayed": acked(11)}, "unreachable"),
         (SILENT | {"relayed": acked(11)}, OPEN),
         # The direction in which UDP is lost.
         (BLOCKED | {"refused_at": 11}, "udp there"),
@@ -393,3 +395,7 @@ def test_whether_the_member_lists_and_reaches_this_node(test, observed, expected
 def test_a_result_dates_from_the_first_failed_trial_and_can_follow_several_names(test, observed, since, plural):
     result = judged(test, pings=RUNNING, **observed)
     assert (result.since, result.observed.for_several) == (since, plural)
+
+
+def test_a_running_member_whose_messages_are_rejected_is_blamed_for_that():
+    assert explain_running((HOST, 7946), Sign(1.0, "10.7.7.7", DECRYPT_FAILED)).cause == "key"
