@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.ctl.text.columns import GAP, KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE, align
 from gossipd.ctl.text.cutting import cut_end, cut_middle, cut_start, ellipsis
 from gossipd.ctl.text.short_names import shorten_names
-from gossipd.ctl.text.columns import GAP, KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE, align
 from gossipd.text import display_width
 
 TYPE_CHECKING = False
