@@ -199,9 +199,9 @@ class HandlerFaults:
 
     def _check(self) -> None:
         """Update the faults of the handler service, of handlers that cannot run, and of the queues."""
-        if self._records and (error := self._launcher.unavailable_reason()):
+        if self._records and (advice := self._launcher.unavailable_reason()):
             fault = Fault(
-                TroubleCause.HANDLER, "no handler can run, because the handler service is unreachable", advise(error)
+                TroubleCause.HANDLER, "no handler can run, because the handler service is unreachable", advice
             )
             self._faults.report(self, fault, after_s=SERVICE_GRACE_S)
         else:

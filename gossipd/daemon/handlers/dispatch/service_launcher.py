@@ -41,6 +41,7 @@ from gossipd.daemon.handlers.service.protocol import (
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, missing_signature
 from gossipd.daemon.health.faults import shortage_fault
 from gossipd.daemon.tasks import open_tasks
+from gossipd.model.advice import Advice, advice_text, advise, command
 
 # Sending a request may take this long, because systemd may have to start the service first.
 SEND_TIMEOUT_S = 30.0
@@ -55,10 +56,10 @@ RETRY_S = 2.0
 # While the service cannot verify signatures, it is asked at this interval whether that has been fixed.
 PROBLEMS_RETRY_S = 60.0
 
-_START_ADVICE = "run: systemctl start gossipd-handlers.socket"
-_LOG_ADVICE = "For its log, run: journalctl -u gossipd-handlers"
-CONNECTION_LOST = f"gossipd-handlers.service did not start, or exited before it replied. {_LOG_ADVICE}"
-NO_REPLY = f"gossipd-handlers.service did not reply in time. {_LOG_ADVICE}"
+_START_ADVICE = advise("run:", command("systemctl start gossipd-handlers.socket"))
+_LOG_ADVICE = advise("for its log, run:", command("journalctl -u gossipd-handlers"))
+CONNECTION_LOST = advise("gossipd-handlers.service did not start, or exited before it replied", *_LOG_ADVICE)
+NO_REPLY = advise("gossipd-handlers.service did not reply in time", *_LOG_ADVICE)
 
 
 class ServiceLauncher(Launcher):
@@ -70,7 +71,7 @@ class ServiceLauncher(Launcher):
         """The service listens on `socket_path`. Scripts receive `rpc_address`, so that they can run gossipctl."""
         self._socket_path = socket_path
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
-        self._last_failure = ""  # This is why the service was unreachable, until it has replied again.
+        self._last_failure: Advice = ()  # This is why the service was unreachable, until it has replied again.
         self._failed = trio.Event()
         self._problems: dict[str, str] = {}  # This is why the service cannot verify signatures, by file of signers.
 
@@ -81,10 +82,10 @@ class ServiceLauncher(Launcher):
         if problem := self._problems.get(handler.signers):
             raise HandlerError(problem)
 
-    def unavailable_reason(self) -> str:
+    def unavailable_reason(self) -> Advice:
         """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
         if not os.path.exists(self._socket_path):
-            return f"{self._socket_path} does not exist; {_START_ADVICE}"
+            return advise(f"{self._socket_path} does not exist", *_START_ADVICE)
         return self._last_failure
 
     async def watch_availability(self) -> None:
@@ -116,7 +117,7 @@ class ServiceLauncher(Launcher):
                     reply = await receive_message(stream, REPLY_BYTES_MAX)
                 if not reply:
                     raise ServiceUnreachable(CONNECTION_LOST)
-                self._last_failure = ""
+                self._last_failure = ()
                 return reply
             raise ServiceUnreachable(NO_REPLY)
 
@@ -126,7 +127,7 @@ class ServiceLauncher(Launcher):
         try:
             yield
         except ServiceUnreachable as error:
-            self._last_failure = str(error)
+            self._last_failure = error.explanation
             self._failed.set()
             raise
 
@@ -220,8 +221,10 @@ class ServiceLauncher(Launcher):
         try:
             stream = await trio.open_unix_socket(self._socket_path)
         except OSError as error:
-            kind = HandlerError if shortage_fault(error) else ServiceUnreachable
-            raise kind(f"cannot connect to {self._socket_path}: {error.strerror}; {_START_ADVICE}") from None
+            explanation = advise(f"cannot connect to {self._socket_path}: {error.strerror}", *_START_ADVICE)
+            if shortage_fault(error):
+                raise HandlerError(advice_text(explanation)) from None
+            raise ServiceUnreachable(explanation) from None
         try:
             with trio.fail_after(SEND_TIMEOUT_S):
                 await stream.send_all(data)

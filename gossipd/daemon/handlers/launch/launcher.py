@@ -10,6 +10,7 @@ from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import Claim
+from gossipd.model.advice import Advice, advice_text
 
 Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
 """A function `finish(timeout_s, on_near_timeout)` that waits for a started script and returns its result.
@@ -24,6 +25,10 @@ ReportResult = Callable[[bytes, ProcessResult | None], None]
 class ServiceUnreachable(HandlerError):
     """The handler service did not take a request, or did not reply to it."""
 
+    def __init__(self, explanation: Advice) -> None:
+        super().__init__(advice_text(explanation))
+        self.explanation = explanation
+
 
 class Launcher(Protocol):
     """Starts scripts. `LocalLauncher` and `ServiceLauncher` are the two implementations."""
@@ -37,8 +42,8 @@ class Launcher(Protocol):
         A problem with `signers` may be known only after `accept_settings`.
         """
 
-    def unavailable_reason(self) -> str:
-        """Return why this launcher cannot start any script at present, with advice, or "" if nothing indicates that."""
+    def unavailable_reason(self) -> Advice:
+        """Return why this launcher cannot start any script at present, with advice, or () if nothing indicates that."""
 
     async def watch_availability(self) -> None:
         """Keep `unavailable_reason` current while no script runs, until cancelled. Return if that needs no work."""

@@ -16,6 +16,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTE
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
+from gossipd.model.advice import Advice
 
 
 class SignatureVerifier(Protocol):
@@ -63,9 +64,9 @@ class LocalLauncher(Launcher):
                 except Refused as refusal:
                     raise HandlerError(refusal.reason) from None
 
-    def unavailable_reason(self) -> str:
-        """Return "", because this launcher depends on no other program."""
-        return ""
+    def unavailable_reason(self) -> Advice:
+        """Return (), because this launcher depends on no other program."""
+        return ()
 
     async def watch_availability(self) -> None:
         """Do nothing, because this launcher is always available."""

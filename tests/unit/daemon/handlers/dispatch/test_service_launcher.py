@@ -11,6 +11,7 @@ from gossipd.daemon.handlers.dispatch.service_launcher import CONNECTION_LOST, N
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
+from gossipd.model.advice import advice_text
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import table
 
@@ -55,7 +56,8 @@ def serve(monkeypatch: pytest.MonkeyPatch, replies: dict[tuple[str, bytes], byte
 
 
 @pytest.mark.parametrize(
-    ("replies", "error", "seconds"), [({(protocol.ACCEPT, b""): b""}, CONNECTION_LOST, 0), ({}, NO_REPLY, 10)]
+    ("replies", "error", "seconds"),
+    [({(protocol.ACCEPT, b""): b""}, advice_text(CONNECTION_LOST), 0), ({}, advice_text(NO_REPLY), 10)],
 )
 @in_virtual_time
 async def test_settings_that_the_service_does_not_confirm_are_an_error(monkeypatch, replies, error, seconds):
@@ -74,7 +76,7 @@ async def test_each_resumed_query_is_reported_as_running_then_as_ended_and_is_th
     }
     connections, reports = serve(monkeypatch, replies), {b"a": [], b"b": []}
     await ServiceLauncher("", "").resume_queries(lambda token, result: reports[token].append(result), Guard())
-    assert reports == {b"a": [None, RESULT], b"b": [None, not_run(CONNECTION_LOST)]}
+    assert reports == {b"a": [None, RESULT], b"b": [None, not_run(advice_text(CONNECTION_LOST))]}
     assert {connection.key for connection in connections} == {*replies, *((protocol.REPORTED, t) for t in reports)}
     assert not any(connection.is_open for connection in connections)
 

@@ -49,6 +49,7 @@ from gossipd.daemon.handlers.service.protocol import (
 )
 from gossipd.daemon.handlers.service.server import HandlerService
 from gossipd.errors import ConfigError
+from gossipd.model.advice import advice_text
 from tests.support.paths import ROOT
 from tests.support.require import need
 from tests.support.virtual import in_real_time, in_virtual_time, until
@@ -275,7 +276,7 @@ async def test_a_service_that_ends_during_a_run_is_logged_and_the_next_event_run
                 await lines(out, 1)
                 await dispatcher.close()
     assert logged(caplog) == [
-        f"handler failed script={abbreviate(script)!r} event=user:x ltime=1 error={CONNECTION_LOST!r}"
+        f"handler failed script={abbreviate(script)!r} event=user:x ltime=1 error={advice_text(CONNECTION_LOST)!r}"
     ]
     assert engine.counters == {"handler runs": 2, "handler failures": 1}
 
@@ -319,7 +320,7 @@ async def test_the_connection_is_closed_if_a_request_cannot_be_sent_in_full(monk
 
     monkeypatch.setattr(trio, "open_unix_socket", connect)
     with ours, theirs:
-        with trio.move_on_after(1) if cancelled else pytest.raises(HandlerError, match=NO_REPLY):
+        with trio.move_on_after(1) if cancelled else pytest.raises(HandlerError, match=advice_text(NO_REPLY)):
             await ServiceLauncher("sock", "").start(Handler(ANY, "true"), {}, bytes(1_000_000))
         assert trio.current_time() == (1 if cancelled else SEND_TIMEOUT_S)
         assert ours.fileno() == -1
