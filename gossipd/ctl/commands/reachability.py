@@ -12,11 +12,12 @@ from gossipd.ctl.commands.status.document import trouble_json
 from gossipd.ctl.commands.status.screen import Room, troubles_text
 from gossipd.ctl.connection import TIMEOUT_S, connect
 from gossipd.ctl.member_names import require_member
+from gossipd.ctl.text.columns import KEEP, NAMES, align
 from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import INDENT, CommandFailed, Exit, elapsed_ms, fit_prose, show, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.short_names import shorten_names
-from gossipd.ctl.text.tables import KEEP, NAMES, align, table
+from gossipd.ctl.text.tables import table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.advice import advise, command

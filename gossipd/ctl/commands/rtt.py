@@ -7,8 +7,8 @@ from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show
-from gossipd.ctl.text.tables import fill_lines
 from gossipd.ctl.text.terminal import terminal_size
+from gossipd.ctl.text.wrapping import fill_lines
 from gossipd.text import printable
 
 

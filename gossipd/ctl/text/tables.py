@@ -3,15 +3,7 @@
 from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.text.columns import GAP as GAP
-from gossipd.ctl.text.columns import KEEP as KEEP
-from gossipd.ctl.text.columns import MINOR as MINOR
-from gossipd.ctl.text.columns import NAMES as NAMES
-from gossipd.ctl.text.columns import PATH as PATH
-from gossipd.ctl.text.columns import TEXT as TEXT
-from gossipd.ctl.text.columns import WHOLE as WHOLE
-from gossipd.ctl.text.columns import align as align
-from gossipd.ctl.text.columns import table_width as table_width
+from gossipd.ctl.text.columns import KEEP, TEXT, align, table_width
 from gossipd.ctl.text.output import DIM, colored, colors_wanted
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
 from gossipd.text import display_width
@@ -64,17 +56,6 @@ def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: 
     else:
         lines = wrap(f"{losses}; to see all, add '| cat' to the command", width)
     return "".join(f"{colored(line, DIM) if colors_wanted() else line}\n" for line in lines)
-
-
-def fill_lines(items: list[str], width: int, first: str, separator: str = " ") -> list[str]:
-    """Fill lines with whole items, after `first` and aligned below it. The terminal wraps an item that is too long."""
-    lines = [first + items[0]]
-    for item in items[1:]:
-        if display_width(lines[-1] + separator + item) <= width:
-            lines[-1] += separator + item
-        else:
-            lines.append(" " * (len(first) if len(first) + display_width(item) <= width else 0) + item)
-    return lines
 
 
 def is_taller_than_screen(rows: int) -> bool:

@@ -42,6 +42,17 @@ def _command_indent(command: str, columns: int, indent: str) -> str:
     return "" if display_width(command) <= columns < display_width(indent + command) else indent
 
 
+def fill_lines(items: list[str], width: int, first: str, separator: str = " ") -> list[str]:
+    """Fill lines with whole items, after `first` and aligned below it. The terminal wraps an item that is too long."""
+    lines = [first + items[0]]
+    for item in items[1:]:
+        if display_width(lines[-1] + separator + item) <= width:
+            lines[-1] += separator + item
+        else:
+            lines.append(" " * (len(first) if len(first) + display_width(item) <= width else 0) + item)
+    return lines
+
+
 def rows_needed(lines: list[str], columns: int) -> int:
     """Return how many rows of a terminal the printable `lines` occupy, including those that it wraps."""
     return sum(max(-(-display_width(line) // columns), 1) for line in lines)

@@ -18,8 +18,9 @@ from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
 from gossipd.ctl.text.reasons import gist_of
-from gossipd.ctl.text.tables import fill_lines, note_on_cuts
+from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
+from gossipd.ctl.text.wrapping import fill_lines
 from gossipd.text import printable
 
 TYPE_CHECKING = False

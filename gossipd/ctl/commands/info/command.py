@@ -8,8 +8,9 @@ from gossipd.client.blocking import SettingInfo
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
+from gossipd.ctl.text.columns import KEEP, PATH, TEXT, table_width
 from gossipd.ctl.text.output import Exit, show, wrap_prose
-from gossipd.ctl.text.tables import KEEP, PATH, TEXT, table, table_width
+from gossipd.ctl.text.tables import table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import printable
 

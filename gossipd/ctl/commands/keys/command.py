@@ -10,10 +10,11 @@ from gossipd.config.fingerprint import FINGERPRINT_DIGITS, fingerprint_of_text
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.keys.key_text import KEY_BYTES, encode_key, read_key
 from gossipd.ctl.connection import connect
+from gossipd.ctl.text.columns import KEEP, WHOLE, table_width
 from gossipd.ctl.text.names import names_by_reason, names_in_lines
 from gossipd.ctl.text.output import INDENT, CommandFailed, Exit, show, warn, wrap_prose
 from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.tables import KEEP, WHOLE, is_taller_than_screen, table, table_width
+from gossipd.ctl.text.tables import is_taller_than_screen, table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.text import pluralize, printable
 

@@ -11,9 +11,8 @@ from gossipd.ctl.connection import is_local_daemon
 from gossipd.ctl.journal import change_line, daemon_match, read_events
 from gossipd.ctl.text.columns import GAP, align, table_width
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, fit_prose
-from gossipd.ctl.text.tables import fill_lines
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.ctl.text.wrapping import wrap
+from gossipd.ctl.text.wrapping import fill_lines, wrap
 from gossipd.text import display_width, format_duration, printable
 
 RECENT_CHANGES_MAX = 10  # how many of the member's events are read from the journal

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.text.tables import count_states, fill_lines, is_taller_than_screen, note_on_cuts, table
+from gossipd.ctl.text.tables import count_states, is_taller_than_screen, note_on_cuts, table
+from gossipd.ctl.text.wrapping import fill_lines
 
 ROW = ["key", "one two three four five six seven eight nine ten eleven twelve"]
 
