@@ -14,6 +14,7 @@ from gossipd.core.wire.messages import Alive
 from gossipd.daemon.engine import Engine
 from tests.fuzz.rounds import SLOW, feed_all, run_round, shortened
 from tests.fuzz.targets import TARGETS
+from tests.support.slow import slow
 
 SEED = 1
 INPUTS = 3000
@@ -29,9 +30,10 @@ def own_log() -> Iterator[None]:
     logger.setLevel(level)
 
 
+@pytest.mark.parametrize("inputs", [INPUTS // 5, slow(INPUTS)])
 @pytest.mark.parametrize("mode", TARGETS)
-def test_no_exception_escapes(mode: str) -> None:
-    escaped = [finding for finding in run_round(mode, SEED, 0, INPUTS).findings if finding.kind != SLOW]
+def test_no_exception_escapes(mode: str, inputs: int) -> None:
+    escaped = [finding for finding in run_round(mode, SEED, 0, inputs).findings if finding.kind != SLOW]
     assert not escaped, escaped[0].details
 
 

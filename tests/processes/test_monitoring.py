@@ -55,6 +55,7 @@ def promtool(*argv, text=None):
     return done.stdout
 
 
+@pytest.mark.slow
 def test_nagios_and_icinga_call_the_plug_in_with_limits(plug_in):
     nagios = re.search(r"command_line +(.*)", FILES["/etc/nagios4/conf.d/gossipd.cfg"])[1].split()
     icinga = FILES["/etc/icinga2/conf.d/gossipd.conf"]

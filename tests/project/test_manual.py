@@ -101,7 +101,7 @@ def test_a_page_lists_exactly_the_variables_that_its_program_reads(name, where):
     read_variables = set()
     for path in [PACKAGE / part for part in where]:
         for source in sorted(path.rglob("*.py")) if path.is_dir() else [path]:
-            read_variables |= set(re.findall(r'environ(?:\.get\(|\[)"(\w+)"', source.read_text()))
+            read_variables |= set(re.findall(r'(?:environ(?:\.get\(|\[)|KEY_VARIABLE = )"(\w+)"', source.read_text()))
     listed = re.findall(r"^\.It Ev (\w+)$", section_text(name, "ENVIRONMENT"), re.M)
     assert sorted(listed) == sorted(read_variables)
 
@@ -113,7 +113,7 @@ def test_no_other_package_reads_the_environment():
         for source in PACKAGE.rglob("*.py")
         if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()
     }
-    assert readers <= {"ctl", "paths.py", "daemon", "serfcli"}
+    assert readers <= {"ctl", "client", "paths.py", "daemon", "serfcli"}
 
 
 def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
@@ -138,6 +138,7 @@ def test_a_page_has_every_exit_code_of_its_program_and_no_other():
         assert sorted(map(int, listed)) == sorted(codes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", sorted(MAN.iterdir()), ids=lambda path: path.name)
 def test_mandoc_finds_nothing_wrong(path):
     mandoc = need_program("mandoc", "manual pages")

@@ -91,6 +91,7 @@ def sdist(clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / f"gossipd-{BUILT_VERSION}"
 
 
+@pytest.mark.slow
 def test_a_later_commit_has_a_higher_version(clone, tmp_path):
     git(tmp_path, "clone", "-q", "--depth", "1", clone.as_uri(), "later")
     commit(tmp_path / "later", "2030-01-02T03:04:06Z")
@@ -118,6 +119,7 @@ def test_the_version_is_written_wherever_a_package_has_it(clone, tmp_path):
         assert Path(copy).read_text() == (ROOT / name).read_text().replace(gossipd.__version__, BUILT_VERSION)
 
 
+@pytest.mark.slow
 def test_the_installed_setuptools_builds_the_package_with_its_version(wheel):
     (metadata,) = [name for name in wheel.namelist() if name.endswith("/METADATA")]
     assert f"\nVersion: {BUILT_VERSION}\n" in wheel.read(metadata).decode()
@@ -132,6 +134,7 @@ def test_the_installed_setuptools_builds_the_package_with_its_version(wheel):
         assert done.stdout.split()[1:] == [BUILT_VERSION], done.stderr
 
 
+@pytest.mark.slow
 def test_a_source_archive_has_all_that_make_installs(clone, sdist, tmp_path):
     installed = []
     for sources, into in ((clone, tmp_path / "clone"), (sdist, tmp_path / "sdist")):
@@ -185,6 +188,7 @@ def need_system_python() -> None:
     )
 
 
+@pytest.mark.slow
 def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path):
     python = make_venv(tmp_path / "a&b|'c'")
     prefix = tmp_path / "usr"
@@ -285,12 +289,14 @@ def test_make_install_warns_if_the_daemon_or_its_service_could_not_start():
     assert "cannot import cryptography, dns, msgpack, sdnotify, tomli_w, trio" in done.stderr
 
 
+@pytest.mark.slow
 def test_make_install_fails_if_a_module_cannot_be_installed(tmp_path):
     (tmp_path / "python/gossipd").mkdir(parents=True)
     (tmp_path / "python/gossipd/core").touch()
     assert make("install", f"PYTHON={sys.executable}", f"DESTDIR={tmp_path}", "PYTHONDIR=/python").returncode != 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", ["", "packaging/debian/rules", "packaging/rpm/gossipd.spec"])
 def test_packages_and_a_plain_make_install_use_the_systems_python_whichever_is_first_on_the_path(tmp_path, recipe):
     need_system_python()
@@ -396,6 +402,7 @@ def test_handlers_come_from_the_daemons_configuration():
     assert paths == parse(shlex.split(unit_values("ExecStart")[0])[1:]).paths
 
 
+@pytest.mark.slow
 def test_systemd_finds_nothing_wrong_with_the_units(tmp_path):
     analyze = need_program("systemd-analyze", "the unit files")
     units = [tmp_path / unit.name for unit in (UNIT, HANDLERS, HANDLERS_SOCKET)]
@@ -410,6 +417,7 @@ def test_repeated_failures_never_stop_the_service_permanently():
     assert str(EXIT_NAME_LOST) not in unit_values("RestartPreventExitStatus")[0].split()
 
 
+@pytest.mark.slow
 def test_the_sandbox_is_as_tight_as_promised():
     analyze = need_program("systemd-analyze", "the unit's sandbox")
     done = subprocess.run(
@@ -418,6 +426,7 @@ def test_the_sandbox_is_as_tight_as_promised():
     assert float(re.findall(r"exposure level.*: ([\d.]+)", done.stdout)[0]) <= EXPOSURE_MAX
 
 
+@pytest.mark.slow
 def test_systemd_can_create_the_user():
     sysusers = need_program("systemd-sysusers", "the unit's user")
     done = subprocess.run(

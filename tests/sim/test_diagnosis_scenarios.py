@@ -34,18 +34,22 @@ from tests.sim.test_scenarios import passing_run
 HANDLER = Trouble(TroubleCause.HANDLER, (), 0.0, "handler 1 has failed twice", advise("advice for this machine only"))
 
 
+@pytest.mark.slow
 def test_every_member_names_the_machine_and_the_cause_until_the_repair():
     passing_run("faults")
 
 
+@pytest.mark.slow
 def test_a_loss_of_one_percent_raises_no_alarm():
     passing_run("well", seconds=600.0)
 
 
+@pytest.mark.slow
 def test_background_checks_stay_within_their_limit():
     passing_run("check-costs", nodes=8, seconds=120.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("title", ["TCP closed", "MTU", "UDP closed", "10 % loss", "600 ms"])
 def test_a_fault_is_found_unasked_and_status_then_shows_it_on_any_member_of_a_larger_cluster(title):
     fault = FAULTS[title]
@@ -65,6 +69,7 @@ def test_a_healthy_round_takes_milliseconds_and_passes_every_test():
     assert {(result.lists_this_node, result.seen_from) for result in results} == {(True, "10.0.0.0")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [
@@ -99,6 +104,7 @@ def test_a_lossy_member_gets_a_limited_number_of_pings():
     assert world.hosts["n0"].sent_packets - sent_before < PINGS_KEPT
 
 
+@pytest.mark.slow
 def test_a_machine_whose_link_comes_and_goes_blames_no_other_member():
     world = new_cluster(seed=1)
     for _ in range(5):
@@ -110,6 +116,7 @@ def test_a_machine_whose_link_comes_and_goes_blames_no_other_member():
     assert answer(status(world, SICK)) == ["flapping"]
 
 
+@pytest.mark.slow
 def test_a_cut_between_two_members_is_never_taken_for_a_machine_that_is_down():
     world = new_cluster(seed=1)
     world.network.cut("n0", SICK)
@@ -120,6 +127,7 @@ def test_a_cut_between_two_members_is_never_taken_for_a_machine_that_is_down():
         assert answer(status(world, "n0")) == ["unreachable n1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("title", ["no TCP out", "MTU", "600 ms"])
 def test_after_this_machine_is_repaired_the_members_that_were_not_tested_again_get_no_blame(title):
     world = new_cluster(seed=1, nodes=16)
@@ -243,6 +251,7 @@ def test_a_newcomer_in_an_unfinished_key_rotation_is_blamed_on_keys():
     assert (trouble.cause, trouble.members) == ("key", ("n2",)) and "gossipctl keys list" in trouble.advice
 
 
+@pytest.mark.slow
 def test_a_members_own_trouble_reaches_everybody_without_a_packet_of_its_own_and_ends_everywhere():
     world = new_cluster(seed=1, nodes=30)
     own = [HANDLER]

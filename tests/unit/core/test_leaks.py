@@ -22,6 +22,8 @@ from gossipd.errors import WireError
 from tests.support.require import ROOT
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
+pytestmark = pytest.mark.slow
+
 REFUSALS = 100_000
 GROWTH_KB_MAX = 8 * 1024  # Leaking the 1000 bytes of each input would add 100 MB.
 CPU_S_MAX = 120  # This ends an endless loop. Unlike a limit on wall time, it does not depend on the machine's load.

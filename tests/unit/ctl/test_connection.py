@@ -7,7 +7,6 @@ import socket
 
 import pytest
 
-from gossipd.client.blocking import ConnectionLost, Unreachable
 from gossipd.ctl import connection
 from gossipd.ctl.cli.arguments import UsageError, parse
 from tests.unit.ctl.daemon import running_fake_daemon
@@ -109,21 +108,3 @@ def test_only_reload_finds_the_daemons_socket_through_mainpid(monkeypatch, tmp_p
         monkeypatch.setattr(connection.os, "listdir", lambda path: descriptors)
         found = connection.connect(parse(line.split()))
     assert found == (address and address.replace("TMP", str(tmp_path)))
-
-
-@pytest.mark.parametrize(
-    ("failures", "result", "pauses"), [(0, ("client", "reply"), 0), (2, ("client", "reply"), 2), (3, None, 3)]
-)
-def test_reconnect_retries_until_its_deadline(monkeypatch, failures, result, pauses):
-    errors = [Unreachable("refused"), ConnectionLost("closed"), Unreachable("refused")][:failures]
-    slept = []
-
-    def request(client):
-        if errors:
-            raise errors.pop(0)
-        return "reply"
-
-    monkeypatch.setattr(connection, "Client", lambda address, **options: "client")
-    monkeypatch.setattr(connection, "sleep", slept.append)
-    monkeypatch.setattr(connection, "monotonic", lambda: 100 + len(slept))
-    assert (connection.reconnect(parse(["members"]), 3, request), slept) == (result, [0.1] * pauses)

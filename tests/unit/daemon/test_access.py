@@ -131,6 +131,7 @@ def _try_commands(path: str) -> str:
     return "; ".join(results)
 
 
+@pytest.mark.slow
 @in_real_time
 async def test_other_users_may_do_what_the_settings_allow_and_are_told_how_to_get_more(tmp_path, monkeypatch):
     need_root("permissions of other users on the unix socket")

@@ -9,6 +9,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+import pytest
 import trio
 
 from gossipd.config.schema import Config, JoinSection
@@ -110,6 +111,7 @@ async def test_daemons_that_know_one_seed_find_each_other():
             assert sorted(event for event in daemon.events) == [f"{MEMBER_JOIN} {name}" for name in ALL]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_nothing_happens_in_a_quiet_cluster():
     async with a_cluster(5) as daemons:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
 from gossipd.core.commands import SendEvent
@@ -57,6 +58,7 @@ async def test_a_node_with_a_seed_in_another_cluster_stays_out_and_both_sides_sa
             assert 1 <= len([line for line in lines if side in line]) <= 3, "once a minute"
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_crashed_members_name_and_address_may_go_to_a_node_of_another_cluster():
     """The new node starts either before or after the members have noticed the crash."""
@@ -102,6 +104,7 @@ async def test_a_node_without_a_cluster_name_is_refused_if_the_settings_require_
         assert unnamed.sees() == alive(3)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_member_of_two_clusters_does_not_introduce_them_to_each_other():
     """The shared member has no cluster name, like a Serf agent."""

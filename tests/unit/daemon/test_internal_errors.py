@@ -56,7 +56,7 @@ FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "probe": (lambda daemon: daemon.engine.node.prober, "_start_probe"),
     "late probe": (lambda daemon: daemon.engine.node.prober, "_try_other_routes"),
     "end of a probe": (lambda daemon: daemon.engine.node.prober, "_on_interval_end"),
-    "check of a silent machine": (lambda daemon: daemon.engine.node.prober, "_send_check_ping"),
+    "follow-up of a silent machine": (lambda daemon: daemon.engine.node.prober, "_send_follow_up_ping"),
     "last chance of a suspect": (lambda daemon: daemon.engine.node._swim, "on_last_chance"),
     "death": (lambda daemon: daemon.engine.node._swim, "_apply_dead"),
     "burst of gossip": (lambda daemon: daemon.engine.node._memberlist.outbox, "send_many"),
@@ -126,7 +126,7 @@ async def test_the_cluster_recovers_from_an_exception_anywhere_in_one_daemon(sit
     async with a_cluster(4, refuses=site == "refused port") as daemons:
         faulty, *others, gone = daemons
         faulty.engine.node.serf.roster._rng = AlwaysZero()
-        if site == "last chance of a suspect":  # The checks of a silent machine would end the suspicion before that.
+        if site == "last chance of a suspect":  # The follow-ups would end the suspicion before that.
             for daemon in daemons:
                 daemon.engine.node.config.swim.silence_checks = 0
         machine = find(faulty)

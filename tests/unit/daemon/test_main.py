@@ -238,6 +238,7 @@ def test_an_unknown_user_in_the_permissions_is_an_error(tmp_path, capsys):
     assert capsys.readouterr().err == f"gossipd: {tmp_path}/x.toml:2: rpc.read: there is no user nobody-like-that\n"
 
 
+@pytest.mark.slow
 def test_root_checks_as_the_service_user_and_finds_files_that_this_user_cannot_read(tmp_path, capfd, monkeypatch):
     need_root("checks as another user")
     for directory in (tmp_path, *tmp_path.parents):
@@ -278,6 +279,7 @@ def test_handlers_of_other_users_get_only_the_checks_that_apply_to_every_user(tm
     )
 
 
+@pytest.mark.slow
 def test_a_credential_that_the_service_would_refuse_is_an_error(tmp_path, capsys, monkeypatch):
     need_root("the check of the credential")
     monkeypatch.setattr(checks, "CREDENTIAL_STORE", str(tmp_path))

@@ -77,6 +77,7 @@ def test_nodes_that_join_at_once_agree_before_their_second_push_pull():
     assert not run.problems and run.facts["agreed_after_s"] < 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dialled", [False, True])
 def test_two_large_clusters_are_broadcast_to_each_other_and_own_updates_overtake_them(dialled):
     bench = first_join()

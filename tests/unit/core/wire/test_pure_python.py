@@ -7,6 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 TESTED = [Path(__file__).parent / f"test_{name}.py" for name in ("codec", "packet", "stream", "vectors")]
 RUN_S = 300.0
 

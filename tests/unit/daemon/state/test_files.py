@@ -45,6 +45,7 @@ def test_an_existing_file_keeps_its_mode_unless_secrets_are_in_it(tmp_path, mode
         assert stat.S_IMODE((tmp_path / "f").stat().st_mode) == after
 
 
+@pytest.mark.slow
 def test_an_existing_file_keeps_its_owner(tmp_path):
     need_root("files of other owners")
     (tmp_path / "f").touch(mode=0o640)
@@ -211,6 +212,7 @@ def test_a_file_that_another_process_created_and_locked_at_our_path_is_not_repla
     assert (tmp_path / "f").read_bytes() == b"2\n"
 
 
+@pytest.mark.slow
 def test_a_read_only_file_is_still_read_and_locked(tmp_path):
     with small_disk(tmp_path / "disk") as disk:
         (disk.path / "f").write_bytes(b"1\n")
