@@ -229,7 +229,7 @@ class AddressText(ValueType):
             no_port = -1
             try:
                 host, port = parse_address(with_host, no_port)
-                check_host(host)
+                validate_host(host)
             except (OSError, ValueError):
                 raise ValueError(self.expected) from None
             if port == no_port and self._port_required:
@@ -297,7 +297,7 @@ def parse_seed_lines(text: str) -> list[tuple[int, str]]:
     ]
 
 
-def check_host(host: str) -> None:
+def validate_host(host: str) -> None:
     """Raise OSError or ValueError unless `host` is an IP address or has the form of a host name."""
     host = host.rpartition("/")[2]  # A member may be written NAME/HOST, as in Serf.
     if ":" in host:

@@ -43,14 +43,14 @@ DEFAULT_ADMIN_GROUP = "@gossipctl"  # It need not exist: the packages create it,
 class UnknownAccountError(GossipdError):
     """A list under [rpc] names a user or group that does not exist.
 
-    `key` is the name of that list, such as "read". `problem` is the message without the name of the setting.
+    `key` is the name of that list, such as "read". `reason` is the message without the name of the setting.
     """
 
     def __init__(self, key: str, account: str) -> None:
         kind = "group" if account.startswith("@") else "user"
         self.key = key
-        self.problem = f"there is no {kind} {account.removeprefix('@')}"
-        super().__init__(f"rpc.{key}: {self.problem}")
+        self.reason = f"there is no {kind} {account.removeprefix('@')}"
+        super().__init__(f"rpc.{key}: {self.reason}")
 
 
 @dataclass(frozen=True, slots=True)

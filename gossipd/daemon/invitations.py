@@ -207,7 +207,7 @@ class InvitationCommands:
         others = self._other_members()
         if others and not is_own_endpoint(engine, addresses[0]):
             with confirming(engine, addresses) as confirmation:
-                if result := await self._check_current_cluster(addresses, others):
+                if result := await self._verify_current_cluster(addresses, others):
                     await _require_listing(confirmation, result["Udp"])
                     return result
         if not others and (invitee := engine.node.invitations.recent_invitee(engine.clock())):
@@ -219,7 +219,7 @@ class InvitationCommands:
         finally:
             engine.node.invitations.accepting = False
 
-    async def _check_current_cluster(self, addresses: list[Address], others: list[Member]) -> dict[str, Any] | None:
+    async def _verify_current_cluster(self, addresses: list[Address], others: list[Member]) -> dict[str, Any] | None:
         """Find out how the inviter at `addresses` relates to the cluster that this node is in.
 
         Return the reply if the inviter is in the same cluster, and raise CommandError if it is in another one. Return

@@ -75,7 +75,7 @@ class ListeningSockets:
         for listener in self.rpc:
             listener.change_permissions(permissions)
 
-    def check(self, faults: Faults) -> None:
+    def poll_faults(self, faults: Faults) -> None:
         """Report a fault for each unix socket whose file no longer leads to this daemon."""
         for listener in self.rpc:
             if listener.has_lost_its_file():

@@ -148,7 +148,7 @@ class Parser:
         if len(self._groups) > 1:
             raise RegexError("missing closing )")
         self._end_group()
-        self._check_size(0)
+        self._validate_size(0)
         return [*self._program, (MATCH, None, None)]
 
     def _peek(self, text: str) -> bool:
@@ -181,7 +181,7 @@ class Parser:
         self._position = stop + len(end)
         return text
 
-    def _check_size(self, added: int) -> None:
+    def _validate_size(self, added: int) -> None:
         """Raise RegexError unless the program has room for `added` more instructions and the final MATCH."""
         if len(self._program) + added >= self._size_max:
             raise RegexError("expression too large")
@@ -270,7 +270,7 @@ class Parser:
         start, repeats, depth = _combine(branches[0].start, branches)
         if group.captures:
             depth += 1
-        return _check_limits(Part(start, repeats, depth))
+        return _validate_limits(Part(start, repeats, depth))
 
     # repetitions
 
@@ -287,7 +287,7 @@ class Parser:
             raise RegexError("invalid nested repetition operator")
         start, repeats, depth = parts[-1]
         repeats = repeats * max(1, min_count, max_count) if max_count else 1
-        parts[-1] = _check_limits(Part(start, repeats, depth + 1))
+        parts[-1] = _validate_limits(Part(start, repeats, depth + 1))
         self._emit_repetition(start, min_count, max_count)
 
     def _emit_repetition(self, start: int, min_count: int, max_count: int) -> None:
@@ -303,7 +303,7 @@ class Parser:
         copies = max(1, min_count, max_count)
         if copies > 1:
             self._spend(EMIT_WORK * (size + 1) * copies)
-            self._check_size(size * (copies - 1))
+            self._validate_size(size * (copies - 1))
             operand = program[start:]
             program += operand * (min_count - 1)
             for optional_copies in range(max_count - max(1, min_count), 0, -1):
@@ -480,7 +480,7 @@ def _combine(start: int, parts: list[Part]) -> Part:
     return Part(start, max(part.repeats for part in parts), max(part.depth for part in parts) + 1)
 
 
-def _check_limits(part: Part) -> Part:
+def _validate_limits(part: Part) -> Part:
     """Return `part`, or raise RegexError if it exceeds Go's limits on repetition or nesting."""
     if part.repeats > REPEAT_MAX:
         raise RegexError("invalid repeat count")

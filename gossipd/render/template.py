@@ -92,14 +92,14 @@ class Missing(jinja2.Undefined):
         if not (self._undefined_hint or is_key):
             self._undefined_exception = TemplateBug
 
-    def check(self) -> None:
+    def validate(self) -> None:
         """Raise TemplateBug if this value stands for an unknown name."""
         if self._undefined_exception is TemplateBug:
             self._fail_with_undefined_error()
 
     def _as_empty_string(self) -> str:
         """Return "", the value that a missing tag behaves like. Raises TemplateBug for an unknown name."""
-        self.check()
+        self.validate()
         return ""
 
     def __str__(self) -> str:
@@ -182,7 +182,7 @@ def _reject_unknown_names(*values: object) -> None:
     """Raise TemplateBug if any of the values stands for an unknown name."""
     for value in values:
         if isinstance(value, Missing):
-            value.check()
+            value.validate()
 
 
 def _strict(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -27,7 +27,7 @@ class TemplateFindings:
     skipped: list[str] = field(default_factory=list)  # Each entry says what could not be checked, and why.
 
 
-def check_templates(script: str, directory: str) -> TemplateFindings:
+def validate_templates(script: str, directory: str) -> TemplateFindings:
     """Compile the templates of the render commands in `script`, which runs in `directory`."""
     findings = TemplateFindings()
     for command in render_commands(script, directory):
@@ -84,11 +84,11 @@ def _compile_with_includes(path: str, script: str, findings: TemplateFindings, h
     while pending:
         name, prefix, mentions = pending.pop(0)
         file = os.path.join(directory, name.lstrip("/"))
-        if problem := _read_problem(file):
+        if reason := _why_unreadable(file):
             if not os.path.lexists(file) and script.count(os.path.basename(name)) > mentions:
                 findings.skipped.append(f"template {file}, because the script seems to create it")
             elif prefix:
-                findings.warnings.append(f"{prefix}{file}: {problem}")
+                findings.warnings.append(f"{prefix}{file}: {reason}")
             continue
         try:
             references = template.compile(name)
@@ -104,7 +104,7 @@ def _compile_with_includes(path: str, script: str, findings: TemplateFindings, h
                 pending.append((reference.name, "" if reference.is_optional else f"{file}:{reference.line}: ", 0))
 
 
-def _read_problem(path: str) -> str:
+def _why_unreadable(path: str) -> str:
     """Return why the file at `path` cannot be read as a template, or "" if it can."""
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):

@@ -148,7 +148,7 @@ class Arguments:
             if not equals or not key:
                 raise UsageError(f"option --tag: {text!r} is not KEY=REGEX")
             if not _is_plain(text):
-                self.check_filter("--tag", key, expression)
+                self.validate_filter("--tag", key, expression)
             if not expression and self.name in STRICT_FILTER_COMMANDS:
                 empty = f"option --tag: the value of {key} is empty; for members without this tag: --tag '{key}=^$'"
                 if self.name in ("render", "exec") or self.text("batch"):
@@ -160,7 +160,7 @@ class Arguments:
                 )
         return tags
 
-    def check_filter(self, option: str, key: str, expression: str) -> None:
+    def validate_filter(self, option: str, key: str, expression: str) -> None:
         """Warn if the regular expression given to `option` looks like a comma-separated list.
 
         `key` is the tag name, or "" for other filters. For the commands in STRICT_FILTER_COMMANDS, raises UsageError if
@@ -177,7 +177,7 @@ class Arguments:
                 corrected,
             )
 
-    def check_names(self, names: Iterable[str], option: str = "") -> None:
+    def validate_names(self, names: Iterable[str], option: str = "") -> None:
         """Warn about each of the unmatched `names` that looks like a comma-separated list.
 
         If the names are values of an `option`, raises UsageError for one that begins or ends with a stray space or
@@ -235,15 +235,15 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
     words_before_separator = arguments.words
     arguments.words = words_before_separator + literal
     if not arguments.flag("help") and not arguments.flag("version"):
-        _check_mangled([*words_before_separator, *arguments.texts("node"), *arguments.texts("tag")], known, arguments)
-        _check_argument_count(arguments)
+        _reject_mangled([*words_before_separator, *arguments.texts("node"), *arguments.texts("tag")], known, arguments)
+        _validate_argument_count(arguments)
         for key in ("name", "status"):
             if not _is_plain(arguments.text(key)):
-                arguments.check_filter(f"--{key}", "", arguments.text(key))
+                arguments.validate_filter(f"--{key}", "", arguments.text(key))
     return arguments
 
 
-def _check_mangled(words: list[str], known: dict[str, Option], arguments: Arguments) -> None:
+def _reject_mangled(words: list[str], known: dict[str, Option], arguments: Arguments) -> None:
     """Raise UsageError if one of `words` contains an option that was mangled by typing or pasting."""
     for word in words:
         if not _is_plain(word) and arguments.name not in FREE_TEXT_COMMANDS:
@@ -297,7 +297,7 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
     arguments.values[option.key] = [*arguments.texts(option.key), value] if option.kind == LIST else value
 
 
-def _check_argument_count(arguments: Arguments) -> None:
+def _validate_argument_count(arguments: Arguments) -> None:
     """Raise UsageError if the command is missing or unknown, or has too few or too many arguments."""
     command = arguments.command
     count = len(arguments.words)

@@ -19,7 +19,7 @@ class CommandText(NamedTuple):
 # The commands by task, in the order of the help and the manual page.
 GROUPS = {
     "See the cluster": ("status", "members", "services", "web", "events", "metrics"),
-    "Find the cause of a problem": ("info", "monitor", "reachability", "rtt", "discover"),
+    "Investigate": ("info", "monitor", "reachability", "rtt", "discover"),
     "Add and remove machines": ("invite", "accept", "join", "leave", "forget", "force-leave"),
     "Run commands on members": ("exec", "query", "event", "respond"),
     "Manage this machine": ("drain", "undrain", "tags", "reload", "render"),

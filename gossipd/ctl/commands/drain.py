@@ -170,7 +170,7 @@ def _warn_of_consequences(drained: WaitingForClients) -> None:
 
 def _advise_on(error: UnknownServices, arguments: Arguments) -> str:
     """Return the end of the message about unknown services, which says what the user may have meant."""
-    arguments.check_names(error.names)
+    arguments.validate_names(error.names)
     with connect(arguments) as client:
         members = client.members()
     if any(member.name in error.names for member in members):

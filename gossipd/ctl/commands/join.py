@@ -17,7 +17,7 @@ def run(arguments: Arguments) -> int:
             with Progress(lambda: "joining"):
                 count = client.join(addresses, replay=arguments.flag("replay"), confirm=True)
         except JoinFailed as error:
-            arguments.check_names(addresses)
+            arguments.validate_names(addresses)
             raise _with_advice(error) from None
         text = f"joined through {count} of {len(addresses)} addresses" if len(addresses) > 1 else "joined"
         show_message(arguments, {"addresses": len(addresses), "contacted": count}, text + "\n")

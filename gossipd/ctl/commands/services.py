@@ -30,7 +30,7 @@ def run(arguments: Arguments) -> int:
         members = client.members()
     instances = list_instances(members, arguments.words)
     unknown = sorted(set(arguments.words) - {instance.name for instance in instances})
-    arguments.check_names(unknown)
+    arguments.validate_names(unknown)
     doubt = _doubt_about_list(state, members)
     quoted = ", ".join(map(repr, unknown))
     if doubt and not instances:

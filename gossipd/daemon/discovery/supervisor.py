@@ -17,7 +17,7 @@ from gossipd.model.troubles import TroubleCause
 if TYPE_CHECKING:
     from gossipd.daemon.discovery.mdns import MdnsDriver
 
-PROBLEM_GRACE_S = 10.0  # Discovery may fail for this long, because interfaces come up slowly, before it is a fault.
+FAILURE_GRACE_S = 10.0  # Discovery may fail for this long, because interfaces come up slowly, before it is a fault.
 
 
 class DiscoverySupervisor:
@@ -28,20 +28,20 @@ class DiscoverySupervisor:
         self._settings = settings
         self._scope = trio.CancelScope()
         self._driver: MdnsDriver | None = None
-        engine.faults.add_check(self._check)
+        engine.faults.add_poll(self._poll_faults)
 
-    def _check(self) -> None:
+    def _poll_faults(self) -> None:
         """Report a fault while discovery is configured and cannot work. A missing address is a trouble of its own."""
         engine = self._engine
-        problem = ""
+        failure = ""
         if self._settings.config.discovery.cluster and engine.has_address.is_set():
-            problem = self._driver.problem() if self._driver else "it has not started"
-        if problem and not engine.life.end_requested.is_set():
+            failure = self._driver.failure() if self._driver else "it has not started"
+        if failure and not engine.life.end_requested.is_set():
             advice = advise(
                 "check the [discovery] settings; run:", command("gossipctl discover; ip addr; journalctl -eu gossipd")
             )
-            fault = Fault(TroubleCause.SUBSYSTEM, f"mDNS discovery does not work: {problem}", advice)
-            engine.faults.report(self, fault, after_s=PROBLEM_GRACE_S)
+            fault = Fault(TroubleCause.SUBSYSTEM, f"mDNS discovery does not work: {failure}", advice)
+            engine.faults.report(self, fault, after_s=FAILURE_GRACE_S)
         else:
             engine.faults.clear(self)
 

@@ -65,7 +65,7 @@ class NameServer:
         self._tcp_turn = trio.Lock()
         self._closes_at = inf
 
-    def check(self) -> None:
+    def poll_faults(self) -> None:
         """Report a fault while the machine does not have the server's address."""
         host = self._udp.address[0]
         if not is_loopback(host) and is_address_missing(host):
@@ -191,7 +191,7 @@ async def run_dns(
     zones = CurrentZones(engine, catalog, readiness, domain)
     async with open_tasks(engine.guard) as connections, open_tasks(engine.guard) as listeners:
         server = NameServer(engine, zones, udp, tcp, connections, listeners.cancel_scope)
-        engine.faults.add_check(server.check)
+        engine.faults.add_poll(server.poll_faults)
         listeners.start_loop(server.serve_datagrams)
         listeners.start_loop(server.accept_connections)
         log.info("name server listening address=%s", format_address(udp.address))

@@ -1,7 +1,7 @@
 """Confirms a join: finds a member of the joined cluster that lists this node, or explains why there is none.
 
 A push/pull proves only that this node reaches the peer by TCP. The members must also reach this node, at the address
-that it advertises, and path checks show whether they do.
+that it advertises, and path tests show whether they do.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class Confirmation:
         pause_s = FIRST_PAUSE_S
         witnesses_max = 1  # A check lasts as long as its slowest member, so the first one asks only one.
         while True:
-            results = await self._check_witnesses(witnesses_max)
+            results = await self._test_witnesses(witnesses_max)
             witnesses_max = WITNESSES_MAX
             # A member that this node cannot reach is about to be declared failed, so its word does not count.
             if any(result.lists_this_node and passed_any(result, *OUTGOING_TESTS) for result in results):
@@ -121,7 +121,7 @@ class Confirmation:
         members = self._members
         return sorted(members, key=lambda name: (members[name] not in self._peers, members[name] in self._known_before))
 
-    async def _check_witnesses(self, count_max: int) -> list[PathResult]:
+    async def _test_witnesses(self, count_max: int) -> list[PathResult]:
         """Check the paths to some members of the joined cluster, and return the results for that cluster's members."""
         node = self._engine.node
         names = [name for name in self._witnesses() if (member := node.member(name)) and member.status != "left"]

@@ -6,7 +6,7 @@ A subsystem names each thing that can fail with a key of its own, and uses the m
 * `recur`, for failures that no later success disproves, such as a bug or a dropped event. The fault ends once the
   failures have stopped for clearly longer than they used to pause.
 * `unless_finished`, around an operation that may hang.
-* `add_check`, for a condition that can be examined at any time. The check calls `report` or `clear`.
+* `add_poll`, for a condition that can be examined at any time. The function calls `report` or `clear`.
 
 Nothing here needs a timer, because each fault is stored with the times at which it begins and ends.
 """
@@ -70,7 +70,7 @@ class Faults:
         self._guard = guard
         self._entries: dict[Hashable, _Entry] = {}
         self._recurrences: dict[Hashable, list[float]] = {}
-        self._checks: list[Callable[[], None]] = []
+        self._polls: list[Callable[[], None]] = []
 
     def report(self, key: Hashable, fault: Fault, *, after_s: float = 0.0, for_s: float = inf) -> None:
         """Record a fault that lasts until `clear`, or for `for_s` from now. It is shown once it is `after_s` old.
@@ -105,15 +105,15 @@ class Faults:
         finally:
             self.clear(key)
 
-    def add_check(self, check: Callable[[], None]) -> None:
-        """Call `check` whenever the faults are read, which is at least every few seconds. It must be quick."""
-        self._checks.append(check)
+    def add_poll(self, poll: Callable[[], None]) -> None:
+        """Call `poll` whenever the faults are read, which is at least every few seconds. It must be quick."""
+        self._polls.append(poll)
 
     def troubles(self) -> list[Trouble]:
         """Run the checks, and return a trouble for each current fault. Identical faults yield only one."""
-        for check in self._checks:
+        for poll in self._polls:
             with self._guard:
-                check()
+                poll()
         now = self._clock()
         self._entries = {key: entry for key, entry in self._entries.items() if now < entry.shown_until}
         starts: dict[Fault, float] = {}

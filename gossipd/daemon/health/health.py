@@ -59,8 +59,8 @@ class Health:
         self._searching_since: float | None = self._started_at  # This is None while there is nothing to search for.
         self._dropped_broadcasts = 0
         self._first_seen: dict[str, float] = {}  # By cause, for troubles whose source does not record their start.
-        engine.faults.add_check(self._check_descriptors)
-        engine.faults.add_check(self._check_broadcasts)
+        engine.faults.add_poll(self._poll_descriptors)
+        engine.faults.add_poll(self._poll_broadcasts)
 
     def troubles(self) -> list[Trouble]:
         """Return everything that is currently wrong with this machine or the cluster."""
@@ -108,7 +108,7 @@ class Health:
             troubles.append(Trouble(TroubleCause.RESTART, (), now, reason, advice))
         return troubles + self._address.troubles(now)
 
-    def _check_descriptors(self) -> None:
+    def _poll_descriptors(self) -> None:
         """Report a fault while no file can be opened. A daemon in that state still responds to UDP probes."""
         try:
             os.close(os.open("/", os.O_PATH))
@@ -118,7 +118,7 @@ class Health:
                 return
         self._engine.faults.clear(self)
 
-    def _check_broadcasts(self) -> None:
+    def _poll_broadcasts(self) -> None:
         """Report a fault if the core has dropped broadcasts since the last check."""
         dropped = self._engine.node.serf.dropped_broadcasts
         if dropped > self._dropped_broadcasts:

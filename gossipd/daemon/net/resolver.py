@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import trio
 
-from gossipd.config.value_types import check_host
+from gossipd.config.value_types import validate_host
 from gossipd.core.addresses import Address, parse_address
 from gossipd.core.failures import PEER_TEXT_MAX
 from gossipd.core.guard import Guard
@@ -75,7 +75,7 @@ async def resolve(text: str, default_port: int) -> Resolved:
     except ValueError as error:
         return LookupFailure(text, str(error))
     try:
-        check_host(host)  # getaddrinfo would read 010.0.0.1 as octal.
+        validate_host(host)  # getaddrinfo would read 010.0.0.1 as octal.
         answers = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError as error:
         is_unknown = error.errno in (None, socket.EAI_NONAME, socket.EAI_NODATA)

@@ -100,7 +100,7 @@ def body_fields(body: object, schema: Schema) -> list[Any]:
     The body may be a map, an array or nil. Unknown fields are ignored. Raises Malformed.
     """
     if isinstance(body, dict):
-        _check_keys(body)
+        _validate_keys(body)
         return [convert(body.get(name)) for name, convert in schema]
     items = [] if body is None else body
     if not isinstance(items, list):
@@ -118,7 +118,7 @@ def header_fields(header: object, command: str, seq: int) -> tuple[str, int]:
             command = text(header[b"Command"])
         if b"Seq" in header:
             seq = uint64(header[b"Seq"])
-        _check_keys(header)
+        _validate_keys(header)
         return command, seq
     if isinstance(header, list):
         if header:
@@ -131,7 +131,7 @@ def header_fields(header: object, command: str, seq: int) -> tuple[str, int]:
     raise Malformed("expected a map or an array")
 
 
-def _check_keys(fields: dict[object, object]) -> None:
+def _validate_keys(fields: dict[object, object]) -> None:
     """Raise Malformed unless all keys of a header or body are strings."""
     for key in fields:
         if not isinstance(key, bytes):

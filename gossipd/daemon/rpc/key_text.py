@@ -23,7 +23,7 @@ def decode_key(text: str) -> bytes:
         raise CommandError(f"illegal base64 data at input byte {offset}") from None
 
 
-def check_key_size(key: bytes) -> None:
+def validate_key_size(key: bytes) -> None:
     """Raise CommandError if `key` has a length that every node would reject."""
     if len(key) not in KEY_SIZES:
         raise CommandError("key size must be 16, 24 or 32 bytes", f"{len(key)} bytes")

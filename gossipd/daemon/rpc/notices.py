@@ -1,4 +1,4 @@
-"""The problems with RPC clients that the daemon logs. The server limits each kind to one line per second."""
+"""The log lines about RPC clients. The server limits each kind to one line per second."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
 
-class Problem(Enum):
-    """A kind of problem. The value is the start of its log line, and is Serf's text for the first two kinds."""
+class NoticeKind(Enum):
+    """What has gone wrong. The value is the start of its log line, and is Serf's text for the first two kinds."""
 
     BAD_REQUEST = "Failed to evaluate request"
     COMMAND_BEFORE_AUTH = "Client sending commands before auth"
@@ -27,23 +27,25 @@ class Problem(Enum):
 
 _ADVICE = advise("to see which process it is, run:", command("journalctl -eu gossipd"))
 FAULTS = {
-    Problem.EVENTS_DROPPED: Fault(TroubleCause.RESOURCES, "an RPC client reads too slowly and misses events", _ADVICE),
-    Problem.TOO_MANY_CLIENTS: Fault(
+    NoticeKind.EVENTS_DROPPED: Fault(
+        TroubleCause.RESOURCES, "an RPC client reads too slowly and misses events", _ADVICE
+    ),
+    NoticeKind.TOO_MANY_CLIENTS: Fault(
         TroubleCause.RESOURCES, "RPC clients are refused, as too many are connected", _ADVICE
     ),
 }
-"""The problems that are also troubles of this machine, because a program that relies on the daemon misses something."""
+"""The kinds that are also troubles of this machine, because a program that relies on the daemon misses something."""
 
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """One occurrence of a problem. `detail` names the client or the error, and `str()` gives the log line."""
+    """One thing to log. `detail` names the client or the error, and `str()` gives the log line."""
 
-    problem: Problem
+    kind: NoticeKind
     detail: str = ""
 
     def __str__(self) -> str:
-        return f"{self.problem.value}: {self.detail}" if self.detail else self.problem.value
+        return f"{self.kind.value}: {self.detail}" if self.detail else self.kind.value
 
 
 LogNotice = Callable[[int, Notice], None]

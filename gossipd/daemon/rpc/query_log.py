@@ -27,7 +27,7 @@ class _MemberResult(Enum):
 
 
 # Any of these results makes the final log line a warning.
-_PROBLEMS = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK, _MemberResult.UNSUPPORTED)
+_FAILURES = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK, _MemberResult.UNSUPPORTED)
 
 
 class QueryLog:
@@ -77,7 +77,7 @@ class QueryLog:
         if not self._query.tags:  # With a tag filter, a named member is silent by design if its tags do not match.
             expected.update(self._query.nodes)
         groups[_MemberResult.NO_ACK] = [name for name in expected if name not in self._results]
-        level = logging.WARNING if any(groups[result] for result in _PROBLEMS) else logging.INFO
+        level = logging.WARNING if any(groups[result] for result in _FAILURES) else logging.INFO
         summary = " ".join(f"{result.value}={_format_names(names)}" for result, names in groups.items() if names)
         log.log(level, "ended %s %s", self._common_fields, summary or "without any response")
 

@@ -13,7 +13,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.log.output import LogRing
 from gossipd.daemon.rpc.codec import encode, encode_reply
 from gossipd.daemon.rpc.connection import CommandSpec, Connection, Stream
-from gossipd.daemon.rpc.notices import Notice, Problem
+from gossipd.daemon.rpc.notices import Notice, NoticeKind
 from gossipd.daemon.rpc.records import BodyCache, ToWallTime, query_body
 from gossipd.errors import CommandError
 
@@ -120,7 +120,7 @@ class StreamingConnection(Connection):
         if self.closed:
             return
         if stream.is_full:
-            self._notice(WARNING, Notice(Problem.EVENTS_DROPPED, self._peer))
+            self._notice(WARNING, Notice(NoticeKind.EVENTS_DROPPED, self._peer))
             return
         if isinstance(event, QueryEvent):
             body = query_body(event, self._register_query(event), self._own_view)
@@ -171,7 +171,7 @@ class StreamingConnection(Connection):
             self._wake()
         elif not monitor.dropping:
             monitor.dropping = True  # This must come first, because the warning is itself a log line.
-            self._notice(WARNING, Notice(Problem.LOG_LINES_DROPPED, self._peer))
+            self._notice(WARNING, Notice(NoticeKind.LOG_LINES_DROPPED, self._peer))
 
     def _end_monitor(self) -> None:
         """Stop sending log lines to the client, if it was following the log."""

@@ -73,7 +73,7 @@ class Checker:
         self._is_polling_units = False
         tasks.start_loop(engine.run_timers, self._announcer)
         tasks.start_loop(self._follow_drains)
-        engine.faults.add_check(self._report_missing_drain_units)
+        engine.faults.add_poll(self._report_missing_drain_units)
 
     def replace(self, services: Sequence[Service]) -> None:
         """Check these services from now on. The node's tags must have them, unless it has begun to leave."""

@@ -30,7 +30,7 @@ from gossipd.config.value_types import (
 from gossipd.core.event_filters import KINDS, QUERY
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.user import HandlerError, User
-from gossipd.daemon.handlers.service.lookup import check_owner
+from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.services.units import unit_warnings
 from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.system.sandbox import sandbox_warnings
@@ -166,10 +166,10 @@ def is_service_user() -> bool:
 def handler_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
     """Yield a warning for each handler whose user does not exist or whose program cannot be executed."""
     for script, user in dict.fromkeys((handler.script, handler.user) for handler in handlers):
-        if problem := _check_user(user):
-            yield f"handler {script}: {problem}"
-        if problem := check_program(script, user):
-            yield f"handler {problem}"
+        if warning := _check_user(user):
+            yield f"handler {script}: {warning}"
+        if warning := check_program(script, user):
+            yield f"handler {warning}"
 
 
 def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
@@ -192,8 +192,8 @@ def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
 def check_warnings(services: Iterable[Service]) -> Iterator[str]:
     """Yield a warning for each check command whose user does not exist or whose program cannot be executed."""
     for service in services:
-        problems = (_check_user(service.user), check_program(service.run, service.user))
-        yield from (f"service {service.name}: {problem}" for problem in problems if problem)
+        warnings = (_check_user(service.user), check_program(service.run, service.user))
+        yield from (f"service {service.name}: {warning}" for warning in warnings if warning)
 
 
 def _check_user(user: str) -> str:
@@ -210,7 +210,7 @@ def check_program(command: str, user: str = "") -> str:
     """Return `PATH: REASON` if a shell command starts with an absolute path that cannot be executed, or else "".
 
     `user` is the user that will run the command, or "" for the current one. Another user may have different
-    permissions, so in that case only problems that affect every user are reported.
+    permissions, so in that case only mistakes that affect every user are reported.
     """
     match = _LEADING_PATH.match(command)
     if not match:
@@ -247,13 +247,13 @@ def seed_warnings(seeds: Iterable[str]) -> Iterator[str]:
     """
     for seed in seeds:
         scheme, target = split_seed(seed)
-        if scheme == "exec" and (problem := check_program(target)):
-            yield f"seeds {problem}"
+        if scheme == "exec" and (warning := check_program(target)):
+            yield f"seeds {warning}"
         if scheme == "file":
-            yield from (f"seeds {problem}" for problem in _seed_file_problems(target))
+            yield from (f"seeds {warning}" for warning in _seed_file_warnings(target))
 
 
-def _seed_file_problems(path: str) -> Iterator[str]:
+def _seed_file_warnings(path: str) -> Iterator[str]:
     """Yield a message if the seed file is unreadable or empty, and one for each of its first invalid addresses."""
     try:
         entries = parse_seed_lines(read_text(path, errors="replace"))
@@ -319,7 +319,7 @@ def untrusted_file_warnings(path: str) -> Iterator[str]:
     That service accepts handlers only from files that no user other than root can change.
     """
     try:
-        check_owner(path)
+        verify_owner(path)
     except ConfigError as error:
         if handlers_in(path):
             yield f"the handlers in this file will not run: {error}"

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.user import ROOT_UID
-from gossipd.daemon.handlers.service.lookup import check_owner
+from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.handlers.signatures.signers_file import TWO_KEYS, read_signers
 from gossipd.daemon.handlers.signatures.verifier import find_ssh_keygen
@@ -21,7 +21,7 @@ IGNORED_LINES_SHOWN_MAX = 5
 class SignersCheck:
     """The findings about the handlers' signers. Create it before giving up root, who may be the only one to read them.
 
-    `warnings` are problems, and `skipped` names the files that this user cannot examine.
+    `warnings` say what is wrong, and `skipped` names the files that this user cannot examine.
     """
 
     def __init__(self, handlers: Iterable[Handler], for_service: bool) -> None:
@@ -38,7 +38,7 @@ class SignersCheck:
             if for_service and _is_closed(path):
                 self.skipped.append(f"signers {path}: only root can read it; run: sudo gossipd --check")
             else:
-                self.warnings += (f"signers {text}" for text in _file_problems(path, for_service))
+                self.warnings += (f"signers {text}" for text in _file_warnings(path, for_service))
 
 
 def _is_closed(path: str) -> bool:
@@ -50,7 +50,7 @@ def _is_closed(path: str) -> bool:
     return not os.access(path, os.R_OK)
 
 
-def _file_problems(path: str, for_service: bool) -> Iterator[str]:
+def _file_warnings(path: str, for_service: bool) -> Iterator[str]:
     """Yield what keeps the file, or some of its lines, from counting. Each text begins with the path."""
     try:
         file = read_signers(path)
@@ -59,7 +59,7 @@ def _file_problems(path: str, for_service: bool) -> Iterator[str]:
         return
     if for_service or os.getuid() == ROOT_UID:
         try:
-            check_owner(path)
+            verify_owner(path)
         except ConfigError as error:
             yield f"{path}: gossipd-handlers.service will not use it: {error}"
     elif os.stat(path).st_mode & (stat.S_IWGRP | stat.S_IWOTH):

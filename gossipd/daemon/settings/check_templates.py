@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.user import HandlerError, User
-from gossipd.render.validation import TemplateFindings, check_templates
+from gossipd.render.validation import TemplateFindings, validate_templates
 
 
 class HandlerTemplates(TemplateFindings):
@@ -22,7 +22,7 @@ class HandlerTemplates(TemplateFindings):
     def check(self, handlers: Iterable[Handler]) -> None:
         """Compile the templates of these handlers, and add the results."""
         for script, user in dict.fromkeys((handler.script, handler.user) for handler in handlers):
-            found = check_templates(script, self._directory)
+            found = validate_templates(script, self._directory)
             _add_new(self.compiled, found.compiled)
             _add_new(self.errors, found.errors)
             _add_new(self.warnings, [*found.warnings, *_permission_warnings(found.compiled, user)])

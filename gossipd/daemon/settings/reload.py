@@ -173,9 +173,9 @@ class Reloader:
             await trio.sleep(RECHECK_S)
             async with self._lock:
                 if self._failed.is_set():
-                    await self._recheck_files()
+                    await self._revalidate_files()
 
-    async def _recheck_files(self) -> None:
+    async def _revalidate_files(self) -> None:
         """End the fault if the files have been restored. Nothing is applied, since their editor may not be done."""
         with suppress(GossipdError, OSError), self._fault_on_error(INVALID_FILES):
             latest, _ = await self._read_in_thread()

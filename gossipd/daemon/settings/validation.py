@@ -34,4 +34,4 @@ def resolve_permissions(config: Config) -> Permissions:
     try:
         return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
     except UnknownAccountError as error:
-        raise ConfigError(f"{config.where('rpc', error.key)}: {error.problem}") from None
+        raise ConfigError(f"{config.where('rpc', error.key)}: {error.reason}") from None

@@ -252,7 +252,7 @@ class StateStore:
             tasks.start_loop(self._retry_writing_applied, engine)
         for writer in (self._keyring_writer, self._tags_writer):
             tasks.start_loop(writer.run, engine)
-            engine.faults.add_check(writer.verify_if_due)
+            engine.faults.add_poll(writer.verify_if_due)
 
     # --- restoring keys and tags ---
 

@@ -9,7 +9,7 @@ import tomllib
 import pytest
 
 from gossipd.render.shell_script import NESTING_MAX, render_commands
-from gossipd.render.validation import FILES_MAX, check_templates
+from gossipd.render.validation import FILES_MAX, validate_templates
 from tests.support.paths import ROOT
 
 BROKEN = "fine\n{% for m in members %}\n{{ m.name }\n"
@@ -32,7 +32,7 @@ BROKEN = "fine\n{% for m in members %}\n{{ m.name }\n"
 def test_the_template_is_found_however_the_command_is_written(tmp_path, script):
     (tmp_path / "my dir").mkdir()
     (tmp_path / "my dir/t.j2").write_text(BROKEN)
-    findings = check_templates(script, str(tmp_path))
+    findings = validate_templates(script, str(tmp_path))
     assert findings.errors == [f"{tmp_path}/my dir/t.j2:3: unexpected '}}'"]
     assert findings.warnings == findings.skipped == findings.compiled == []
 
@@ -50,7 +50,7 @@ def test_the_template_is_found_however_the_command_is_written(tmp_path, script):
     ],
 )
 def test_other_uses_of_the_words_are_ignored(tmp_path, script):
-    findings = check_templates(script, str(tmp_path))
+    findings = validate_templates(script, str(tmp_path))
     assert findings.errors == findings.warnings == findings.skipped == findings.compiled == []
 
 
@@ -66,7 +66,7 @@ def test_other_uses_of_the_words_are_ignored(tmp_path, script):
     ],
 )
 def test_a_template_that_only_running_the_script_would_reveal_is_reported_as_not_checked(tmp_path, script):
-    findings = check_templates(script, str(tmp_path))
+    findings = validate_templates(script, str(tmp_path))
     assert len(findings.skipped) == 1 and findings.errors == findings.warnings == []
 
 
@@ -80,7 +80,7 @@ def test_a_template_that_only_running_the_script_would_reveal_is_reported_as_not
 )
 def test_a_template_that_cannot_be_read_and_a_wrong_option_are_warnings(tmp_path, arguments, warning):
     os.mkfifo(tmp_path / "pipe")
-    (found,) = check_templates(f"gossipctl render {arguments}", str(tmp_path)).warnings
+    (found,) = validate_templates(f"gossipctl render {arguments}", str(tmp_path)).warnings
     assert found.endswith(warning)
 
 
@@ -91,7 +91,7 @@ def test_included_files_are_compiled_once_and_only_required_ones_must_exist(tmp_
     )
     (tmp_path / "filter").write_text("\n{{ members | nosuch }}")
     (tmp_path / "latin").write_bytes(b"\n\n\xe9")
-    findings = check_templates("gossipctl render t.j2 out", str(tmp_path))
+    findings = validate_templates("gossipctl render t.j2 out", str(tmp_path))
     assert findings.compiled == [f"{tmp_path}/t.j2"]
     assert findings.warnings == [f"{tmp_path}/t.j2:2: {tmp_path}/gone: No such file or directory"]
     assert [error.partition(": ")[0] for error in findings.errors] == [f"{tmp_path}/filter:2", f"{tmp_path}/latin:3"]
@@ -100,14 +100,14 @@ def test_included_files_are_compiled_once_and_only_required_ones_must_exist(tmp_
 def test_the_number_of_files_and_the_nesting_of_scripts_are_limited(tmp_path):
     for number in range(FILES_MAX + 1):
         (tmp_path / f"{number}").write_text(f'{{% include "{number + 1}" %}}')
-    assert len(check_templates("gossipctl render 0 out", str(tmp_path)).compiled) == FILES_MAX
+    assert len(validate_templates("gossipctl render 0 out", str(tmp_path)).compiled) == FILES_MAX
     assert [len([*render_commands("sh -c 'gossipctl render a b'", "/", NESTING_MAX - n)]) for n in (1, 0)] == [1, 0]
 
 
 def test_without_jinja2_the_warning_says_how_to_install_it(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "jinja2", None)
     monkeypatch.delitem(sys.modules, "gossipd.render.template", raising=False)
-    (warning,) = check_templates("gossipctl render t.j2 out", str(tmp_path)).warnings
+    (warning,) = validate_templates("gossipctl render t.j2 out", str(tmp_path)).warnings
     assert "render needs Jinja2: " in warning
 
 
@@ -115,7 +115,7 @@ def test_without_jinja2_the_warning_says_how_to_install_it(tmp_path, monkeypatch
 def test_the_template_of_each_recipe_is_found_and_compiles(template):
     recipe = template.with_suffix(".toml")
     script = tomllib.loads(recipe.read_text())["handler"][0]["run"].replace("/etc/gossipd", str(recipe.parent))
-    findings = check_templates(script, "/")
+    findings = validate_templates(script, "/")
     assert findings.compiled == [str(template)] and findings.errors == findings.warnings == []
 
 
@@ -134,6 +134,6 @@ def test_the_option_for_a_service_must_be_valid_and_present_if_the_template_need
     (tmp_path / "t.j2").write_text(
         f"{{% for m in {loop} %}}{{{{ m.tags.service }}}}\n{{{{ m.service }}}}{{% endfor %}}"
     )
-    findings = check_templates(f"gossipctl render {options} t.j2 out", str(tmp_path))
+    findings = validate_templates(f"gossipctl render {options} t.j2 out", str(tmp_path))
     assert findings.compiled == [f"{tmp_path}/t.j2"] and findings.errors == findings.skipped == []
     assert [warning in found for found in findings.warnings] == ([True] if warning else [])

@@ -90,7 +90,7 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
         try:
             members = client.members(status=status, name=name, tags=tags)
         except ConnectionLost:
-            check_expressions([status, name, *tags.values()])
+            validate_expressions([status, name, *tags.values()])
             raise
         names = _requested_names(arguments, client)
         state = DaemonState(client.stats())
@@ -175,7 +175,7 @@ def _fetch_cluster(arguments: Arguments) -> list[Member]:
         return []
 
 
-def check_expressions(expressions: list[str]) -> None:
+def validate_expressions(expressions: list[str]) -> None:
     """Raise a ClientError that names the first invalid regular expression, if there is one.
 
     Call this after losing the connection, because the daemon closes it without a reply if an expression is invalid.

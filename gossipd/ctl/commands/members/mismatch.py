@@ -18,7 +18,7 @@ def explain_mismatch(
     """Say that no member matches, or if `is_partial`, which of the requested `names` are `unmatched`."""
     known = {member.name for member in cluster}
     unknown = [name for name in unmatched if name not in known]
-    arguments.check_names(unknown)
+    arguments.validate_names(unknown)
     if is_partial and (excluded := [name for name in unmatched if name in known]):
         warn(f"the filters exclude {names_in_sentence(excluded)}")
     if is_partial and not unknown:

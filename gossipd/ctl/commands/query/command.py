@@ -105,7 +105,7 @@ def _interrupt_on_signals() -> None:
 def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
     """Warn of probable errors in --node and --tag."""
     warning_count = len(arguments.warnings)
-    arguments.check_names(targets.unknown_names, "--node")
+    arguments.validate_names(targets.unknown_names, "--node")
     is_explained = len(arguments.warnings) > warning_count
     suggestion = _suggest_members(arguments, targets) if targets.unknown_names and not is_explained else ""
     if suggestion:

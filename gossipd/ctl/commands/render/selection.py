@@ -10,7 +10,7 @@ from typing import NamedTuple
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.members.command import check_expressions, member_json
+from gossipd.ctl.commands.members.command import member_json, validate_expressions
 from gossipd.ctl.commands.render.service import all_instances, providers_of, undrained_providers, used_instances
 from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
@@ -90,7 +90,7 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
             try:
                 selected = client.members(tags=tags, unlisted=True)
             except ConnectionLost:
-                check_expressions([*tags.values()])
+                validate_expressions([*tags.values()])
                 raise
             has_failed_member = any(member.status == "failed" for member in selected)
             if tags and arguments.service():

@@ -113,7 +113,7 @@ class Dispatcher:
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Use these handlers from the next event on. Queued events still run the previous ones."""
         self._handlers = tuple(handlers)
-        self._executor.check(handlers)
+        self._executor.validate(handlers)
         self._standby.set_names([handler.once for handler in handlers if handler.once])
         self._update_reconcilers()
 
@@ -126,7 +126,7 @@ class Dispatcher:
         if has_scripts or self._has_confirmed_scripts:
             await self._launcher.accept_settings()
             self._has_confirmed_scripts = has_scripts
-            self._executor.check_signed()
+            self._executor.validate_signed()
 
     def failure_counts(self) -> dict[str, str]:
         """Return the section `handler_failures` of the statistics. See `HandlerFaults.failure_counts`."""

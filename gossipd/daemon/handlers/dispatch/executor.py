@@ -68,23 +68,23 @@ class Executor:
         self._never_started = 0
         self._left_to_service = 0
 
-    def check(self, handlers: Sequence[Handler]) -> None:
+    def validate(self, handlers: Sequence[Handler]) -> None:
         """Follow these handlers from now on, and log an error for each that the launcher cannot run."""
         self.faults.replace(handlers)
         self._signed_handlers = [handler for handler in handlers if handler.signers]
         for handler in handlers:
             if handler.signers:
-                self.faults.check_can_run(handler)  # What the launcher knows may be outdated until `check_signed`.
+                self.faults.verify_can_run(handler)  # What the launcher knows may be outdated until `validate_signed`.
             else:
                 self._log_if_cannot_run(handler)
 
-    def check_signed(self) -> None:
+    def validate_signed(self) -> None:
         """Log an error for each handler with `signers` that cannot run. The launcher has accepted the settings."""
         for handler in self._signed_handlers:
             self._log_if_cannot_run(handler)
 
     def _log_if_cannot_run(self, handler: Handler) -> None:
-        if error := self.faults.check_can_run(handler):
+        if error := self.faults.verify_can_run(handler):
             log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:

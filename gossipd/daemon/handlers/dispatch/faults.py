@@ -67,7 +67,7 @@ class HandlerFaults:
         self._records: dict[Handler, _Record] = {}
         self._stuck_queues: set[tuple[str, str]] = set()  # These are the keys of the faults of queues.
         self._next_recheck = 0.0
-        engine.faults.add_check(self._check)
+        engine.faults.add_poll(self._poll_faults)
 
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Follow these handlers from now on. The faults of any others end."""
@@ -108,11 +108,11 @@ class HandlerFaults:
 
     # What the executor and the dispatcher observe
 
-    def check_can_run(self, handler: Handler) -> str:
+    def verify_can_run(self, handler: Handler) -> str:
         """Return why the launcher cannot run `handler`, or "" if it can. The former is a fault while it lasts."""
         record = self._records[handler]
         try:
-            self._launcher.check(handler)
+            self._launcher.validate(handler)
         except HandlerError as error:
             record.cannot_run = True
             self._faults.report((record, "cannot run"), self.fault(handler, "cannot be started", advise(str(error))))
@@ -127,7 +127,7 @@ class HandlerFaults:
         if record is None:
             return
         if handler.signers and record.cannot_run:
-            self.check_can_run(handler)
+            self.verify_can_run(handler)
         if result.succeeded:
             record.longest_success_s = max(record.longest_success_s, result.duration_s)
             self._end_failures(record, event)
@@ -158,7 +158,7 @@ class HandlerFaults:
     def note_cannot_verify(self, handler: Handler, event: Event, refusal: CannotVerify) -> None:
         """Record that a query was refused because of a fault on this machine."""
         if handler in self._records:
-            self.check_can_run(handler)
+            self.verify_can_run(handler)
             self.note_error(handler, event, refusal)
 
     def note_standby(self, handler: Handler) -> None:
@@ -197,7 +197,7 @@ class HandlerFaults:
 
     # What is examined whenever the faults are read
 
-    def _check(self) -> None:
+    def _poll_faults(self) -> None:
         """Update the faults of the handler service, of handlers that cannot run, and of the queues."""
         if self._records and (advice := self._launcher.unavailable_reason()):
             fault = Fault(
@@ -211,10 +211,10 @@ class HandlerFaults:
             self._next_recheck = now + RECHECK_S
             for handler, record in self._records.items():
                 if record.cannot_run:
-                    self.check_can_run(handler)
-        self._check_queues(now)
+                    self.verify_can_run(handler)
+        self._poll_queues(now)
 
-    def _check_queues(self, now: float) -> None:
+    def _poll_queues(self, now: float) -> None:
         """Report each handler behind whose running script the runs of configured handlers wait for too long."""
         stuck = set()
         for backlog in self._backlogs():

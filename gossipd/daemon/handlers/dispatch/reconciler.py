@@ -127,7 +127,7 @@ class Reconciler:
             event = await self._members_event()
             result = await self._run_script(event)
             if result is not None and result.succeeded:
-                self._check_panic_threshold(event, result)
+                self._report_panic_threshold(event, result)
                 retry_s = 0.0
             else:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
@@ -212,7 +212,7 @@ class Reconciler:
 
     # Faults
 
-    def _check_panic_threshold(self, event: MemberEvent, result: ProcessResult) -> None:
+    def _report_panic_threshold(self, event: MemberEvent, result: ProcessResult) -> None:
         """Report a fault if the successful run has kept failed members in its file, and otherwise end that fault.
 
         `gossipctl render` ignores the script's input, and applies the threshold to the members that it selects. A

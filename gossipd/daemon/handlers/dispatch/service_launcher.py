@@ -27,14 +27,14 @@ from gossipd.daemon.handlers.service.protocol import (
     ACCEPT,
     LONG_REPLY_BYTES_MAX,
     NO_SCRIPT,
-    PROBLEMS,
     REPLY_BYTES_MAX,
     REPORTED,
     RESULT,
+    SIGNERS_ERRORS,
     TOKENS,
     Request,
-    decode_problems,
     decode_reply,
+    decode_signers_errors,
     decode_tokens,
     receive_message,
 )
@@ -54,7 +54,7 @@ OVERDUE_S = 5.0
 # A service that was unreachable is tried again at this interval.
 RETRY_S = 2.0
 # While the service cannot verify signatures, it is asked at this interval whether that has been fixed.
-PROBLEMS_RETRY_S = 60.0
+SIGNERS_RETRY_S = 60.0
 
 _START_ADVICE = advise("run:", command("systemctl start gossipd-handlers.socket"))
 _LOG_ADVICE = advise("for its log, run:", command("journalctl -u gossipd-handlers"))
@@ -73,14 +73,16 @@ class ServiceLauncher(Launcher):
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
         self._last_failure: Advice = ()  # This is why the service was unreachable, until it has replied again.
         self._failed = trio.Event()
-        self._problems: dict[str, str] = {}  # This is why the service cannot verify signatures, by file of signers.
+        self._signers_errors: dict[
+            str, str
+        ] = {}  # This is why the service cannot verify signatures, by file of signers.
 
-    def check(self, handler: Handler) -> None:
+    def validate(self, handler: Handler) -> None:
         """Raise HandlerError if the handler's user does not exist, or the service cannot verify its signatures."""
         if handler.user:
             User(handler.user)
-        if problem := self._problems.get(handler.signers):
-            raise HandlerError(problem)
+        if error := self._signers_errors.get(handler.signers):
+            raise HandlerError(error)
 
     def unavailable_reason(self) -> Advice:
         """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
@@ -91,11 +93,13 @@ class ServiceLauncher(Launcher):
     async def watch_availability(self) -> None:
         """Whenever the service has been unreachable or unable to verify, send it harmless requests until that ends."""
         while True:
-            with trio.move_on_after(PROBLEMS_RETRY_S if self._problems else inf) as pause:
+            with trio.move_on_after(SIGNERS_RETRY_S if self._signers_errors else inf) as pause:
                 await self._failed.wait()
-            if pause.cancelled_caught and self._problems:
+            if pause.cancelled_caught and self._signers_errors:
                 with suppress(HandlerError):
-                    self._problems = decode_problems(await self._ask(Request(NO_SCRIPT, kind=PROBLEMS)))
+                    self._signers_errors = decode_signers_errors(
+                        await self._ask(Request(NO_SCRIPT, kind=SIGNERS_ERRORS))
+                    )
             while self._last_failure:
                 await trio.sleep(RETRY_S)
                 with suppress(HandlerError):
@@ -104,8 +108,8 @@ class ServiceLauncher(Launcher):
 
     async def accept_settings(self) -> None:
         """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
-        self._problems = decode_problems(await self._ask(Request(kind=ACCEPT)))
-        if self._problems:
+        self._signers_errors = decode_signers_errors(await self._ask(Request(kind=ACCEPT)))
+        if self._signers_errors:
             self._failed.set()
 
     async def _ask(self, request: Request) -> bytes:
@@ -163,11 +167,11 @@ class ServiceLauncher(Launcher):
         try:
             result = await self._finish(stream, timeout_s, on_near_timeout, is_signed=True)
         except CannotVerify as refusal:
-            if signers not in self._problems:
+            if signers not in self._signers_errors:
                 self._failed.set()
-            self._problems[signers] = refusal.reason
+            self._signers_errors[signers] = refusal.reason
             raise
-        self._problems.pop(signers, None)
+        self._signers_errors.pop(signers, None)
         return result
 
     async def _finish(

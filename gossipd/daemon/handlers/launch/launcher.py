@@ -36,10 +36,10 @@ class Launcher(Protocol):
     outlives_daemon: bool
     """This is True if started scripts keep running after the daemon has exited."""
 
-    def check(self, handler: Handler) -> None:
+    def validate(self, handler: Handler) -> None:
         """Raise HandlerError if this launcher cannot run the handler, for example because its user is unknown.
 
-        A problem with `signers` may be known only after `accept_settings`.
+        An error in `signers` may be known only after `accept_settings`.
         """
 
     def unavailable_reason(self) -> Advice:

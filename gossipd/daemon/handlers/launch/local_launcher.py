@@ -22,7 +22,7 @@ from gossipd.model.advice import Advice
 class SignatureVerifier(Protocol):
     """The methods of `verifier.Verifier`, whose module is imported only when a handler has `signers`."""
 
-    def check_setup(self, path: str) -> object: ...
+    def verify_setup(self, path: str) -> object: ...
 
     async def admit(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, claim: Claim
@@ -52,7 +52,7 @@ class LocalLauncher(Launcher):
         if rpc_address:
             self._environment[RPC_VARIABLE] = os.fsencode(rpc_address)
 
-    def check(self, handler: Handler) -> None:
+    def validate(self, handler: Handler) -> None:
         """Raise HandlerError if this process cannot switch to the handler's user, or cannot verify its signatures."""
         if handler.user:
             User(handler.user).command_prefix()
@@ -60,7 +60,7 @@ class LocalLauncher(Launcher):
             self._has_signed_handlers = True
             if self._verifier:
                 try:
-                    self._verifier.check_setup(handler.signers)
+                    self._verifier.verify_setup(handler.signers)
                 except Refused as refusal:
                     raise HandlerError(refusal.reason) from None
 
@@ -72,7 +72,7 @@ class LocalLauncher(Launcher):
         """Do nothing, because this launcher is always available."""
 
     async def accept_settings(self) -> None:
-        """Load the verifier, if `check` has seen a handler with `signers`."""
+        """Load the verifier, if `validate` has seen a handler with `signers`."""
         if self._has_signed_handlers:
             with suppress(CannotVerify):  # The next signed query tries again.
                 await self.load_verifier()

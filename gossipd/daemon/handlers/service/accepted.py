@@ -26,11 +26,11 @@ from gossipd.config.source import MissingFile, read_json, read_text
 from gossipd.core.event_filters import ANY, QUERY
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.lookup import (
-    check_owner,
     choose_handler,
     configured_node_name,
     find_handler,
     read_handlers,
+    verify_owner,
 )
 from gossipd.daemon.handlers.service.protocol import Request
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
@@ -164,7 +164,7 @@ class AcceptedHandlers:
         try:
             with suppress(MissingFile):
                 records = read_json(self._record_path)
-                check_owner(self._record_path)
+                verify_owner(self._record_path)
                 names = [fields.pop(_NODE_NAME) for fields in records if _NODE_NAME in fields]
                 handlers = [Handler(**{**each, "filters": tuple(map(tuple, each["filters"]))}) for each in records]
                 return handlers, names[0] if names else None

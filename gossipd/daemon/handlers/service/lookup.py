@@ -50,7 +50,7 @@ def read_handlers(paths: Sequence[str]) -> tuple[list[Handler], list[str]]:
             continue
         for name in names:
             try:
-                check_owner(name)
+                verify_owner(name)
                 handlers += handlers_in(name)
             except ConfigError as error:
                 skipped.append(str(error))
@@ -102,23 +102,23 @@ def configured_node_name(paths: Sequence[str]) -> str:
     for file in (file for path in paths for file in config_files(path)):
         section = read_source(file).values.get("node")
         if isinstance(section, dict) and "name" in section:
-            check_owner(file)
+            verify_owner(file)
             name = section["name"]
             if not isinstance(name, str):
                 raise ConfigError(f"{file}: node.name is not a string")
     return name
 
 
-def check_owner(path: str) -> None:
+def verify_owner(path: str) -> None:
     """Raise ConfigError if a user other than root can change the file, a directory above it, or a link to it."""
     try:
         os.stat(path)  # This fails for a loop of links, which the recursion below would follow forever.
-        _check_components(os.path.join(os.getcwd(), path))
+        _verify_components(os.path.join(os.getcwd(), path))
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror}") from None
 
 
-def _check_components(path: str) -> None:
+def _verify_components(path: str) -> None:
     """Check each component of an absolute path, following links. Raises ConfigError or OSError.
 
     The check starts at the top: below a directory that only root can change, no other user can replace an entry
@@ -126,11 +126,11 @@ def _check_components(path: str) -> None:
     """
     parent = os.path.dirname(path)
     if parent != path:
-        _check_components(parent)
+        _verify_components(parent)
     status = os.lstat(path)
     is_link = stat.S_ISLNK(status.st_mode)
     others_may_write = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_link  # A link's mode has no effect.
     if status.st_uid != ROOT_UID or others_may_write:
         raise ConfigError(f"{path}: writable by users other than root (fix it with chown root and chmod go-w)")
     if is_link:
-        _check_components(os.path.join(parent, os.readlink(path)))
+        _verify_components(os.path.join(parent, os.readlink(path)))

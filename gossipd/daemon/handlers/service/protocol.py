@@ -36,8 +36,8 @@ REQUEST_BYTES_MAX = 16 << 20  # A join of 65,000 members with 100 bytes of tags 
 REPLY_BYTES_MAX = 64 << 10  # This is ample for 8 KiB of output, and is all that earlier daemons accept.
 LONG_REPLY_BYTES_MAX = REPLY_BYTES_MAX + RESULT_BYTES_MAX  # This applies if the request asks for a long output.
 REASON_CHARACTERS_MAX = 2000  # The reason for a refusal is cut to this length.
-PROBLEMS_MAX = 16  # A reply names the problems of at most this many files of signers.
-PROBLEM_CHARACTERS_MAX = 500  # It has at most this much of each problem.
+SIGNERS_ERRORS_MAX = 16  # A reply names the errors of at most this many files of signers.
+ERROR_CHARACTERS_MAX = 500  # It has at most this much of each error.
 ERROR_CHARACTERS_MAX = REPLY_BYTES_MAX // 8  # An error of this length fits into a reply, whatever its characters.
 VARIABLES_MAX = 1024  # Most variables are tags, and all tags of a node fit into 512 bytes.
 _LENGTH_BYTES = 4
@@ -53,7 +53,7 @@ TOKENS = "tokens"  # List the tokens of the kept results. A new daemon asks for 
 RESULT = "result"  # Wait for the result of the query with this token.
 REPORTED = "reported"  # Drop the result with this token, because the query's sender has it. There is no reply.
 ACCEPT = "accept"  # Record the configured handlers, because the daemon has accepted its settings files.
-PROBLEMS = "problems"  # List the files of signers with which no signature can be accepted. ACCEPT does that too.
+SIGNERS_ERRORS = "problems"  # List the files of signers with which no signature can be accepted. ACCEPT does that too.
 
 
 class ServiceStopped(HandlerError):
@@ -164,14 +164,14 @@ def _take_bytes_map(fields: dict[bytes, object], key: bytes) -> dict[bytes, byte
     return {name: value for name, value in entries if isinstance(name, bytes) and isinstance(value, bytes)}
 
 
-def encode_problems(problems: Mapping[str, str]) -> bytes:
-    """Return a reply that has a problem for each of these files of signers, with its length prefix."""
-    listed = [(path, text) for path, text in problems.items() if len(path) <= PROBLEM_CHARACTERS_MAX][:PROBLEMS_MAX]
-    return _framed(pack({"Problems": {path: text[:PROBLEM_CHARACTERS_MAX] for path, text in listed}}))
+def encode_signers_errors(errors: Mapping[str, str]) -> bytes:
+    """Return a reply that has an error for each of these files of signers, with its length prefix."""
+    listed = [(path, text) for path, text in errors.items() if len(path) <= ERROR_CHARACTERS_MAX][:SIGNERS_ERRORS_MAX]
+    return _framed(pack({"Problems": {path: text[:ERROR_CHARACTERS_MAX] for path, text in listed}}))
 
 
-def decode_problems(body: bytes) -> dict[str, str]:
-    """Return the problems in a reply, by file of signers. Raises HandlerError if it is malformed."""
+def decode_signers_errors(body: bytes) -> dict[str, str]:
+    """Return the errors in a reply, by file of signers. Raises HandlerError if it is malformed."""
     try:
         return {to_text(path): to_text(text) for path, text in _take_bytes_map(unpack_map(body), b"Problems").items()}
     except WireError as error:

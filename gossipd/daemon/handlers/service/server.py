@@ -33,16 +33,16 @@ from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.protocol import (
     ACCEPT,
-    PROBLEMS,
     REPORTED,
     REQUEST_BYTES_MAX,
     RESULT,
+    SIGNERS_ERRORS,
     TOKENS,
     Request,
     ServiceStopped,
     decode_request,
-    encode_problems,
     encode_reply,
+    encode_signers_errors,
     encode_tokens,
     receive_message,
 )
@@ -185,24 +185,24 @@ class HandlerService:
             return b""
         if request.kind == ACCEPT:
             self._handlers.accept()
-        if request.kind in (ACCEPT, PROBLEMS):
-            return encode_problems(await self._signers_problems())
+        if request.kind in (ACCEPT, SIGNERS_ERRORS):
+            return encode_signers_errors(await self._signers_errors())
         if request.event[0] == CHECK:
             return encode_reply(await self._run_check(request, uid))
         return encode_reply((await self._run_in_order(request, uid)).cut_to(request.output_max))
 
-    async def _signers_problems(self) -> dict[str, str]:
+    async def _signers_errors(self) -> dict[str, str]:
         """Return why no signature can be accepted, for each accepted file of signers of which that is true."""
-        problems = {}
+        errors = {}
         for path in self._handlers.signers_files():
             try:
                 self._handlers.node_name()
-                await in_thread((await self._launcher.load_verifier()).check_setup, path)
+                await in_thread((await self._launcher.load_verifier()).verify_setup, path)
             except Refused as refusal:
-                problems[path] = refusal.reason
+                errors[path] = refusal.reason
             except OSError as error:
-                problems[path] = str(error)
-        return problems
+                errors[path] = str(error)
+        return errors
 
     def _find_handler(self, request: Request, uid: int) -> Handler:
         """Return the requested handler. If it names no user, it runs as the requesting `uid`. Raises HandlerError."""

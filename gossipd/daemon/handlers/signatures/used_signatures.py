@@ -33,7 +33,7 @@ class UsedSignatures:
         """`directory` is created when it is needed. If it is "", no statement can be used."""
         self.directory = directory
 
-    def check(self) -> None:
+    def verify_storage(self) -> None:
         """Raise CannotVerify if no use can be recorded."""
         if not self.directory:
             raise CannotVerify("there is no state directory in which to record used signatures; set STATE_DIRECTORY")

@@ -22,7 +22,7 @@ import trio
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
 from gossipd.daemon.handlers.launch.log_text import abbreviate
-from gossipd.daemon.handlers.service.lookup import check_owner
+from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.handlers.signatures.conditions import verify_statement
 from gossipd.daemon.handlers.signatures.signers_file import (
@@ -66,20 +66,20 @@ class Verifier:
         self._used = UsedSignatures(state_file("signatures"))
         self._turn = trio.Lock()
 
-    def check_setup(self, path: str) -> SignersFile:
+    def verify_setup(self, path: str) -> SignersFile:
         """Return the signers in the file `path`. Raises CannotVerify if no signature could be accepted. This blocks."""
         find_ssh_keygen()
         try:
             if self._trusts_only_root:
-                check_owner(path)
+                verify_owner(path)
             file = read_signers(path)
             file.require_signers()
         except ConfigError as error:
             raise CannotVerify(f"the signers cannot be used: {error}") from None
-        self._used.check()
+        self._used.verify_storage()
         if self._trusts_only_root:
             try:
-                check_owner(self._used.directory)
+                verify_owner(self._used.directory)
             except ConfigError as error:
                 raise CannotVerify(f"the state directory cannot be used: {error}") from None
         return file
@@ -112,7 +112,7 @@ class Verifier:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
         line, armored = split_signature(claim.signature)
         key, signature = _key_and_signature(armored)
-        file = await in_thread(self.check_setup, handler.signers)
+        file = await in_thread(self.verify_setup, handler.signers)
         signer = file.signers.get(key)
         if signer is None:
             raise Refused(file.explain_absence(key))

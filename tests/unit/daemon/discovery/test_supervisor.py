@@ -69,7 +69,7 @@ async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_w
 
 
 @pytest.mark.parametrize(
-    ("interfaces", "errors", "problem"),
+    ("interfaces", "errors", "failure"),
     [
         ((), [("eth0", ""), ("eth0", "No such device"), ("eth1", "No such device")], ""),
         ((), [("eth0", "Address already in use")], "eth0: Address already in use"),
@@ -78,7 +78,7 @@ async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_w
     ],
 )
 @in_virtual_time
-async def test_discovery_is_a_fault_if_it_works_nowhere_or_not_on_a_configured_interface(interfaces, errors, problem):
+async def test_discovery_is_a_fault_if_it_works_nowhere_or_not_on_a_configured_interface(interfaces, errors, failure):
     engine, section = an_engine(), DiscoverySection(cluster="a", interfaces=interfaces)
     settings = SimpleNamespace(config=SimpleNamespace(discovery=section))
     discovery = supervisor.DiscoverySupervisor(engine, settings)
@@ -86,7 +86,7 @@ async def test_discovery_is_a_fault_if_it_works_nowhere_or_not_on_a_configured_i
     for number, (interface, error) in enumerate(errors):
         discovery._driver._open_links[Link(interface, bool(number), ())] = SimpleNamespace(error=error), None
     assert engine.faults.troubles() == []
-    await trio.sleep(supervisor.PROBLEM_GRACE_S)
-    assert [problem in trouble.reason for trouble in engine.faults.troubles()] == [True] * bool(problem)
+    await trio.sleep(supervisor.FAILURE_GRACE_S)
+    assert [failure in trouble.reason for trouble in engine.faults.troubles()] == [True] * bool(failure)
     settings.config.discovery = DiscoverySection()
     assert engine.faults.troubles() == []

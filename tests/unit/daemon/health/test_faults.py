@@ -89,8 +89,8 @@ def test_recurring_failures_are_a_fault_until_they_have_stayed_away_for_twice_th
 
 def test_a_check_that_raises_does_not_hide_the_other_faults():
     bench = Bench()
-    bench.faults.add_check(lambda: 1 / 0)
-    bench.faults.add_check(lambda: bench.faults.report("key", FULL))
+    bench.faults.add_poll(lambda: 1 / 0)
+    bench.faults.add_poll(lambda: bench.faults.report("key", FULL))
     assert bench.shown_at(0) == ["full"] and len(bench.errors) == 1
 
 
@@ -121,7 +121,7 @@ async def test_an_rpc_socket_is_a_fault_while_its_file_is_missing_or_replaced(tm
     bench, config = Bench(), a_config(tmp_path)
     path = config.rpc.socket
     sockets = ListeningSockets(config, SocketStore(), True)
-    bench.faults.add_check(lambda: sockets.check(bench.faults))
+    bench.faults.add_poll(lambda: sockets.poll_faults(bench.faults))
     try:
         assert bench.shown_at(0) == []
         os.rename(path, tmp_path / "away")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.daemon.rpc.key_text import check_key_size, decode_key
+from gossipd.daemon.rpc.key_text import decode_key, validate_key_size
 from gossipd.errors import CommandError
 
 
@@ -48,5 +48,5 @@ def test_line_breaks_are_skipped(text):
 @pytest.mark.parametrize(("size", "good"), [(16, True), (24, True), (32, True), (0, False), (15, False), (33, False)])
 def test_a_key_has_one_of_three_sizes(size, good):
     with nullcontext() if good else pytest.raises(CommandError, match="^key size must be 16, 24 or 32 bytes$") as error:
-        check_key_size(bytes(size))
+        validate_key_size(bytes(size))
     assert good or error.value.detail == f"{size} bytes"

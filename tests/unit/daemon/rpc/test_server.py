@@ -26,7 +26,7 @@ from gossipd.daemon.rpc import server as server_module
 from gossipd.daemon.rpc.connection import RECORDS_MAX as STREAM_RECORDS_MAX
 from gossipd.daemon.rpc.denials import UserNames
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix
-from gossipd.daemon.rpc.notices import Notice, Problem
+from gossipd.daemon.rpc.notices import Notice, NoticeKind
 from gossipd.daemon.rpc.server import (
     LAST_REPLIES_S,
     WRITE_STALL_S,
@@ -437,11 +437,11 @@ async def test_a_client_is_disconnected_only_if_its_permission_is_lowered(tmp_pa
 @with_unix_sockets
 async def test_each_kind_of_problem_is_logged_once_a_second_whatever_its_detail(tmp_path, caplog):
     async with a_daemon(tmp_path) as daemon:
-        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "a"))
-        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "b"))
-        daemon.server.log_notice(WARNING, Notice(Problem.EVENTS_DROPPED, "a"))
+        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "a"))
+        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "b"))
+        daemon.server.log_notice(WARNING, Notice(NoticeKind.EVENTS_DROPPED, "a"))
         await trio.sleep(1.0)
-        daemon.server.log_notice(WARNING, Notice(Problem.NOT_READING, "c"))
+        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "c"))
     assert caplog.messages == [
         "Closing client that does not read: a",
         "Dropping events of a slow client: a",

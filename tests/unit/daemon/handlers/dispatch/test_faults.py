@@ -108,10 +108,10 @@ async def test_a_handler_that_cannot_be_started_is_a_trouble_before_any_event_an
         raise HandlerError("there is no user ann")
 
     engine, launcher = an_engine(), FakeLauncher()
-    launcher.check = no_user
+    launcher.validate = no_user
     async with running(engine, ON_USER, launcher=launcher):
         assert reasons(engine) == ["handler 1 (user) cannot be started"]
-        del launcher.check
+        del launcher.validate
         assert not await after(engine, RECHECK_S)
 
 

@@ -90,7 +90,7 @@ async def test_without_the_service_there_is_nothing_to_resume_or_discard(tmp_pat
 
 def test_only_a_handler_whose_user_does_not_exist_fails_the_check():
     launcher = ServiceLauncher("", "")
-    launcher.check(table("x"))
-    launcher.check(table("x", user="root"))
+    launcher.validate(table("x"))
+    launcher.validate(table("x", user="root"))
     with pytest.raises(HandlerError, match="there is no user no-such-user"):
-        launcher.check(table("x", user="no-such-user"))
+        launcher.validate(table("x", user="no-such-user"))

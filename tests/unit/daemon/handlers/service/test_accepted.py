@@ -18,7 +18,7 @@ HANDLER = '[[handler]]\non = ["user"]\nrun = "x"\ntimeout = "{}s"\n'
 def paths(tmp_path, monkeypatch):
     """Return a trusted settings directory with one handler, whose timeout is 5 s."""
     for module in (accepted, lookup):
-        monkeypatch.setattr(module, "check_owner", lambda path: None)
+        monkeypatch.setattr(module, "verify_owner", lambda path: None)
     (tmp_path / "a.toml").write_text(HANDLER.format(5))
     return [str(tmp_path)]
 

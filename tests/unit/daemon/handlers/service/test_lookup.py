@@ -45,4 +45,4 @@ def test_a_refusal_names_the_user_and_each_skipped_file_once(tmp_path):
 def test_a_loop_of_links_is_an_error_in_the_settings(tmp_path):
     (tmp_path / "loop").symlink_to("loop")
     with pytest.raises(ConfigError, match="symbolic links"):
-        lookup.check_owner(str(tmp_path / "loop"))
+        lookup.verify_owner(str(tmp_path / "loop"))

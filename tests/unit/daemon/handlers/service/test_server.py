@@ -37,7 +37,7 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import lookup
 from gossipd.daemon.handlers.service import server as service
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
-from gossipd.daemon.handlers.service.lookup import check_owner, find_handler
+from gossipd.daemon.handlers.service.lookup import find_handler, verify_owner
 from gossipd.daemon.handlers.service.protocol import (
     REPLY_BYTES_MAX,
     REQUEST_BYTES_MAX,
@@ -575,13 +575,13 @@ def test_a_link_is_checked_along_its_whole_path(tmp_path, config, not_roots):
     homes.mkdir()
     (homes / "link").symlink_to(config / "site.toml")
     (tmp_path / "one.toml").symlink_to("home/link")
-    check_owner(str(tmp_path / "one.toml"))
+    verify_owner(str(tmp_path / "one.toml"))
     not_roots.add(homes)  # its owner could let the link lead elsewhere
     with pytest.raises(ConfigError, match="/home: writable by users other than root"):
-        check_owner(str(tmp_path / "one.toml"))
+        verify_owner(str(tmp_path / "one.toml"))
     (tmp_path / "loop").symlink_to("loop")
     with pytest.raises(ConfigError, match="symbolic links"):
-        check_owner(str(tmp_path / "loop"))
+        verify_owner(str(tmp_path / "loop"))
 
 
 def test_a_broken_file_disables_only_its_own_handlers(config):

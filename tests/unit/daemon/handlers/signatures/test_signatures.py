@@ -358,7 +358,7 @@ async def test_a_broken_setup_is_a_trouble_from_the_start_and_the_reason_for_ref
 
 @in_real_time
 async def test_the_trouble_ends_by_itself_when_the_setup_is_repaired(machine, with_service, monkeypatch):
-    monkeypatch.setattr(service_launcher, "PROBLEMS_RETRY_S", 0.01)
+    monkeypatch.setattr(service_launcher, "SIGNERS_RETRY_S", 0.01)
     monkeypatch.setattr("gossipd.daemon.handlers.dispatch.faults.RECHECK_S", RECHECK_S / 1000)
     async with machine.daemon(with_service) as daemon:
         machine.signers.unlink()

@@ -20,7 +20,7 @@ NOW = 1_800_000_000
 @pytest.fixture
 def used(tmp_path):
     store = UsedSignatures(str(tmp_path / "signatures"))
-    store.check()
+    store.verify_storage()
     return store
 
 
