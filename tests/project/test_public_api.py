@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import re
 from random import Random
 
 import pytest
 
+from gossipd import client
+from gossipd.client import blocking
 from gossipd.core.addresses import pack_ip
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
@@ -77,3 +80,9 @@ def test_the_parts_that_a_node_hands_out_keep_their_names():
     assert all(
         hasattr(member, name) for name in ("addr", "port", "meta", "state", "incarnation", "since", "reason", "rtt_s")
     )
+
+
+def test_the_result_of_every_call_can_be_imported_from_the_client():
+    calls = [call for name, call in inspect.getmembers(client.Client, inspect.isfunction) if not name.startswith("_")]
+    results = {word for call in calls for word in re.findall(r"\b[A-Z]\w+", call.__annotations__["return"])}
+    assert "ForgottenMany" in results and results - set(blocking.__all__) == {"None", "Iterator"}

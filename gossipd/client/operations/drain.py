@@ -13,13 +13,13 @@ from enum import Enum, auto
 from random import sample
 from time import monotonic, sleep
 
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, ServiceInstance
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.drains import obsolete_drains, tags_to_delete, tags_to_set, verify_drained, verify_undrained
 from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
-from gossipd.client.services import ServiceInstance, list_instances, services_in
+from gossipd.client.services import list_instances, services_in
 from gossipd.errors import GossipdError
 from gossipd.model.services.tags import ServiceState
 

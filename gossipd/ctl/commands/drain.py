@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from shlex import join
 
-from gossipd.client.blocking import ConnectionLost, TimedOut
+from gossipd.client.blocking import ConnectionLost, ServiceInstance, TimedOut
 from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
 from gossipd.client.operations.drain import (
     ChangingTags,
@@ -25,7 +25,7 @@ from gossipd.client.operations.drain import (
     drain,
     undrain,
 )
-from gossipd.client.services import ServiceInstance, list_instances
+from gossipd.client.services import list_instances
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect

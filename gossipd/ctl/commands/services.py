@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from gossipd.client.blocking import Member
+from gossipd.client.blocking import Member, ServiceInstance
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.services import ServiceInstance, list_instances
+from gossipd.client.services import list_instances
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.service_names import suggest_service

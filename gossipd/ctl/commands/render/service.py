@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from gossipd.client.blocking import Member
-from gossipd.client.services import ServiceInstance, list_instances, services_in
+from gossipd.client.blocking import Member, ServiceInstance
+from gossipd.client.services import list_instances, services_in
 from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.services.catalog import instances_of, undrained

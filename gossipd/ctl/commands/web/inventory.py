@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from gossipd.client.services import ServiceInstance, list_instances
+from gossipd.client.blocking import ServiceInstance
+from gossipd.client.services import list_instances
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State, natural_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 
