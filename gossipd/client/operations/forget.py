@@ -233,9 +233,13 @@ def _forget_singly(connect: Callable[[], Client], names: list[str], outcome: Out
     with ExitStack() as clients:
         requests = []
         for name in names:
-            client = clients.enter_context(connect())
-            outcome.move([name], outcome.uncertain)
-            requests.append((name, client, start_forget(client, name)))
+            try:
+                client = clients.enter_context(connect())
+                outcome.move([name], outcome.uncertain)
+                requests.append((name, client, start_forget(client, name)))
+            except ClientError as error:  # the replies to the requests so far still count
+                errors.append(error)
+                break
         for name, client, wait_for_reply in requests:
             try:
                 outcome.add_nodes(wait_for_reply())

@@ -45,6 +45,8 @@ def run(arguments: Arguments) -> int:
     if arguments.text("failed_for"):
         # Without a unit, someone who writes 24 and means hours would forget members that have just failed.
         failed_for_s = arguments.seconds("failed_for", 0.0, minimum=0.0, require_unit=True)
+        if 0 < failed_for_s < 1:  # The same goes for 5ms instead of 5m.
+            raise UsageError(f"option --failed-for: {arguments.text('failed_for')!r} is less than a second")
     elif not words:
         raise UsageError("forget needs NAME or --failed-for DURATION")
     is_single = len(words) == 1 and failed_for_s is None and not arguments.flag("dry_run")

@@ -292,6 +292,20 @@ def test_the_other_replies_of_an_earlier_daemon_are_read_after_an_error(connect,
     )
 
 
+def test_the_replies_of_an_earlier_daemon_are_read_although_a_later_connection_fails(connect, backend):
+    def connect_once():
+        if connections:
+            raise ConnectionLost("closed")
+        connections.append(connect())
+        return connections[0]
+
+    connections = []
+    backend.results[Forget] = ForgetOutcome(["alpha"]), ""
+    assert outcome_after(ConnectionLost, connect_once, Selection(["web1", "web2", "web3"], False)) == Outcome(
+        forgotten={"web1"}, remaining={"web2", "web3"}, confirmed={"alpha"}
+    )
+
+
 def test_an_interrupt_leaves_the_requests_to_an_earlier_daemon_uncertain(connect, monkeypatch):
     def interrupt():
         raise KeyboardInterrupt

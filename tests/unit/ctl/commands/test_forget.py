@@ -67,7 +67,7 @@ def test_the_command_line_selects_the_members(ctl, backend, line, sent):
     assert (status, err, backend.commands) == (0, "", [sent])
 
 
-@pytest.mark.parametrize("age", ["90", "1h30", "-1h", "h", "1M", "inf", "٣h", "9" * 400 + "d"])
+@pytest.mark.parametrize("age", ["5ms", "0.9s", "90", "1h30", "-1h", "h", "1M", "inf", "٣h", "9" * 400 + "d"])
 def test_an_age_that_may_be_misunderstood_is_rejected(ctl, backend, age):
     assert (ctl("forget", f"--failed-for={age}")[0], backend.commands) == (2, [])
 
