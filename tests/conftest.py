@@ -53,9 +53,13 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
     items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), not _shares_fixture(item)))
 
 
-def pytest_collection_finish() -> None:
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection() -> Iterator[None]:
     """Keep the garbage collector from examining all modules and collected tests again and again."""
+    gc.disable()
+    yield
     gc.freeze()
+    gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)  # This must run before the fixtures.

@@ -83,6 +83,7 @@ def use_everything(ann: Gossipd, bea: Gossipd, script_output: Path) -> None:
     wait_until(lambda: bea.members()["ann"].tags.get("role") == "web", "the new tag is known", WAIT_S)
 
 
+@pytest.mark.slow
 def test_a_daemon_keeps_working_after_its_program_files_are_removed(lab):
     python, gone = a_launcher(lab, LAUNCHER)
     # Multicast DNS would find the daemons of another test run that used the same name.

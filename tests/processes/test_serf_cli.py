@@ -321,6 +321,7 @@ def test_a_leave_is_answered_and_ends_the_agent(tmp_path):
         assert "[INFO] serf: EventMemberLeave: alpha 192.0.2.11" in agents[ALPHA].stdout
 
 
+@pytest.mark.slow
 def test_monitor_shows_log_and_events(tmp_path):
     with cluster(tmp_path, [ALPHA, BETA]) as (stage, _):
         monitor = stage.popen(["monitor", f"-rpc-addr={stage.rpc}"])

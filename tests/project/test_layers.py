@@ -85,13 +85,19 @@ ROOT_HELPERS = (
 
 
 @cache
+def nodes(path: Path) -> list[ast.AST]:
+    """Return all nodes of a file's syntax tree."""
+    return list(ast.walk(ast.parse(path.read_text())))
+
+
+@cache
 def imports(path: Path) -> list[tuple[int, str]]:
     """Return (line, module) for every import in a file, including those in functions and under TYPE_CHECKING."""
     return list(_imports(path))
 
 
 def _imports(path: Path) -> Iterator[tuple[int, str]]:
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in nodes(path):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -146,7 +152,7 @@ def test_randomness_is_passed_in_and_not_taken_from_the_random_module():
     for name, path in MODULES.items():
         if within(name, ("daemon", "ctl", "client")):
             continue
-        for node in ast.walk(ast.parse(path.read_text())):
+        for node in nodes(path):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == "random":
                 violations += [f"{path}:{node.lineno}: random.{node.attr}"] if node.attr != "Random" else []
             elif isinstance(node, ast.ImportFrom) and node.module == "random":
@@ -204,7 +210,7 @@ def test_only_one_module_starts_tasks():
     starters = {
         name
         for name, path in MODULES.items()
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in nodes(path)
         if isinstance(node, ast.Attribute) and node.attr in ("start_soon", "spawn_system_task")
     }
     assert starters == {"gossipd.daemon.tasks"}

@@ -228,6 +228,7 @@ def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path
     assert "gossipd-handlers.socket" in run("libexec/gossipd-handlers", "/etc/gossipd")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "environment"),
     [
@@ -257,6 +258,7 @@ def test_launchers_get_the_absolute_path_of_the_chosen_python(tmp_path, words, e
     assert launcher.startswith(f"#!{python} -IS\n") and f"\nHOME = '{tmp_path}/venv/lib/python3" in launcher
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["install", "install-serf"])
 @pytest.mark.parametrize(
     ("kind", "reason"),

@@ -136,6 +136,7 @@ def test_each_of_many_failures_is_reported_once_although_the_nodes_group_them_di
     assert sorted(cluster.runs) == [("n00", MEMBER_FAILED, name) for name in names[10:]]
 
 
+@pytest.mark.slow
 @SEEDS
 @pytest.mark.parametrize("fault", ["crash", "silence", "pause"])
 @pytest.mark.parametrize("dead", ["a", "ab"])
@@ -328,6 +329,7 @@ def test_a_failed_member_is_forgotten_once_after_a_rolling_restart(seed):
     assert cluster.runners(MEMBER_LEAVE, "e") == ["a"]
 
 
+@pytest.mark.slow
 @SEEDS
 @pytest.mark.parametrize("minority", ["def", "f"])
 def test_each_part_of_a_split_cluster_reports_the_other(seed, minority):

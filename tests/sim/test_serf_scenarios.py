@@ -80,7 +80,8 @@ def test_relays_bring_answers_through_a_lossy_network() -> None:
 # Keys
 
 
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_key_is_replaced_while_packets_are_lost_and_nobody_is_shut_out(seed: int) -> None:
     passing_run("rotation", seed=seed)
 
@@ -102,7 +103,8 @@ def test_a_cluster_that_went_down_as_one_comes_back_by_its_snapshots(nodes: int,
     assert number(passing_run("all-down", nodes=nodes, seed=seed), "whole_again_after_s") < 5.0
 
 
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_cluster_that_was_shut_down_in_order_comes_back_by_its_snapshots(seed: int) -> None:
     passing_run("shut-down", seed=seed)
 
@@ -115,12 +117,14 @@ def test_two_halves_that_had_seen_each_other_fail_come_back_as_one_cluster(seed:
 # Name conflicts
 
 
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2])
 def test_the_less_known_of_two_nodes_with_one_name_stops(seed: int) -> None:
     passing_run("namesakes-meet", seed=seed)
 
 
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed: int) -> None:
     passing_run("namesakes-told", seed=seed)
 

@@ -119,6 +119,7 @@ async def acks_of(daemon: Daemon) -> list[str]:
     return sorted(acked)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("site", FAULT_SITES)
 @in_virtual_time
 async def test_the_cluster_recovers_from_an_exception_anywhere_in_one_daemon(site):

@@ -521,6 +521,7 @@ async def test_a_key_rotation_in_progress_reaches_a_machine_that_is_accepted_mea
         assert one.sees() == two.sees() == alive(1, 2) and two.keys[0] == NEW
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_member_that_missed_a_key_change_is_readmitted_although_it_still_lists_the_others():
     async with machines() as start:

@@ -205,6 +205,7 @@ def test_decompressed_bytes_are_limited_all_parts_together():
     assert len(messages) == 1 and [error.reason for error in errors] == [TOO_LARGE] * 2
 
 
+@pytest.mark.slow
 def test_a_bomb_of_compressions_costs_little_memory():
     bomb = wrap_compressed(b"\x08" + bytes(3_000_000))
     assert len(bomb) < 65536

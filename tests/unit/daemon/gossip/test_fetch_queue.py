@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import cycle
 
+import pytest
 import trio
 import trio.testing
 
@@ -81,6 +82,7 @@ async def test_a_member_that_does_not_read_loses_its_turn_and_the_queue_is_limit
         assert len(host.node.streams) == SERVED_MAX + 3
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_one_host_that_does_not_read_keeps_no_other_from_its_turn(monkeypatch):
     flood = FETCHES_MAX

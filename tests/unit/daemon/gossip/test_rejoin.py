@@ -58,6 +58,7 @@ async def keep_joining(daemon: Daemon) -> None:
         await trio.sleep(1.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut_off_s", [0.0, 25.0])
 @pytest.mark.parametrize("origin, limit_s", [("command", 13.0), ("seeds", 2.0), ("snapshot", 2.0), ("discovery", 40.0)])
 @in_virtual_time

@@ -290,6 +290,7 @@ async def test_mistyped_commands_are_no_fault(machine):
         assert daemon.troubles() == []
 
 
+@pytest.mark.slow
 @in_real_time
 async def test_forged_queries_are_logged_rarely_and_later_ones_do_not_overtake_a_valid_one(
     machine, with_service, caplog
@@ -398,6 +399,7 @@ def mutate(data: bytes, rng: random.Random) -> bytes:
     return data[:at] + middle + data[end:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_type", ["ed25519", "ecdsa", "rsa"])
 def test_a_mutated_signature_is_refused_and_never_counts_as_a_broken_setup(machine, key_type):
     key = a_key("alice", key_type)
