@@ -27,6 +27,8 @@ settings.load_profile("gossipd")
 DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "hypothesis")
 SLOW_LIMIT_S = 400
 """The time limit of a test that is marked as slow. That of the others is in pyproject.toml."""
+FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}
+"""All tests in these folders are slow, and have these limits instead. They have make targets of their own."""
 FIRST = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
 """The tests in these places run first. They are spread over all workers unless they share a fixture."""
 
@@ -48,6 +50,10 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
     for item in items:
         if not item.nodeid.startswith(FIRST) or _shares_fixture(item):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
+        for folder, limit_s in FOLDER_LIMITS_S.items():
+            if item.nodeid.startswith(folder):
+                item.add_marker(pytest.mark.slow)
+                item.add_marker(pytest.mark.timeout(limit_s))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
     items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), not _shares_fixture(item)))
