@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,6 +18,7 @@ from gossipd.client.operations.drain import (
     VerifyingDelivery,
     WaitingForClients,
     WaitingForServices,
+    _fallbacks,
     drain,
     undrain,
 )
@@ -105,6 +107,14 @@ def test_a_drain_reports_the_services_that_are_up_nowhere_else(connect, backend,
     stages = []
     drain(connect, names, 0.0, stages.append)
     assert stages[1].fallbacks == fallbacks
+
+
+def test_the_drained_node_is_no_fallback_even_if_the_member_list_still_shows_it_as_up():
+    def member(name, value):
+        return SimpleNamespace(name=name, host="192.0.2.1", status="alive", tags={"service:web": value})
+
+    members = [member("alpha", "80"), member("beta", "80:drained")]
+    assert _fallbacks(["web"], "alpha", members) == {"web": []}
 
 
 def test_a_drain_reports_that_it_would_not_survive_a_restart(connect, backend, tags):

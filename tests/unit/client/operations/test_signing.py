@@ -323,7 +323,7 @@ def test_an_unusable_key_is_named_with_the_reason(keys, name, why):
 
 def test_a_public_key_that_the_agent_lacks_is_not_replaced_by_another(keys, home, ssh_add):
     ssh_add(keys / "one")
-    with pytest.raises(KeyNotInAgent):
+    with pytest.raises(KeyNotInAgent, match="the ssh-agent does not have it$"):
         key_for(shutil.copy(keys / "two.pub", home))
 
 

@@ -48,6 +48,15 @@ def test_one_ack_is_enough(isolated: bool) -> None:
     assert bench.prober.isolation.next_deadline() == inf, "nobody is searched any more"
 
 
+def test_the_end_of_an_isolation_is_reported_with_its_duration() -> None:
+    bench = Bench()
+    bench.add(*"bcdef")
+    bench.run(4.1)
+    since = bench.prober.isolation.since
+    bench.prober.isolation.on_response(since + 7.0, bench.out)
+    assert isolation_events(bench) == ["isolated 3.0", "reconnected 7.0"]
+
+
 def test_a_nack_is_a_response_too() -> None:
     bench = Bench()
     bench.add(*"bcdef")

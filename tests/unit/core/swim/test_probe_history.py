@@ -16,6 +16,7 @@ from gossipd.core.swim.probe_history import (
     OUTAGES_KEPT,
     REFUTATION_MEMORY_S,
     STALL_S,
+    STALL_WINDOW_S,
     ProbeHistory,
     ProbeResult,
 )
@@ -134,3 +135,15 @@ def test_a_death_that_another_node_reports_without_a_reason_gets_what_our_probes
     bench.states.on_dead(Dead(1, "bea", "dan"), NON_MEMBER, 5.0, bench.out)
     assert (bea.cause, bea.reason) == (Cause.OVERLOADED, f"declared dead by dan: {CAUSE_TEXT[Cause.OVERLOADED]}")
     assert "bea" not in bench.states.probe_history.recent
+
+
+def test_a_process_is_stalling_only_while_two_stalls_lie_within_the_window():
+    history = ProbeHistory()
+    history.note_timer_delay(2 * STALL_S, 100.0)
+    assert not history.is_stalling(100.0)
+    history.note_timer_delay(2 * STALL_S, 101.0)
+    assert [history.is_stalling(100.0 + after_s) for after_s in (1.0, STALL_WINDOW_S - 0.1, STALL_WINDOW_S)] == [
+        True,
+        True,
+        False,
+    ]

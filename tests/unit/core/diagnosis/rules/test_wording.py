@@ -7,6 +7,7 @@ from string import Formatter
 
 import pytest
 
+from gossipd.core.diagnosis.paths import path
 from gossipd.core.diagnosis.rules import wording
 from gossipd.model.advice import AdvicePart, advise, command
 from gossipd.model.troubles import Reason, TroubleCause
@@ -61,3 +62,20 @@ def test_a_trouble_says_whether_its_advice_is_about_its_first_member(line, fille
 
 def test_the_advice_for_a_pair_quotes_both_names():
     assert wording.about_pair("a b", "-c") == advise("on 'a b', run:", command("gossipctl reachability -- -c"))
+
+
+@pytest.mark.parametrize(
+    ("cause", "commands"),
+    [
+        (TroubleCause.CRASH, ["journalctl -eu gossipd; systemctl start gossipd"]),
+        (TroubleCause.DOWN, ["ping {host}"]),
+        (TroubleCause.KEY, ["gossipctl keys list"]),
+        (TroubleCause.LOSS, ["ping -c 100 {host}"]),
+        (TroubleCause.OVERLOAD, ["uptime; systemctl status gossipd"]),
+        (TroubleCause.PACKET_SIZE, ["tracepath {host}"]),
+        (TroubleCause.SLOW, ["ping {host}"]),
+        (TroubleCause.TCP, []),
+    ],
+)
+def test_the_advice_about_a_member_has_the_command_that_fits_the_cause(cause, commands):
+    assert [part.text for part in wording.about_member(path.Test.PING, cause, None) if part.is_command] == commands

@@ -94,6 +94,22 @@ def test_a_thousand_members_are_forgotten_within_a_second_without_a_broadcast_fo
         assert world.hosts[node].core.serf.stats()["intent_queue"] == "0"
 
 
+def test_a_node_that_has_confirmed_only_some_requests_is_verified_by_its_list():
+    names = fleet_names(NAMES_MAX)
+    world = make_world(names)
+    responder = world.hosts["n2"].core.serf.responder
+    receive = responder.receive
+    blocks = []
+
+    def apply_only_the_first(query, now, out):
+        blocks.append(query.forget)
+        return receive(query if query.forget == blocks[0] else replace(query, forget=b""), now, out)
+
+    responder.receive = apply_only_the_first
+    assert forget(world, names, 10.0) == ForgetManyOutcome(confirmed=NODES)
+    assert len(set(blocks)) > 1 and listed(world, "n2") == set()
+
+
 def test_a_silent_node_costs_one_timeout_and_forgets_the_members_when_it_is_back():
     names = fleet_names(300)
     world = make_world(names)
