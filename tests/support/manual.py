@@ -277,16 +277,21 @@ def _by_profile(setting: Setting) -> str:
 
 def _text(words: str) -> str:
     """Format running text for mdoc, with each sentence starting on a new line."""
-    sentences = words.replace(". ", ".\n").split("\n")
+    sentences = _escaped(words).replace(". ", ".\n").split("\n")  # The escapes count towards mandoc's 80 bytes.
     lines = [line for sentence in sentences for line in textwrap.wrap(sentence, 78, break_on_hyphens=False)]
-    return "".join(f"{_escaped(line)}\n" for line in lines)
+    return "".join(f"{_without_request(line)}\n" for line in lines)
 
 
 def _escaped(text: str) -> str:
     """Escape backslashes, quotes and a leading period, which roff would interpret."""
     safe = text.replace("\\", "\\e").replace('"', "\\(dq").replace("'", "\\(aq")
     safe = re.sub(r"(?<!\S)--(?= \w)", r"\\-\\-", safe)  # mandoc would take it for a dash between words
-    return "\\&" + safe if safe.startswith(".") else safe
+    return _without_request(safe)
+
+
+def _without_request(line: str) -> str:
+    """Keep roff from reading a line that begins with a period as a request."""
+    return "\\&" + line if line.startswith(".") else line
 
 
 PAGES = {"gossipd.toml.5": settings_page, "gossipctl.1": gossipctl_page}
