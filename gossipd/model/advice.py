@@ -42,11 +42,16 @@ def advise(*pieces: str | AdvicePart) -> Advice:
 
 
 def advice_text(parts: Iterable[AdvicePart]) -> str:
-    """Return advice as one sentence, in which a semicolon separates a command from whatever follows it."""
-    text = separator = ""
+    """Return advice as one line. Prose after a command is a shell comment, so the rest of the line can be pasted."""
+    text = ""
+    after_command = False
     for part in parts:
-        text += separator + part.text
-        separator = "; " if part.is_command else " "
+        if after_command:
+            text += "; " if part.is_command else "  # "
+        elif text:
+            text += " "
+        text += part.text
+        after_command = part.is_command
     return text
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 from gossipd.model.advice import AdvicePart, advice_text, advise, command, shell_word
 
 
@@ -14,7 +16,13 @@ def test_prose_is_joined_and_commands_stay_apart():
         AdvicePart("a", True),
         AdvicePart("b", True),
     )
-    assert advice_text(advice) == "look; run: ls; df; then wait; or run: a; b"
+    assert advice_text(advice) == "look; run: ls; df  # then wait; or run: a; b"
+
+
+def test_a_shell_runs_only_the_command_if_the_rest_of_the_line_is_pasted():
+    text = advice_text(advise("run:", command("echo one; echo two"), "if that's all (it may not be), wait"))
+    shell = subprocess.run(["sh", "-c", text.removeprefix("run: ")], capture_output=True, text=True)
+    assert (shell.returncode, shell.stdout, shell.stderr) == (0, "one\ntwo\n", "")
 
 
 def test_no_advice_is_no_text():

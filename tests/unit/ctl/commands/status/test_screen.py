@@ -120,7 +120,7 @@ def test_the_duration_is_not_broken(columns, expected):
     assert lines(trouble_record("disk", ["a"], 5), room=Room(columns))[-len(expected) :] == expected
 
 
-@pytest.mark.parametrize(("columns", "expected"), [(17, ["    run: ls; wait"]), (16, ["    run: ls", "    wait"])])
+@pytest.mark.parametrize(("columns", "expected"), [(19, ["    run: ls  # wait"]), (18, ["    run: ls", "    wait"])])
 def test_a_command_ends_its_line_unless_all_of_the_advice_fits(columns, expected):
     record = trouble_record("disk", ["a"], advice=advise("run:", command("ls"), "wait"))
     assert lines(record, room=Room(columns))[-len(expected) :] == expected
