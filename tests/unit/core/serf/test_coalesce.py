@@ -1,18 +1,21 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from math import inf
 from random import Random
 
 import pytest
 
 from gossipd.core.effects import Effect, Emit
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
-from gossipd.core.serf.coalesce import PRESENT, MemberCoalescer
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, UserEvent
+from gossipd.core.serf import coalesce
+from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX, PRESENT, MemberCoalescer, UserCoalescer
 from gossipd.core.serf.members.roster import ALIVE, Change
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member
+from tests.support.serf import replay
 from tests.unit.core.serf.vectors import load
 
 RUN = load("queues.json")["member_coalescer_one_instance"]
@@ -21,7 +24,8 @@ RUN = load("queues.json")["member_coalescer_one_instance"]
 class Bench:
     def __init__(self, period_s: float = 3.0, quiescent_s: float = 1.0) -> None:
         self.timers = Timers()
-        self.coalescer = MemberCoalescer(period_s, quiescent_s, "me", self.timers, Snapshot(RestoredState()))
+        self.snapshot = Snapshot(RestoredState())
+        self.coalescer = MemberCoalescer(period_s, quiescent_s, "me", self.timers, self.snapshot)
         self.members: dict[str, Member] = {}
         self.out: list[Effect] = []
 
@@ -142,8 +146,9 @@ def test_a_member_that_left_and_joined_at_another_address_within_a_burst_is_upda
     assert bench.take_summaries() == [(MEMBER_JOIN, ["a"]), (MEMBER_UPDATE, ["a"])]
 
 
-def test_without_periods_every_event_passes_at_once():
-    bench = Bench(period_s=0.0)
+@pytest.mark.parametrize("periods_s", [(0.0, 1.0), (3.0, 0.0)], ids=str)
+def test_without_periods_every_event_passes_at_once(periods_s):
+    bench = Bench(*periods_s)
     bench.add_change(MEMBER_JOIN, "a")
     bench.add_change(MEMBER_FAILED, "a")
     bench.add_change(MEMBER_JOIN, "a")
@@ -219,3 +224,81 @@ def test_departures_are_delivered_before_joins_because_a_new_member_may_reuse_an
     bench.add_change(MEMBER_LEAVE, "old")
     bench.coalescer.flush(bench.out)
     assert bench.take_summaries_in_order() == [(MEMBER_LEAVE, ["old"]), (MEMBER_JOIN, ["new"])]
+
+
+def test_the_held_changes_are_delivered_as_soon_as_they_fill_an_event():
+    bench = Bench()
+    bench.add_change(MEMBER_JOIN, "first", *(f"n{number}" for number in range(HELD_MEMBERS_MAX)))
+    assert [len(names) for _, names in bench.take_summaries_in_order()] == [1, HELD_MEMBERS_MAX]
+
+
+def test_a_departure_that_is_repeated_within_a_burst_is_delivered_once():
+    bench = Bench()
+    bench.add_change(MEMBER_JOIN, "a")
+    bench.add_change(MEMBER_FAILED, "a", "a")
+    bench.coalescer.flush(bench.out)
+    assert bench.take_summaries_in_order() == [(MEMBER_JOIN, ["a"]), (MEMBER_FAILED, ["a"])]
+
+
+def test_only_known_members_whose_departure_is_held_are_pinned_and_only_until_it_is_delivered():
+    bench = Bench()
+
+    def pinned() -> list[str]:
+        return sorted(replay(bench.snapshot.serializer()()).alive)
+
+    bench.add_change(MEMBER_JOIN, "departs", "changes")
+    bench.coalescer.flush(bench.out)
+    bench.snapshot.pin("queued", ("10.0.0.1", 7946), b"")  # A handler for an earlier departure has yet to start.
+    bench.add_change(MEMBER_JOIN, "brief", "queued")
+    bench.add_change(MEMBER_UPDATE, "changes")
+    bench.add_change(MEMBER_FAILED, "departs", "brief")
+    bench.add_change(MEMBER_LEAVE, "departs")
+    assert pinned() == ["departs", "queued"]
+    bench.coalescer.flush(bench.out)
+    assert pinned() == ["queued"]
+
+
+# User events. test_user_events.py tests them in a node.
+
+
+def add_events(coalescer: UserCoalescer, text: str) -> list[int]:
+    """Add events like "deploy@3", which may not coalesce if ! follows. Return the times of those that are delivered."""
+    out: list[Effect] = []
+    for word in text.split():
+        name, ltime = word.rstrip("!").split("@")
+        coalescer.add(UserEvent(name, None, int(ltime), not word.endswith("!")), 0.0, out)
+    return [emit.event.ltime for emit in out]
+
+
+@pytest.mark.parametrize(
+    ("settings", "events", "at_once", "at_the_end"),
+    [
+        ({"period_s": 0.0}, "a@1 a@2", [1, 2], []),
+        ({"quiescent_s": 0.0}, "a@1 a@2", [1, 2], []),
+        ({}, "a@1 a@5 b@3!", [1, 3], [5]),
+        ({}, "a@1 a@5 b@5!", [1, 5], [5]),
+        ({}, "a@1 a@5 a@3!", [1, 3], [5]),
+        ({}, "a@1 a@5 a@5!", [1, 5], [5]),
+        ({}, "a@1 b@2 c@3 c@4 c@5 b@6", [1, 2, 3, 4, 5], [6]),
+        ({"first_at_once": False}, "a@1 b@2!", [2], [1]),
+    ],
+    ids=str,
+)
+def test_which_user_events_wait_for_the_end_of_a_burst(monkeypatch, settings, events, at_once, at_the_end):
+    monkeypatch.setattr(coalesce, "BURST_NAMES_MAX", 2)
+    timers, out = Timers(), []
+    coalescer = UserCoalescer(**{"period_s": 3.0, "quiescent_s": 1.0} | settings, timers=timers)
+    assert add_events(coalescer, events) == at_once
+    timers.pop_due(1.0)
+    coalescer.end_burst(1.0, out)
+    assert [emit.event.ltime for emit in out] == at_the_end and timers.next_deadline() == inf
+
+
+def test_each_period_of_a_burst_of_user_events_starts_afresh():
+    timers, out = Timers(), []
+    coalescer = UserCoalescer(3.0, 1.0, timers)
+    add_events(coalescer, "a@5 a@6")
+    coalescer.end_period(3.0, out)
+    assert add_events(coalescer, "a@2") == [] and timers.deadline(Timer.USER_FLUSH) == 6.0
+    coalescer.end_period(6.0, out)
+    assert [emit.event.ltime for emit in out] == [6, 2]

@@ -115,6 +115,12 @@ def test_odd_payloads_are_accepted_as_by_serf(vector):
     [
         Coordinate((1e308,) * 8),
         Coordinate((0.0,) * 7 + (-100.1,)),
+        Coordinate((0.0,) * 7 + (100.1,)),
+        Coordinate((0.0,) * 7 + (float("nan"),)),
+        Coordinate((0.0,) * 7 + (b"1",)),
+        Coordinate((0.0,) * 7),
+        Coordinate(adjustment=-100.1),
+        Coordinate(height=100.1),
         Coordinate(error=-0.1),
         Coordinate(error=10.5),
         Coordinate(height=-1e-9),
@@ -129,6 +135,21 @@ def test_absurd_coordinates_are_refused_and_move_nothing(peer):
     with pytest.raises(WireError):
         own.on_ack("evil", encode_coordinate(peer), 0.01)
     assert own.ack_payload == before and own.get("evil") is None and own.rtt_s("evil") is None
+
+
+@pytest.mark.parametrize(
+    "peer",
+    [Coordinate((-100.0,) * 8, 0.0, -100.0, 0.0), Coordinate((100.0,) * 8, 10.0, 100.0, 100.0)],
+    ids=["lowest", "highest"],
+)
+def test_coordinates_at_the_limits_are_accepted(peer):
+    assert decode_coordinate(encode_coordinate(peer)) == peer
+
+
+def test_nodes_at_the_same_position_part_along_the_first_axis_if_chance_gives_no_direction():
+    own = Coordinates("me", Draws([0.5] * 8))
+    own.update("a", ORIGIN, 10_000_000)
+    assert own.coordinate.vec[0] > 0.0 and own.coordinate.vec[1:] == (0.0,) * 7
 
 
 @pytest.mark.parametrize("rtt_s", [-0.001, 10.001])

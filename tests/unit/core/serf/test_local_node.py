@@ -5,10 +5,19 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
-from gossipd.core.effects import Notice, Reply
+from gossipd.core.effects import WARNING, Notice, Reply
 from gossipd.core.failures import ExchangeFailure, JoinFailure
 from gossipd.core.serf.change_queue import CHANGES_MAX
-from gossipd.core.serf.messages import JoinIntent, LeaveIntent, decode, encode_join, encode_leave
+from gossipd.core.serf.messages import (
+    JoinIntent,
+    LeaveIntent,
+    UserEventMessage,
+    decode,
+    encode_join,
+    encode_leave,
+    encode_user_event,
+)
+from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import LEFT
 from gossipd.errors import CommandError, ConfigError
 from tests.support.serf import SerfBench, SlowDisk, Unexpected, broken
@@ -48,6 +57,27 @@ def test_a_join_that_reaches_nobody_says_why_and_sends_nothing():
     serfs_text = "2 errors occurred:\n\t* Failed to join x: a\n\t* Failed to join y: b\n\n"
     (reply,) = bench.replies()
     assert reply == Reply(7, 0, serfs_text) and reply.failures == failures and bench.drain_broadcasts() == []
+    assert bench.out == []
+
+
+def test_a_join_that_ends_during_a_leave_does_not_revoke_it():
+    bench = with_peer()
+    bench.run_command(Join([SEED]), 7)
+    bench.run_command(Leave(), 8)
+    bench.memberlist.joins[0][1](1, [], bench.now, bench.out)
+    assert bench.out == [Reply(7, 1)] and bench.drain_broadcasts() == [encode_leave(LeaveIntent(1, "me"))]
+
+
+def test_user_events_are_held_until_the_last_join_without_replay_has_ended():
+    bench = SerfBench()
+    for id in (7, 8):
+        bench.run_command(Join([SEED]), id)
+    bench.receive_message(encode_user_event(UserEventMessage(1, "deploy", None, False)))
+    delivered = []
+    for _, done in bench.memberlist.joins:
+        done(1, [], bench.now, bench.out)
+        delivered.append(bench.take_summaries())
+    assert delivered == [[], ["user:deploy:@1 cc=false"]]
 
 
 def test_a_join_that_only_retries_what_was_known_sends_no_intent():
@@ -89,7 +119,7 @@ def test_a_graceful_leave_goes_intent_leave_message_pause():
     assert bench.take_summaries() == ["member-leave:me/left"] and bench.memberlist.local.state is LEFT
     assert bench.replies() == [] and not bench.serf.local_node.left
     bench.run_until(bench.now + 0.2)
-    assert bench.replies() == [Reply(3)] and bench.serf.local_node.left
+    assert bench.out == [Reply(3)] and bench.serf.local_node.left
 
 
 def test_a_leave_continues_after_the_broadcast_timeout():
@@ -99,6 +129,20 @@ def test_a_leave_continues_after_the_broadcast_timeout():
     assert not bench.serf.local_node.left
     bench.run_until(bench.now + 0.2)
     assert bench.serf.local_node.left and bench.replies() == [Reply(3)] and len(bench.take_effects(Notice)) == 1
+
+
+def test_a_leave_waits_for_each_broadcast_while_a_member_is_left_and_warns_of_each_timeout():
+    bench = with_peer()
+    bench.memberlist.leave = lambda done, now, out: None  # The leave message is never sent in full.
+    bench.run_command(Leave(), 3)
+    bench.member_updates("peer", {"v": "2"})
+    bench.run_until(bench.now + 10.9)
+    assert bench.replies() == [] and bench.take_effects(Notice) == [
+        Notice(WARNING, "timed out broadcasting the leave intent"),
+        Notice(WARNING, "timed out broadcasting the leave message"),
+    ]
+    bench.run_until(bench.now + 0.2)
+    assert bench.replies() == [Reply(3)]
 
 
 def test_a_leave_does_not_wait_for_members_that_have_left_meanwhile():
@@ -179,6 +223,13 @@ def test_a_living_member_is_not_pruned_as_serfs_agents_would_not_list_it_again(n
     with pytest.raises(CommandError, match=f"'{name}' is alive: stop it first"):
         bench.run_command(ForceLeave(name, prune=True), 5)
     assert bench.drain_broadcasts() == [] and bench.status(name) == "alive"
+
+
+def test_a_failed_member_can_be_pruned():
+    bench = with_peer()
+    bench.member_goes_down("peer")
+    bench.run_command(ForceLeave("peer", prune=True), 5)
+    assert bench.replies() == [Reply(5)] and bench.member("peer") is None
 
 
 def test_force_leave_alone_replies_at_once_even_for_an_unknown_name():
@@ -316,19 +367,54 @@ def test_tags_that_do_not_fit_leave_the_old_ones():
     assert bench.serf.local_node.tags == {"v": "1"} and bench.replies() == []
 
 
+def test_tags_whose_broadcast_times_out_are_applied_all_the_same():
+    bench = with_peer()
+    bench.memberlist.update_meta = lambda done, now, out: None  # The update is never sent in full.
+    bench.run_command(SetTags({"v": "2"}), 4)
+    bench.run_until(bench.now + bench.config.broadcast_timeout_s)
+    (reply,) = bench.replies()
+    assert (reply.id, reply.error, reply.applied) == (4, "timeout waiting for update broadcast", True)
+    assert decode_tags(bench.serf.node_meta()) == {"v": "2"}
+
+
+def test_managed_tags_need_room_beside_the_others():
+    tags, managed = {"v": "x" * 300}, {"managed": "x" * 300}
+    with pytest.raises(CommandError) as refused:
+        SerfBench(tags=tags, managed_tags=managed)
+    assert refused.value.full.endswith("including the room for services and once handlers")
+    bench = SerfBench(tags=tags)
+    with pytest.raises(CommandError, match="512"):
+        bench.serf.local_node.replace_managed_tags(managed, bench.now, bench.out)
+    assert (bench.serf.local_node.managed_tags, bench.serf.local_node.published_tags) == ({}, tags)
+
+
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_tags_are_repeated_unless_the_node_is_leaving(is_leaving):
+    bench = with_peer(tags={"v": "1"})
+    if is_leaving:
+        bench.run_command(Leave())
+    bench.memberlist.local.meta = b""
+    bench.serf.local_node.repeat_tags(bench.now, bench.out)
+    assert bench.memberlist.local.meta == (b"" if is_leaving else bench.serf.node_meta())
+
+
 def test_protocol_2_sends_the_bare_role():
     assert SerfBench(protocol=2, tags={"role": "lb", "dc": "x"}).serf.node_meta() == b"lb"
 
 
 # start
 
-IMPOSSIBLE = [{"protocol": 1}, {"protocol": 6}, {"user_event_bytes": 9217}, {"event_buffer": 0}]
+IMPOSSIBLE = [{"protocol": 1}, {"protocol": 6}, {"user_event_bytes": 9217}, {"event_buffer": 0}, {"query_buffer": 0}]
 
 
 @pytest.mark.parametrize("settings", IMPOSSIBLE, ids=str)
 def test_settings_that_no_node_may_start_with(settings):
     with pytest.raises(ConfigError):
         SerfBench(**settings)
+
+
+def test_a_node_starts_with_settings_at_their_limits():
+    assert SerfBench(protocol=2, user_event_bytes=9216, event_buffer=1, query_buffer=1).status("me") == "alive"
 
 
 def test_stats_count_members_and_clocks():

@@ -5,8 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipd.core.commands import ScriptResult
 from gossipd.core.serf import messages as m
 from gossipd.core.swim.table import Status
+from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE, GARBAGE, TOO_LARGE
 from gossipd.errors import WireError
 from tests.support.members import build_member
 from tests.unit.core.serf.vectors import load, raw
@@ -187,10 +189,10 @@ def test_an_implausible_time_in_a_push_pull_spoils_nothing_else():
 
 
 def test_names_longer_than_any_member_has_are_left_out_of_a_push_pull():
-    names = ["bea", "x" * 4_000_000, "\U0001f600" * 200]
+    names = ["bea", "x" * 512, "x" * 513, "x" * 4_000_000, "\U0001f600" * 200]
     state = m.PushPullState(1, dict.fromkeys(names, 1), names, 1, 1)
     read = m.decode_push_pull(m.encode_push_pull(state))
-    assert list(read.status_ltimes) == read.left == ["bea"]
+    assert list(read.status_ltimes) == read.left == names[:2]
 
 
 def test_a_push_pull_field_larger_than_its_bound_is_refused_unbuilt():
@@ -205,8 +207,68 @@ def test_names_of_members_beyond_512_bytes_are_refused():
 
 
 def test_a_user_event_too_large_to_send_is_refused():
+    largest = m.UserEventMessage(1, "n", bytes(9215), False)
+    assert m.decode(m.encode_user_event(largest)) == largest
     with pytest.raises(WireError, match="too large"):
         m.decode(m.encode_user_event(m.UserEventMessage(1, "n", bytes(9216), False)))
+
+
+def build(kind: int, **fields: object) -> bytes:
+    """Encode a message with any fields, also invalid ones."""
+    return bytes([kind]) + msgpack.packb(fields, use_bin_type=False)
+
+
+INVALID = {
+    "empty": (m.decode, b"", BAD_TYPE),
+    "beyond a datagram": (m.decode, build(m.JOIN).ljust(65537), TOO_LARGE),
+    "timeout of 2**63": (m.decode, build(m.QUERY, Timeout=1 << 63), BAD_FIELD),
+    "fractional timeout": (m.decode, build(m.QUERY, Timeout=1.5), BAD_FIELD),
+    "filters in a map": (m.decode, build(m.QUERY, Filters={"a": "b"}), BAD_FIELD),
+    "a number as filter": (m.decode, build(m.QUERY, Filters=[1]), BAD_FIELD),
+    "state of another type": (m.decode_push_pull, build(m.JOIN), BAD_TYPE),
+    "negative status time": (m.decode_push_pull, build(m.PUSH_PULL, StatusLTimes={"a": -1}), BAD_FIELD),
+    "fractional status time": (m.decode_push_pull, build(m.PUSH_PULL, StatusLTimes={"a": 1.5}), BAD_FIELD),
+    "vote of another type": (m.decode_conflict_response, build(m.JOIN), BAD_TYPE),
+    "empty key request": (m.decode_key_request, b"", GARBAGE),
+    "key response of another type": (m.decode_key_response, build(m.JOIN), BAD_TYPE),
+}
+
+
+@pytest.mark.parametrize("case", INVALID)
+def test_an_invalid_message_is_refused_with_its_reason(case):
+    decode, message, reason = INVALID[case]
+    with pytest.raises(WireError) as refused:
+        decode(message)
+    assert refused.value.reason == reason
+
+
+def test_messages_at_the_limits_are_accepted():
+    assert m.decode(m.encode_join(m.JoinIntent(1, "a")).ljust(65536)) == m.JoinIntent(1, "a")
+    for timeout_ns in (-(1 << 63), (1 << 63) - 1):
+        query = m.decode(build(m.QUERY, Timeout=timeout_ns, Filters=[None]))
+        assert (query.timeout_ns, query.filters) == (timeout_ns, [b""])
+
+
+@pytest.mark.parametrize(("sent_s", "read_s"), [(2.5, 2.5), (-1.0, 0.0), (1e9, 0.0), (float("nan"), 0.0)])
+def test_an_impossible_duration_of_a_script_is_read_as_zero(sent_s, read_s):
+    message = m.encode_response(m.QueryResponse(1, 2, "a", result=ScriptResult(-9, sent_s, True, 7)))
+    assert m.decode(message).result == ScriptResult(-9, read_s, True, 7) and b"ScriptOutput" not in message
+
+
+def test_an_empty_payload_in_a_body_is_no_payload():
+    assert m.decode_body(m.encode_body(b"", b"signature")) == (None, b"signature")
+
+
+def test_the_events_of_a_push_pull_are_limited_in_number_and_in_size(monkeypatch):
+    events = [("a", None), ("b", None)]
+    state = m.encode_push_pull(m.PushPullState(1, {}, [], 4, 1, [m.EventSlot(ltime, events) for ltime in (1, 2, 3)]))
+    size = len(msgpack.packb(msgpack.unpackb(state[1:])["Events"]))
+    monkeypatch.setattr(m, "EVENTS_MAX", 3)
+    monkeypatch.setattr(m, "EVENTS_BYTES_MAX", size)
+    assert m.decode_push_pull(state).events == [m.EventSlot(1, events), m.EventSlot(2, events[:1])]
+    monkeypatch.setattr(m, "EVENTS_BYTES_MAX", size - 1)
+    with pytest.raises(WireError, match=f"Events of {size} bytes"):
+        m.decode_push_pull(state)
 
 
 @given(st.binary(max_size=300))

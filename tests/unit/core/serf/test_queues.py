@@ -4,7 +4,15 @@ import pytest
 
 from gossipd.core.commands import SendEvent
 from gossipd.core.effects import Notice
-from gossipd.core.serf.messages import JoinIntent, UserEventMessage, encode_join, encode_user_event
+from gossipd.core.serf.lamport import LEAD_MAX
+from gossipd.core.serf.messages import (
+    JoinIntent,
+    QueryMessage,
+    UserEventMessage,
+    encode_join,
+    encode_query,
+    encode_user_event,
+)
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.vectors import load
 
@@ -42,11 +50,12 @@ def test_dead_members_count_for_how_often_a_message_is_sent():
 
 
 def test_a_deep_queue_is_shortened_at_once_and_warned_of_later():
-    bench = SerfBench(queue_depth_warning=3, queue_depth_max=5)
+    bench = SerfBench(queue_depth_warning=5, queue_depth_max=5)
     for number in range(8):
         bench.receive_message(encode_join(JoinIntent(1, f"n{number}")))
-    assert bench.serf.stats()["intent_queue"] == "5"
-    bench.run_until(bench.now + 30.0)
+        bench.now += 1.0
+    assert bench.serf.stats()["intent_queue"] == "5" and bench.serf.dropped_broadcasts == 3
+    bench.run_until(bench.now + 22.0)  # 30 s after the first message
     notices = [notice.text for notice in bench.take_effects(Notice)]
     assert notices == ["Intent queue depth: 5", "Intent queue too deep: dropped 3 messages"]
     bench.run_until(bench.now + 30.0)
@@ -59,6 +68,40 @@ def test_events_that_fit_no_packet_are_received_and_fill_no_queue():
     bench.run_command(SendEvent("own", bytes(1400), False))
     assert [event.name for event in bench.events()[-2:]] == ["big", "own"]
     assert bench.serf.stats()["event_queue"] == "0"
+
+
+@pytest.mark.parametrize(("excess_bytes", "is_rebroadcast"), [(0, True), (1, False)])
+def test_a_message_is_rebroadcast_up_to_the_size_of_a_packet(excess_bytes, is_rebroadcast):
+    bench = SerfBench()
+    message = encode_join(JoinIntent(1, "a")).ljust(bench.memberlist.gossip_bytes_max + excess_bytes)
+    assert bench.receive_message(message) is is_rebroadcast
+
+
+def test_the_limit_for_direct_messages_follows_the_times_that_this_node_broadcasts():
+    bench = SerfBench()
+    clock = bench.serf.clocks.event
+    bench.receive_message(encode_user_event(UserEventMessage(1000, "theirs", None, False)))
+    assert clock.accepts_direct(1000 + LEAD_MAX) and not clock.accepts_direct(1001 + LEAD_MAX)
+    bench.run_command(SendEvent("own"))
+    assert clock.accepts_direct(1002 + LEAD_MAX) and not clock.accepts_direct(1003 + LEAD_MAX)
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        encode_join(JoinIntent(1, "a")),
+        encode_user_event(UserEventMessage(1, "deploy", None, False)),
+        encode_query(QueryMessage(1, 1, bytes([127, 0, 47, 9]), 7946, "a", "load", None, 10**9)),
+    ],
+    ids=["intent", "event", "query"],
+)
+def test_the_sender_of_a_duplicate_is_noted_as_needing_no_copy(message):
+    bench = SerfBench()
+    second_sender = ("127.0.47.10", 7946)
+    bench.receive_message(message)
+    bench.serf.on_user_message(message, second_sender, bench.now, bench.out)
+    ((queue, _, _),) = bench.memberlist.queued
+    assert queue._by_name[message].senders == [second_sender]  # The fake does not note the first one.
 
 
 def test_with_a_least_depth_the_limit_follows_the_size_of_the_cluster():

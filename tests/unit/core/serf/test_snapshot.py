@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from gossipd.core.commands import SendEvent
 from gossipd.core.effects import Notice, OpenExchange
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf import snapshot as module
 from gossipd.core.serf.config import SerfConfig
@@ -109,7 +109,9 @@ def test_no_name_can_forge_a_line(name):
     snapshot = Snapshot(RestoredState())
     snapshot.record_member(MEMBER_JOIN, name, HERE)
     snapshot.record_member(MEMBER_FAILED, name, HERE)
-    assert snapshot.serializer()().splitlines() == [b"event-clock: 0", b"query-clock: 0", b"clock: 0"]
+    snapshot.pin(name, HERE, b"")
+    snapshot.set_owner(name)
+    assert snapshot.serializer()().splitlines() == [b"# node: ", b"event-clock: 0", b"query-clock: 0", b"clock: 0"]
 
 
 def test_a_name_that_came_with_an_invitation_is_known_as_such_until_the_settings_name_one_or_the_node_leaves():
@@ -119,8 +121,94 @@ def test_a_name_that_came_with_an_invitation_is_known_as_such_until_the_settings
     assert (restored.cluster, restored.invited) == ("shop", True)
     assert replay(Snapshot(restored, "shop").serializer()()).invited
     assert not replay(Snapshot(restored, "bakery").serializer()()).invited
+    assert not replay(snapshot.serializer()() + b"# cluster: bakery\n").invited
     snapshot.leave()
-    assert replay(snapshot.serializer()()).cluster == ""
+    assert replay(snapshot.serializer()()) == RestoredState()
+
+
+def test_a_name_from_the_settings_survives_a_leave():
+    snapshot = Snapshot(RestoredState(cluster="shop"), "shop")
+    snapshot.leave()
+    assert replay(snapshot.serializer()()) == RestoredState(cluster="shop")
+
+
+def test_later_lines_about_a_member_replace_earlier_ones():
+    restored = replay(
+        b"alive: moved 10.0.0.1:1\nalive: moved 10.0.0.1:2\n"
+        b"# failed: gone 10.0.0.2:1\n# tags: gone ff\nnot-alive: gone\n"
+    )
+    assert restored == RestoredState({"moved": "10.0.0.1:2"})
+
+
+def test_a_member_that_is_expected_back_keeps_its_tags_only_if_it_has_stopped():
+    snapshot = Snapshot(RestoredState())
+    for name, kind in (("stopped", MEMBER_LEAVE), ("reaped", MEMBER_REAP), ("queued", MEMBER_LEAVE)):
+        snapshot.record_member(kind, name, HERE, b"\xff\x80", expected_back=True)
+    snapshot.pin("queued", HERE, b"\xff\x81")
+    assert replay(snapshot.serializer()()) == RestoredState(
+        alive={"queued": "10.0.0.1:7946"},
+        failed={"stopped": "10.0.0.1:7946", "reaped": "10.0.0.1:7946"},
+        tags={"queued": b"\xff\x81"},
+        stopped={"stopped": b"\xff\x80"},
+    )
+
+
+def test_a_cleared_state_keeps_only_the_names_of_the_node_and_the_cluster():
+    restored = RestoredState({"a": "x"}, {"b": "y"}, {"a": b""}, 1, 2, 3, "shop", node="me", stopped={"b": b""})
+    restored.clear()
+    assert restored == RestoredState(cluster="shop", node="me")
+
+
+@pytest.mark.parametrize(
+    ("restored", "is_foreign"),
+    [
+        (RestoredState(), False),
+        (RestoredState(node="old"), False),
+        (RestoredState(failed={"a": "10.0.0.1:7946"}, node="old"), True),
+    ],
+    ids=["empty", "no members", "failed members"],
+)
+def test_only_a_snapshot_with_members_can_be_the_history_of_another_node(restored, is_foreign):
+    assert restored.is_from_other_node("me") is is_foreign
+
+
+CHANGES = {
+    "owner": (lambda snapshot: snapshot.set_owner("me"), "soon"),
+    "invitation": (lambda snapshot: snapshot.record_invitation("shop"), "soon"),
+    "member": (lambda snapshot: snapshot.record_member(MEMBER_JOIN, "b", HERE), "soon"),
+    "pin": (lambda snapshot: snapshot.pin("b", HERE, b""), "soon"),
+    "unpin": (lambda snapshot: snapshot.unpin("pinned"), "soon"),
+    "forget": (lambda snapshot: snapshot.forget("a"), "soon"),
+    "leave": (lambda snapshot: snapshot.leave(), "soon"),
+    "new event time": (lambda snapshot: snapshot.record_event_time(6), "later"),
+    "new query time": (lambda snapshot: snapshot.record_query_time(8), "later"),
+    "new member time": (lambda snapshot: snapshot.record_member_clock(5), "later"),
+    "forget a stranger": (lambda snapshot: snapshot.forget("b"), "never"),
+    "same event time": (lambda snapshot: snapshot.record_event_time(5), "never"),
+    "same query time": (lambda snapshot: snapshot.record_query_time(7), "never"),
+    "same member time": (lambda snapshot: snapshot.record_member_clock(4), "never"),
+}
+
+
+@pytest.mark.parametrize("case", CHANGES)
+def test_the_versions_tell_whether_and_how_soon_the_file_must_be_written(case):
+    change, due = CHANGES[case]
+    snapshot = Snapshot(RestoredState({"a": "10.0.0.1:7946"}, clock=3, event_clock=5, query_clock=7))
+    snapshot.pin("pinned", HERE, b"")
+    written, content = snapshot.version, snapshot.serializer()()
+    change(snapshot)
+    assert (snapshot.serializer()() != content) == (snapshot.version > written) == (due != "never")
+    assert (snapshot.urgent_version > written) == (due == "soon")
+
+
+def test_nothing_changes_a_snapshot_after_a_leave_for_good():
+    snapshot = Snapshot(RestoredState({"a": "10.0.0.1:7946"}))
+    snapshot.leave()
+    content = snapshot.serializer()()
+    snapshot.forget("a")
+    snapshot.record_event_time(9)
+    snapshot.record_query_time(9)
+    assert snapshot.serializer()() == content
 
 
 @given(st.binary(max_size=200))
@@ -247,6 +335,21 @@ def test_of_too_many_members_the_first_are_remembered_and_those_who_left_make_ro
     restored = reading.finish()
     assert restored.alive == {"n2": "10.0.0.1:1", "n7": "10.0.0.1:3"} and restored.failed == {"n0": "10.0.0.1:2"}
     assert restored.warnings == ["more than 3 members, 3 lines ignored"]
+
+
+def test_a_line_of_the_greatest_length_is_read_and_a_longer_one_is_not():
+    for excess_bytes, members in ((0, 1), (1, 0)):
+        line = b"alive: a ".ljust(LINE_BYTES_MAX + excess_bytes, b"1")
+        assert not replay(line).ends_in_newline
+        reading = SnapshotParser()
+        reading.feed(line)
+        reading.feed(b"\n")
+        assert len(reading.finish().alive) == members
+
+
+def test_a_clock_with_thousands_of_digits_is_skipped():
+    restored = replay(b"clock: 3\nclock: " + b"1" * 5000 + b"\n")
+    assert (restored.clock, restored.warnings_count) == (3, 1)
 
 
 def test_a_line_without_end_takes_no_memory_and_causes_one_warning():

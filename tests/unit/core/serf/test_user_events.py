@@ -8,6 +8,7 @@ from gossipd.core.commands import Join, SendEvent
 from gossipd.core.effects import Rejected, Reply
 from gossipd.core.events import UserEvent
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
+from gossipd.core.serf import user_events
 from gossipd.core.serf.coalesce import UserCoalescer
 from gossipd.core.serf.lamport import MESSAGES_IN_SLOT_MAX
 from gossipd.core.serf.messages import (
@@ -49,6 +50,7 @@ def test_a_sent_event_is_received_by_the_sender_and_gossiped_with_the_next_time(
     ("name", "payload_bytes", "settings", "complaint", "size"),
     [
         ("n" * 6, 507, {}, "user event exceeds configured limit of 512 bytes before encoding", 513),
+        ("n" * 6, 506, {}, "encoded user event exceeds configured limit of 512 bytes after encoding", 542),
         ("n" * 6, 477, {}, "encoded user event exceeds configured limit of 512 bytes after encoding", 513),
         (
             "n",
@@ -82,6 +84,20 @@ def test_an_event_received_twice_is_delivered_and_rebroadcast_once():
         and not bench.receive_message(event(5, coalesce=True))
     )
     assert bench.take_summaries() == ["user:deploy:@5 cc=false"]
+
+
+def test_an_empty_payload_is_sent_as_none_and_makes_the_same_event():
+    bench = SerfBench()
+    bench.run_command(SendEvent("deploy", b"", coalesce=False))
+    assert bench.drain_broadcasts() == [event(1)] and not bench.receive_message(event(1, payload=b""))
+
+
+def test_even_the_smallest_events_count_towards_the_size_of_the_buffer(monkeypatch):
+    monkeypatch.setattr(user_events, "RING_BYTES_MAX", 1000)
+    bench = SerfBench()
+    for ltime in range(1, 6):
+        learns(bench, ltime, "e")
+    assert [slot.ltime for slot in bench.serf.events.slots()] == [3, 4, 5]
 
 
 def test_events_from_before_the_buffer_are_too_old():
@@ -173,6 +189,31 @@ def test_a_snapshot_of_another_node_replays_nothing(image, before):
     assert merges(bench, 6, 7, 8) == [8]
 
 
+@pytest.mark.parametrize(
+    ("listed", "left", "event_clock", "owner"),
+    [
+        (["a"], [], 6, "me"),
+        (["a"], ["a"], 6, ""),
+        (["me", "clone"], [], 6, ""),
+        (["stranger"], [], 7, "me"),
+    ],
+    ids=["a known member", "one that has left", "only its own name", "a later event"],
+)
+def test_a_clone_takes_its_snapshot_over_once_a_peer_shows_that_it_is_in_the_cluster(listed, left, event_clock, owner):
+    bench = SerfBench(restored=RestoredState(BOTH | {"b": "10.0.0.2:7946"}, event_clock=5, node="old"))
+    state = PushPullState(1, dict.fromkeys(listed, 1), left, event_clock, 1)
+    bench.serf.merge_remote_state(encode_push_pull(state), False, bench.now, bench.out)
+    assert replay(bench.serf.snapshot.serializer()()).node == owner
+
+
+def test_a_restarted_node_that_has_never_seen_an_event_joins_without_replay():
+    bench = SerfBench(restored=RestoredState(BOTH))
+    bench.run_command(Join([SOURCE]))
+    history = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("old", None)])])
+    bench.serf.merge_remote_state(encode_push_pull(history), True, bench.now, bench.out)
+    assert bench.take_summaries() == []
+
+
 def test_events_that_were_too_old_at_the_first_join_do_not_run_after_a_restart():
     bench = SerfBench()
     bench.run_command(Join([("127.0.47.8", 7946)]))
@@ -218,6 +259,7 @@ def test_events_wait_no_longer_than_the_join_nor_than_a_limit_of_time_and_number
     bench.take_summaries()
     bench.receive_message(event(3))
     bench.run_until(bench.now + HELD_S - 0.01)
+    bench.run_command(Join([SOURCE]), 4)  # A further join does not extend the wait.
     assert bench.take_summaries() == []
     bench.run_until(bench.now + 0.01)
     assert bench.take_summaries() == ["user:deploy:@3 cc=false"]
@@ -254,9 +296,13 @@ def test_oversized_and_implausible_events_in_a_push_pull_are_dropped_alone():
     bench = SerfBench()
     bench.receive_message(event(3))
     bench.take_summaries()
-    slots = [EventSlot(4, [("big", bytes(9214))]), EventSlot(1 << 60, [("far", None)]), EventSlot(5, [("good", None)])]
+    slots = [
+        EventSlot(4, [("big", bytes(9214)), ("max", bytes(9213))]),
+        EventSlot(1 << 60, [("far", None)]),
+        EventSlot(5, [("good", None)]),
+    ]
     bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, {}, [], 6, 1, slots)), False, bench.now, bench.out)
-    assert bench.take_summaries() == ["user:good:@5 cc=false"]
+    assert [one.name for one in bench.events()] == ["max", "good"]
 
 
 def test_events_of_one_time_are_bounded():
