@@ -10,7 +10,7 @@ from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, UserEvent
 from gossipd.core.serf import coalesce
 from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX, PRESENT, MemberCoalescer, UserCoalescer
-from gossipd.core.serf.members.roster import ALIVE, Change
+from gossipd.core.serf.members.roster import ALIVE, FAILED, Change
 from gossipd.core.serf.snapshot import RestoredState, Snapshot
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS
@@ -224,6 +224,19 @@ def test_departures_are_delivered_before_joins_because_a_new_member_may_reuse_an
     bench.add_change(MEMBER_LEAVE, "old")
     bench.coalescer.flush(bench.out)
     assert bench.take_summaries_in_order() == [(MEMBER_LEAVE, ["old"]), (MEMBER_JOIN, ["new"])]
+
+
+def test_an_event_has_the_status_of_its_change_and_what_the_event_before_it_showed():
+    bench = Bench(period_s=0.0)
+    member = Member("a", bytes(4), 1, b"", VERSIONS, 0.0)
+    for kind, status, meta in ((MEMBER_JOIN, ALIVE, b"1"), (MEMBER_FAILED, FAILED, b"2"), (MEMBER_JOIN, ALIVE, b"3")):
+        member.meta = meta
+        bench.coalescer.add(Change(kind, member, status), 0.0, bench.out)
+    assert [(one.status, one.shown) for emit in bench.out for one in emit.event.members] == [
+        (ALIVE, (ALIVE, member.address, b"1")),
+        (FAILED, (ALIVE, member.address, b"1")),
+        (ALIVE, (FAILED, member.address, b"2")),
+    ]
 
 
 def test_the_held_changes_are_delivered_as_soon_as_they_fill_an_event():

@@ -348,15 +348,17 @@ def test_a_change_of_tags_that_raises_is_answered_and_holds_up_no_other(monkeypa
     assert bench.serf.local_node.tags == {"v": "2"}
 
 
-def test_a_node_that_begins_to_leave_while_tags_are_written_announces_none():
+@pytest.mark.parametrize("failure", ["", "disk full"])
+def test_a_node_that_begins_to_leave_while_tags_are_written_announces_none(failure):
     disk = SlowDisk()
     bench = with_peer(tags={"v": "1"}, save_tags=disk.save)
     bench.run_command(SetTags({"v": "2"}))
     bench.run_command(SetTags({"v": "3"}), 2)
     bench.run_command(Leave(), 3)
-    disk.writes[0][1]("", bench.now, bench.out)
+    disk.writes[0][1](failure, bench.now, bench.out)
     assert len(disk.writes) == 1 and bench.serf.local_node.tags == {"v": "1"}
-    assert bench.replies() == [Reply(id, error="timeout waiting for update broadcast") for id in (1, 2)]
+    not_sent = "timeout waiting for update broadcast"
+    assert bench.replies() == [Reply(1, error=failure or not_sent), Reply(2, error=not_sent)]
     assert "member-update" not in str(bench.take_summaries())
 
 

@@ -208,6 +208,14 @@ def test_a_node_without_coordinates_sends_keeps_and_counts_none():
     assert "coordinate_resets" not in bench.serf.stats()
 
 
+def test_a_failed_member_that_is_still_searched_for_stays_in_the_snapshot_when_it_is_reaped():
+    bench = SerfBench(reconnect_timeout_s=1.0)
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.run_until(bench.now + bench.config.reap_interval_s)
+    assert bench.member("a") is None and replay(bench.serf.snapshot.serializer()()).failed == {"a": "127.0.47.2:7946"}
+
+
 def test_only_updates_make_the_cluster_count_as_busy():
     bench = SerfBench()
     names = [f"n{number}" for number in range(UPDATES_BURST + 1)]

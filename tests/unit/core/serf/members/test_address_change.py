@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+from math import inf
 from random import Random
 
 import pytest
 
-from gossipd.core.addresses import pack_ip
-from gossipd.core.commands import StartQuery
-from gossipd.core.effects import SendDatagram
+from gossipd.core.addresses import pack_ip, unpack_ip
+from gossipd.core.commands import ForceLeave, Leave, StartQuery
+from gossipd.core.effects import INFO, Notice, SendDatagram
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.address_change import (
     FORMER_MAX,
+    PINGS,
     RECLAIMS_BURST,
     RECLAIMS_PER_S,
     RENAMED_PAUSE_S,
     SILENCE_VALID_S,
     SYNC_ROUNDS,
 )
-from gossipd.core.serf.messages import JoinIntent, LeaveIntent, QueryMessage, decode
+from gossipd.core.serf.messages import LeaveIntent, QueryMessage, decode
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import ALIVE
@@ -36,6 +38,23 @@ class MovedNode(SerfBench):
 
     def __init__(self) -> None:
         super().__init__(restored=RestoredState({"me": f"{FORMER}:7946"}))
+        local = self.memberlist.local
+        self.memberlist.announce = lambda now, out: self.memberlist.own.append(
+            Alive(8, "me", local.addr, local.port, b"", VERSIONS)
+        )
+
+    def timeline(self, seconds: float) -> list[tuple[float, str]]:
+        """Run for `seconds`. Remove and return the node's broadcasts and push/pulls, each with its delay."""
+        memberlist, started, steps = self.memberlist, self.now, []
+        while True:
+            texts = [f"alive at {unpack_ip(one.addr)}" if isinstance(one, Alive) else "left" for one in memberlist.own]
+            texts += [type(decode(message)).__name__ for _, message, _ in memberlist.queued]
+            texts += [f"sync with {host}" for addresses, _ in memberlist.joins for host, _ in addresses]
+            steps += [(round(self.now - started, 2), text) for text in texts]
+            memberlist.own, memberlist.queued, memberlist.joins = [], [], []
+            if self.now >= started + seconds:
+                return steps
+            self.run_until(min(self.serf.next_deadline(), started + seconds))
 
     def reported(self, host: str, port: int = 7946, mapped: bool = False) -> bool:
         """Report that a peer lists this node at `host`. Return True if the node accepts the record as its own."""
@@ -58,12 +77,82 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> MovedNode:
     return moving
 
 
+def handover(old: str, new: str) -> list[tuple[float, str]]:
+    """Return the timeline of a complete handover."""
+    announcements = [(delay_s, text) for delay_s in (0.3, 1.3) for text in (f"alive at {new}", "JoinIntent")]
+    return [(0.0, f"alive at {old}"), (0.1, "LeaveIntent"), (0.2, "left"), *announcements]
+
+
 def test_the_address_in_its_own_snapshot_is_left_for_the_new_one(bench: MovedNode) -> None:
-    assert bench.reported(FORMER) and bench.count_leaves() == 1
+    assert bench.reported(FORMER) and bench.timeline(10.0) == handover(FORMER, OURS)
+    text = "members list this node at its former address 10.0.0.7:7946: announcing its current address"
+    assert bench.take_effects(Notice) == [Notice(INFO, text)]
+
+
+@pytest.mark.parametrize("leaves_after_s", [0.05, 0.15, 0.25, 1.0])
+def test_a_leave_ends_a_handover_at_any_step_and_none_follows(bench: MovedNode, leaves_after_s: float) -> None:
+    bench.reported(FORMER)
+    bench.timeline(leaves_after_s)
+    bench.run_command(Leave())
+    assert bench.timeline(2.0) == []
+    bench.reported(FORMER)
+    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    assert bench.timeline(2.0) == []
+
+
+def test_a_node_does_not_refute_the_leave_intent_of_its_own_handover(bench: MovedNode) -> None:
+    bench.reported(FORMER)
+    bench.run_until(bench.now + 0.15)
+    (intent,) = bench.drain_broadcasts()
+    assert not bench.receive_message(intent) and bench.drain_broadcasts() == []
+
+
+def test_an_old_record_during_a_handover_only_causes_a_search_after_it(bench: MovedNode) -> None:
+    bench.reported(FORMER)
+    bench.timeline(1.4)
+    bench.member_joins("peer")
+    bench.reported(FORMER)
+    assert bench.timeline(1.0) == [(0.1, "sync with 127.0.47.2")]
+
+
+def test_a_running_node_that_moves_hands_its_name_over_and_then_looks_for_old_records() -> None:
+    bench = MovedNode()
+    bench.member_joins("peer")
+    bench.timeline(20.0)
+    bench.events()
+    for _ in range(2):  # The second move changes nothing.
+        bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    syncs = [(delay_s, "sync with 127.0.47.2") for delay_s in (1.0, 6.0, 11.0)]
+    assert sorted(bench.timeline(20.0)) == sorted(handover(OURS, "10.0.1.1") + syncs)
+    assert bench.take_summaries() == ["member-update:me/alive"]
+
+
+def test_a_former_address_is_pinged_at_the_start() -> None:
+    assert not MovedNode().serf.address_change.is_own_address((FORMER, 7946))  # A namesake has responded.
+
+
+def test_a_node_that_restarts_at_the_same_address_looks_for_no_old_records() -> None:
+    bench = SerfBench(restored=RestoredState({"me": f"{OURS}:7946"}))
+    assert bench.serf.next_deadline() == inf
+
+
+def test_reports_share_one_round_of_pings_whose_silence_stays_valid_for_a_while(bench: MovedNode) -> None:
+    pings = []
+    bench.memberlist.ping = lambda name, to, done, now, out: pings.append(done)
+    bench.reported(FORMER)
+    bench.reported(FORMER)
+    assert len(pings) == PINGS
+    while pings:
+        assert bench.memberlist.own == []
+        pings.pop()(False, bench.now, bench.out)
+    assert bench.timeline(SILENCE_VALID_S - 0.1) == handover(FORMER, OURS)
+    bench.reported(FORMER)
+    assert pings == [] and bench.timeline(2.0) == handover(FORMER, OURS)
 
 
 def test_the_other_form_of_its_address_is_replaced(bench: MovedNode) -> None:
     assert bench.reported(OURS, mapped=True) and bench.count_leaves() == 1
+    assert "another form of its address" in bench.take_effects(Notice)[0].text
 
 
 def test_other_addresses_are_left_to_the_vote(bench: MovedNode) -> None:
@@ -84,10 +173,13 @@ def test_a_former_address_that_leads_to_this_node_itself_is_still_its_own(bench:
 
 def test_the_messages_of_a_handover_are_not_taken_for_another_machine(bench: MovedNode) -> None:
     bench.member_joins("a")
-    for name, stopping in (("me", False), ("a", True)):
-        former = Alive(7, name, pack_ip(FORMER), 7946, b"", VERSIONS, stopping=stopping)
+    for name, host, stopping in (("me", FORMER, False), ("a", FORMER, False), ("a", "10.0.0.8", True)):
+        former = Alive(7, name, pack_ip(host), 7946, b"", VERSIONS, stopping=stopping)
         bench.serf.on_conflict(bench.serf.roster.table[name], former, bench.now, bench.out)
     assert bench.serf.name_conflict.conflicting_hosts(bench.now) == {}
+    assert [notice.text for notice in bench.take_effects(Notice)] == [
+        f"name conflict name='a' known=127.0.47.2:7946 other={host}:7946" for host in (FORMER, "10.0.0.8")
+    ]
 
 
 def test_a_node_that_moves_while_alone_replaces_its_queued_alive_message() -> None:
@@ -146,10 +238,28 @@ def test_an_old_name_leaves_unless_another_machine_has_it_now(host, leaving):
     assert [one.node for one in map(decode, bench.drain_broadcasts()) if isinstance(one, LeaveIntent)] == leaving
 
 
-def test_a_handover_announces_the_new_address_twice(bench: MovedNode) -> None:
-    bench.reported(FORMER)
-    bench.run_until(bench.now + 10.0)
-    assert [type(decode(message)) for _, message, _ in bench.memberlist.queued] == [LeaveIntent, JoinIntent, JoinIntent]
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_an_old_name_in_the_cluster_leaves_once_after_a_pause_unless_this_node_leaves(is_leaving):
+    bench = MovedNode()
+    bench.member_joins("old").move(pack_ip(OURS), 7946)
+    bench.member_joins("old")
+    if is_leaving:
+        bench.run_command(Leave())
+    assert [delay_s for delay_s, text in bench.timeline(2.0) if text == "LeaveIntent"] == [0.0 if is_leaving else 1.0]
+    assert bench.status("old") == ("alive" if is_leaving else "leaving")
+    bench.member_joins("a")
+    assert bench.timeline(2.0) == []
+
+
+def test_the_search_for_old_records_waits_for_a_live_member_and_ends_with_a_leave(bench: MovedNode) -> None:
+    bench.member_joins("gone")
+    bench.run_command(ForceLeave("gone"))
+    bench.member_goes_down("gone")
+    bench.timeline(1.5)
+    bench.member_joins("peer")
+    assert bench.timeline(2.0) == [(0.5, "sync with 127.0.47.3")]
+    bench.run_command(Leave())
+    assert bench.timeline(20.0) == [(0.0, "LeaveIntent")]
 
 
 def test_the_search_for_old_records_ends_after_a_few_rounds(bench: MovedNode) -> None:

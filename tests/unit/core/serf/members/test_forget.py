@@ -11,9 +11,11 @@ import pytest
 from gossipd.client.calls import FORGET_NAMES_MAX
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome, Leave
 from gossipd.core.effects import Reply
+from gossipd.core.serf.lamport import LEAD_MAX
 from gossipd.core.serf.members import forget as forget_module
 from gossipd.core.serf.members.departures import Departure, Stage
-from gossipd.core.serf.members.forget import COMMANDS_MAX, FORGOTTEN, NAMES_MAX
+from gossipd.core.serf.members.forget import COMMANDS_MAX, FORGOTTEN, NAMES_MAX, READ_PAUSE_S, READS_AT_ONCE
+from gossipd.core.serf.members.packed_names import pack_names, unpack_names
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     PING,
@@ -30,7 +32,7 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.snapshot import RestoredState
-from gossipd.core.swim.table import ALIVE, DEAD, Member
+from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError, WireError
 from tests.sim.recorders import write_snapshot
@@ -209,7 +211,7 @@ def test_a_member_that_is_forgotten_right_after_a_restart_stays_gone(command: Fo
         assert all(world.hosts[node].core.member("n3") is None for node in NODES[:3])
 
 
-@pytest.mark.parametrize("names", [[], [""], ["x" * (NAME_MAX + 1)], fleet_names(NAMES_MAX + 1)], ids=range(4))
+@pytest.mark.parametrize("names", [[], ["a", ""], ["x" * (NAME_MAX + 1)], fleet_names(NAMES_MAX + 1)], ids=range(4))
 def test_a_command_beyond_the_limits_is_rejected(names: list[str]):
     assert NAMES_MAX == FORGET_NAMES_MAX
     with pytest.raises(CommandError):
@@ -242,8 +244,38 @@ def test_the_overhead_of_a_request_is_within_its_bound():
 
 
 def test_a_name_that_does_not_fit_a_query_is_rejected():
+    longest = "x" * 114  # With 4 bytes for its lengths, the overhead and the sender's name, it takes 300 bytes.
+    SerfBench(query_bytes=300).run_command(ForgetMany([longest]))
     with pytest.raises(CommandError, match="does not fit"):
-        SerfBench(query_bytes=300).run_command(ForgetMany(["x" * 200]))
+        SerfBench(query_bytes=300).run_command(ForgetMany(["a", longest + "x"]))
+
+
+def test_a_command_at_the_limits_is_accepted():
+    bench = SerfBench()
+    bench.run_command(ForgetMany(["a"] * (NAMES_MAX - 1) + ["x" * NAME_MAX]), 7)
+    bench.run_until(bench.now)
+    assert bench.replies() == [Reply(7, ForgetManyOutcome(confirmed=["me"]))]
+
+
+def test_requests_fit_gossip_packets_and_are_spaced_and_the_reply_follows_the_last():
+    names = [letter * NAME_MAX for letter in "abc"]
+    bench = SerfBench(query_bytes=9000)
+    for name in ("both", "first only"):
+        bench.member_joins(name)
+    bench.run_command(ForgetMany(names), 7)
+    first = request(bench)
+    responds(bench, first, "first only", FORGOTTEN)
+    responds(bench, first, "both", FORGOTTEN + bytes([1, 2]))  # The request has no name at position 2.
+    bench.run_until(bench.now + 0.0205)
+    assert bench.drain_broadcasts() == [] and bench.replies() == []
+    bench.run_until(bench.now + 0.0002)
+    second = request(bench)
+    responds(bench, second, "both", FORGOTTEN)
+    assert [unpack_names(query.forget) for query in (first, second)] == [names[:2], names[2:]]
+    lists = PeerLists(bench)
+    bench.run_until(bench.now + 5.0)
+    lists.reply({})
+    assert bench.replies() == [Reply(7, ForgetManyOutcome(alive=[names[1]], confirmed=["me", "both", "first only"]))]
 
 
 def test_a_request_that_cannot_be_sent_fails_the_command_and_frees_its_place(monkeypatch):
@@ -278,6 +310,104 @@ def test_a_list_that_does_not_show_the_removal_leaves_its_node_unconfirmed(user_
     bench.run_until(bench.now + 10.0)
     assert bench.replies() == [Reply(7, ForgetManyOutcome(confirmed=["me"], unconfirmed=["serf"]))]
     assert [at - read_at[0] for at in read_at] == pytest.approx([0.3 * number for number in range(reads)])
+
+
+class PeerLists:
+    """Lets a test reply when a bench reads the lists of its peers, and collects the prunes that it sends to them."""
+
+    def __init__(self, bench: SerfBench) -> None:
+        self.bench = bench
+        self.waiting = []
+        self.prunes: list[list[LeaveIntent]] = []
+        bench.memberlist.push_pulls = SimpleNamespace(read_state=lambda to, done, now, out: self.waiting.append(done))
+        bench.memberlist.send_users = lambda to, prunes, out: self.prunes.append(list(map(decode, prunes)))
+
+    def reply(self, ltimes: dict[str, int], sender: str = "", **states: int) -> None:
+        """Answer the oldest read with these status times and member states, and run until the next one is due."""
+        bench = self.bench
+        entries = [SimpleNamespace(name=name, state=state) for name, state in states.items()]
+        user_state = encode_push_pull(PushPullState(1, ltimes, [], 1, 1))
+        self.waiting.pop(0)(
+            SimpleNamespace(user_state=user_state, entries=entries, sender=sender), bench.now, bench.out
+        )
+        bench.run_until(bench.now + READ_PAUSE_S)
+
+
+def forget_with_acks(names: list[str], *peers: str) -> PeerLists:
+    """Start to forget members in a cluster whose other nodes only acknowledge the request."""
+    bench = make_cluster(*peers)
+    lists = PeerLists(bench)
+    bench.run_command(ForgetMany(names), 7)
+    query = request(bench)
+    for peer in peers:
+        responds(bench, query, peer, flags=ACK_FLAG)
+    bench.run_until(bench.now)
+    return lists
+
+
+@pytest.mark.parametrize(("sender", "pruned_first"), [("", "ab"), ("peer", "abc")], ids=["Serf", "earlier gossipd"])
+def test_prunes_are_later_than_all_listed_times_and_keep_their_time_while_that_holds(sender, pruned_first):
+    lists = forget_with_acks(["a", "b", "c"], "peer")
+    for ltimes in ({"a": 5, "b": 9000}, {"a": 5}, {"b": 9001}, {}):
+        lists.reply(ltimes, sender)
+    assert lists.prunes == [
+        [LeaveIntent(9001, name, prune=True) for name in pruned_first],
+        [LeaveIntent(9001, "a", prune=True)],
+        [LeaveIntent(9002, "b", prune=True)],
+    ]
+    assert lists.bench.replies() == [Reply(7, ForgetManyOutcome(confirmed=["me", "peer"]))]
+
+
+def test_members_that_are_up_in_a_peers_list_or_have_returned_here_are_not_pruned():
+    names = ["alive", "dead", "returned", "suspect"]
+    lists = forget_with_acks(names, "peer")
+    lists.bench.member_joins("returned")
+    lists.reply(dict.fromkeys(names, 1), alive=ALIVE, suspect=SUSPECT, dead=DEAD)
+    lists.reply({})
+    assert lists.prunes == [[LeaveIntent(2, "dead", prune=True)]]
+    outcome = ForgetManyOutcome(alive=["alive", "suspect", "returned"], confirmed=["me", "peer"])
+    assert lists.bench.replies() == [Reply(7, outcome)]
+
+
+def test_only_a_few_lists_are_read_at_once_and_none_of_a_node_that_has_failed_meanwhile():
+    peers = [f"n{number}" for number in range(READS_AT_ONCE + 1)]
+    lists = forget_with_acks(["gone"], *peers)
+    assert len(lists.waiting) == READS_AT_ONCE
+    lists.bench.member_goes_down(peers[-1])
+    for _ in range(READS_AT_ONCE):
+        lists.reply({})
+    assert lists.bench.replies() == [Reply(7, ForgetManyOutcome(confirmed=["me", *peers[:-1]], unconfirmed=peers[-1:]))]
+
+
+@pytest.mark.parametrize(("payload", "flags"), [(b"", 0), (FORGOTTEN, ACK_FLAG)], ids=["empty response", "ack"])
+def test_only_a_response_that_says_forgotten_confirms_a_request(payload, flags):
+    bench = make_cluster("a")
+    lists = PeerLists(bench)
+    bench.run_command(ForgetMany(["gone"]), 7)
+    responds(bench, request(bench), "a", payload, flags)
+    bench.run_until(bench.now + 5.0)
+    assert len(lists.waiting) == 1 and bench.replies() == []
+
+
+def test_live_members_are_not_in_a_request_and_any_answer_confirms_one_without_names():
+    bench = make_cluster("a")
+    bench.run_command(ForgetMany(["a"]), 7)
+    query = request(bench)
+    responds(bench, query, "a", flags=ACK_FLAG)
+    bench.run_until(bench.now)
+    assert query.forget == b"" and bench.replies() == [Reply(7, ForgetManyOutcome(alive=["a"], confirmed=["me", "a"]))]
+
+
+def test_a_request_removes_departed_members_whatever_their_times_and_names_the_live_ones():
+    bench = make_cluster("a")
+    bench.receive_message(encode_join(JoinIntent(5, "a")))
+    bench.member("gone").ltime = 50
+    (block,) = pack_names(["gone", "a", "unknown"], 100)
+    query = QueryMessage(5, 1, bytes([127, 0, 47, 2]), 7946, "a", PING, None, 10**9, forget=block)
+    bench.receive_message(encode_query(query))
+    assert [response.payload for _, response in bench.take_datagrams()] == [FORGOTTEN + bytes([1])]
+    assert (bench.status("gone"), bench.status("a"), list(bench.serf.roster.pruned)) == ("", "alive", ["gone"])
+    assert bench.serf.clocks.member.accepts_direct(6 + LEAD_MAX)  # All nodes have used the time 6.
 
 
 # One member

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.serf.members.missed_departures import ALONE_MAX_S, SETTLE_S
+from gossipd.core.commands import Leave
+from gossipd.core.serf.members.missed_departures import ALONE_MAX_S, POLL_INTERVAL_S, SETTLE_S
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags, encode_tags
@@ -60,8 +61,21 @@ def test_a_renamed_member_is_listed_as_left():
     bench.member_joins("new").move(bytes([10, 0, 0, 2]), 7946)
     bench.member_joins("a")
     bench.take_summaries()
+    assert bench.serf.missed_departures.awaited() == []
     bench.run_until(bench.now + 20.0)
     assert bench.take_summaries() == ["member-leave:b/left"]
+
+
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_the_report_waits_for_the_lists_to_settle_and_a_leaving_node_makes_none(is_leaving):
+    bench = make_bench()
+    bench.member_joins("a")
+    bench.run_until(bench.now + POLL_INTERVAL_S + SETTLE_S - 0.1)
+    assert bench.status("b") == ""
+    if is_leaving:
+        bench.run_command(Leave())
+    bench.run_until(bench.now + 0.2)
+    assert bench.status("b") == ("" if is_leaving else "failed")
 
 
 def test_alone_it_waits_longer_and_the_next_start_does_not_repeat_the_event():

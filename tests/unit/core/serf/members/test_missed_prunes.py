@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.core.effects import INFO, Notice
 from gossipd.core.serf.members import roster
 from gossipd.core.serf.members.missed_prunes import PRUNE_AGAIN_DELAY_S, PRUNE_AGAIN_MAX
 from gossipd.core.serf.messages import LeaveIntent, PushPullState, decode, encode_leave, encode_push_pull
@@ -20,8 +21,8 @@ def peer_lists(bench: SerfBench, times: dict[str, int], left: list[str]) -> None
     bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, times, left, 1, 1)), False, bench.now, bench.out)
 
 
-def forgotten(*names: str) -> SerfBench:
-    bench = SerfBench()
+def forgotten(*names: str, seed: int = 1) -> SerfBench:
+    bench = SerfBench(seed)
     bench.member_joins("a")
     for name in names:
         bench.member_joins(name)
@@ -44,6 +45,23 @@ def test_a_member_that_a_peer_still_lists_is_pruned_again(ltime: int, left: list
     assert prunes(bench) == (["gone"] if again else [])
 
 
+def test_nodes_prune_again_after_different_delays_that_further_lists_do_not_extend():
+    deadlines = set()
+    for seed in range(1, 4):
+        bench = forgotten("gone", seed=seed)
+        peer_lists(bench, {"a": 1}, [])
+        bench.run_until(bench.now + 1.9)
+        peer_lists(bench, {"gone": 1}, [])
+        deadline = bench.now + PRUNE_AGAIN_DELAY_S
+        bench.run_until(deadline)
+        peer_lists(bench, {"gone": 1}, [])
+        assert prunes(bench) == []
+        deadlines.add(bench.serf.next_deadline())
+        bench.run_until(deadline + PRUNE_AGAIN_DELAY_S)
+        assert prunes(bench) == ["gone"] and [notice.level for notice in bench.take_effects(Notice)] == [INFO]
+    assert len(deadlines) == 3
+
+
 def test_it_is_not_pruned_again_if_it_has_joined_meanwhile_or_another_node_was_first():
     bench = forgotten("back", "done")
     peer_lists(bench, {"back": 3, "done": 3}, [])
@@ -61,6 +79,9 @@ def test_a_peer_that_lists_many_causes_a_few_broadcasts_at_a_time():
         peer_lists(bench, dict.fromkeys(names, 1), names)
     bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
     assert sorted(prunes(bench)) == sorted(names[:PRUNE_AGAIN_MAX])
+    peer_lists(bench, dict.fromkeys(names[PRUNE_AGAIN_MAX:], 1), [])
+    bench.run_until(bench.now + 2 * PRUNE_AGAIN_DELAY_S)
+    assert sorted(prunes(bench)) == sorted(names[PRUNE_AGAIN_MAX:])
 
 
 def test_pruned_members_are_remembered_for_a_day_and_up_to_a_limit(monkeypatch):

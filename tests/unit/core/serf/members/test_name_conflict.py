@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.effects import NameLost, Notice
+from gossipd.core.commands import Leave
+from gossipd.core.effects import ERROR, WARNING, NameLost, Notice
 from gossipd.core.serf.members.name_conflict import (
     CHALLENGE_COPIES,
     CHALLENGES_BURST,
     COOLDOWN_S,
     RELAYED_MEMBERS_MAX,
     SIGHTING_KEPT_S,
+    SIGHTINGS_MAX,
     VOTE_RELAYS,
 )
 from gossipd.core.serf.messages import (
@@ -112,9 +114,35 @@ def test_unreadable_responses_are_no_votes():
     bench = SerfBench()
     claim_name(bench)
     query = decode(bench.drain_broadcasts()[0])
-    bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, "n", 0, b"garbage")))
+    for name, payload in (("a", b"garbage"), ("b", None)):
+        bench.member_joins(name)
+        bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, name, 0, payload)))
     bench.run_until(bench.now + 3.3)
-    assert bench.take_effects(NameLost) == []
+    assert bench.take_effects(NameLost) == [] and bench.take_effects(Notice) == [
+        Notice(ERROR, "node name conflicts with another node name='me' other=127.0.48.1:7946"),
+        Notice(WARNING, "name conflict: no votes, keeping the name"),
+    ]
+
+
+def test_a_vote_that_cannot_be_sent_is_logged_and_does_not_block_the_next_one():
+    bench = SerfBench(query_bytes=50)
+    claim_name(bench)
+    failure = bench.take_effects(Notice)[-1]
+    assert failure.level == ERROR and failure.text.startswith("name conflict cannot be resolved: ")
+    bench.config.query_bytes = 1024
+    bench.run_until(bench.now + COOLDOWN_S)
+    claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1
+
+
+@pytest.mark.parametrize(("rounds", "stays"), [([[], []], False), ([[], [OURS], []], True)], ids=["in a row", "apart"])
+def test_the_node_with_the_higher_address_survives_only_one_empty_vote_in_a_row(rounds, stays):
+    bench = SerfBench(now=1000.0)
+    for known in rounds:
+        claim_name(bench, LOWER)
+        votes(bench, *known)
+        bench.run_until(bench.now + COOLDOWN_S)
+    assert (bench.take_effects(NameLost) == []) is stays
 
 
 def test_without_voters_the_node_with_the_lower_address_stays():
@@ -179,6 +207,7 @@ def test_a_conflicting_node_that_does_not_answer_is_asked_again_later(monkeypatc
         bench.run_until(bench.now + COOLDOWN_S)
         claim_name(bench)
     bench.memberlist.acks_pings = True
+    bench.run_until(bench.now + COOLDOWN_S - 0.1)
     claim_name(bench)
     assert bench.drain_broadcasts() == []  # not at once
     bench.run_until(bench.now + COOLDOWN_S)
@@ -224,6 +253,20 @@ def test_a_challenge_ends_when_its_sender_loses_a_later_vote():
     sent = len(bench.memberlist.alive_sent_to)
     bench.run_until(bench.now + 600.0)
     assert 0 < len(bench.memberlist.alive_sent_to) == sent < CHALLENGE_COPIES
+
+
+def test_a_challenge_ends_when_its_sender_leaves_and_another_win_does_not_start_it_over():
+    for leaves, copies in ((True, 1), (False, CHALLENGE_COPIES)):
+        bench = SerfBench()
+        claim_name(bench)
+        votes(bench, OURS, OURS, HIGHER)
+        if leaves:
+            bench.run_command(Leave())
+        else:
+            claim_name(bench)
+            votes(bench, OURS, OURS, HIGHER)
+        bench.run_until(bench.now + 60.0)
+        assert len(bench.memberlist.alive_sent_to) == copies
 
 
 def test_challenges_are_rate_limited():
@@ -279,6 +322,15 @@ def test_a_conflicting_host_is_reported_with_its_first_claim_until_its_last_clai
         "127.0.48.1": ("a", first_claim)
     }
     assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S) == {}
+
+
+def test_only_the_first_few_conflicting_hosts_are_remembered():
+    bench = SerfBench()
+    bench.member_joins("a")
+    for number in range(SIGHTINGS_MAX + 1):
+        claim_name(bench, bytes([127, 0, 48, number]), "a")
+    hosts = bench.serf.name_conflict.conflicting_hosts(bench.now)
+    assert list(hosts) == [f"127.0.48.{number}" for number in range(SIGHTINGS_MAX)]
 
 
 def test_a_vote_for_another_port_on_the_same_host_counts_against_this_node():

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
+
 from gossipd.core.commands import AdoptCluster, ForceLeave, Leave
-from gossipd.core.effects import INFO, WARNING, Notice, Reply
+from gossipd.core.effects import DEBUG, INFO, WARNING, Notice, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.serf.members.departures import MISSING_KEPT_S
-from gossipd.core.serf.members.rejoin import PING_PAUSE_S, PINGS_PER_ROUND, AddressSource
-from gossipd.core.serf.messages import EventSlot, PushPullState, encode_push_pull
+from gossipd.core.serf.members.rejoin import FIRST_PAUSE_S, PING_PAUSE_S, PINGS_PER_ROUND, SHARED_AFTER_S, AddressSource
+from gossipd.core.serf.messages import (
+    EventSlot,
+    JoinIntent,
+    LeaveIntent,
+    PushPullState,
+    encode_join,
+    encode_leave,
+    encode_push_pull,
+)
 from gossipd.core.serf.snapshot import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
 
@@ -149,6 +159,8 @@ def test_a_member_whose_address_belongs_to_another_one_now_is_not_searched():
     bench = make_bench()
     bench.member_joins("renamed").move(bytes([10, 0, 0, 1]), 7946)
     finish_join(bench)
+    attempts_within(bench, 1.0)
+    assert sorted(bench.serf.departures.searched) == ["b", "c"] and "a" not in saved_state(bench).peers("me")
     assert {*attempts_within(bench, 60.0)} == {B, C}
 
 
@@ -176,6 +188,18 @@ def test_a_node_whose_last_peer_failed_pings_it():
     bench.member_goes_down("b")
     bench.run_until(bench.now + 2 * PING_PAUSE_S)
     assert set(bench.memberlist.pinged[0][0]) == {a.address, b.address}
+
+
+def test_the_pings_stop_when_no_address_is_left_or_a_leaving_member_turns_out_to_stay():
+    for stays in (False, True):
+        bench = SerfBench()
+        for name in "ab":
+            bench.member_joins(name)
+        bench.receive_message(encode_leave(LeaveIntent(3, "b")))
+        bench.member_goes_down("a")
+        bench.receive_message(encode_join(JoinIntent(4, "b")) if stays else encode_leave(LeaveIntent(4, "a")))
+        bench.run_until(bench.now + 3 * PING_PAUSE_S)
+        assert bench.memberlist.pinged == []
 
 
 def test_only_some_of_very_many_are_pinged_at_once():
@@ -225,6 +249,8 @@ def test_a_translated_address_counts_as_occupied_until_a_member_departs():
     bench.member_joins("a")
     bench.run_until(bench.now + 1.0)
     finish_join(bench, 1)
+    assert bench.serf.rejoiner.vacant_addresses(seed) == []
+    bench.member_updates("a", {"v": "2"})
     assert bench.serf.rejoiner.vacant_addresses(seed) == []
     bench.member_goes_down("a")
     assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
@@ -292,6 +318,106 @@ def test_a_successful_attempt_clears_the_failures_of_its_address_and_source():
     assert (seed.addresses[B].failures, seed.addresses[B].last_failure, seed.failures) == (0, None, 0)
 
 
+def fail_next_attempt(bench: SerfBench, source: AddressSource) -> None:
+    bench.run_until(bench.serf.rejoiner.next_attempt_at(source))
+    finish_join(bench)
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+@pytest.mark.parametrize("failure_text", ["", "cannot join seed=x"])
+def test_a_source_with_a_failure_text_warns_at_its_third_failure_and_then_keeps_quiet(failure_text, is_alone):
+    bench, seed = SerfBench(), AddressSource("joined seed=x", failure_text)
+    if not is_alone:
+        bench.member_joins("a")
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    levels = []
+    for _ in range(4):
+        fail_next_attempt(bench, seed)
+        levels.append([notice.level for notice in bench.take_effects(Notice)])
+    assert levels == ([[], [], [WARNING], [DEBUG]] if failure_text else [[], [], [], []])
+    assert seed.addresses[B].last_failure.cause.kind is FailureKind.REFUSED
+
+
+@pytest.mark.parametrize(("is_alone", "warnings"), [(False, 0), (True, 1)])
+def test_only_a_node_that_is_alone_warns_of_known_members_that_it_cannot_reach(is_alone, warnings):
+    bench = make_bench()
+    if not is_alone:
+        bench.member_joins("a")
+    assert len(attempts_within(bench, 5.0)) >= 3 and len(notices(bench, WARNING)) == warnings
+
+
+def test_an_attempt_that_never_ends_is_replaced_after_twice_the_stream_timeout():
+    bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=1.0)
+    rejoiner = bench.serf.rejoiner
+    rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.run_until(bench.now)
+    rejoiner.offer(seed, [B], bench.now, bench.out)  # This starts no second attempt.
+    assert seed.current_attempt == B
+    assert rejoiner.next_attempt_at(seed) == bench.now + 2 * bench.memberlist.config.tcp_timeout_s
+    rejoiner.offer(seed, [C], bench.now, bench.out)
+    assert finish_join(bench) == B and seed.current_attempt is None
+
+
+def test_the_back_off_starts_over_when_this_node_moves_or_finds_company_or_nothing_is_vacant():
+    bench, seed = SerfBench(), AddressSource("joined seed=x")
+    rejoiner = bench.serf.rejoiner
+    rejoiner.offer(seed, [B], bench.now, bench.out)
+    fail_next_attempt(bench, seed)
+    bench.serf.move_to(bytes([127, 0, 48, 1]), 7946, bench.now, bench.out)
+    assert (seed.failures, rejoiner.next_attempt_at(seed), rejoiner.has_met_member) == (0, bench.now, False)
+    fail_next_attempt(bench, seed)
+    bench.member_joins("a")
+    assert (seed.failures, rejoiner.next_attempt_at(seed), rejoiner.has_met_member) == (
+        0,
+        bench.now + FIRST_PAUSE_S,
+        True,
+    )
+    fail_next_attempt(bench, seed)
+    bench.member_joins("b").move(bytes([10, 0, 0, 2]), 7946)
+    assert seed.failures == 1
+    bench.run_until(rejoiner.next_attempt_at(seed))
+    assert seed.failures == 0
+
+
+def test_offering_addresses_again_keeps_their_history_and_the_time_of_the_next_ping():
+    bench, seed, other = SerfBench(), AddressSource("joined seed=x"), AddressSource("discovered")
+    started = bench.now
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    fail_next_attempt(bench, seed)
+    bench.run_until(started + PING_PAUSE_S - 0.1)
+    for source in (seed, other):
+        bench.serf.rejoiner.offer(source, [B], bench.now, bench.out, delay_s=5.0)
+    assert bench.serf.rejoiner.searched_addresses()[B].cause.kind is FailureKind.REFUSED
+    assert bench.memberlist.pinged == []
+    bench.run_until(started + PING_PAUSE_S)
+    assert len(bench.memberlist.pinged) == 1
+
+
+def test_the_member_that_invited_this_node_is_searched_after_a_short_pause_and_also_in_company():
+    bench = SerfBench(reconnect_interval_s=1.0)
+    bench.member_joins("a")
+    adopt_cluster(bench)
+    assert attempts_within(bench, FIRST_PAUSE_S - 0.01) == []
+    assert 9 <= len(attempts_within(bench, 10.0)) <= 13  # The pauses grow only to the reconnect interval.
+
+
+def test_members_share_the_search_for_known_members_after_a_while_but_not_that_for_seeds():
+    bench, seed = make_bench(now=5000.0, reconnect_interval_s=1.0), AddressSource("joined seed=x", pause_max_s=1.0)
+    for name in ("a", "b", *(f"n{number}" for number in range(17))):
+        bench.member_joins(name)
+    bench.serf.rejoiner.offer(seed, [A], bench.now, bench.out)
+    tried = []
+    for _ in range(2):
+        for _ in range(40):
+            bench.run_until(bench.now + 0.5)
+            joins, bench.memberlist.joins = bench.memberlist.joins, []
+            for (address,), done in joins:
+                done(0, [JoinFailure(address, ExchangeFailure(FailureKind.REFUSED))], bench.now, bench.out)
+                tried.append((address, bench.now > 5000.0 + SHARED_AFTER_S))
+        bench.now += SHARED_AFTER_S
+    assert min(tried.count(key) for key in ((A, False), (C, False), (A, True))) >= 12 and tried.count((C, True)) <= 5
+
+
 def test_a_source_can_exclude_its_addresses_from_the_pings():
     bench = SerfBench()
     bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
@@ -306,3 +432,28 @@ def test_a_rejoin_delivers_the_user_events_that_this_node_has_missed():
     state = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("deploy", None)])])
     bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
     assert bench.take_summaries() == ["user:deploy:@7 cc=false"]
+
+
+@pytest.mark.parametrize(
+    ("has_met_member", "wants_replay", "events", "intents"),
+    [(False, False, 0, 1), (False, True, 1, 1), (True, False, 1, 0)],
+    ids=["first contact", "first contact with replay", "later contact"],
+)
+def test_only_a_first_contact_sends_an_intent_and_skips_earlier_events(has_met_member, wants_replay, events, intents):
+    bench = SerfBench()
+    if has_met_member:
+        bench.member_joins("a")
+        bench.events()
+    bench.serf.rejoiner.replay = wants_replay
+    bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [B], bench.now, bench.out)
+    bench.run_until(bench.now)
+    state = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("deploy", None)])])
+    bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
+    finish_join(bench, 1)
+    assert (len(bench.events()), len(bench.drain_broadcasts())) == (events, intents)
+
+
+def test_a_member_of_the_snapshot_that_is_reported_as_failed_has_not_been_met():
+    bench = make_bench()
+    bench.serf.missed_departures.report(bench.now, bench.out)
+    assert bench.status("a") == "failed" and not bench.serf.rejoiner.has_met_member

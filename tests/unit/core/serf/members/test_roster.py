@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import gc
 import sys
+from math import inf
 
 import pytest
 
+from gossipd.core.commands import Leave
 from gossipd.core.events import MemberEvent
 from gossipd.core.serf.lamport import ADOPTED_JUMP_MAX, ADOPTED_MAX, JUMP_MAX, LEAD_MAX, LTIME_LIMIT, LamportClock
 from gossipd.core.serf.members import roster
-from gossipd.core.serf.members.roster import LEAVING_MAX_S
+from gossipd.core.serf.members.roster import LEAVING_MAX_S, STATUS_TIME_BYTES
 from gossipd.core.serf.messages import (
     MEMBERS_MAX,
     JoinIntent,
@@ -25,6 +27,7 @@ from gossipd.core.serf.state_sync import CATCH_UP_PAUSE_S
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member, MemberState
+from gossipd.core.wire.codec import NAME_MAX
 from gossipd.daemon.rpc.records import member_record
 from gossipd.errors import ConfigError, WireError
 from tests.support.serf import SOURCE, SerfBench, Unexpected, broken
@@ -73,6 +76,17 @@ def test_a_full_table_makes_room_by_removing_the_member_that_departed_first(monk
         bench.member_joins(name)
         tables.append("".join(list(bench.serf.roster.table)[1:]))
     assert tables == ["bcw", "cwx", "wxy", "wxyz"]
+
+
+def test_the_size_of_the_names_limits_the_table_too_also_for_members_of_the_snapshot(monkeypatch):
+    monkeypatch.setattr(roster, "NAMES_BYTES_MAX", NAME_MAX + 3 * (2 + STATUS_TIME_BYTES))
+    bench = SerfBench()
+    for name in ("n1", "n2", "n3", "n4"):
+        bench.member_joins(name)
+        bench.member_goes_down(name)
+    assert list(bench.serf.roster.table) == ["me", "n2", "n3", "n4"]
+    bench.serf.roster.add_departed(Member("n5", bytes(4), 7946, b"", VERSIONS, bench.now), "", bench.now, bench.out)
+    assert list(bench.serf.roster.table) == ["me", "n3", "n4", "n5"]
 
 
 # prune
@@ -128,6 +142,45 @@ def test_pruning_a_failed_member_tells_leave_then_reap():
     bench.take_summaries()
     bench.receive_message(leave(5, "a", prune=True))
     assert bench.take_summaries() == ["member-leave:a/left", "member-reap:a/left"]
+
+
+@pytest.mark.parametrize("is_reaped", [False, True])
+def test_a_member_that_comes_back_is_rid_of_its_prune_and_of_its_promise_to_return(is_reaped):
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.receive_message(encode_leave(LeaveIntent(5, "a", prune=True, returns=True)))
+    bench.member_goes_down("a")
+    if is_reaped:
+        bench.receive_message(leave(6, "a", prune=True))
+    bench.member_joins("a")
+    bench.receive_message(leave(7, "a"))
+    bench.run_until(bench.now + 7.0)
+    assert bench.status("a") == "leaving" and bench.serf.roster.returning == set()
+
+
+def test_only_a_later_prune_of_a_pruned_member_is_rebroadcast():
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    rebroadcast = []
+    for ltime in (5, 5, 4, 6, 6):
+        rebroadcast.append(bench.receive_message(leave(ltime, "a", prune=True)))
+        bench.drain_broadcasts()
+    assert rebroadcast == [True, False, False, True, False]
+
+
+def test_a_leaving_node_does_not_prune_itself():
+    bench = SerfBench()
+    bench.run_command(Leave())
+    bench.receive_message(leave(9, "me", prune=True))
+    assert bench.status("me") == "left"
+
+
+def test_the_prune_of_a_member_that_is_not_listed_expires_too():
+    bench = SerfBench(reconnect_timeout_s=10.0, tombstone_timeout_s=10.0)
+    bench.serf.roster.prune_departed("a", 5, bench.now, bench.out)
+    bench.run_until(bench.now + 15.0)
+    assert bench.serf.roster.pruned == {}
 
 
 # reaping and reconnecting
@@ -215,16 +268,44 @@ def test_a_failed_member_is_tried_again_until_it_is_reaped_and_without_a_join_in
     assert bench.memberlist.queued == [] and bench.replies() == []
 
 
-def test_all_of_a_big_cluster_together_try_each_failed_member_about_once_an_interval():
-    tries = 0
-    for seed in range(100):
-        bench = SerfBench(seed=seed)
-        for number in range(99):
-            bench.member_joins(f"n{number}")
-        bench.member_goes_down("n0")
-        bench.run_until(bench.now + 10 * 30.0)
-        tries += len(bench.memberlist.joins)
-    assert 5 <= tries <= 17  # 100 nodes, 10 intervals, a chance of 1/99 each
+def test_the_live_members_together_try_each_failed_member_about_once_an_interval():
+    bench = SerfBench(reap_interval_s=3600.0)
+    for number in range(20):
+        bench.member_joins(f"n{number}")
+    for number in range(10):
+        bench.receive_message(leave(3, f"n{number}"))
+    for number in range(11):
+        bench.member_goes_down(f"n{number}")
+    bench.run_until(bench.now + 2000 * 30.0)
+    assert 160 <= len(bench.memberlist.joins) <= 240  # In each interval, this node is one of ten that may try.
+
+
+def test_a_leaving_node_tries_no_failed_member():
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.run_command(Leave())
+    bench.run_until(bench.now + 90.0)
+    assert bench.memberlist.joins == []
+
+
+def test_a_node_goes_idle_once_its_failed_members_are_back():
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.member_joins("a")
+    bench.run_until(bench.now + 30.0)
+    assert bench.serf.next_deadline() == inf
+
+
+def test_members_that_keep_leaving_do_not_put_off_the_reaping():
+    bench = SerfBench(tombstone_timeout_s=1.0, reap_interval_s=15.0)
+    for name in "ab":
+        member = bench.member_joins(name)
+        member.set_state(MemberState.LEFT, bench.now, "left")
+        bench.serf.on_leave(member, bench.now, bench.out)
+        bench.run_until(bench.now + 10.0)
+    assert list(bench.serf.roster.table) == ["me"]
 
 
 def test_a_member_that_left_is_not_tried_again():
@@ -243,6 +324,9 @@ def test_coming_back_soon_after_a_failure_counts_as_a_flap():
         bench.member_goes_down("a")
         bench.now += pause
     bench.member_joins("a")
+    bench.receive_message(leave(3, "a"))
+    bench.member_goes_down("a")
+    bench.member_joins("a")  # A return after a leave is no flap.
     assert bench.serf.roster.flaps == 1
 
 
@@ -440,6 +524,7 @@ def test_an_event_shows_what_was_different_in_the_event_before():
 def test_a_member_that_returns_with_a_new_record_is_still_the_same():
     bench = SerfBench()
     before = bench.member_joins("a", {"v": "1"})
+    before.rtt_s = 0.02
     bench.receive_message(leave(5, "a"))
     bench.member_goes_down("a")
     bench.memberlist.members.prune(bench.now + 31.0, 30.0)
@@ -451,16 +536,18 @@ def test_a_member_that_returns_with_a_new_record_is_still_the_same():
         "Status": "left",
         "Tags": {"v": "1"},
     }
-    assert bench.ltime("a") == 5 and not bench.receive_message(leave(5, "a"))
+    assert (bench.ltime("a"), bench.member("a").rtt_s) == (5, 0.02) and not bench.receive_message(leave(5, "a"))
 
 
 def test_a_member_that_returns_after_it_was_reaped_is_a_new_one():
     bench = SerfBench()
-    member = bench.member_joins("a", {"v": "1"})
-    bench.member_goes_down("a")
+    for _ in range(2):
+        member = bench.member_joins("a", {"v": "1"})
+        bench.member_goes_down("a")
     bench.receive_message(leave(5, "a", True))
     bench.take_summaries()
     assert bench.member("a") is None and bench.member_joins("a", {"v": "2"}) is member
+    assert member.ltime == 0 and not bench.serf.roster.returned_recently("a", bench.now)
     (event,) = bench.events()
     assert member_record(event.members[0], float, event=True)["Previous"] == {
         "Address": None,
@@ -538,6 +625,56 @@ def test_a_leaving_member_that_is_suspected_keeps_its_status():
     bench.serf.roster.table["a"].set_state(MemberState.SUSPECT, bench.now, "")
     bench.run_until(bench.now + 2 * LEAVING_MAX_S)
     assert bench.status("a") == "leaving"
+    bench.serf.roster.table["a"].set_state(MemberState.ALIVE, bench.now, "")
+    bench.run_until(bench.now + LEAVING_MAX_S)
+    assert bench.status("a") == "alive"
+
+
+def test_a_member_stays_leaving_while_a_prune_waits_for_its_refutation():
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.receive_message(leave(3, "a"))
+    bench.run_until(bench.now + LEAVING_MAX_S - 1.0)
+    bench.receive_message(leave(4, "a", prune=True))
+    bench.run_until(bench.now + 6.0)
+    assert bench.status("a") == ""
+
+
+def test_a_node_whose_own_leave_is_slow_stays_leaving():
+    bench = SerfBench(broadcast_timeout_s=2 * LEAVING_MAX_S)
+    bench.member_joins("a")
+    bench.run_command(Leave())
+    bench.run_until(bench.now + LEAVING_MAX_S)
+    assert bench.status("me") == "leaving"
+
+
+def test_changes_of_status_that_cause_no_event_still_change_the_version():
+    bench = SerfBench()
+    bench.member_joins("a")
+    versions = [bench.serf.roster.version]
+    for intent in (leave(3, "a"), join(4, "a"), leave(5, "a")):
+        bench.receive_message(intent)
+        versions.append(bench.serf.roster.version)
+    bench.run_until(bench.now + LEAVING_MAX_S)
+    assert len({*versions, bench.serf.roster.version}) == 5
+
+
+def test_a_join_intent_does_not_revive_a_failed_member():
+    bench = SerfBench()
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    assert bench.receive_message(join(4, "a")) and bench.status("a") == "failed"
+
+
+def test_a_member_that_fails_again_right_after_its_return_has_left_if_a_peer_says_so():
+    bench = SerfBench()
+    for _ in range(2):
+        bench.member_joins("a")
+        bench.member_goes_down("a")
+    bench.serf.merge_remote_state(
+        encode_push_pull(PushPullState(5, {"a": 4}, ["a"], 1, 1)), False, bench.now, bench.out
+    )
+    assert bench.status("a") == "left"
 
 
 def test_a_leave_message_that_overtakes_its_intent_is_a_leave_and_no_failure():
