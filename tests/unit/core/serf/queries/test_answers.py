@@ -16,7 +16,7 @@ from gossipd.core.serf.messages import (
     encode_push_pull,
     encode_query,
 )
-from gossipd.core.serf.queries import responder
+from gossipd.core.serf.queries import answers, responder
 from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, SPREAD_MAX_S, spread_s
 from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminder_for
@@ -96,6 +96,24 @@ def test_the_spread_follows_the_share_of_members_that_pass_a_tag_filter():
     assert max(delays(crowd(999, tags={"role": "web"}), filters=encode_filters([], {"role": "web"}))) > 0.15
 
 
+@pytest.mark.parametrize(
+    ("members", "role", "relay_factor", "is_held"),
+    [(50, "web", 0, False), (51, "web", 0, True), (33, "db", 3, False), (32, "db", 3, True), (20, "db", 3, True)],
+)
+def test_the_recipients_are_estimated_in_a_cluster_that_is_larger_than_the_sample(members, role, relay_factor, is_held):
+    bench = crowd(members - 1, tags={"role": role})
+    receive(bench, filters=encode_filters([], {"role": role}), relay_factor=relay_factor)
+    assert (ACK not in sent(bench)) is is_held
+
+
+def test_queries_without_tag_filters_do_not_count_towards_the_limit_on_estimates():
+    bench = crowd(60, tags={"role": "db"})
+    for id in range(int(SAMPLES_BURST)):
+        receive(bench, id=100 + id)
+    receive(bench, filters=encode_filters([], {"role": "db"}))
+    assert sent(bench) == [ACK]
+
+
 def test_beyond_the_limit_on_estimates_all_members_are_assumed_to_pass():
     bench = crowd(999, tags={"role": "db"})
     for id in range(50):
@@ -117,6 +135,33 @@ def test_held_answers_keep_their_order():
     assert sent(bench) == []
     bench.run_until(bench.now + 0.2)
     assert sent(bench) == [ACK, QueryResponse(1, 7, "me", 0, b"client"), RESULT]
+
+
+def test_each_answer_to_a_query_is_held_for_the_same_time():
+    bench = crowd(60)
+    receive(bench)
+    bench.run_until(bench.now + 1e-6)
+    bench.run_command(Respond(1, b"client"))
+    assert delay_of_next_answer(bench) > 0.0
+    assert delay_of_next_answer(bench) == pytest.approx(1e-6)
+
+
+def test_a_response_at_the_deadline_does_not_overtake_a_held_ack():
+    bench = crowd(60)
+    receive(bench)
+    bench.now += 10.0  # The process was stalled, so no timer has fired.
+    bench.run_command(Respond(1, b"client"))
+    bench.run_until(bench.now)
+    assert sent(bench) == [ACK, QueryResponse(1, 7, "me", 0, b"client")]
+
+
+def test_a_held_result_is_not_lost_if_its_query_arrives_again_after_a_restart():
+    bench = crowd(60)
+    bench.run_command(Report(responder.report_token(QUERY), RESULT.result, b"out"))
+    assert sent(bench) == []
+    receive(bench)
+    bench.run_until(bench.now + 0.5)
+    assert sent(bench) == [RESULT, ACK]
 
 
 def test_a_response_just_before_the_deadline_is_not_held_beyond_it():
@@ -204,6 +249,51 @@ def test_answers_are_kept_for_a_limited_time():
         assert sent(bench) == expected
 
 
+def test_a_late_result_keeps_itself_and_the_response_for_a_minute_after_its_last_copy():
+    bench = crowd(3, now=0.0)
+    receive(bench)
+    (event,) = bench.events()
+    bench.run_command(Respond(event.id, b"client"))
+    bench.run_until(50.0)
+    bench.run_command(Report(event.token, RESULT.result, b"out"))
+    for now, expected in ((117.0, [QueryResponse(1, 7, "me", 0, b"client"), RESULT]), (117.1, [])):
+        bench.run_until(now)
+        sent(bench)
+        receive(bench, COPY)
+        assert sent(bench) == expected
+
+
+def test_the_query_that_has_had_no_new_answer_for_the_longest_is_dropped_first(monkeypatch):
+    monkeypatch.setattr(answers, "KEPT_MAX", 2)
+    bench = crowd(3)
+    receive(bench, id=1)
+    receive(bench, id=2)
+    bench.run_command(Respond(1, b"client"))
+    receive(bench, id=3)
+    sent(bench)
+    for id in (1, 2, 3):
+        receive(bench, COPY, id=id)
+    assert [answer.id for answer in sent(bench)] == [1, 3]
+
+
+@pytest.mark.parametrize(("last_byte", "count"), [(99, 50), (0, 61)], ids=["no member's", "another member's"])
+def test_repeats_count_towards_the_limit_for_an_address_that_no_member_has(last_byte, count):
+    bench = crowd(3)
+    receive(bench, source_node="stranger", addr=bytes([127, 1, 0, last_byte]))
+    for _ in range(60):
+        receive(bench, COPY)
+    assert len(bench.take_datagrams()) == count
+
+
+def test_an_answer_without_keys_is_repeated_in_plaintext_too():
+    bench = crowd(3)
+    bench.memberlist.config.keys = (bytes(16),)
+    bench.memberlist.config.verify_outgoing = False
+    receive(bench)
+    receive(bench, COPY)
+    assert sent(bench) == [ACK, ACK]
+
+
 def test_the_answers_to_a_limited_number_of_queries_are_kept_and_none_that_is_held_is_lost():
     bench = crowd(999)
     for number in range(KEPT_MAX + 1):
@@ -260,6 +350,16 @@ def test_a_new_process_ignores_a_copy_from_a_member_that_its_last_push_pull_did_
     sync(bench, query_ltime=1)
     receive(bench, COPY)
     assert bench.take_summaries() == ["query:load@1"]
+
+
+@pytest.mark.parametrize(("age_ms", "events"), [(3999, ["query:load@1"]), (4000, []), (0, [])])
+def test_a_new_process_runs_a_split_query_that_began_over_a_second_after_its_start(age_ms, events):
+    bench = crowd(0)
+    bench.run_until(bench.now + 5.0)
+    bench.member_joins("n0")
+    bench.events()
+    receive(bench, COPY, age_ms=age_ms)
+    assert bench.take_summaries() == events
 
 
 def sync(bench, query_ltime):

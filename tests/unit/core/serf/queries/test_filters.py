@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.core.serf.queries.filters import TAG_FILTERS_MAX, Filters, encode_filters
+from gossipd.core.serf.queries.filters import NODES, TAG_FILTERS_MAX, Filters, encode_filters
+from gossipd.core.wire.codec import pack
 from tests.unit.core.serf.vectors import load
 
 CASES = load("filters.json")["cases"]
@@ -55,6 +56,23 @@ def test_more_expressions_than_anybody_needs_pass_nobody():
     tags = {f"t{number}": ".*" for number in range(TAG_FILTERS_MAX + 1)}
     assert not Filters(encode_filters([], tags)).match("a", {})
     assert not Filters(encode_filters([], {"t": "x" * 1025 + "|."})).match("a", {"t": "y"})
+
+
+def test_filters_at_the_limits_are_applied():
+    assert Filters(encode_filters([], {f"t{number}": "" for number in range(8)})).match("a", {})
+    assert Filters(encode_filters([], {"t": "[" + "x" * 1022 + "]"})).match("a", {"t": "x"})
+
+
+@pytest.mark.parametrize("encoded", [b"\x02" + pack({"Expr": "", "Tag": "role"}), NODES + pack(["a", 1])])
+def test_a_filter_of_an_unknown_type_or_with_a_name_that_is_no_string_passes_nobody(encoded):
+    filters = Filters([encoded])
+    assert filters.uncertain and not filters.match("a", {})
+
+
+def test_a_node_must_be_in_all_lists_of_names_so_the_shortest_bounds_the_recipients():
+    filters = Filters([NODES + pack(["a", "b", "c"]), NODES + pack(["b", "d"])])
+    assert list(filters.names) == ["b", "d"]
+    assert [name for name in "abcd" if filters.match(name, {})] == ["b"]
 
 
 @given(st.lists(st.binary(max_size=40), max_size=4))

@@ -69,7 +69,7 @@ def test_a_key_is_adopted_when_it_is_written_also_by_a_node_without_any():
     assert keys(bench) == [ONE] and bench.replies() == [Reply(2, error="cannot write")]
     bench.run_command(AdoptKey(TWO), 3)
     disk.writes.pop()[1]("", bench.now, bench.out)
-    assert keys(bench) == [TWO, ONE]
+    assert keys(bench) == [TWO, ONE] and bench.memberlist.config.keys == (TWO, ONE)
 
 
 def test_a_node_that_sends_plaintext_neither_lists_keys_nor_relays_lists_nor_asks_others():
@@ -114,7 +114,7 @@ def test_the_refusal_of_serf_is_ours():
     )
 
 
-@pytest.mark.parametrize("payload", [b"", b"\x07", b"\x07\xc1", b"\x07\x81\xa3Key\x01"])
+@pytest.mark.parametrize("payload", [None, b"", b"\x07", b"\x07\xc1", b"\x07\x81\xa3Key\x01"])
 def test_an_unreadable_request_changes_nothing(payload):
     bench = node(ONE)
     assert key_response(bench, "install", payload) == KeyResponse(False) and keys(bench) == [ONE]
@@ -253,6 +253,12 @@ def test_a_listing_too_long_for_a_response_is_cut():
     assert 1024 - 46 < size <= 1024
 
 
+def test_a_listing_without_room_for_a_single_key_is_not_sent():
+    bench = node(ONE, TWO, bytes(32), query_response_bytes=200)
+    sent(bench, "list", b"", 1)
+    assert bench.take_datagrams() == []
+
+
 # all nodes
 
 
@@ -290,16 +296,18 @@ def test_a_listing_counts_on_how_many_nodes_a_key_is():
     ]
 
 
-def test_failures_are_counted_with_their_reasons():
+@pytest.mark.parametrize("unreadable", [b"garbage", None])
+def test_failures_are_counted_with_their_reasons(unreadable):
     bench = node(ONE)
     bench.member_joins("cal")
     bench.run_command(ChangeKeys("remove", TWO), 5)
     query = decode(bench.drain_broadcasts()[0])
-    for source, payload in (("bea", encode_key_response(KeyResponse(False, "no"))), ("cal", b"garbage")):
+    for source, payload in (("bea", encode_key_response(KeyResponse(False, "no"))), ("cal", unreadable)):
         bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, source, 0, payload)))
     bench.run_until(bench.now)
     (reply,) = bench.replies()
     assert reply.error == "2/3 nodes reported failure" and reply.result.messages["bea"] == "no"
+    assert reply.result.messages["cal"].startswith("Failed to decode key response: ") and reply.result.done == ["me"]
 
 
 def test_nodes_that_say_nothing_are_missed_at_the_deadline():

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from random import Random
 
 import pytest
 
 from gossipd.core.commands import Decline, QueryAnswer, QueryOutcome, Report, Respond, ScriptResult, StartQuery
-from gossipd.core.effects import PartialResult, Reply
+from gossipd.core.effects import PartialResult, Reply, SendDatagram
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.blobs.references import reference_to
+from gossipd.core.serf.members.packed_names import pack_names
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
@@ -24,12 +26,12 @@ from gossipd.core.serf.messages import (
     encode_relay,
     encode_response,
 )
-from gossipd.core.serf.queries.filters import Filters, encode_filters
-from gossipd.core.serf.queries.responder import PENDING_MAX
+from gossipd.core.serf.queries import responder
+from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.wire.codec import unpack_map
 from gossipd.errors import CommandError, WireError
-from tests.support.serf import SerfBench
+from tests.support.serf import SerfBench, replay
 from tests.unit.core.serf.vectors import load
 
 ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustness.json")["cases"]}
@@ -91,6 +93,62 @@ def test_internal_queries_are_answered_whoever_follows_the_others():
     bench.serf.responder.may_respond = lambda query: False
     bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, name="_serf_list-keys"))
     assert [sent.no_answer for _, sent in bench.take_datagrams()] == [False, False]
+
+
+@pytest.mark.parametrize("results", [True, False])
+def test_the_ack_announces_scripts_only_if_their_result_is_asked_for(results):
+    bench = with_peers("bea")
+    bench.serf.responder.runs_scripts = lambda query: True
+    bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, results=results))
+    assert [sent for _, sent in bench.take_datagrams()] == [QueryResponse(1, 7, "me", ACK_FLAG, running=results)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_acked"),
+    [
+        ({"name": "_serf_ping"}, True),
+        ({"name": "_serf_ping", "payload": encode_leave(LeaveIntent(1, "cal", prune=True))}, False),
+        ({"name": "_serf_ping", "rolling": "deploy"}, False),
+        ({"name": "_serf_ping", "forget": pack_names(["cal"], 100)[0]}, False),
+        ({"name": "_serf_install-key", "payload": b"x"}, True),
+    ],
+)
+def test_internal_queries_are_acked_except_for_a_ping_that_asks_for_something(fields, is_acked):
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, **fields))
+    assert any(sent.is_ack for _, sent in bench.take_datagrams()) is is_acked
+
+
+@pytest.mark.parametrize(
+    ("fields", "to"),
+    [
+        ({"source_node": "former"}, [("127.0.47.1", 7946)]),
+        ({"addr": bytes([127, 0, 47, 2])}, [("127.0.47.2", 7946)]),
+        ({"port": 7947}, [("127.0.47.1", 7947)]),
+        ({"port": 0}, []),
+    ],
+)
+def test_a_query_with_another_name_address_or_port_than_ours_is_answered_by_packet(fields, to):
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "me", flags=ACK_FLAG, **fields))
+    assert [address for address, _ in bench.take_datagrams()] == to
+
+
+@pytest.mark.parametrize(("age_s", "count"), [(1.0, 1), (1.001, 0)])
+def test_a_query_can_be_declined_until_its_deadline_even_if_its_timer_is_late(age_s, count):
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG))
+    bench.take_datagrams()
+    bench.now += age_s
+    bench.run_command(Decline(1))
+    assert len(bench.take_datagrams()) == count
+
+
+def test_an_empty_response_has_nil_for_its_payload():
+    bench = with_peers("bea")
+    bench.receive_message(query_of(bench, "bea"))
+    bench.run_command(Respond(1, b""))
+    assert [sent.data for sent in bench.take_effects(SendDatagram)] == [encode_response(QueryResponse(1, 7, "me"))]
 
 
 def test_a_node_that_will_not_answer_after_all_says_so_by_another_ack():
@@ -195,9 +253,9 @@ def test_a_response_too_large_is_refused_naming_limit_and_size_and_may_be_tried_
     bench = with_peers("bea")
     bench.receive_message(query_of(bench, "bea"))
     with pytest.raises(CommandError, match="^response exceeds limit of 1024 bytes$") as refused:
-        bench.run_command(Respond(1, bytes(1024)), 9)
-    assert refused.value.full == "response exceeds limit of 1024 bytes: 1063 bytes"
-    bench.run_command(Respond(1, bytes(900)), 9)
+        bench.run_command(Respond(1, bytes(986)), 9)
+    assert refused.value.full == "response exceeds limit of 1024 bytes: 1025 bytes"
+    bench.run_command(Respond(1, bytes(985)), 9)
     assert len(bench.take_datagrams()) == 1
 
 
@@ -214,7 +272,7 @@ def test_the_size_of_a_second_response_is_checked_first_as_in_serf():
 def test_without_time_to_answer_there_is_only_the_ack(timeout_ns):
     bench = with_peers("bea")
     bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, timeout_ns=timeout_ns))
-    assert len(bench.take_datagrams()) == 1 and len(bench.events()) == 1
+    assert len(bench.take_datagrams()) == 1 and [event.deadline for event in bench.events()] == [bench.now]
     with pytest.raises(CommandError):
         bench.run_command(Respond(1, b"late"), 9)
 
@@ -230,10 +288,11 @@ def test_a_query_that_waits_forever_is_forgotten_after_an_hour():
     assert bench.serf.next_deadline() == float("inf")
 
 
-def test_among_very_many_queries_those_with_a_response_are_forgotten_first_and_then_the_oldest():
+def test_among_very_many_queries_those_with_a_response_are_forgotten_first_and_then_the_oldest(monkeypatch):
+    monkeypatch.setattr(responder, "PENDING_MAX", 16)
     bench = with_peers("bea")
-    for id in range(PENDING_MAX):
-        bench.receive_message(query_of(bench, "bea", ltime=1 + id // 1000, id=id, timeout_ns=3600 * 10**9))
+    for id in range(16):
+        bench.receive_message(query_of(bench, "bea", id=id, timeout_ns=3600 * 10**9))
     numbers = [event.id for event in bench.events()]
     bench.run_command(Respond(numbers[9], b"1"))
     for id in (1, 2):
@@ -259,6 +318,15 @@ def test_a_query_for_others_is_rebroadcast_and_nothing_else():
     assert bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, filters=encode_filters(["bea"], {})))
     assert not bench.receive_message(query_of(bench, "bea", flags=ACK_FLAG, filters=encode_filters(["bea"], {})))
     assert bench.take_datagrams() == [] and bench.events() == []
+
+
+def test_a_query_that_was_delivered_before_a_restart_is_not_delivered_again():
+    before = with_peers("bea")
+    before.receive_message(query_of(before, "bea", ltime=5))
+    after = with_peers("bea", restored=replay(before.serf.snapshot.serializer()()))
+    for ltime in (5, 6):
+        after.receive_message(query_of(after, "bea", ltime=ltime))
+    assert after.take_summaries() == ["query:load@6"]
 
 
 def test_tag_filters_look_at_all_our_tags_even_at_protocol_2():
@@ -366,11 +434,13 @@ def test_members_that_cannot_relay_are_not_asked_to():
     assert [to[0] for to, _ in bench.take_datagrams()] == ["127.0.47.2", "127.0.47.2"]
 
 
-def test_a_response_too_large_to_be_relayed_still_goes_straight():
-    bench = with_peers("bea", "cal", query_response_bytes=100)
+@pytest.mark.parametrize(("excess", "packets"), [(0, 2), (1, 1)])
+def test_a_response_too_large_to_be_relayed_still_goes_straight(excess, packets):
+    relay = Relay(bytes([127, 0, 47, 2]), 7946, "bea", encode_response(QueryResponse(1, 7, "me", 0, bytes(50))))
+    bench = with_peers("bea", "cal", query_response_bytes=len(encode_relay(relay)) - excess)
     bench.receive_message(query_of(bench, "bea", relay_factor=1))
     bench.run_command(Respond(1, bytes(50)), 9)
-    assert len(bench.take_datagrams()) == 1 and bench.replies() == [Reply(9)]
+    assert len(bench.take_datagrams()) == packets and bench.replies() == [Reply(9)]
 
 
 def test_a_relayed_response_is_forwarded_unchanged():
@@ -632,8 +702,7 @@ def test_an_early_query_whose_expression_takes_work_waits_for_all_that_match():
         bench.member_joins(f"n{number}", {"id": f"{digits.getrandbits(256):064x}"})
     ids = {name: decode_tags(member.meta) for name, member in bench.serf.roster.table.items()}
     for expression in ("^[0-7]", "[0-9].{16}[a-c]{2}7", "[a-f].*[0-9]{4}.{6}[a-f]{3}"):
-        filters = encode_filters([], {"id": expression})
-        matching = {name for name, tags in ids.items() if Filters(filters).match(name, tags)}
+        matching = {name for name, tags in ids.items() if re.search(expression, tags.get("id", ""))}
         bench.run_command(StartQuery("load", tags={"id": expression}, early=True), 3)
         asked = list(bench.serf.queries._running.values())[-1].recipients
         assert matching and (asked is None or matching <= set(asked))
@@ -662,8 +731,9 @@ def test_an_early_query_waits_for_a_member_that_is_leaving_until_it_has_gone():
         (StartQuery("_serf_list-keys"), {}, "cannot contain the '_serf_' prefix"),
         (StartQuery("_serf_ping", b"x"), {}, "cannot contain the '_serf_' prefix"),
         (StartQuery("q", relay_factor=256), {}, "relay factor"),
+        (StartQuery("q", relay_factor=-1), {}, "relay factor"),
     ],
-    ids=["too large", "old protocol", "internal", "ping with payload", "relay factor"],
+    ids=["too large", "old protocol", "internal", "ping with payload", "relay factor", "negative relay factor"],
 )
 def test_queries_that_cannot_be_asked(command, settings, complaint):
     bench = SerfBench(**settings)

@@ -12,13 +12,9 @@ from gossipd.core.effects import PartialResult, Reply
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
-    QueryMessage,
-    QueryResponse,
-    decode,
-    encode_response,
 )
 from gossipd.core.serf.queries import sender
-from gossipd.core.serf.queries.filters import Filters
+from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.core.serf.queries.repeats import (
     BATCH_PAUSE_S,
     BATCH_SIZE,
@@ -32,31 +28,7 @@ from gossipd.core.serf.queries.repeats import (
     reminder_for,
 )
 from gossipd.core.serf.queries.sender import SLICE_MEMBERS
-from tests.unit.core.serf.queries.crowds import crowd
-
-
-class Asking:
-    """A node with `peers` other members that has just sent a query. Times count from then."""
-
-    def __init__(self, peers: int = 1, **fields: object) -> None:
-        self.bench = crowd(peers)
-        self.began = self.bench.now
-        self.bench.run_command(replace(StartQuery("load", b"p", ack=True, timeout_s=10.0), **fields), 3)
-        broadcasts = self.bench.drain_broadcasts()
-        self.query = decode(broadcasts[0]) if broadcasts else None
-
-    def answer(self, source: str = "n0", flags: int = ACK_FLAG, **fields: object) -> None:
-        response = QueryResponse(self.query.ltime, self.query.id, source, flags, **fields)
-        self.bench.receive_message(encode_response(response))
-
-    def requests(self, until_s: float, *, first_only: bool = False) -> list[tuple[float, str, QueryMessage]]:
-        """Run until `until_s`, and return the time, the destination and the message of each request."""
-        bench = self.bench
-        found: list[tuple[float, str, QueryMessage]] = []
-        while bench.now < self.began + until_s and not (first_only and found):
-            bench.run_until(max(bench.now, min(bench.serf.next_deadline(), self.began + until_s)))
-            found += [(bench.now - self.began, to[0], message) for to, message in bench.take_datagrams()]
-        return found
+from tests.unit.core.serf.queries.crowds import TOO_MANY_NAMES, Asking
 
 
 @pytest.mark.parametrize("early", [True, False])
@@ -83,7 +55,67 @@ def test_the_requests_wait_while_further_members_answer_but_not_beyond_half_of_t
     for number in range(10):
         asking.answer(f"n{number}", 0)
         assert asking.requests(0.49 * (number + 1)) == []
-    assert asking.requests(5.01)
+    assert [at for at, _, _ in asking.requests(5.1)] == pytest.approx(10 * [5.0])
+
+
+def test_neither_a_second_answer_nor_that_of_a_non_recipient_puts_off_the_first_requests():
+    asking = Asking(2, nodes=["n0", "n1"])
+    asking.answer("n0")
+    asking.requests(0.3)
+    asking.answer("n0", 0)
+    asking.answer("stranger")
+    assert [at for at, _, _ in asking.requests(0.7)] == pytest.approx([QUIET_S])
+
+
+def test_once_the_requests_have_begun_an_answer_puts_off_only_those_to_its_sender():
+    asking = Asking(2)
+    asking.requests(0.7)
+    asking.answer("n1")
+    assert [(round(at, 3), to) for at, to, _ in asking.requests(1.1)] == [(0.8, "127.1.0.0"), (1.0, "127.1.0.0")]
+
+
+@pytest.mark.parametrize(
+    ("fields", "running", "answered_s", "asked_s"),
+    [
+        ({"timeout_s": 600.0}, False, 15.0, 22.5),  # Half of the query's age, though a later request was planned.
+        ({"timeout_s": 0.0}, False, 2.3, 2.75),  # Half of what remains of the default 3.2 s.
+        ({"timeout_s": 10.0, "ack": False}, True, 2.3, 6.15),  # Half of what remains.
+        ({"timeout_s": 0.0, "ack": False}, True, 2.3, 8.3),  # The next report is overdue.
+        ({"timeout_s": 10.0}, True, 2.3, 3.45),  # A first ack does not count as a report.
+    ],
+)
+def test_a_member_that_answers_is_left_alone_for_a_while_and_then_asked_quickly(fields, running, answered_s, asked_s):
+    asking = Asking(nodes=["n0"], results=True, **fields)
+    asking.requests(answered_s)
+    asking.answer(running=running)
+    assert [at for at, _, _ in asking.requests(asked_s + 0.3)] == pytest.approx([asked_s, asked_s + RETRY_S])
+
+
+def test_a_member_that_answers_while_its_request_waits_for_a_batch_is_not_asked():
+    asking = Asking(BATCH_SIZE + 3)
+    assert len(asking.requests(1.0, first_only=True)) == BATCH_SIZE
+    asking.answer(f"n{BATCH_SIZE}", 0)
+    asking.answer(f"n{BATCH_SIZE + 1}")
+    ((at, to, _),) = asking.requests(QUIET_S + 0.1)
+    assert (at, to) == (pytest.approx(QUIET_S + BATCH_PAUSE_S), f"127.1.0.{BATCH_SIZE + 2}")
+
+
+def test_the_requests_that_are_still_queued_end_with_their_query():
+    asking = Asking(3 * BATCH_SIZE, timeout_s=0.03)
+    assert len(asking.requests(1.0)) == 2 * BATCH_SIZE
+
+
+@pytest.mark.parametrize("tags", [{}, {"role": "web"}])
+def test_each_member_of_a_split_query_gets_a_packet_of_its_own_at_once_and_until_it_answers(tags):
+    asking = Asking(3, nodes=["n0", "n2", *TOO_MANY_NAMES], tags=tags, early=True)
+    requests = asking.requests(0.1)
+    assert [(at, to, packet.filters, packet.age_ms) for at, to, packet in requests] == [
+        (0.0, "127.1.0.0", encode_filters(["n0"], tags), 1),
+        (0.0, "127.1.0.2", encode_filters(["n2"], tags), 1),
+    ]
+    asking.answer("n0", 0, id=requests[0][2].id)
+    ((_, to, packet),) = asking.requests(0.3)
+    assert (to, packet.payload, packet.age_ms) == ("127.1.0.2", b"p", 201)
 
 
 def test_a_short_query_has_time_for_requests():
@@ -179,6 +211,20 @@ def test_a_key_query_is_copied_but_not_in_plaintext():
     asking.bench.memberlist.config.keys = (bytes(16),)
     asking.bench.memberlist.config.verify_outgoing = False
     assert asking.requests(2.0, first_only=True)[0][2].payload is None
+
+
+def test_a_query_without_keys_is_copied_in_plaintext_too():
+    asking = Asking()
+    asking.bench.memberlist.config.keys = (bytes(16),)
+    asking.bench.memberlist.config.verify_outgoing = False
+    assert asking.requests(1.0, first_only=True)[0][2].payload == b"p"
+
+
+def test_a_resumed_query_does_not_ask_a_member_that_had_failed_before():
+    asking = Asking(nodes=["nobody"])
+    asking.bench.member_goes_down("n0")
+    asking.bench.run_command(StartQuery("load", nodes=["n0"], results=True, resumes=(4, 7)))
+    assert asking.requests(5.0) == []
 
 
 def test_a_resumed_query_asks_for_the_results_that_were_sent_during_the_restart():
