@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.core.swim.broadcasts import WAITING_SHARE, BroadcastQueue
+from gossipd.core.swim.broadcasts import SENDERS_MAX, WAITING_SHARE, BroadcastQueue
 from gossipd.core.swim.table import DEAD
 from gossipd.core.wire.messages import User
 from tests.support.swim import Bench
@@ -38,7 +38,8 @@ def test_the_first_burst_reaches_all_live_members_of_a_small_cluster_in_which_ha
 def test_the_source_and_other_senders_get_no_eager_copy() -> None:
     queue = BroadcastQueue(lambda: 4, DELAYS_S)
     queue.add(b"x", 0.0, reached=[ANN])
-    queue.note_duplicate(b"x", BEA)
+    for sender in [ANN] * SENDERS_MAX + [BEA]:
+        queue.note_duplicate(b"x", sender)
     due = queue.take_eager(0.0, 100)
     assert [queue.eager_copies(due, to) for to in (ANN, BEA, CAL)] == [[], [], [b"x"]]
 
@@ -99,3 +100,26 @@ def test_an_eager_broadcast_is_finished_once_when_it_is_replaced_or_reaches_the_
     assert queue.eager_copies(due, ANN) == [b"new"]
     queue.requeue(due, 3.0)
     assert finished == [("old", 2.0), ("new", 3.0)] and len(queue) == 0
+    queue.add(b"newer", 4.0, "bea")
+    assert len(finished) == 2
+
+
+def test_a_single_message_fills_a_packet_of_its_own_size() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(bytes(10), 1.0)
+    assert queue.fills_at(10) == 1.0
+
+
+def test_a_later_broadcast_does_not_postpone_the_round_for_those_that_wait() -> None:
+    queue = BroadcastQueue(lambda: 4)
+    queue.add(b"old", 1.0)
+    queue.add(b"new", 2.0)
+    assert queue.waiting_since == 1.0
+
+
+def test_an_urgent_broadcast_overtakes_only_those_that_are_overdue() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    queue.add(b"other", 1.0)
+    queue.add(b"delayed", 1.0, not_before=5.0, urgent=True)
+    queue.add(b"own", 2.0, urgent=True)
+    assert [[entry.message for entry in queue.take_eager(2.0, 1)] for _ in range(3)] == [[b"own"], [b"other"], []]

@@ -9,12 +9,12 @@ from statistics import mean
 import pytest
 
 from gossipd.core.addresses import Address
-from gossipd.core.effects import Rejected, SendDatagram
+from gossipd.core.effects import INFO, Notice, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.broadcasts import SENDERS_MAX, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.gossiper import BACKLOG_PACKETS, BYTES_AT_ONCE, NO_PEERS_PAUSE_S
 from gossipd.core.swim.pacing import UPDATE_DEBT_LIMIT
-from gossipd.core.swim.push_pull import MERGE_SLICE, PENDING_ENTRIES_MAX
+from gossipd.core.swim.push_pull import MERGE_SLICE
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import (
     COMPRESS,
@@ -145,6 +145,14 @@ def test_at_three_user_messages_a_second_first_copies_leave_at_once_and_the_last
     bench.memberlist.queue_user(bench.users, b"late", 20.0)
     bench.run(20.0)
     assert bench.sent(User).count(User(b"late")) == 3
+
+
+def test_without_rounds_a_forwarded_message_does_not_wait_for_one() -> None:
+    bench = gossip_only(gossip_interval_s=0.0)
+    bea, cal = bench.add("bea", "cal")
+    bench.memberlist.queue_user(bench.users, b"x", 10.0, source=bea.address)
+    bench.run(10.0)
+    assert bench.packets() == [(cal.address, User(b"x"))]
 
 
 def test_without_rounds_steady_user_messages_still_get_all_their_copies() -> None:
@@ -301,6 +309,17 @@ def test_recently_dead_members_still_get_gossip_and_left_members_do_not() -> Non
     assert {to for to, _ in bench.packets()} == {bea.address, ("10.7.7.7", 7946)}
 
 
+@pytest.mark.parametrize(("state", "copies"), [(DEAD, 1), (LEFT, 0)])
+def test_a_dead_member_gets_gossip_to_the_end_of_its_time_unless_it_has_left_since(state, copies: int) -> None:
+    bench = gossip_only()
+    (bea,) = bench.add("bea")
+    bea.set_state(DEAD, 0.0, "")
+    bea.set_state(state, 1.0, "")
+    bench.memberlist.queue_user(bench.users, b"x", 31.0)
+    bench.gossiper.advance(31.0, bench.out)
+    assert len(bench.packets(bea.address)) == copies
+
+
 def test_a_replaced_update_is_never_sent_again() -> None:
     bench = gossip_only()
     bench.add(*MANY)
@@ -410,13 +429,17 @@ def test_incompatible_records_are_left_out_of_a_push_pull_and_the_rest_is_merged
     assert names(bench.states.members) == ["bea", "me", "understands"] and bench.delegate.states == [(b"upper", False)]
 
 
-def test_our_list_is_never_longer_than_peers_read_and_keeps_those_known_for_longest() -> None:
+def test_our_list_is_never_longer_than_peers_read_and_keeps_those_known_for_longest(monkeypatch) -> None:
+    for module in ("swim.push_pull", "wire.stream"):
+        monkeypatch.setattr(f"gossipd.core.{module}.STATE_BYTES_MAX", 20_000)
     bench = gossip_only()
-    for number in range(20_000):
+    for number in range(50):
         name = f"{number:05}".ljust(512, "x")
         bench.states.on_alive(alive(name, meta=bytes(512), addr=bytes(4), port=number + 1), NON_MEMBER, 1.0, bench.out)
     decoder = StreamDecoder(bench.envelope, dialled=False)
-    decoder.feed(bench.memberlist.push_pulls.local_state(False))
+    state = bench.memberlist.push_pulls.local_state(False)
+    assert 10_000 < len(state) <= 20_000
+    decoder.feed(state)
     while decoder.advance():
         pass
     assert isinstance(decoder.message, PushPull)
@@ -464,14 +487,6 @@ def test_a_peer_gets_our_broadcast_in_a_burst_that_also_forwards_its_own() -> No
     bench.states.queue.add(b"\x08ours", 10.0)
     bench.gossiper.advance(10.0, bench.out)
     assert [m for _, m in bench.packets()] == [User(b"ours")]
-
-
-def test_push_pulls_that_wait_to_be_applied_are_limited() -> None:
-    bench = gossip_only()
-    entries = [entry(f"x{i}") for i in range(PENDING_ENTRIES_MAX // 2)]
-    for _ in range(5):
-        bench.memberlist.push_pulls.respond(PushPull(False, list(entries), b"upper"), NON_MEMBER, 1.0, bench.out)
-    assert [e.reason for e in bench.out if isinstance(e, Rejected)] == ["too many push/pulls"] * 2
 
 
 def test_a_periodic_push_pull_is_compressed_and_a_join_is_not() -> None:
@@ -556,3 +571,36 @@ def test_gossip_rounds_slow_down_while_there_is_no_peer() -> None:
     first_round = bench.gossiper.next_deadline()
     bench.gossiper.advance(first_round, bench.out)
     assert bench.gossiper.next_deadline() == first_round + NO_PEERS_PAUSE_S
+
+
+@pytest.mark.parametrize("setting", ["gossip_interval_s", "gossip_nodes"])
+def test_a_setting_of_zero_turns_gossip_rounds_off(setting: str) -> None:
+    bench = gossip_only(eager=False, **{setting: 0})
+    assert len(bench.states.queue) == 1 and bench.gossiper.next_deadline() == float("inf")
+
+
+def test_a_burst_goes_to_the_few_members_that_lack_the_message() -> None:
+    bench = gossip_only()
+    *others, last = bench.add(*MANY[:9])
+    bench.users.add(b"\x08x", 10.0, reached=[member.address for member in others])
+    bench.gossiper.advance(10.0, bench.out)
+    assert bench.packets() == [(last.address, User(b"x"))]
+
+
+def test_the_periodic_push_pull_keeps_its_interval_while_there_is_no_partner() -> None:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=30.0)
+    bench.clear_broadcasts()
+    bench.gossiper.advance(60.0, bench.out)
+    assert bench.gossiper.next_deadline() == 90.0
+
+
+@pytest.mark.parametrize("failed", [False, True])
+def test_the_next_push_pull_follows_the_end_of_this_one_or_its_timeout_and_a_failure_is_logged(failed: bool) -> None:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=30.0)
+    bench.add("bea")
+    bench.gossiper.advance(60.0, bench.out)
+    assert bench.gossiper.next_deadline() == 60.0 + bench.config.tcp_timeout_s + 30.0
+    result = (None, ExchangeFailure.parse("refused")) if failed else (PushPull(False), None)
+    bench.memberlist.exchanges.on_finished(bench.out.pop().id, *result, 61.0, bench.out)
+    assert bench.gossiper.next_deadline() == 91.0
+    assert bench.out == ([Notice(INFO, "push/pull failed with='bea' why='refused'")] if failed else [])
