@@ -55,6 +55,27 @@ def test_the_end_of_an_isolation_is_reported_with_its_duration() -> None:
     since = bench.prober.isolation.since
     bench.prober.isolation.on_response(since + 7.0, bench.out)
     assert isolation_events(bench) == ["isolated 3.0", "reconnected 7.0"]
+    assert not bench.prober.isolation.isolated and list(bench.states.probe_history.outages["me"]) == [since]
+
+
+def test_every_search_has_all_its_rounds_and_needs_a_probe_that_began_after_the_last_response() -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add("b")
+    isolation = bench.prober.isolation
+    for started in (10.0, 20.0):
+        isolation.on_probe_failed(started, ping_was_sent=True, now=started + 1.0)
+        bench.run(started + 5.0)
+        isolation.on_response(started + 5.0, bench.out)
+        isolation.on_probe_failed(started + 5.0, ping_was_sent=True, now=started + 6.0)
+        assert isolation.next_deadline() == inf
+    assert isolation_events(bench) == ["isolated 3.0", "reconnected 5.0"] * 2
+
+
+def test_an_isolated_node_keeps_searching_after_it_has_declared_all_members_dead() -> None:
+    bench = Bench()
+    bench.add("b")
+    bench.run(10.0)
+    assert bench.delegate.events[-1] == "leave b" and 10.0 < bench.prober.isolation.next_deadline() <= 11.0
 
 
 def test_a_nack_is_a_response_too() -> None:

@@ -8,7 +8,7 @@ from gossipd.core.swim.prober import TICK, ProberTimer
 from gossipd.core.swim.state import WITHOUT_EVIDENCE_S
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member
 from gossipd.core.wire.messages import Ack, Ping, PushPull, PushPullEntry, Suspect
-from tests.support.swim import NON_MEMBER, Bench
+from tests.support.swim import NON_MEMBER, Bench, alive
 
 MIN_S = 4.0
 MAX_S = 24.0
@@ -62,16 +62,33 @@ def test_a_suspect_that_acknowledged_once_and_then_falls_silent_is_declared_dead
     assert bea.state == DEAD
 
 
+@pytest.mark.parametrize("refuted", [False, True])
+def test_the_pings_of_a_last_chance_end_with_an_ack_or_a_refutation(refuted: bool):
+    bench, bea = suspected_by("cal", "dan", "eve")
+    bench.run(MIN_S + 1.5)
+    if refuted:
+        bench.states.on_alive(alive("bea", 2), NON_MEMBER, MIN_S + 1.5, bench.out)
+    else:
+        acknowledge(bench, bea, MIN_S + 1.5)
+    bench.run(2 * MIN_S)
+    assert len(bench.sent(Ping, bea.address)) == 2
+
+
 def test_a_suspicion_of_a_later_incarnation_starts_afresh_instead_of_confirming_the_old_one():
     bench, bea = suspected_by("cal")
     bench.states.on_suspect(Suspect(2, "bea", "dan"), NON_MEMBER, 6.0, bench.out)
     suspicion = bench.states.suspicions["bea"]
     assert (bea.incarnation, suspicion.started, list(suspicion.accusers)) == (2, 6.0, ["dan"])
+    assert bench.states.probe_history.has_refuted_recently("bea", 6.0)
 
 
-@pytest.mark.parametrize(("accusers", "repeated"), [(["me"], True), (["me", "cal"], False), (["cal"], False)])
-def test_a_suspicion_that_only_this_node_holds_is_sent_to_the_member_again(accusers: list[str], repeated: bool):
+@pytest.mark.parametrize(
+    ("accusers", "verify", "repeated"),
+    [(["me"], True, True), (["me"], False, False), (["me", "cal"], True, False), (["cal"], True, False)],
+)
+def test_a_suspicion_that_only_this_node_holds_is_sent_to_the_member_again(accusers, verify: bool, repeated: bool):
     bench, bea = suspected_by(*accusers)
+    bench.config.verify_suspicions = verify
     bench.clear_broadcasts()
     bench.prober.verify(bea, 0.5, [])
     for probe in bench.prober._probes.values():

@@ -90,6 +90,9 @@ def test_refutations_are_remembered_for_a_limited_time() -> None:
     assert not history.has_refuted_recently("bea", 1.0 + REFUTATION_MEMORY_S)
     history.note_refutation("cal", 1.0 + REFUTATION_MEMORY_S)
     assert list(history._refuted_at) == ["cal"]
+    for name, memories in (("dan", 1.5), ("cal", 2.0), ("eve", 2.75)):
+        history.note_refutation(name, memories * REFUTATION_MEMORY_S)
+    assert list(history._refuted_at) == ["cal", "eve"], "a member that keeps refuting does not keep older entries"
 
 
 def test_only_members_with_a_failed_probe_are_kept_until_they_respond_again() -> None:
@@ -109,7 +112,9 @@ def test_failed_probes_shortly_after_a_stall_of_this_process_are_not_recorded() 
     history.add("bea", ProbeResult.LATE, 10.1)
     assert not history.recent
     history.add("bea", ProbeResult.LATE, 10.1 + AFTER_STALL_S)
-    assert history.recent
+    history.note_timer_delay(1.2, 20.0)
+    history.add("bea", ProbeResult.ACKED, 20.1)
+    assert list(history.recent["bea"].results) == [ProbeResult.LATE, ProbeResult.ACKED]
 
 
 def test_a_slightly_late_timer_is_not_a_stall() -> None:
@@ -147,3 +152,11 @@ def test_a_process_is_stalling_only_while_two_stalls_lie_within_the_window():
         True,
         False,
     ]
+
+
+@pytest.mark.parametrize(("probes", "refuses"), [("", False), ("nu", True), ("u.", False)])
+def test_the_last_probe_shows_whether_a_member_refuses_only_udp(probes: str, refuses: bool) -> None:
+    history = ProbeHistory()
+    for letter in probes:
+        history.add("bea", LETTERS[letter], 1.0)
+    assert history.refuses_only_udp("bea") is refuses

@@ -78,7 +78,7 @@ def test_a_late_ping_is_relayed_by_three_others_and_tried_by_tcp() -> None:
     asked = bench.sent(IndirectPing)
     assert len(set(helpers_of(bench))) == 3 and {m.seq for m in asked} == {ping.seq}
     assert all(m.nack and m.node == "bea" for m in asked)
-    assert [e.to for e in bench.exchanges("ping")] == [bench.member("bea").address]
+    assert [(e.to, e.deadline) for e in bench.exchanges("ping")] == [(bench.member("bea").address, sent + 1.0 - 0.05)]
 
 
 def test_a_relayed_ack_keeps_the_target_alive_but_reports_no_round_trip() -> None:
@@ -183,6 +183,60 @@ def test_every_member_is_probed_once_a_round() -> None:
     assert sorted(probed[:8]) == sorted(m.name for m in members) == sorted(probed[8:])
 
 
+def test_a_member_that_departs_during_a_round_is_not_probed() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bea.set_state(LEFT, 0.0, "")
+    advance_to(bench, 2.0)
+    assert bench.out == []
+
+
+def test_a_late_tick_keeps_the_schedule_but_missed_ticks_are_not_made_up_for() -> None:
+    bench, ticks = Bench(), []
+    bench.prober.tick_listeners.append(lambda now, out: ticks.append(now))
+    first = bench.prober.next_deadline()
+    bench.prober.advance(first + 0.25, bench.out)
+    assert bench.prober.next_deadline() == first + 1.0
+    bench.prober.advance(10.0, bench.out)
+    assert bench.prober.next_deadline() == 11.0 and ticks == [first + 0.25, 10.0]
+    assert bench.states.probe_history.last_stall_s == 10.0 - (first + 1.0)
+
+
+def test_helpers_are_asked_even_if_the_probe_timeout_exceeds_the_interval() -> None:
+    bench, _, _, sent = probing("cal", probe_timeout_s=2.0)
+    advance_to(bench, sent + 1.0)
+    assert helpers_of(bench) == [bench.member("cal").address]
+
+
+@pytest.mark.parametrize(("protocol_max", "tcp_pings", "nack"), [(2, 0, False), (3, 1, False), (4, 1, True)])
+def test_old_members_are_asked_only_for_what_their_protocol_has(protocol_max: int, tcp_pings: int, nack: bool) -> None:
+    bench, _, _, sent = probing("cal", "dan")
+    for member in bench.states.members:
+        member.vsn = bytes([1, protocol_max, 2, 2, 5, 5])
+    advance_to(bench, sent + 1.0)
+    assert len(bench.exchanges("ping")) == tcp_pings and [m.nack for m in bench.sent(IndirectPing)] == [nack] * 2
+    assert bench.states.health == (2 if nack else 1), "each missing nack counts, and otherwise the failure itself"
+
+
+def test_the_failed_probe_of_a_restarting_member_is_not_recorded() -> None:
+    bench, bea, _, sent = probing()
+    bea.back_by = sent + 6.0
+    advance_to(bench, sent + 1.0)
+    assert bea.reason == "no ack for our ping" and bench.states.probe_history.recent == {}
+
+
+@pytest.mark.parametrize("by_tcp", [False, True])
+def test_the_ack_of_a_probe_ends_the_search_for_a_member_that_responds(by_tcp: bool) -> None:
+    bench, bea, ping, sent = probing()
+    advance_to(bench, sent + 0.5)
+    bench.prober.isolation.on_probe_failed(sent, ping_was_sent=True, now=sent + 0.5)
+    if by_tcp:
+        bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, [])
+    else:
+        bench.prober.on_ack(Ack(ping.seq), bea.address, sent + 0.6, bench.out)
+    assert bench.prober.isolation.next_deadline() == float("inf")
+
+
 def test_the_probe_of_a_suspect_carries_the_accusation_so_that_it_can_refute() -> None:
     bench = Bench(verify_suspicions=False)
     bea, *_ = bench.add("bea", "cal")
@@ -220,10 +274,32 @@ def test_a_ping_that_comes_back_to_its_sender_is_not_answered() -> None:
     assert bench.sent(Ack) == [] and results == [False], "a namesake would have answered"
 
 
-def test_an_ack_is_not_sent_to_a_third_party_that_the_ping_names() -> None:
+@pytest.mark.parametrize(
+    ("addr", "port", "name", "to"),
+    [
+        (bytes([192, 0, 2, 1]), 53, "nobody", NON_MEMBER),
+        (bytes([192, 0, 2, 1]), 53, "bea", NON_MEMBER),
+        (bytes([10, 9, 9, 9]), 7000, "nobody", ("10.9.9.9", 7000)),
+        (bytes([10, 9, 9, 9]), 0, "nobody", NON_MEMBER),
+        (b"abc", 7000, "nobody", NON_MEMBER),
+    ],
+)
+def test_an_ack_is_not_sent_to_a_third_party_that_the_ping_names(
+    addr: bytes, port: int, name: str, to: Address
+) -> None:
     bench = Bench()
-    bench.prober.on_ping(Ping(7, "me", bytes([192, 0, 2, 1]), 53, "nobody"), NON_MEMBER, 1.0, bench.out)
-    assert [to for to, _ in bench.packets()] == [NON_MEMBER]
+    (bea,) = bench.add("bea")
+    bea.set_state(DEAD, 0.0, "")  # Its dead message is only for the member's own address.
+    bench.prober.on_ping(Ping(7, "me", addr, port, name), NON_MEMBER, 1.0, bench.out)
+    assert bench.packets() == [(to, Ack(7, b"payload"))]
+
+
+def test_only_the_ping_of_another_member_shows_that_this_node_can_be_reached() -> None:
+    bench = Bench()
+    bench.add("bea")
+    for now, name in ((1.0, "bea"), (2.0, "me"), (3.0, "nobody")):
+        bench.prober.on_ping(Ping(7, "me", source_node=name), NON_MEMBER, now, bench.out)
+    assert bench.states.probe_history.last_ping_received == 1.0
 
 
 def indirect(bench: Bench, target: Member, seq: int = 9) -> None:
@@ -249,8 +325,19 @@ def test_an_indirect_ping_goes_only_to_a_member_at_its_known_address() -> None:
     bench.prober.on_indirect_ping(request, NON_MEMBER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(10, bea.addr, bea.port, "nobody", nack=True), NON_MEMBER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(11, bea.addr, bea.port, "nobody"), NON_MEMBER, 1.0, bench.out)
+    bench.prober.on_indirect_ping(IndirectPing(12, bea.addr, 1, "new", source_node="new"), NON_MEMBER, 1.0, bench.out)
     assert bench.sent(Ping) == []
     assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9), Nack(10)], "without one, their own health gets worse"
+    rejections = [effect for effect in bench.out if isinstance(effect, Rejected)]
+    assert rejections == [Rejected("relay refused", NON_MEMBER, name) for name in ("bea", "nobody", "nobody")]
+
+
+@pytest.mark.parametrize(("port", "bind_port"), [(7946, 7000), (0, 7946)])
+def test_port_zero_in_an_indirect_ping_means_our_own_bind_port(port: int, bind_port: int) -> None:
+    bench = Bench(bind_port=bind_port)
+    (bea,) = bench.add("bea")
+    bench.prober.on_indirect_ping(IndirectPing(9, bea.addr, port, "bea"), NON_MEMBER, 1.0, bench.out)
+    assert len(bench.sent(Ping, bea.address)) == 1
 
 
 def test_pings_in_progress_are_limited() -> None:
@@ -311,13 +398,15 @@ def test_a_member_that_refuses_udp_but_acknowledges_by_tcp_stays_alive(others: t
     assert helpers_of(bench) == [], "their pings would be refused too, and make each of them start a probe"
 
 
-def test_a_suspect_that_acknowledges_only_by_tcp_gets_the_suspicion_in_a_push_pull() -> None:
-    bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
+@pytest.mark.parametrize("verify", [True, False])
+def test_a_suspect_that_acknowledges_only_by_tcp_gets_the_suspicion_in_a_push_pull(verify: bool) -> None:
+    bench, bea, ping, sent = probing("cal", "dan", "eve", "fay", verify_suspicions=verify)
     bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, sent, bench.out)
     advance_to(bench, sent + 0.5)
     bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.5, bench.out)
     advance_to(bench, sent + 1.0)
-    assert [exchange.to for exchange in bench.exchanges("sync")] == [bea.address]
+    assert [exchange.to for exchange in bench.exchanges("sync")] == ([bea.address] if verify else [])
+    assert bench.states.suspicions["bea"].acked
 
 
 def test_refusals_that_helpers_report_do_not_count_while_the_tcp_ping_is_open() -> None:
@@ -364,7 +453,7 @@ def test_the_refused_port_of_a_member_that_announced_its_stop_is_no_evidence() -
     bench, bea, ping, sent = probing("cal", "dan", "eve", "fay")
     bea.back_by = sent + 1.0
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
-    assert helpers_of(bench) == [] and bea.state == ALIVE
+    assert helpers_of(bench) == [] and bench.exchanges("ping") == [] and bea.state == ALIVE
 
 
 def test_two_witnesses_are_not_enough_among_many() -> None:
@@ -422,6 +511,7 @@ def test_a_restart_within_the_grace_period_causes_no_event() -> None:
 def test_with_the_setting_at_zero_refusals_are_ignored() -> None:
     bench, bea, _, sent = probing(refusal_witnesses=0)
     bench.prober.on_port_refused(bea.address, sent + 0.001, bench.out)
+    assert bench.exchanges("ping") == []
     advance_to(bench, sent + 0.9)
     assert bea.state == ALIVE
 
@@ -430,6 +520,8 @@ def test_a_helper_reports_a_refused_port_at_once() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
     indirect(bench, bea)
+    bench.prober.on_port_refused(NON_MEMBER, 1.0, bench.out)
+    assert bench.packets(NON_MEMBER) == []
     bench.prober.on_port_refused(bea.address, 1.01, bench.out)
     assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9, refused=True)]
 
@@ -439,6 +531,36 @@ def test_a_refused_gossip_packet_starts_a_probe_outside_the_schedule() -> None:
     bea, *_ = bench.add("bea", "cal")
     bench.prober.on_port_refused(bea.address, 0.0, bench.out)
     assert [p.node for p in bench.sent(Ping)] == ["bea"]
+
+
+def test_refused_gossip_starts_no_probe_of_a_suspect_or_of_this_node() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bea.set_state(SUSPECT, 0.0, "")
+    bench.prober.on_port_refused(bea.address, 0.0, bench.out)
+    bench.prober.on_port_refused(bench.states.local.address, 1.0, bench.out)
+    assert bench.out == []
+
+
+@pytest.mark.parametrize(("witnesses", "helpers", "state"), [(1, 1, SUSPECT), (3, 2, ALIVE)])
+def test_a_refused_port_makes_us_ask_enough_helpers_for_the_witnesses(witnesses: int, helpers: int, state) -> None:
+    bench, bea, _, sent = probing("cal", "dan", "eve", indirect_checks=1, refusal_witnesses=witnesses)
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
+    assert len(helpers_of(bench)) == helpers and bea.state == state
+
+
+def test_further_helpers_are_asked_about_a_refused_port_but_none_twice() -> None:
+    bench, bea, _, sent = probing("cal", "dan", "eve", "fay")
+    refuse_udp_and_tcp(bench, bea, sent + 0.001)
+    advance_to(bench, sent + 0.5)
+    assert len(helpers_of(bench)) == len(set(helpers_of(bench))) == 4
+
+
+def test_refusals_that_only_helpers_see_cause_no_early_suspicion() -> None:
+    bench, bea, ping, sent = probing("cal", "dan", "eve", tcp_pings=False)
+    advance_to(bench, sent + 0.5)
+    refuse_by(bench, ping, 3, sent + 0.51)
+    assert bea.state == ALIVE
 
 
 # packets that cannot leave
@@ -452,7 +574,7 @@ def test_if_our_ping_cannot_leave_others_are_asked_at_once_and_decide(acked: boo
     if acked:
         bench.prober.on_ack(Ack(ping.seq), helpers_of(bench)[0], sent + 0.01, bench.out)
     advance_to(bench, sent + 1.0)
-    assert bea.state == state
+    assert bea.state == state and "bea" not in [name for name, _, _ in bench.delegate.pings]
 
 
 def test_a_probe_whose_packets_cannot_be_sent_warns_instead_of_suspecting() -> None:
@@ -466,6 +588,29 @@ def test_a_probe_whose_packets_cannot_be_sent_warns_instead_of_suspecting() -> N
     assert [e.text for e in bench.out if isinstance(e, Notice)] == [
         "cannot send probes by UDP, no member is suspected error=EPERM"
     ]
+
+
+def test_the_warning_about_probes_that_cannot_be_sent_is_repeated_only_after_an_ack() -> None:
+    bench = Bench(probe_interval_s=0)  # There is no schedule, and a probe ends at once.
+    (bea,) = bench.add("bea")
+    warned = []
+    for now, error in enumerate(["EPERM", "EPERM", "", "EPERM", "ENOBUFS"]):
+        out = []
+        bench.prober.verify(bea, now, bench.out)
+        if error:
+            bench.prober.on_send_failed(bea.address, error, now, out)
+        else:
+            bench.prober.on_ack(Ack(bench.sent(Ping)[-1].seq), bea.address, now, out)
+        bench.prober.advance(now, out)
+        warned.append(any(isinstance(effect, Notice) for effect in out))
+    assert warned == [True, False, False, True, True]
+
+
+def test_another_packet_that_cannot_be_sent_does_not_affect_a_probe() -> None:
+    bench, bea, _, sent = probing()
+    bench.prober.on_send_failed(NON_MEMBER, "EPERM", sent, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert (bea.state, bea.reason) == (SUSPECT, "no ack for our ping")
 
 
 def test_probes_of_each_others_helpers_that_cannot_leave_come_to_an_end() -> None:
@@ -508,6 +653,17 @@ def test_all_nodes_agree_on_the_two_that_verify_a_suspicion() -> None:
         bench.states.on_suspect(Suspect(1, "n0", "n5"), NON_MEMBER, 0.0, bench.out)
         verifiers += [name for _ in bench.sent(Ping)]
     assert len(verifiers) == len(set(verifiers)) == 2
+
+
+def test_neither_the_accuser_nor_a_suspect_takes_the_place_of_a_verifier() -> None:
+    """Only cal and this node are left, so this node verifies whatever the ranks are."""
+    for incarnation in range(1, 21):
+        bench = Bench()
+        bea, _, *suspects, _ = bench.add("bea", "cal", "dan", "eve", "fay")
+        for member in suspects:
+            member.set_state(SUSPECT, 0.0, "")
+        bench.states.on_suspect(Suspect(incarnation, "bea", "fay"), NON_MEMBER, 0.0, bench.out)
+        assert len(bench.sent(Ping, bea.address)) == 1
 
 
 def test_a_nack_that_the_network_doubles_counts_once() -> None:
@@ -563,10 +719,11 @@ def test_a_direct_ack_after_the_probe_timeout_is_late_and_reports_no_round_trip(
         (None, ExchangeFailure(FailureKind.CONNECT_TIMEOUT), ProbeResult.NO_EVIDENCE),
         (None, ExchangeFailure(FailureKind.BAD_REPLY, reason=DECRYPT_FAILED), ProbeResult.KEY_MISMATCH),
         (Err("cannot decrypt"), None, ProbeResult.KEY_MISMATCH),
+        (Ack(7), None, ProbeResult.NO_EVIDENCE),  # This is the ack of another ping.
     ],
 )
 def test_the_failure_of_the_tcp_ping_becomes_the_result_of_the_probe(
-    reply: Err | None, failure: ExchangeFailure | None, result: ProbeResult
+    reply: Err | Ack | None, failure: ExchangeFailure | None, result: ProbeResult
 ) -> None:
     bench, bea, _, sent = probing()
     advance_to(bench, sent + 0.5)
@@ -595,6 +752,7 @@ def test_a_tcp_ack_improves_the_health_score() -> None:
     bench.memberlist.exchanges.on_finished(bench.exchanges("ping")[0].id, Ack(ping.seq), None, sent + 0.6, bench.out)
     advance_to(bench, sent + 1.0)
     assert results_of(bench, "bea") == [ProbeResult.TCP_ONLY] and bench.states.health == 1
+    assert bench.exchanges("sync") == []
 
 
 @pytest.mark.parametrize(("error", "result"), [("EPERM", ProbeResult.BLOCKED), ("ENOBUFS", ProbeResult.NO_EVIDENCE)])

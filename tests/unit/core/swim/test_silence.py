@@ -111,6 +111,53 @@ def test_a_follow_up_with_too_few_nacks_only_delays_the_death_and_leaves_the_hea
     assert silent.bea.state == DEAD and silent.bench.states.health == 0
 
 
+def test_a_single_follow_up_has_evenly_spaced_pings_and_is_not_recorded_as_a_probe():
+    silent = SilentMember(silence_checks=1)
+    results = []
+    silent.bench.prober.listeners.append(lambda probe, result, now: results.append(now))
+    silent.run(1.6)
+    assert [at for at, _ in silent.pings] == pytest.approx([0.0, 1.0, 1.1375, 1.275, 1.4125])
+    assert silent.bea.state == DEAD and results == [1.0]
+
+
+def test_the_ack_of_a_follow_up_reports_no_round_trip():
+    silent = SilentMember()
+    silent.run(1.2)
+    ack(silent, 1.2)
+    assert silent.bench.delegate.pings == [] and silent.bench.states.suspicions["bea"].acked
+
+
+def test_the_pings_and_acks_of_other_members_are_no_sign_of_life():
+    silent = SilentMember()
+    silent.run(1.2)
+    silent.bench.prober.on_ping(Ping(7, "me", source_node="cal"), NON_MEMBER, 1.2, [])
+    silent.bench.prober.on_ack(Ack(7), NON_MEMBER, 1.2, [])
+    silent.run(3.21)
+    assert silent.bea.state == DEAD
+
+
+def test_a_refused_port_is_a_sign_of_life_even_if_refusals_are_ignored():
+    silent = SilentMember(refusal_witnesses=0)
+    refusal(silent, 0.1)
+    silent.run(6.0)
+    assert silent.bea.state == SUSPECT and silent.connections == 1
+
+
+def test_no_follow_up_follows_if_the_member_has_acknowledged_during_the_suspicion():
+    silent = SilentMember()
+    silent.bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, 0.1, [])
+    silent.bench.states.on_ack(silent.bea)
+    silent.run(6.0)
+    assert silent.bea.state == SUSPECT and silent.connections == 1
+
+
+def test_as_many_machines_as_may_be_suspect_are_followed_up_at_the_same_time():
+    silent = SilentMember()
+    silent.bench.prober.verify(silent.bench.member("cal"), 0.0, silent.bench.out)
+    silent.run(3.21)
+    assert [member.state for member in silent.bench.states.members].count(DEAD) == SUSPECTS_MAX
+
+
 def late_ack(silent: SilentMember, now: float) -> None:
     silent.bench.prober.on_ack(Ack(silent.pings[0][1].seq), NON_MEMBER, now, silent.bench.out)
 
