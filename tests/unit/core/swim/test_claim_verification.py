@@ -6,15 +6,27 @@ import pytest
 
 from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.effects import Effect, Rejected
-from gossipd.core.swim.claim_verification import NEW_MEMBER_PINGS, OLD_ADDRESS_PINGS, RETRY_BURST, TRUSTED_AT_ONCE
-from gossipd.core.swim.pings import PINGS_MAX
+from gossipd.core.swim.claim_verification import (
+    NEW_MEMBER_PINGS,
+    OLD_ADDRESS_PINGS,
+    RETRY_BURST,
+    TRUSTED_AT_ONCE,
+    VERIFY_SPREAD_S,
+)
 from gossipd.core.swim.push_pull import EXTRA_SYNCS_AT_ONCE, EXTRA_SYNCS_PER_S
 from gossipd.core.swim.state import INCARNATION_MAX
-from gossipd.core.swim.table import ALIVE, INCARNATION_LEAP, LEFT, SUSPECT, Member, MemberState
+from gossipd.core.swim.table import ALIVE, DEAD, INCARNATION_LEAP, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Alive, Dead, Ping, PushPull, PushPullEntry, Suspect
 from tests.support.swim import NON_MEMBER, Bench, addr_for, alive
 
 ELSEWHERE = bytes([10, 9, 9, 9])
+
+
+@pytest.fixture
+def pings_max(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Lower the limit on pings in progress, so that a small flood reaches it, and return the new limit."""
+    monkeypatch.setattr("gossipd.core.swim.pings.PINGS_MAX", 256)
+    return 256
 
 
 class ClaimBench(Bench):
@@ -63,6 +75,10 @@ def test_a_name_moves_when_its_old_address_does_not_answer() -> None:
     bench.run(11.0)
     assert len(bench.sent(Ping, before)) == OLD_ADDRESS_PINGS
     assert bench.bea.state == ALIVE and bench.bea.addr == ELSEWHERE
+    mark_bea_left(bench)
+    bench.receive(alive("bea", 1), 12.0)
+    bench.run(13.0)
+    assert bench.bea.address == before, "it can move again"
 
 
 def test_a_name_does_not_move_while_its_old_address_acknowledges_pings() -> None:
@@ -91,14 +107,14 @@ def test_a_member_that_acknowledges_at_its_old_address_decides_its_address_itsel
         assert bench.bea.state == (ALIVE if moved else state)
 
 
-def test_a_flood_of_pings_gives_no_name_away() -> None:
+def test_a_flood_of_pings_gives_no_name_away(pings_max: int) -> None:
     bench = ClaimBench()
     mark_bea_left(bench)
     bench.receive(alive("bea", 1, addr=ELSEWHERE))
-    for number in range(PINGS_MAX):
+    for number in range(pings_max):
         bench.memberlist.claim_verifier.on_alive(alive(f"x{number}"), NON_MEMBER, 10.0, bench.out)
     bench.run(12.0)
-    assert bench.bea.state == LEFT
+    assert bench.bea.state == LEFT and bench.exchanges("sync") == []
 
 
 # Far incarnations
@@ -194,6 +210,7 @@ def test_a_suspect_that_leaves_is_marked_left_rather_than_dead() -> None:
     bench.receive(Suspect(1, "bea", "cal"))
     assert bench.bea.state == SUSPECT
     bench.receive(Dead(1, "bea", "bea"))
+    assert bench.bea.state == SUSPECT, "it may refute the leave message too"
     bench.run(10.5)
     assert bench.bea.state == LEFT
 
@@ -205,6 +222,27 @@ def test_a_leave_message_counts_even_if_an_earlier_one_is_being_refuted() -> Non
     bench.receive(Dead(2, "bea", "bea"), 10.02)
     bench.run(10.5)
     assert bench.bea.state == LEFT
+
+
+def test_a_leave_message_that_has_been_refuted_is_not_sent_to_the_member_again() -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "bea"))
+    bench.receive(alive("bea", 2), 10.01)
+    bench.run(10.5)
+    bench.receive(Dead(1, "bea", "bea"), 10.5)
+    assert bench.sent(Dead) == [Dead(1, "bea", "bea")]
+
+
+@pytest.mark.parametrize(("incarnation", "state", "addr"), [(1, LEFT, addr_for("bea")), (2, ALIVE, ELSEWHERE)])
+def test_a_member_may_move_while_its_earlier_leave_is_being_verified(incarnation, state, addr) -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "bea"))
+    receive_alive(bench, alive("bea", incarnation, addr=ELSEWHERE), 10.0)
+    if state == ALIVE:
+        bench.acknowledge_last_ping(NON_MEMBER, 10.0)
+    bench.run(11.0)
+    assert (bench.bea.state, bench.bea.addr) == (state, addr)
+    assert ("conflict bea" in bench.delegate.events) == (state == LEFT)
 
 
 # New members
@@ -297,33 +335,33 @@ def test_a_forged_port_refusal_does_not_keep_a_new_member_out() -> None:
     assert bench.member("bea").state == ALIVE
 
 
-def test_hosts_that_are_named_in_a_flood_get_hardly_more_than_one_ping_for_each_message() -> None:
+def test_hosts_that_are_named_in_a_flood_get_hardly_more_than_one_ping_for_each_message(pings_max: int) -> None:
     bench = quiet_bench()
-    for number in range(PINGS_MAX):
+    for number in range(pings_max):
         receive_alive(bench, alive(f"x{number}"))
     bench.run(5.0)
-    assert len(pings(bench)) <= PINGS_MAX + RETRY_BURST + 5 * 50
+    assert len(pings(bench)) <= pings_max + RETRY_BURST + 5 * 50
 
 
-def test_a_genuine_new_member_is_accepted_during_a_flood_of_forged_ones() -> None:
+def test_a_genuine_new_member_is_accepted_during_a_flood_of_forged_ones(pings_max: int) -> None:
     bench = quiet_bench()
     receive_alive(bench, alive("bea"))
-    for number in range(PINGS_MAX - 1):
+    for number in range(pings_max - 1):
         receive_alive(bench, alive(f"x{number}"))
     acknowledge(bench, pings(bench)[0])
     assert bench.member("bea").state == ALIVE
-    for number in range(PINGS_MAX + 1):
+    for number in range(pings_max + 1):
         receive_alive(bench, alive(f"y{number}"))
-    assert len(bench.memberlist.claim_verifier._candidates) == PINGS_MAX  # noqa: SLF001
+    assert len(bench.memberlist.claim_verifier._candidates) == pings_max  # noqa: SLF001
 
 
-def test_a_new_member_is_accepted_although_the_callback_of_another_ping_raises() -> None:
+def test_a_new_member_is_accepted_although_the_callback_of_another_ping_raises(pings_max: int) -> None:
     def fails(answered: bool, now: float, out: list[Effect]) -> None:
         raise ZeroDivisionError
 
     bench = quiet_bench()
     bench.memberlist.ping("x", NON_MEMBER, fails, 1.0, bench.out)
-    for number in range(PINGS_MAX - 1):
+    for number in range(pings_max - 1):
         receive_alive(bench, alive(f"x{number}"))
     with pytest.raises(ZeroDivisionError):
         receive_alive(bench, alive("bea"))
@@ -419,3 +457,96 @@ def test_repeated_claims_cause_only_one_check() -> None:
     for _ in range(3):
         bench.receive(alive("bea", 1, addr=ELSEWHERE))
     assert len(bench.sent(Ping, bench.bea.address)) == 1
+
+
+@pytest.mark.parametrize(("port", "pinged"), [(7000, 7000), (0, 7999)])
+def test_a_new_member_is_pinged_at_its_port_and_a_merge_can_wait_for_that(port: int, pinged: int) -> None:
+    bench, ended = Bench(bind_port=7999), []
+    message = alive("bea", port=port)
+    unusable = alive("cal", addr=b"abc")
+    for claim in (message, unusable):
+        bench.memberlist.claim_verifier.on_alive(claim, None, 1.0, bench.out)
+    assert [to for to, _ in bench.packets()] == [(unpack_ip(message.addr), pinged)]
+    assert [
+        bench.memberlist.claim_verifier.wait_for_pings(claim, lambda now, out: ended.append(now))
+        for claim in (message, unusable, alive("dan"))
+    ] == [True, False, False]
+    acknowledge(bench, pings(bench)[0], 1.2)
+    assert ended == [1.2]
+
+
+def test_a_silent_new_member_is_listed_with_its_first_failure_at_its_address_until_it_acknowledges() -> None:
+    bench, listed = quiet_bench(), []
+    unanswered = bench.memberlist.claim_verifier.unanswered
+    for now, port in ((10.0, 7000), (20.0, 7000), (30.0, 7001)):
+        receive_alive(bench, alive("bea", addr=ELSEWHERE, port=port), now)
+        bench.run(now + 5.0)
+        listed.append(unanswered["bea"])
+    assert listed == [(("10.9.9.9", 7000), 13.0), (("10.9.9.9", 7000), 13.0), (("10.9.9.9", 7001), 33.0)]
+    receive_alive(bench, alive("bea"), 40.0)
+    acknowledge(bench, pings(bench)[-1], 40.0)
+    assert unanswered == {}
+
+
+# Claims that need no ping
+
+
+@pytest.mark.parametrize(("port", "bind_port"), [(7946, 7000), (0, 7946)])
+def test_an_update_of_a_live_member_applies_at_once_whoever_sends_it(port: int, bind_port: int) -> None:
+    bench = ClaimBench()
+    bench.config.bind_port = bind_port
+    bench.claim_verifier.on_alive(alive("bea", 2, port=port), NON_MEMBER, 10.0, bench.out, vouched=False)
+    bench.run(11.0)
+    assert bench.bea.incarnation == 2 and bench.sent(Ping) == [] and bench.exchanges("sync") == []
+
+
+def test_a_member_that_reports_another_port_itself_moves_there() -> None:
+    bench = ClaimBench()
+    bench.claim_verifier.on_self_reported_alive(alive("bea", addr=b"abc"), 10.0, bench.out)
+    bench.claim_verifier.on_self_reported_alive(alive("bea", port=7000), 10.0, bench.out)
+    assert bench.bea.address == (unpack_ip(addr_for("bea")), 7000) and bench.delegate.events[3:] == ["update bea"]
+
+
+@pytest.mark.parametrize("incarnation", [1, 5000])
+def test_claims_about_this_node_are_refuted_at_once(incarnation: int) -> None:
+    forged = alive("me", incarnation, b"forged", bytes([127, 0, 47, 1]))
+    for deliver in (
+        lambda bench: receive_alive(bench, forged),
+        lambda bench: bench.claim_verifier.on_self_reported_alive(forged, 1.0, bench.out),
+        lambda bench: bench.receive(Suspect(incarnation, "me", "bea")),
+        lambda bench: bench.receive(Dead(incarnation, "me", "me")),
+    ):
+        bench = ClaimBench()
+        deliver(bench)
+        assert (bench.states.local.incarnation, bench.states.local.meta) == (incarnation + 1, b"")
+
+
+def test_a_death_that_another_node_declares_applies_at_once_and_later_claims_cause_no_ping() -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "cal"))
+    assert bench.bea.state == DEAD
+    bench.receive(Dead(1, "bea", "bea"))
+    bench.receive(Suspect(5000, "bea", "cal"))
+    assert bench.packets() == []
+
+
+@pytest.mark.parametrize(("state", "fetches"), [(ALIVE, 1), (DEAD, 0)])
+def test_a_name_conflict_is_reported_and_only_a_live_member_is_asked_about_it(state: MemberState, fetches: int) -> None:
+    bench = ClaimBench()
+    bench.bea.set_state(state, 5.0, "")
+    bench.receive(alive("bea", 2, addr=ELSEWHERE))
+    bench.run(11.0)
+    assert bench.delegate.events[-1] == "conflict bea" and len(bench.exchanges("sync")) == fetches
+
+
+def test_the_check_of_a_far_incarnation_has_a_random_delay_that_repeated_claims_do_not_extend() -> None:
+    bench = ClaimBench()
+    bench.receive(alive("bea", 5000))
+    due = bench.claim_verifier.next_deadline()
+    assert 10.0 < due < 10.0 + 3 * VERIFY_SPREAD_S
+    bench.receive(alive("bea", 5000))
+    assert bench.claim_verifier.next_deadline() == due
+    bench.bea.set_state(LEFT, 0.0, "")
+    bench.states.members.prune(10.0, 0.0)
+    bench.run(11.0)
+    assert bench.out == [], "a member that has been forgotten is not asked"

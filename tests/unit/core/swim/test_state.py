@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from math import inf
 from random import Random
 
 import pytest
 
 from gossipd.core.effects import DEBUG, INFO, WARNING, Notice
 from gossipd.core.swim.memberlist import STOP_COPIES, Memberlist
-from gossipd.core.swim.state import INCARNATION_MAX, RESTART_S, WHY_MAX, WITNESS_NAMES_MAX, WITNESSES_MAX
+from gossipd.core.swim.state import INCARNATION_MAX, RESTART_S, WHY_MAX, WITNESS_NAMES_MAX, WITNESSES_MAX, QuietAlive
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, NAMES_AT_ADDRESS_MAX, SUSPECT
 from gossipd.core.wire.messages import Alive, Dead, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive
@@ -119,11 +120,16 @@ def test_evidence_of_a_refused_port_is_passed_on_to_a_node_that_already_suspects
     assert bea.state == DEAD and bea.reason == "declared dead by me: port refused, seen by fay, cal, dan"
 
 
-def test_why_another_node_declared_a_death_is_remembered() -> None:
-    bench = Bench()
+@pytest.mark.parametrize("suspected", [False, True])
+def test_why_another_node_declared_a_death_is_remembered(suspected: bool) -> None:
+    bench, unrefuted = Bench(), []
+    bench.delegate.on_unrefuted = lambda member, suspected_at: unrefuted.append((member, suspected_at))
     (bea,) = bench.add("bea")
+    if suspected:
+        bench.states.on_suspect(Suspect(1, "bea", "dan"), NON_MEMBER, 0.5, bench.out)
     bench.states.on_dead(Dead(1, "bea", "cal", "port refused, seen by cal"), NON_MEMBER, 1.0, bench.out)
     assert bea.reason == "declared dead by cal: port refused, seen by cal"
+    assert unrefuted == ([(bea, 0.5)] if suspected else [])
 
 
 def test_a_dead_message_without_a_reason_is_explained_by_our_own_suspicion() -> None:
@@ -160,7 +166,8 @@ def test_the_longest_names_still_fit_a_packet() -> None:
 def test_only_six_version_numbers_are_kept_and_passed_on() -> None:
     bench = Bench(eager=False)
     bench.clear_broadcasts()
-    bench.states.on_alive(alive("bea", vsn=GOOD + bytes(60000)), NON_MEMBER, 1.0, bench.out)
+    bench.states.on_alive(alive("bea", port=7000, vsn=GOOD + bytes(60000)), NON_MEMBER, 1.0, bench.out)
+    assert bench.member("bea").port == 7000
     assert bench.member("bea").vsn == GOOD and len(bench.states.queue.select(0, 1 << 20, 1.0)[0]) < 100
 
 
@@ -171,7 +178,7 @@ def test_a_late_copy_of_a_suspect_message_does_not_restart_the_grace_period_afte
     bench.states.on_suspect(accusation, NON_MEMBER, 1.0, bench.out)
     bench.states.on_ack(bea)
     bench.states.on_suspect(accusation, NON_MEMBER, 1.2, bench.out)
-    assert bench.states.next_deadline() > 5.0
+    assert bench.states.next_deadline() > 5.0 and bench.states.suspicions["bea"].refused_by == ()
 
 
 def test_forgetting_a_record_changes_the_version_of_the_list() -> None:
@@ -283,9 +290,16 @@ def test_a_dead_member_can_give_up_its_address_by_a_stop_and_a_prompt_leave(dela
     (bea,) = bench.add("bea")
     bench.states.on_dead(Dead(1, "bea", "cal"), NON_MEMBER, 1.0, bench.out)
     bench.states.on_alive(alive("bea", 2, stopping=True), NON_MEMBER, 2.0, bench.out)
-    assert bea.state == DEAD
+    assert (bea.state, bea.incarnation) == (DEAD, 2)
+    bench.run(2.0)
+    assert bench.sent(Alive, bea.address) == [alive("bea", 2, stopping=True)]
+    bench.states.on_dead(Dead(2, "bea", "dan"), NON_MEMBER, 2.0, bench.out)
+    assert bea.reason == "declared dead by cal"
     bench.states.on_dead(Dead(2, "bea", "bea"), NON_MEMBER, 2.0 + delay_s, bench.out)
     assert bea.state == state
+    events = bench.delegate.events.copy()
+    bench.states.on_dead(Dead(2, "bea", "bea"), NON_MEMBER, 2.0 + delay_s, bench.out)
+    assert bench.delegate.events == events, "a second copy changes nothing"
 
 
 def test_the_handover_replaces_the_old_record_and_leaves_this_node_above_it() -> None:
@@ -304,3 +318,106 @@ def test_the_health_score_stays_within_its_limits() -> None:
     assert bench.states.health == 2
     bench.states.change_health(-10)
     assert bench.states.health == 0
+
+
+def test_only_a_refutation_changes_the_state_of_a_member_that_is_up() -> None:
+    bench = Bench(verify_suspicions=False)
+    (bea,) = bench.add("bea")
+    bench.states.on_alive(alive("bea", 2), NON_MEMBER, 1.0, bench.out)
+    assert (bea.changed, bea.reason, bench.out) == (0.0, "joined", [])
+    bench.states.on_suspect(Suspect(2, "bea", "cal"), NON_MEMBER, 2.0, [])
+    bench.states.on_alive(alive("bea", 3), NON_MEMBER, 3.0, bench.out)
+    assert (bea.state, bea.changed, bea.reason) == (ALIVE, 3.0, "refuted the suspicion")
+    assert bench.out == [Notice(INFO, "member no longer suspected name='bea'", "bea")]
+    assert bench.states.next_deadline() == inf
+
+
+def test_the_delegate_learns_of_an_announced_stop_and_of_the_return() -> None:
+    bench, restarts = Bench(), []
+    bench.delegate.on_restart = lambda member, now: restarts.append((now, member.announced_stop))
+    bench.add("bea")
+    for number in (2, 3, 4, 5):
+        bench.states.on_alive(alive("bea", number, stopping=number == 3), NON_MEMBER, float(number), bench.out)
+    assert restarts == [(3.0, True), (4.0, False)]
+
+
+def test_every_update_changes_the_version_of_the_list_even_if_it_is_not_broadcast() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    versions = [bench.states.version]
+    for update in (alive("bea", 2), QuietAlive(3, "bea", bea.addr, bea.port, b"", bea.vsn)):
+        bench.states.on_alive(update, NON_MEMBER, 1.0, bench.out)
+        versions.append(bench.states.version)
+    assert versions[0] < versions[1] < versions[2]
+
+
+def test_a_node_that_has_left_refutes_nothing_but_still_learns_of_members() -> None:
+    bench = Bench()
+    bench.delegate.meta = b"tags"
+    bench.states.announce(1.0, bench.out)
+    bench.states.leave(1.0, bench.out)
+    for message in (alive("me", 5, addr=bench.config.addr), alive("bea")):
+        bench.states.on_alive(message, NON_MEMBER, 2.0, bench.out)
+    assert bench.delegate.events == ["join me", "update me", "leave me", "join bea"]
+    assert bench.states.own_alive() == alive("me", 2, b"tags", bench.config.addr)
+
+
+@pytest.mark.parametrize(
+    ("accusers", "witnesses", "stopping", "outages"),
+    [
+        (["cal"], (), False, []),
+        (["cal", "dan"], (), False, [1.0]),
+        (["cal"], WITNESSES, False, [1.0]),
+        (["cal", "dan"], (), True, []),
+    ],
+    ids=["one accuser", "confirmed", "port refused", "announced"],
+)
+def test_a_suspicion_is_an_outage_if_it_was_confirmed_and_not_announced(accusers, witnesses, stopping, outages) -> None:
+    bench = Bench(verify_suspicions=False)
+    bench.add("bea", *WITNESSES)
+    bench.states.on_alive(alive("bea", 2, stopping=stopping), NON_MEMBER, 0.5, bench.out)
+    for accuser in accusers:
+        bench.states.on_suspect(Suspect(2, "bea", accuser, witnesses), NON_MEMBER, 1.0, bench.out)
+    bench.states.on_alive(alive("bea", 3), NON_MEMBER, 1.5, bench.out)
+    assert list(bench.states.probe_history.outages.get("bea", ())) == outages
+
+
+def test_only_other_members_that_are_alive_are_needed_as_witnesses() -> None:
+    bench = Bench()
+    bea, cal, _ = bench.add("bea", "cal", "dan")
+    cal.set_state(SUSPECT, 1.0, "")
+    assert bench.states.witnesses_needed(bea) == 2
+
+
+def test_the_grace_period_runs_from_the_first_evidence_and_ends_without_a_last_chance_or_doubt() -> None:
+    bench = Bench(refusal_witnesses=1)
+    bea, *_ = bench.add("bea", *WITNESSES)
+    bench.states.change_health(+1)
+    bench.states.probe_history.last_ping_received = 1.0
+    for now in (1.0, 1.5):
+        bench.states.on_suspect(Suspect(1, "bea", "me", ("me",)), None, now, bench.out)
+    assert bench.states.next_deadline() == 2.0
+    bench.states.advance(2.0, bench.out)
+    assert bea.state == DEAD and bench.sent(Ping) == []
+
+
+def test_an_unhealthy_node_acts_on_its_own_suspicion_if_no_member_could_confirm_it() -> None:
+    bench = Bench(verify_suspicions=False)
+    (bea,) = bench.add("bea")
+    bench.states.change_health(+1)
+    bench.states.probe_history.last_ping_received = 1.0
+    bench.states.on_suspect(Suspect(1, "bea", "me"), None, 1.0, bench.out)
+    bench.states.advance(4.5, bench.out)
+    assert bea.state == SUSPECT and len(bench.sent(Ping, bea.address)) == 1
+    bench.states.advance(5.0, bench.out)
+    assert bea.state == DEAD
+
+
+@pytest.mark.parametrize(("length", "rest"), [(WHY_MAX, " {}"), (WHY_MAX + 1, " ...")])
+def test_a_reason_is_cut_after_a_word_only_if_it_is_too_long(length: int, rest: str) -> None:
+    witness = "x" * (length - len("port refused, seen by ") - 2) + " y"
+    bench = Bench(verify_suspicions=False, refusal_witnesses=1)
+    bea, _ = bench.add("bea", witness)
+    bench.states.on_suspect(Suspect(1, "bea", witness, (witness,)), NON_MEMBER, 1.0, bench.out)
+    bench.states.advance(2.0, bench.out)
+    assert bea.reason == "declared dead by me: port refused, seen by" + rest.format(witness)

@@ -5,7 +5,19 @@ from __future__ import annotations
 from random import Random
 
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.table import ALIVE, DEAD, LEFT, RECENTLY_DEAD_MAX, SUSPECT, Member, MemberState, MemberTable
+from gossipd.core.swim.table import (
+    ALIVE,
+    DEAD,
+    INCARNATION_LEAP,
+    LEFT,
+    RECENTLY_DEAD_MAX,
+    SUSPECT,
+    Member,
+    MemberState,
+    MemberTable,
+    Status,
+    far_apart,
+)
 from tests.support.swim import names
 
 KEEP_S = 30.0
@@ -33,6 +45,7 @@ def test_the_list_of_members_that_are_up_follows_every_change_of_state() -> None
         random.choice(members).set_state(random.choice([ALIVE, SUSPECT, DEAD, LEFT]), 0.0, "")
         assert names(table.up) == names(m for m in members if m.state <= SUSPECT)
         assert [m.place for m in table.up] == list(range(len(table.up)))
+        assert table.up_count_at(("0.0.0.0", 1)) == len(table.up)
 
 
 def test_picking_does_not_scan_departed_members() -> None:
@@ -72,3 +85,37 @@ def test_members_that_departed_long_ago_are_pruned() -> None:
     table = table_of(a=ALIVE, b=SUSPECT, c=DEAD, d=LEFT)
     assert table.prune(KEEP_S, KEEP_S) == 0 and table.prune(KEEP_S + 1.0, KEEP_S) == 2
     assert names(table) == ["a", "b"] and len(table) == table.up_count() == 2
+
+
+def test_the_index_of_addresses_follows_a_member_that_moves() -> None:
+    table = MemberTable(Random(1))
+    add(table, "a", ALIVE).move(bytes([192, 0, 2, 1]), 2)
+    assert not table.is_up_at(("0.0.0.0", 1)) and table.is_up_at(("192.0.2.1", 2))
+
+
+def test_a_member_that_returned_from_the_dead_is_picked_only_once() -> None:
+    table = table_of(a=ALIVE)
+    add(table, "b", DEAD).set_state(ALIVE, 0.0, "")
+    assert names(table.pick(3, lambda member: True)) == ["a", "b"]
+
+
+def test_picks_from_a_large_table_are_distinct_and_include_the_latest_death() -> None:
+    table = table_of(a=ALIVE, b=ALIVE, c=ALIVE, old=DEAD, x=DEAD, y=DEAD, z=DEAD)
+    picks = [names(table.pick(2, lambda member: True)) for _ in range(50)]
+    assert all(first != second for first, second in picks)
+    assert {name for pick in picks for name in pick} == set("abcxyz")
+
+
+def test_an_alive_message_is_known_if_it_has_the_same_address_and_is_neither_newer_nor_far_older() -> None:
+    member = add(table_of(), "a", ALIVE)
+    member.incarnation = 1 + INCARNATION_LEAP
+    incarnations = (0, 1, member.incarnation, member.incarnation + 1)
+    assert [member.knows(incarnation, bytes(4), 1) for incarnation in incarnations] == [False, True, True, False]
+    assert [far_apart(incarnation, member.incarnation) for incarnation in incarnations] == [True, False, False, False]
+    assert not member.knows(1, bytes(4), 2) and not member.knows(1, bytes([192, 0, 2, 1]), 1)
+
+
+def test_a_change_of_status_records_its_time() -> None:
+    member = add(table_of(), "a", ALIVE)
+    member.set_status(Status.LEAVING, 5.0)
+    assert (member.status, member.since, member.changed) == (Status.LEAVING, 5.0, 0.0)
