@@ -12,9 +12,9 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.core.commands import Command, Decline, Report, Respond
+from gossipd.core.commands import Command, Decline, Report, Respond, ScriptResult
 from gossipd.core.effects import Reply
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MemberEvent
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, MemberEvent
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.dispatcher import EVENTS_MAX, STOP_GRACE_S
 from gossipd.daemon.handlers.dispatch.executor import CHILDREN_MAX
@@ -92,6 +92,15 @@ async def test_a_departed_member_stays_in_the_snapshot_until_its_script_starts(k
         emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(kind, ann))
         await trio.sleep(stop_at)
     assert engine.node.held == pinned
+
+
+@in_virtual_time
+async def test_a_member_that_has_not_departed_is_not_pinned_while_its_script_waits():
+    engine = an_engine()
+    ann = engine.node.members()
+    async with running(engine, "x", launcher=FakeLauncher(x=HUNG)):
+        emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(MEMBER_UPDATE, ann))
+    assert engine.node.held == []
 
 
 @in_virtual_time
@@ -191,7 +200,10 @@ async def test_the_launcher_learns_of_accepted_settings_if_there_are_or_just_wer
             dispatcher.replace(handlers)
             await dispatcher.confirm_handlers()
             counts.append(launcher.accepted_settings)
-    assert counts == [0, 1, 2, 2]
+        for has_checks in True, False, False:
+            await dispatcher.confirm_handlers(has_checks=has_checks)
+            counts.append(launcher.accepted_settings)
+    assert counts == [0, 1, 2, 2, 3, 4, 4]
 
 
 # --- queries
@@ -217,11 +229,21 @@ async def test_a_slow_first_handler_holds_back_a_response_for_three_quarters_of_
     commands: list[Command] = []
     engine, launcher = an_engine(recording(commands)), FakeLauncher(first=HUNG, second=Script(second_s, output=b"2"))
     async with running(engine, "query=first", "query=second", launcher=launcher):
-        emit(engine, replace(query(1), deadline=8.0))
+        await trio.sleep(100)
+        emit(engine, replace(query(1), deadline=108.0))
         await trio.sleep(responds_at - 0.01)
         assert not commands
         await trio.sleep(0.02)
         assert commands == [Respond(1, b"2")]
+
+
+@in_virtual_time
+async def test_a_query_that_is_past_its_deadline_holds_back_no_response():
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(first=HUNG, second=Script(output=b"2"))
+    async with running(engine, "query=first", "query=second", launcher=launcher):
+        emit(engine, replace(query(1), deadline=-1.0))
+    assert commands == [Respond(1, b"2")]
 
 
 @in_virtual_time
@@ -341,6 +363,48 @@ async def test_a_result_is_not_the_last_if_another_subsystem_may_respond():
     assert commands[-1].result is not None and not commands[-1].last
 
 
+@in_virtual_time
+async def test_a_timeout_is_reported_to_the_sender_with_the_output_so_far():
+    commands: list[Command] = []
+    engine, launcher = an_engine(recording(commands)), FakeLauncher(x=Script(inf, output=b"end", left_out=7))
+    async with running(engine, table("x", timeout_s=4.0), launcher=launcher):
+        emit(engine, replace(query(1), token=b"t"))
+        await trio.sleep(10)
+    assert commands == [Report(b"t"), Report(b"t", ScriptResult(-15, 4.0, True, 7), b"end")]
+
+
+@pytest.mark.parametrize(
+    ("specs", "resumes"), [([], False), (["user=x"], False), (["user=x", "query:a=y"], True), (["x"], True)]
+)
+@in_virtual_time
+async def test_the_queries_of_a_previous_daemon_are_resumed_only_if_a_handler_is_for_queries(specs, resumes):
+    class WithLeftover(FakeLauncher):
+        async def resume_queries(self, report, guard):
+            report(b"left over", None)
+
+    commands: list[Command] = []
+    async with running(an_engine(recording(commands)), *specs, launcher=WithLeftover()):
+        await trio.sleep(1)
+    assert commands == ([Report(b"left over")] if resumes else [])
+
+
+@pytest.mark.parametrize(
+    ("signers", "signature", "discarded"),
+    [(["/keys"], b"", []), (["/keys"], b"s", [b"t"]), (["/keys", ""], b"", [b"t"])],
+)
+@in_virtual_time
+async def test_a_reported_result_is_discarded_unless_no_launcher_has_seen_the_query(signers, signature, discarded):
+    class Trusting(FakeLauncher):
+        async def start_signed(self, handler, variables, stdin, token, claim):
+            return await self.start(handler, variables, stdin, token)
+
+    engine, launcher = an_engine(), Trusting()
+    handlers = [table(f"x{number}", ("query", ""), signers=path) for number, path in enumerate(signers)]
+    async with running(engine, *handlers, launcher=launcher):
+        emit(engine, replace(query(1), token=b"t", signature=signature))
+    assert launcher.discarded == discarded
+
+
 # --- the log
 
 
@@ -429,7 +493,10 @@ async def test_a_long_script_is_abbreviated_in_the_message_but_not_in_the_fields
 def test_a_short_script_is_logged_as_it_is_but_on_one_line():
     assert abbreviate("a  b ") == "a  b "
     assert abbreviate("a\n  b\n") == "a b"
-    assert abbreviate("x" * SCRIPT_CHARACTERS_MAX) == "x" * SCRIPT_CHARACTERS_MAX
+    longest = "a  b".ljust(SCRIPT_CHARACTERS_MAX, "x")
+    assert abbreviate(longest) == longest
+    assert abbreviate(longest + "y") == longest.replace("  ", " ") + "y"
+    assert abbreviate("a" * 56 + "b" * 25) == "a" * 50 + " ... " + "b" * 25
 
 
 # --- stopping
@@ -445,12 +512,14 @@ async def test_a_stop_runs_the_queued_events_and_ignores_new_ones():
             await trio.testing.wait_all_tasks_blocked()
             emit(engine, user("x", 99))
             assert not engine.may_respond(query(1))
-    assert [run.end for run in launcher.runs] == [0.25, 0.5, 0.75]
+        assert [run.end for run in launcher.runs] == [0.25, 0.5, 0.75]
 
 
 @in_virtual_time
 async def test_a_stop_without_runs_takes_no_time():
-    async with running(an_engine(), "a", "b", launcher=FakeLauncher()):
+    launcher = FakeLauncher()
+    launcher.watch_availability = trio.sleep_forever
+    async with running(an_engine(), "a", "b", launcher=launcher):
         pass
     assert trio.current_time() == 0
 
@@ -514,7 +583,7 @@ async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_wa
 async def test_a_timeout_during_a_stop_is_not_reported_to_the_sender():
     commands: list[Command] = []
     engine = an_engine(recording(commands))
-    async with running(engine, table("x", timeout_s=1.0), launcher=FakeLauncher(x=HUNG)):
+    async with running(engine, table("x", timeout_s=1.0), table("succeeds"), launcher=FakeLauncher(x=HUNG)):
         emit(engine, replace(query(1), token=b"t"))
     assert commands == [Report(b"t")]
 

@@ -11,8 +11,9 @@ from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.launch.process import not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service.protocol import ServiceStopped
+from gossipd.daemon.handlers.signatures.claim import missing_signature
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, table, user
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, query, table, user
 
 
 @pytest.fixture(autouse=True)
@@ -82,3 +83,24 @@ async def test_a_stop_counts_each_run_that_it_skips_or_leaves_to_the_service(cap
     caplog.clear()
     executor.log_stop_summary()
     assert caplog.messages == [f"handler runs {summary}"]
+
+
+@in_virtual_time
+async def test_each_refusal_is_counted_but_those_of_one_script_are_logged_every_ten_seconds(caplog):
+    engine, handler = an_engine(), table("x", signers="/keys")
+    executor = Executor(engine, FakeLauncher(), trio.lowlevel.checkpoint)
+    executor.validate([handler])
+    for pause_s in (0, 9, 1):
+        await trio.sleep(pause_s)
+        assert (await executor.run(handler, query(1), executor.enqueue(handler, None))).refused
+    line = f"signature refused script='x' event=query:load ltime=1 reason={missing_signature().reason!r}"
+    assert caplog.messages == [line, f"{line} more=1"]
+    assert engine.counters == {"handler refusals": 3} and not engine.faults.troubles()
+
+
+@in_virtual_time
+async def test_a_script_that_is_killed_together_with_the_daemon_is_logged_as_cancelled(caplog):
+    engine = an_engine()
+    engine.life.end_requested.set()
+    await run(Executor(engine, FakeLauncher(x=Script(status=-15)), trio.lowlevel.checkpoint))
+    assert caplog.messages == ["handler cancelled because gossipd is stopping script='x' event=user:deploy ltime=1"]

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from gossipd.daemon.handlers.dispatch.dispatcher import EVENTS_MAX
+from gossipd.core.events import MEMBERS, MemberEvent
+from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.faults import (
     EVENTS_TEXT_MAX,
     FAILURE_KEPT_S,
@@ -15,12 +16,15 @@ from gossipd.daemon.handlers.dispatch.faults import (
     RECHECK_S,
     SERVICE_GRACE_S,
     WAIT_MAX_S,
+    HandlerFaults,
 )
 from gossipd.daemon.handlers.dispatch.reconciler import CHANGE_WAIT_MAX_S, DEFERRED_MAX_S
 from gossipd.daemon.handlers.dispatch.service_launcher import RETRY_S, ServiceLauncher
-from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S
+from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
+from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
+from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.health.faults import QUIET_MIN_S
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
@@ -44,6 +48,28 @@ async def after(engine, seconds: float, *events) -> list[str]:
     emit(engine, *events)
     await trio.sleep(seconds)
     return reasons(engine)
+
+
+class FlakyLauncher(FakeLauncher):
+    """Finds that no handler can run while `error` is set."""
+
+    error = ""
+
+    def validate(self, handler):
+        if self.error:
+            raise HandlerError(self.error)
+
+
+def following(*handlers, backlogs=()):
+    """Return an engine, a launcher, and the faults of these handlers, for a test that reports the runs itself."""
+    engine, launcher = an_engine(), FlakyLauncher()
+    faults = HandlerFaults(engine, launcher, lambda: backlogs)
+    faults.replace(handlers)
+    return engine, launcher, faults
+
+
+def exited(status: int) -> ProcessResult:
+    return ProcessResult(status, b"", 1.0, False)
 
 
 @pytest.mark.parametrize(
@@ -95,11 +121,67 @@ async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is
 
 
 @in_virtual_time
-async def test_a_long_list_of_events_is_cut_in_the_reason():
-    engine, name = an_engine(), "x" * 300
+async def test_an_answer_to_a_query_does_not_end_the_failures_for_events():
+    handler = table("secret")
+    engine, _, faults = following(handler)
+    for event in (user("a"), user("a"), query(1)):
+        faults.note_result(handler, event, exited(1))
+    assert reasons(engine) == ["handler 1 (*) keeps failing: its last run exited with status 1"]
+
+
+@in_virtual_time
+async def test_a_handler_keeps_its_failures_when_it_moves_and_a_duplicate_has_the_first_number():
+    _, _, faults = following(ON_USER)
+    faults.note_result(ON_USER, user("a"), exited(1))
+    faults.replace([table("other"), ON_USER, ON_USER])
+    assert faults.failure_counts() == {"1 *": "0", "2 user": "1"}
+
+
+@in_virtual_time
+async def test_a_signed_command_that_runs_ends_the_troubles_of_its_handler_even_if_it_fails():
+    handler = table("secret", ("query", "exec"), signers="/keys")
+    engine, launcher, faults = following(handler)
+    for _ in range(2):
+        faults.note_cannot_verify(handler, query(1), CannotVerify("ssh-keygen hangs"))
+    launcher.error = "no signers"
+    faults.note_cannot_verify(handler, query(1), CannotVerify("no signers"))
+    assert reasons(engine) == [
+        "handler 1 (query:exec) keeps failing: its last run could not be carried out",
+        "handler 1 (query:exec) cannot be started",
+    ]
+    launcher.error = ""
+    faults.note_result(handler, query(1), exited(127))
+    assert reasons(engine) == []
+    faults.replace([])
+    faults.note_cannot_verify(handler, query(1), CannotVerify("no signers"))
+    assert reasons(engine) == []
+
+
+@in_virtual_time
+async def test_the_errors_of_a_handler_that_cannot_be_started_are_a_second_trouble_only_for_a_file():
+    handler = table("secret")
+    engine, launcher, faults = following(handler)
+    launcher.error = "there is no user ann"
+    faults.verify_can_run(handler)
+    for event in (user("a"), JOIN, MemberEvent(MEMBERS, [])):
+        faults.note_error(handler, event, HandlerError(launcher.error))
+    stale = "handler 1 (*) has left its file out of date: its last run could not be carried out"
+    assert reasons(engine) == ["handler 1 (*) cannot be started", stale]
+    launcher.error = ""
+    assert await after(engine, RECHECK_S - 1) == ["handler 1 (*) cannot be started", stale]
+    assert await after(engine, 1) == [stale]
+    for _ in range(2):
+        faults.note_error(handler, JOIN, HandlerError("lost"))
+    assert reasons(engine) == [stale, "handler 1 (*) keeps failing: its last run could not be carried out"]
+
+
+@pytest.mark.parametrize(("length", "mark"), [(EVENTS_TEXT_MAX, ""), (EVENTS_TEXT_MAX + 1, "...")])
+@in_virtual_time
+async def test_a_long_list_of_events_is_cut_in_the_reason(length, mark):
+    engine, name = an_engine(), "x" * (length - len("user:"))
     async with running(engine, table("secret", ("user", name)), launcher=FakeLauncher(secret=Script(status=1))):
         (reason,) = await after(engine, 3, user(name), user(name))
-    assert reason.startswith(f"handler 1 ({f'user:{name}'[:EVENTS_TEXT_MAX]}...) keeps failing")
+    assert reason.startswith(f"handler 1 ({f'user:{name}'[:EVENTS_TEXT_MAX]}{mark}) keeps failing")
 
 
 @in_virtual_time
@@ -139,6 +221,28 @@ async def test_the_script_that_holds_up_a_shared_queue_is_named_and_not_those_th
         assert not reasons(engine)
 
 
+@pytest.mark.parametrize(
+    ("running_s", "waits_s", "failure"),
+    [
+        (LONG_WAIT_S, [LONG_WAIT_S, 0, 0], "does not finish, so the queue behind it does not move"),
+        (LONG_WAIT_S - 1, [100, 100, 100], ""),
+        (100, [LONG_WAIT_S - 1, 0, 0], ""),
+        (1, [WAIT_MAX_S, 0], "is so slow that runs wait for minutes in the queue behind it"),
+    ],
+)
+@in_virtual_time
+async def test_each_queue_is_judged_by_its_oldest_run_and_by_when_it_last_moved(running_s, waits_s, failure):
+    await trio.sleep(1000)
+    removed = table("removed")
+    backlogs = [
+        Backlog(ON_USER, 0, [(removed, 0)]),
+        Backlog(ON_USER, 1000, [(ON_USER, 1000)]),
+        Backlog(removed, 1000 - running_s, [(ON_USER, 1000 - wait_s) for wait_s in waits_s]),
+    ]
+    engine, _, _ = following(ON_USER, backlogs=backlogs)
+    assert reasons(engine) == reasons(engine) == ([f"a removed handler (*) {failure}"] if failure else [])
+
+
 @in_virtual_time
 async def test_a_long_script_is_no_trouble_if_nothing_waits_or_if_it_has_taken_as_long_before():
     engine = an_engine()
@@ -149,10 +253,11 @@ async def test_a_long_script_is_no_trouble_if_nothing_waits_or_if_it_has_taken_a
 
 
 @in_virtual_time
-async def test_dropped_events_are_a_trouble_for_a_while():
+async def test_dropped_events_are_a_trouble_for_a_while(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 2)
     engine = an_engine()
     async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(0.001))):
-        assert "events are dropped" in (await after(engine, 1, *[user("a")] * (EVENTS_MAX + 2)))[0]
+        assert "events are dropped" in (await after(engine, 1, *[user("a")] * 4))[0]
         assert not await after(engine, QUIET_MIN_S)
 
 
@@ -210,6 +315,26 @@ async def test_a_file_that_keeps_failed_members_is_a_trouble_until_they_are_back
         members.clear()
         launcher.scripts = {}
         assert not await after(engine, 10, JOIN)
+
+
+@in_virtual_time
+async def test_a_change_that_is_deferred_after_a_finished_run_does_not_blame_that_run():
+    engine, readiness = an_engine(), SimpleNamespace(not_ready_reason=str)
+    async with running(engine, members_handler(), launcher=FakeLauncher(), readiness=readiness):
+        await trio.sleep(10)
+        readiness.not_ready_reason = lambda: "a join"
+        assert await after(engine, 10 + CHANGE_WAIT_MAX_S, JOIN) == [
+            "handler 1 (members) does not update its file until a join"
+        ]
+
+
+@in_virtual_time
+async def test_the_last_run_of_a_removed_members_handler_leaves_no_trouble():
+    engine, launcher = an_engine(), FakeLauncher(render=Script(10, output=KEEPS_FAILED_MEMBERS.encode()))
+    async with running(engine, members_handler(), launcher=launcher) as dispatcher:
+        await trio.sleep(1)
+        dispatcher.replace([])
+        assert not await after(engine, 20)
 
 
 # The handler service

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import logging
 import sys
+from dataclasses import replace
 from hashlib import sha256
 
+import pytest
 import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Report
 from gossipd.core.events import QueryEvent
-from gossipd.daemon.handlers.dispatch.dispatcher import BODIES_BYTES_MAX, EVENTS_MAX
+from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
+from gossipd.daemon.handlers.dispatch.dispatcher import BODIES_BYTES_MAX
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult
 from gossipd.daemon.handlers.launch.results import HELD_OUTPUT_BYTES_MAX, KEPT_QUERIES_MAX, KeptResults
@@ -120,27 +123,62 @@ async def test_a_payload_beyond_the_limit_for_waiting_ones_fails_at_once_until_t
 
 
 @in_virtual_time
-async def test_a_large_query_for_a_script_with_a_full_queue_fails_with_the_reason():
+async def test_only_fetched_payloads_and_signatures_count_towards_the_limit_for_waiting_ones(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "BODIES_BYTES_MAX", 10)
+    commands: list = []
+    engine = an_engine(recording(commands))
+    async with running(engine, table("x", ("query", "x")), launcher=FakeLauncher()):
+        emit(
+            engine,
+            large_query(1, bytes(6)),
+            replace(large_query(2), payload=None, signature=bytes(4)),
+            replace(large_query(3, bytes(20)), has_body=False),
+            large_query(4, bytes(1)),
+        )
+        await trio.sleep(10)
+        assert {report.token: report.result.status for report in results_in(commands)} == {
+            b"1": 0,
+            b"2": 0,
+            b"3": 0,
+            b"4": 127,
+        }
+        commands.clear()
+        emit(engine, replace(large_query(5, bytes(20)), name="for no handler"))
+    assert results_in(commands) == []
+    assert engine.counters == {"handler runs": 3, "handler events dropped": 1}
+
+
+@in_virtual_time
+async def test_a_large_query_for_a_script_with_a_full_queue_fails_with_the_reason(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 2)
     commands: list = []
     engine = an_engine(recording(commands))
     async with running(engine, table("x"), launcher=FakeLauncher()):
-        emit(engine, *map(large_query, range(EVENTS_MAX + 2)))
+        emit(engine, *map(large_query, range(4)))
         [report] = results_in(commands)
         assert report.result.status == 127 and b"2048 queries are waiting" in report.output
 
 
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        (Script(), (127, b"not run: 2048 queries are waiting for the script already")),
+        (Script(status=3, output=b"oops"), (3, b"oops")),
+    ],
+)
 @in_virtual_time
-async def test_the_success_of_another_handler_does_not_hide_a_script_whose_queue_was_full():
+async def test_only_the_failure_of_another_handler_hides_a_script_whose_queue_was_full(monkeypatch, other, expected):
+    monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 2)
     commands: list = []
     engine = an_engine(recording(commands))
     deploy = table("deploy", ("query", "x"))
-    async with running(engine, deploy, launcher=FakeLauncher(deploy=Script(50.0))) as dispatcher:
-        emit(engine, *map(large_query, range(EVENTS_MAX + 1)))
+    async with running(engine, deploy, launcher=FakeLauncher(deploy=Script(50.0), log=other)) as dispatcher:
+        emit(engine, *map(large_query, range(3)))
         dispatcher.replace([table("log"), deploy])
         emit(engine, large_query(9999))
         await trio.sleep(2.0)
         [report] = results_in(commands)
-        assert report.result.status == 127 and b"2048 queries are waiting" in report.output
+        assert (report.result.status, report.output) == expected
 
 
 @in_real_time
@@ -171,6 +209,20 @@ async def test_outputs_that_wait_for_a_slower_script_are_cut_beyond_a_limit():
             reports = results_in(commands)
             assert sorted(len(report.output) for report in reports) == [OUTPUT_BYTES_MAX] * 3 + [1 << 20] * whole
             assert {len(report.output) + report.result.left_out for report in reports} == {RESULT_BYTES_MAX}
+
+
+@in_virtual_time
+async def test_neither_a_short_output_nor_that_of_the_last_script_counts_towards_that_limit(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "HELD_OUTPUT_BYTES_MAX", 10_000)
+    commands: list = []
+    engine = an_engine(recording(commands))
+    outputs = [bytes(OUTPUT_BYTES_MAX), bytes(10_000), bytes(20_000)]
+    scripts = {name: Script(seconds, output=outputs[seconds]) for seconds, name in enumerate("abc")}
+    async with running(engine, *map(table, scripts), launcher=FakeLauncher(**scripts)):
+        emit(engine, large_query(1))
+        await trio.sleep(10)
+    [report] = results_in(commands)
+    assert [report.output, *report.other_outputs] == outputs
 
 
 @in_virtual_time

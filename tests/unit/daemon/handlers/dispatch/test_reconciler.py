@@ -179,6 +179,16 @@ async def test_the_script_does_not_start_while_the_daemon_is_leaving():
     assert launcher.starts() == [0]
 
 
+@pytest.mark.parametrize(("stop_at", "stopped_at"), [(0.5, 1), (3, 3)])
+@in_virtual_time
+async def test_a_stop_waits_for_a_running_script_but_not_for_the_interval(stop_at, stopped_at):
+    launcher = FakeLauncher()
+    async with running(an_engine(), members_handler(), launcher=launcher) as dispatcher:
+        await trio.sleep(stop_at)
+        await dispatcher.close()
+        assert (launcher.timeline(), trio.current_time()) == ([("render", 0, 1)], stopped_at)
+
+
 @in_virtual_time
 async def test_a_running_script_finishes_when_a_reload_removes_its_handler():
     engine, launcher = an_engine(), FakeLauncher(render=Script(10))

@@ -2,20 +2,35 @@
 
 from __future__ import annotations
 
+import errno
+import os
+import socket
+
 import pytest
 import trio
 from trio.testing import MemoryReceiveStream
 
 from gossipd.core.guard import Guard
-from gossipd.daemon.handlers.dispatch.service_launcher import CONNECTION_LOST, NO_REPLY, ServiceLauncher
+from gossipd.daemon.handlers.dispatch.service_launcher import (
+    ACCEPT_TIMEOUT_S,
+    BACKLOG_ALLOWANCE_S,
+    CONNECTION_LOST,
+    NO_REPLY,
+    OVERDUE_S,
+    SIGNERS_RETRY_S,
+    ServiceLauncher,
+)
+from gossipd.daemon.handlers.launch.launcher import ServiceUnreachable
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
+from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim
 from gossipd.model.advice import advice_text
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import table
 
 RESULT = ProcessResult(0, b"ok", 1.0, False)
+SIGNED = table("x", signers="/keys")
 
 
 class Connection:
@@ -94,3 +109,109 @@ def test_only_a_handler_whose_user_does_not_exist_fails_the_check():
     launcher.validate(table("x", user="root"))
     with pytest.raises(HandlerError, match="there is no user no-such-user"):
         launcher.validate(table("x", user="no-such-user"))
+
+
+def test_a_missing_socket_is_noticed_without_a_request(tmp_path):
+    assert ServiceLauncher(str(tmp_path), "").unavailable_reason() == ()
+    reason = ServiceLauncher(str(tmp_path / "missing"), "").unavailable_reason()
+    assert advice_text(reason).startswith(f"{tmp_path}/missing does not exist")
+
+
+@pytest.mark.parametrize(("code", "is_unreachable"), [(errno.ECONNREFUSED, True), (errno.EMFILE, False)])
+@in_virtual_time
+async def test_the_service_is_not_blamed_if_the_daemon_has_no_descriptor(tmp_path, monkeypatch, code, is_unreachable):
+    async def connect(path: str) -> None:
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(trio, "open_unix_socket", connect)
+    launcher = ServiceLauncher(str(tmp_path), "")
+    with pytest.raises(HandlerError, match=os.strerror(code)):
+        await launcher.start(table("x"), {}, b"")
+    assert bool(launcher.unavailable_reason()) == is_unreachable
+
+
+@in_virtual_time
+async def test_a_service_that_cannot_verify_is_asked_every_minute_until_it_can(monkeypatch):
+    broken = protocol.encode_signers_errors({"/keys": "has no usable key"})
+    replies = {(protocol.ACCEPT, b""): broken, (protocol.SIGNERS_ERRORS, b""): broken}
+    connections, launcher = serve(monkeypatch, replies), ServiceLauncher("", "")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(launcher.watch_availability)
+        await trio.sleep(1)
+        await launcher.accept_settings()
+        await trio.sleep(SIGNERS_RETRY_S + 1)
+        with pytest.raises(HandlerError, match="^has no usable key$"):
+            launcher.validate(SIGNED)
+        replies[protocol.SIGNERS_ERRORS, b""] = protocol.encode_signers_errors({})
+        await trio.sleep(10 * SIGNERS_RETRY_S)
+        launcher.validate(SIGNED)
+        nursery.cancel_scope.cancel()
+    assert [connection.key[0] for connection in connections] == [protocol.ACCEPT, *[protocol.SIGNERS_ERRORS] * 2]
+
+
+@pytest.fixture
+def listener(tmp_path):
+    """Return the socket of a service that does nothing by itself. Unix sockets work in virtual time."""
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.bind(str(tmp_path / "sock"))
+        sock.listen()
+        sock.setblocking(False)
+        yield sock
+
+
+async def reply_after(seconds: float, listener: socket.socket, result: ProcessResult | HandlerError) -> None:
+    connection, _ = listener.accept()
+    with connection:
+        connection.recv(4096)
+        await trio.sleep(seconds)
+        connection.sendall(protocol.encode_reply(result))
+
+
+@pytest.mark.parametrize(("duration_s", "warnings"), [(74, []), (100 + OVERDUE_S - 1, [75])])
+@in_virtual_time
+async def test_a_reply_in_time_needs_no_other_request_even_if_it_is_close_to_the_timeout(
+    listener, duration_s, warnings
+):
+    finish = await ServiceLauncher(listener.getsockname(), "").start(table("x"), {}, b"")
+    warned_at = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(reply_after, duration_s, listener, RESULT)
+        assert await finish(100, lambda: warned_at.append(trio.current_time())) == RESULT
+    assert (warned_at, trio.current_time()) == (warnings, duration_s)
+    with pytest.raises(BlockingIOError):
+        listener.accept()
+
+
+@in_virtual_time
+async def test_a_service_that_hangs_is_noticed_soon_after_the_timeout_and_the_run_fails_an_hour_later(listener):
+    launcher = ServiceLauncher(listener.getsockname(), "")
+
+    async def watch() -> None:
+        await trio.sleep(100 + OVERDUE_S + ACCEPT_TIMEOUT_S - 1)
+        assert launcher.unavailable_reason() == ()
+        await trio.sleep(2)
+        assert launcher.unavailable_reason() == NO_REPLY
+
+    finish = await launcher.start(table("x"), {}, b"")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch)
+        with pytest.raises(ServiceUnreachable):
+            await finish(100, lambda: None)
+    assert trio.current_time() == 100 + BACKLOG_ALLOWANCE_S
+
+
+@in_virtual_time
+async def test_signers_that_the_service_cannot_use_fail_the_check_until_a_signed_script_has_run(listener):
+    launcher = ServiceLauncher(listener.getsockname(), "")
+
+    async def run(outcome: ProcessResult | HandlerError) -> ProcessResult:
+        finish = await launcher.start_signed(SIGNED, {}, b"", b"t", Claim(b"s", "ann", "", {}))
+        await reply_after(0, listener, outcome)
+        return await finish(100, lambda: None)
+
+    with pytest.raises(CannotVerify):
+        await run(CannotVerify("has no usable key"))
+    with pytest.raises(HandlerError, match="^has no usable key$"):
+        launcher.validate(SIGNED)
+    assert await run(RESULT) == RESULT
+    launcher.validate(SIGNED)

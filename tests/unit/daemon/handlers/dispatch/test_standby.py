@@ -12,16 +12,20 @@ import pytest
 import trio
 
 from gossipd.config.handlers import Handler
+from gossipd.core import once as once_module
 from gossipd.core.commands import SendEvent
 from gossipd.core.events import MEMBER_FAILED, MEMBERS, MemberEvent
+from gossipd.core.node import Node
 from gossipd.core.serf.config import SerfConfig
+from gossipd.core.swim.table import SUSPECT
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.dispatch.reconciler import ONCE_WAIT_MAX_S, SETTLE_S
 from gossipd.daemon.readiness import ViewReadiness
+from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, logged, running, table
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, logged, running, table, user
 from tests.unit.daemon.test_cluster import Daemon, seconds_until
 
 DEPLOY = table("deploy", ("user", ""), once="alert")
@@ -86,10 +90,64 @@ async def test_a_held_event_runs_the_handler_as_it_is_after_a_reload(caplog):
     async with machines(3, DEPLOY) as (first, second, third):
         first.kill()
         await second.send()
-        second.dispatcher.replace([replace(DEPLOY, script="edited")])
-        await trio.sleep(40)
+        unrelated = replace(DEPLOY, script="x", once="other"), table("y", ("user", "restart"), once="alert")
+        second.dispatcher.replace([replace(DEPLOY, script="edited"), *unrelated])
+        await seconds_until(second.scripts)
+        await trio.sleep(5)
     assert (second.scripts(), third.scripts()) == (["edited"], [])
     assert [line for line in logged(caplog) if "taken over" in line and "member='n1'" in line]
+
+
+@in_virtual_time
+async def test_a_member_that_stops_runs_the_events_that_it_holds_for_a_suspect_one():
+    async with machines(2, DEPLOY) as (first, second):
+        first.kill()
+        await second.send()
+        await seconds_until(lambda: second.engine.node.serf.roster.table["n1"].state == SUSPECT)
+        assert second.scripts() == []
+        stopped_at = trio.current_time()
+        await second.dispatcher.close()
+        assert second.launcher.timeline() == [("deploy", stopped_at, trio.current_time())]
+
+
+@asynccontextmanager
+async def a_joining_machine(*handlers: Handler) -> AsyncIterator[Machine]:
+    """Run a machine that has just started, and whose seed does not respond."""
+    machine = Machine(MemoryNetwork(refuses=True), 2, handlers)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(machine.run)
+        await trio.sleep(0.1)
+        yield machine
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_held_event_that_is_due_runs_before_a_new_one_even_if_the_timer_is_late(caplog):
+    caplog.set_level(logging.INFO, "gossipd.handlers")
+    async with a_joining_machine(DEPLOY) as machine:
+        machine.dispatcher.on_event(user("held"))
+        trio.lowlevel.current_clock().jump(once_module.JOINING_MAX_S)
+        machine.dispatcher.on_event(user("new"))
+        await trio.sleep(3)
+    assert [run.variables[b"SERF_USER_EVENT"] for run in machine.launcher.runs] == [b"held", b"new"]
+    assert not [line for line in logged(caplog) if line.startswith("once")]
+    assert "internal error" not in machine.engine.counters
+
+
+@in_virtual_time
+async def test_events_that_cannot_be_held_are_logged_once_a_second_with_their_first_members(caplog, monkeypatch):
+    caplog.set_level(logging.INFO, "gossipd.handlers")
+    monkeypatch.setattr(once_module, "HELD_MAX", 0)
+    event = MemberEvent(MEMBER_FAILED, [build_member(name, bytes(4), status="failed") for name in "abcdef"])
+    async with a_joining_machine(table("x", (MEMBER_FAILED, ""), once="alert")) as machine:
+        for pause_s in (0, 0.5, 0.75):
+            await trio.sleep(pause_s)
+            machine.dispatcher.on_event(event)
+    line = (
+        "once handler has too many held events, the oldest cannot be taken over once=alert event=member-failed "
+        "members=6 names=['a', 'b', 'c', 'd', 'e']"
+    )
+    assert [line for line in logged(caplog) if line.startswith("once")] == [line, f"{line} more=1"]
 
 
 @in_virtual_time
@@ -112,11 +170,12 @@ async def test_a_members_handler_moves_to_the_next_member_at_once_even_if_that_i
         assert second.scripts() == ["status"]
 
 
+@pytest.mark.parametrize("script", [Script(status=1), Script(output=KEEPS_FAILED_MEMBERS.encode())])
 @in_virtual_time
-async def test_a_members_handler_that_failed_is_no_fault_once_another_member_runs_it(caplog):
+async def test_the_fault_of_a_members_handler_ends_once_another_member_runs_it(caplog, script):
     caplog.set_level(logging.INFO, "gossipd.handlers")
     async with machines(2, STATUS) as (first, second):
-        second.launcher.scripts["status"] = Script(status=1)
+        second.launcher.scripts["status"] = script
         replace_tags = first.engine.node.serf.local_node.replace_managed_tags
         first.engine.run_in_core(partial(replace_tags, {}))
         first.dispatcher.replace([])
@@ -126,10 +185,29 @@ async def test_a_members_handler_that_failed_is_no_fault_once_another_member_run
         first.dispatcher.replace([STATUS])
         await trio.sleep(10)
         runs = len(second.scripts())
-        await trio.sleep(100)
+        second.dispatcher.run_members_handlers()
+        await trio.sleep(15)
         assert not second.engine.faults.troubles()
         assert len(second.scripts()) == runs
-    assert "members handler runs on another member once=alert member='n1' script='status'" in logged(caplog)
+    assert [line for line in logged(caplog) if " runs on " in line] == [
+        f"members handler runs on {where} member once=alert member={name!r} script='status'"
+        for where, name in (("another", "n1"), ("this", "n2"), ("another", "n1"))
+    ]
+
+
+@in_virtual_time
+async def test_a_members_handler_waits_for_a_merge_and_failed_members_in_its_input_are_no_fault(monkeypatch):
+    async with machines(1, STATUS) as [machine]:
+        failed = [build_member(name, name.encode() * 4, status="failed", incarnation=1) for name in "bc"]
+        members = [*machine.engine.node.members(), *failed]
+        monkeypatch.setattr(Node, "members", lambda node: members)
+        merged_at = trio.current_time() + 3
+        monkeypatch.setattr(Node, "is_adding_members", property(lambda node: trio.current_time() < merged_at))
+        machine.dispatcher.run_members_handlers()
+        await trio.sleep(5)
+        _, run = machine.launcher.runs
+        assert (run.start, run.stdin.count(b"\n")) == (pytest.approx(merged_at, abs=0.1), 3)
+        assert not machine.engine.faults.troubles()
 
 
 @in_virtual_time

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.daemon.handlers.launch.ordering import RunOrder
+from gossipd.daemon.handlers.launch.ordering import Backlog, RunOrder
 from tests.support.virtual import in_virtual_time
 
 
@@ -118,3 +118,19 @@ async def test_a_long_wait_is_reported_once_with_the_script_that_is_running():
         timeline.add(3, "indirect", ["bea"])
     assert sorted(timeline.long_waits) == [(30, "direct", "stuck"), (30, "indirect", "stuck")]
     assert timeline.starts == {1: 0, 2: 100, 3: 110}
+
+
+@in_virtual_time
+async def test_a_backlog_has_the_start_of_the_running_script_and_each_waiting_run_once():
+    order = RunOrder(lambda waiting, running: None)
+    first, second, third = (Handler((), script, queue="q") for script in "abc")
+    assert not order.would_wait(first, [])
+    async with order.enqueue(first, []):
+        assert order.would_wait(second, []) and not order.would_wait(second, None)
+        ticket = order.enqueue(second, [])
+        await trio.sleep(2)
+        order.enqueue(third, [])
+        await trio.sleep(3)
+        assert order.backlogs() == [Backlog(first, 0, [(second, 0), (third, 2)])]
+    async with ticket:
+        assert order.backlogs() == [Backlog(second, 5, [(third, 2)])]

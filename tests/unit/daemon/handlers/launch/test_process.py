@@ -265,3 +265,18 @@ async def test_a_program_named_by_its_path_reports_the_signal_that_killed_it(tmp
     assert (result.status, int(result.output)) == (-signal.SIGKILL, os.getpid())
     missing = await run(str(tmp_path / "missing"))
     assert missing.status == 127 and b"missing: not found" in missing.output
+
+
+@pytest.mark.parametrize(
+    ("status", "timed_out", "succeeded", "description"),
+    [(0, False, True, "status=0"), (0, True, False, "status=0"), (-9, False, False, "signal=SIGKILL")],
+)
+def test_only_status_0_within_the_timeout_is_a_success(status, timed_out, succeeded, description):
+    result = ProcessResult(status, b"", 1.0, timed_out)
+    assert (result.succeeded, result.describe()) == (succeeded, description)
+
+
+def test_a_cut_keeps_the_end_of_the_output_and_counts_what_it_leaves_out():
+    result = ProcessResult(3, b"abcde", 1.0, False, left_out=10)
+    assert result.cut_to(2) == ProcessResult(3, b"de", 1.0, False, left_out=13)
+    assert result.cut_to(5) == result.cut_to(6) == result

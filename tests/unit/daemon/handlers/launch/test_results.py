@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import trio
 
-from gossipd.daemon.handlers.launch.process import ProcessResult
-from gossipd.daemon.handlers.launch.results import KEPT_QUERIES_MAX, KeptResults, candidate_responses, decisive_result
+from gossipd.daemon.handlers.launch import results as results_module
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
+from gossipd.daemon.handlers.launch.results import (
+    KEPT_QUERIES_MAX,
+    KeptResults,
+    candidate_responses,
+    decisive_result,
+    without_needless_refusals,
+)
 from tests.support.virtual import in_virtual_time
 
 
@@ -22,6 +31,11 @@ def test_a_running_script_holds_back_later_responses_only_if_the_order_matters()
 def test_a_failure_decides_before_a_success_and_output_before_silence():
     rising = [ended(0), ended(0, b"a"), ended(1), ended(2, b"b")]
     assert [decisive_result(rising[:count]) for count in (1, 2, 3, 4)] == rising
+
+
+def test_a_refusal_counts_only_if_no_other_handler_has_run_its_script():
+    refusal = replace(ended(127), refused=True)
+    assert without_needless_refusals([("a", refusal), ("a", ended(1)), ("b", refusal)]) == [ended(1), refusal]
 
 
 def test_only_a_new_query_displaces_the_oldest_one():
@@ -46,3 +60,13 @@ async def test_a_result_is_available_from_the_end_of_the_last_script_until_it_is
     kept.drop(b"q")
     kept.drop(b"q")
     assert await kept.wait(b"q") is None
+
+
+@in_virtual_time
+async def test_the_newest_outputs_that_fit_stay_whole_while_another_script_still_runs(monkeypatch):
+    monkeypatch.setattr(results_module, "HELD_OUTPUT_BYTES_MAX", 20_000)
+    kept, tokens = KeptResults(), [b"old", b"newer", b"newest"]
+    kept.add_run(b"running")
+    for token in tokens:
+        kept.add_run(token)(ended(0, bytes(10_000)))
+    assert [len((await kept.wait(token)).output) for token in tokens] == [OUTPUT_BYTES_MAX, 10_000, 10_000]
