@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import os
+from contextlib import nullcontext
 
 import pytest
 
+from gossipd.daemon.handlers.launch.user import User
 from gossipd.daemon.handlers.service import accepted, lookup
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.protocol import Request
+from gossipd.daemon.handlers.signatures.claim import CannotVerify
+from tests.unit.daemon.handlers.signing import handler_table
 
 REQUEST = Request("x", variables={b"SERF_EVENT": b"user"})
+QUERY = Request("x", variables={b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"a"})
 HANDLER = '[[handler]]\non = ["user"]\nrun = "x"\ntimeout = "{}s"\n'
 
 
@@ -56,3 +61,75 @@ def test_handlers_that_cannot_be_recorded_are_logged_and_kept_in_memory(tmp_path
     assert f"cannot write {tmp_path}/a.toml/record" in caplog.text
     (tmp_path / "a.toml").write_text("[")
     assert handlers.find(REQUEST, os.getuid()).script == "x"
+
+
+def test_a_new_handler_runs_even_if_another_file_is_invalid_and_is_recorded_if_it_is_the_first(tmp_path, paths):
+    (tmp_path / "b.toml").write_text("[")
+    handlers = AcceptedHandlers(paths, str(tmp_path / "record"))
+    assert handlers.find(REQUEST, os.getuid()).timeout_s == 5
+    handlers.accept()
+    (tmp_path / "a.toml").write_text("[")
+    assert handlers.find(REQUEST, os.getuid()).timeout_s == 5
+
+
+@pytest.mark.parametrize("is_untrusted", [True, False], ids=["untrusted file", "error outside of handlers"])
+def test_the_record_is_renewed_unless_an_invalid_file_may_hide_handlers(machine, is_untrusted):
+    handlers = AcceptedHandlers([str(machine.settings)], str(machine.directory / "record"))
+    handlers.accept()
+    machine.configure(handler_table(signers="/new"))
+    if is_untrusted:
+        machine.not_roots.add(machine.settings / "node.toml")
+    else:
+        machine.write(machine.settings / "rpc.toml", 'rpc.read = ["no-such-user"]')
+    handlers.accept()
+    assert handlers.signers_files() == ["/new"]
+
+
+def test_the_accepted_name_of_the_node_stands_in_while_the_settings_are_invalid(machine):
+    machine.configure(handler_table("x"), handler_table("y", signers="/keys"))
+    handlers = AcceptedHandlers([str(machine.settings)], str(machine.directory / "record"))
+    handlers.accept()
+    machine.not_roots.add(machine.settings / "node.toml")
+    assert (handlers.node_name(), handlers.signers_files()) == ("ann", ["/keys"])
+    handlers.accept()
+    with pytest.raises(CannotVerify, match="the name of this node is unknown"):
+        handlers.node_name()
+
+
+ON_USER, ON_QUERY = handler_table("x", "user"), handler_table("x", "query:a")
+ON_BOTH = "[[handler]]\non = ['user', 'query:a']\nrun = 'x'\n"
+SIGNED_X, SIGNED_Y = (handler_table(script, "query:b", signers="/keys") for script in "xy")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "asked", "is_refused"),
+    [
+        pytest.param(ON_USER, SIGNED_X, REQUEST, True, id="the script has gained signers"),
+        pytest.param(ON_USER, SIGNED_Y, REQUEST, False, id="another script has"),
+        pytest.param(ON_USER, handler_table("x", "query:b"), REQUEST, False, id="no script has"),
+        pytest.param(ON_USER + SIGNED_X, SIGNED_X, REQUEST, False, id="the script had them before"),
+        pytest.param(ON_BOTH, SIGNED_Y, QUERY, True, id="a new key counts for every handler of queries"),
+        pytest.param(ON_QUERY + SIGNED_Y, SIGNED_Y, QUERY, False, id="an old key does not"),
+        pytest.param(ON_QUERY + "signers = '/a'", SIGNED_X + SIGNED_Y, QUERY, False, id="the handler has signers"),
+    ],
+)
+def test_an_accepted_handler_stands_in_unless_it_may_have_gained_signers(
+    tmp_path, paths, before, after, asked, is_refused
+):
+    (tmp_path / "a.toml").write_text(before)
+    handlers = AcceptedHandlers(paths, str(tmp_path / "record"))
+    handlers.accept()
+    (tmp_path / "a.toml").write_text("[")
+    (tmp_path / "b.toml").write_text(after)
+    with pytest.raises(CannotVerify, match="may require a signature") if is_refused else nullcontext():
+        assert handlers.find(asked, os.getuid()).script == "x"
+
+
+def test_one_file_that_the_daemon_may_not_read_keeps_the_accepted_handler_in_force(tmp_path, paths, monkeypatch):
+    handlers = AcceptedHandlers(paths, str(tmp_path / "record"))
+    handlers.accept()
+    (tmp_path / "a.toml").write_text(HANDLER.format(9))
+    (tmp_path / "a.toml").chmod(0o644)
+    (tmp_path / "b.toml").touch(0o600)
+    monkeypatch.setattr(User, "may_read", lambda user, file: bool(file.st_mode & 0o004))
+    assert handlers.find(REQUEST, os.getuid()).timeout_s == 5

@@ -7,8 +7,11 @@ import trio
 from trio.testing import MemoryReceiveStream
 
 from gossipd.core.wire.codec import pack
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX
 from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.daemon.handlers.service import protocol
 from gossipd.daemon.handlers.service.protocol import RUN, decode_reply, decode_request, decode_tokens, receive_message
+from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from tests.support.virtual import in_virtual_time
 
 
@@ -24,6 +27,38 @@ def test_a_request_keeps_only_the_variables_of_an_event_and_is_a_run_by_default(
     others = {b"PATH": b"/tmp", b"SERFX": b"1", b"GOSSIPD_X": b"1", b"SERF_NUMBER": 1}
     request = decode_request(pack({"Run": "x", "Variables": allowed | others}))
     assert (request.variables, request.kind) == (allowed, RUN)
+
+
+@pytest.mark.parametrize(
+    ("asked", "granted"), [(0, OUTPUT_BYTES_MAX), (10, 10), (RESULT_BYTES_MAX + 1, RESULT_BYTES_MAX)]
+)
+def test_a_request_cannot_ask_for_more_output_than_a_result_has(asked, granted):
+    assert decode_request(pack({"OutputMax": asked})).output_max == granted
+
+
+def test_a_request_may_be_as_large_as_the_limit(monkeypatch):
+    encoded = protocol.Request("x").encode()
+    monkeypatch.setattr(protocol, "REQUEST_BYTES_MAX", len(encoded) - 4)
+    assert protocol.Request("x").encode() == encoded
+    with pytest.raises(HandlerError, match="the event is larger than"):
+        protocol.Request("xy").encode()
+
+
+@pytest.mark.parametrize(
+    ("is_signed", "verifies", "kind"),
+    [(False, False, HandlerError), (True, True, HandlerError), (True, False, CannotVerify)],
+)
+def test_an_error_is_blamed_on_an_earlier_service_only_if_the_request_was_signed(is_signed, verifies, kind):
+    with pytest.raises(HandlerError) as caught:
+        decode_reply(pack({"Error": "no such script", "Verifies": verifies}), is_signed=is_signed)
+    assert caught.type is kind
+
+
+def test_the_errors_of_signers_are_limited_in_number_and_length():
+    longest = "x" * protocol.ERROR_CHARACTERS_MAX
+    others = {f"/{number}": "missing" for number in range(protocol.SIGNERS_ERRORS_MAX - 1)}
+    reply = protocol.encode_signers_errors({longest + "y": "missing", longest: longest + "y", **others, "/last": "x"})
+    assert protocol.decode_signers_errors(reply[4:]) == {longest: longest, **others}
 
 
 def test_a_list_of_tokens_loses_the_entries_that_are_not_tokens():

@@ -10,7 +10,7 @@ import socket
 import stat
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +20,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Command, Report, Respond
+from gossipd.core.event_filters import CHECK
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher
 from gossipd.daemon.handlers.dispatch.service_launcher import (
     BACKLOG_ALLOWANCE_S,
@@ -34,7 +35,7 @@ from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.launch.results import KEPT_QUERIES_MAX, KeptResults
 from gossipd.daemon.handlers.launch.user import HandlerError
-from gossipd.daemon.handlers.service import lookup
+from gossipd.daemon.handlers.service import lookup, protocol
 from gossipd.daemon.handlers.service import server as service
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.lookup import find_handler, verify_owner
@@ -48,12 +49,15 @@ from gossipd.daemon.handlers.service.protocol import (
     receive_message,
 )
 from gossipd.daemon.handlers.service.server import HandlerService
+from gossipd.daemon.handlers.signatures.claim import Claim, Refused
 from gossipd.errors import ConfigError
 from gossipd.model.advice import advice_text
 from tests.support.paths import ROOT
 from tests.support.require import need
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.handlers.support import (
+    FakeLauncher,
+    Script,
     alive,
     an_engine,
     emit,
@@ -775,3 +779,167 @@ async def test_only_a_limited_number_of_checks_run_at_once(tmp_path, monkeypatch
             for _ in range(20):
                 nursery.start_soon(check, path)
     assert statuses == [0] * 20
+
+
+# --- fake scripts, in virtual time
+
+ON_QUERY = {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"q"}
+ON_USER = {b"SERF_EVENT": b"user"}
+
+
+@pytest.fixture
+def launcher(monkeypatch: pytest.MonkeyPatch) -> FakeLauncher:
+    """Make the service run fake scripts, of which "slow" takes 3 s."""
+    fake = FakeLauncher(slow=Script(3))
+    monkeypatch.setattr(service, "LocalLauncher", lambda for_service: fake)
+    return fake
+
+
+async def send(path: str, request: Request) -> trio.SocketStream:
+    stream = await trio.open_unix_socket(path)
+    await stream.send_all(request.encode())
+    return stream
+
+
+async def reply_from(stream: trio.SocketStream) -> bytes:
+    async with stream:
+        return await receive_message(stream, REPLY_BYTES_MAX)
+
+
+async def result_from(stream: trio.SocketStream) -> ProcessResult:
+    return decode_reply(await reply_from(stream))
+
+
+async def time_of_exit(tmp_path: Path, daemon: Callable[[str], Awaitable[None]]) -> float:
+    """Run a service for the script "slow" next to `daemon`, which gets its socket, and return when the service ends."""
+    (tmp_path / "site.toml").write_text(table("slow"))
+    (tmp_path / "site.toml").chmod(0o644)
+    with listener(tmp_path / "sock") as sock, trio.fail_after(100):
+        async with trio.open_nursery() as nursery:
+            handler_service = HandlerService(sock, [str(tmp_path)])
+            nursery.start_soon(daemon, str(tmp_path / "sock"))
+            await handler_service.run()
+            return trio.current_time()
+
+
+@pytest.mark.parametrize(("asked", "busy_s"), [(Request(kind=protocol.TOKENS), 0), (Request("slow"), 3)])
+@in_virtual_time
+async def test_the_idle_time_starts_when_the_last_request_has_ended(tmp_path, monkeypatch, launcher, asked, busy_s):
+    monkeypatch.setattr(service, "IDLE_S", 2.0)
+
+    async def daemon(path: str) -> None:
+        await trio.sleep(1.5)
+        await reply_from(await send(path, asked))
+
+    assert await time_of_exit(tmp_path, daemon) == pytest.approx(1.5 + busy_s + 2, abs=0.3)
+
+
+@pytest.mark.parametrize(("token", "exit_at"), [(b"", 3), (b"t", 5)])
+@in_virtual_time
+async def test_an_upgrade_waits_until_scripts_have_ended_and_their_results_are_reported(
+    tmp_path, monkeypatch, launcher, token, exit_at
+):
+    async def daemon(path: str) -> None:
+        stream = await send(path, Request("slow", token=token))
+        await trio.sleep(1)
+        monkeypatch.setattr(service, "program_id", lambda: (1, 2))
+        assert await reply_from(await send(path, Request(kind=protocol.TOKENS)))
+        assert (await result_from(stream)).succeeded
+        if token:
+            await trio.sleep(2)
+            await reply_from(await send(path, Request(token=token, kind=protocol.REPORTED)))
+
+    assert await time_of_exit(tmp_path, daemon) == pytest.approx(exit_at, abs=0.3)
+
+
+@in_virtual_time
+async def test_an_idle_service_ends_quietly_when_its_socket_is_stopped(tmp_path, caplog):
+    caplog.set_level(logging.INFO)
+
+    async def stop_socket(path: str) -> None:
+        os.unlink(path)
+
+    assert (await time_of_exit(tmp_path, stop_socket), logged(caplog)) == (service.SOCKET_CHECK_S, [])
+
+
+@in_virtual_time
+async def test_requests_beyond_the_limit_wait_in_the_socket(tmp_path, monkeypatch, launcher):
+    monkeypatch.setattr(service, "REQUESTS_MAX", 2)
+    async with serving(tmp_path, *map(table, "abc")) as path:
+        for stream in [await send(path, Request(script)) for script in "abc"]:
+            await result_from(stream)
+    assert launcher.starts() == [0, 0, pytest.approx(1.05, abs=0.1)]
+
+
+@in_virtual_time
+async def test_the_result_of_an_unknown_query_is_an_error(tmp_path):
+    async with serving(tmp_path) as path:
+        with pytest.raises(HandlerError, match="^no such query$"):
+            await result_from(await send(path, Request(token=b"t", kind=protocol.RESULT)))
+
+
+@in_virtual_time
+async def test_asking_for_the_errors_of_signers_does_not_accept_the_settings(tmp_path):
+    async with serving(tmp_path, table("x")) as path:
+        for kind, is_recorded in ((protocol.SIGNERS_ERRORS, False), (protocol.ACCEPT, True)):
+            assert await reply_from(await send(path, Request(kind=kind))) == protocol.encode_signers_errors({})[4:]
+            assert (tmp_path / "sock.accepted").exists() == is_recorded
+
+
+@in_virtual_time
+async def test_only_the_payloads_and_signatures_of_queries_count_towards_their_limit(tmp_path, monkeypatch, launcher):
+    monkeypatch.setattr(service, "QUERY_INPUT_BYTES_MAX", 10)
+    signed = Request("y", "", ON_QUERY, bytes(1), signers="/keys", claim=Claim(bytes(2), "ann", "", {}))
+    async with serving(tmp_path, table("x"), table("y", signers="/keys") + "on = ['query']\n") as path:
+        requests = Request("x", "", ON_USER, bytes(20)), Request("x", "", ON_QUERY, bytes(8)), signed
+        event, waiting, too_much = [await send(path, request) for request in requests]
+        with pytest.raises(HandlerError, match="payloads are waiting"):
+            await result_from(too_much)
+        assert (await result_from(event)).succeeded and (await result_from(waiting)).succeeded
+
+
+@pytest.mark.parametrize("script", ["slow", "other"], ids=["behind its script", "for a free slot"])
+@in_virtual_time
+async def test_queries_that_wait_are_refused_if_signers_were_added_and_that_is_logged_once(
+    tmp_path, monkeypatch, caplog, launcher, script
+):
+    monkeypatch.setattr(service, "RUNS_MAX", 1 if script == "other" else 2)
+    async with serving(tmp_path, table("slow"), table("other")) as path:
+        first, *waiting = [await send(path, Request(each, "", ON_QUERY)) for each in ("slow", script, script)]
+        await trio.sleep(1)
+        (tmp_path / "config/site.toml").write_text(table(script, signers="/keys") + "on = ['query']\n")
+        assert (await result_from(first)).succeeded
+        for stream in waiting:
+            with pytest.raises(Refused, match="needs a signature"):
+                await result_from(stream)
+    (warning,) = logged(caplog, logging.WARNING)
+    assert warning.startswith(f"signature refused script={script!r} event=query:q reason='this handler needs")
+
+
+@pytest.mark.parametrize("edited", [table("slow", timeout="1s"), ""], ids=["changed", "removed"])
+@in_virtual_time
+async def test_a_query_that_waits_keeps_its_handler_after_any_other_change(tmp_path, launcher, edited):
+    async with serving(tmp_path, table("slow")) as path:
+        streams = [await send(path, Request("slow", "", ON_QUERY)) for _ in range(2)]
+        await trio.sleep(1)
+        (tmp_path / "config/site.toml").write_text(edited)
+        assert [await result_from(stream) for stream in streams] == [ProcessResult(0, b"", 3, False)] * 2
+
+
+@pytest.mark.parametrize(("status", "reply_at"), [(1, 1), (-signal.SIGTERM, 1 + service.STOP_SIGNAL_SKEW_S)])
+@in_virtual_time
+async def test_a_check_that_dies_of_sigterm_fails_only_when_the_service_has_not_been_stopped_too(
+    tmp_path, launcher, status, reply_at
+):
+    launcher.scripts["x"] = Script(status=status)
+    async with serving(tmp_path, "[[service]]\nname = 'web'\nport = 80\nrun = 'x'\n") as path:
+        result = await result_from(await send(path, Request("x", "", {b"SERF_EVENT": CHECK.encode()})))
+    assert (result.status, trio.current_time()) == (status, reply_at)
+
+
+@pytest.mark.parametrize(("count", "left_out", "is_cut"), [(100, 0, False), (101, 0, True), (1, 1, True)])
+def test_the_log_has_the_last_hundred_lines_of_output_and_says_if_there_were_more(count, left_out, is_cut):
+    printed = [f"line {number}" for number in range(count)]
+    result = ProcessResult(0, "\n".join(printed).encode(), 1.0, False, left_out)
+    note = ["(only the end of the output is shown)"] if is_cut else []
+    assert service.last_lines(result) == note + printed[-100:]

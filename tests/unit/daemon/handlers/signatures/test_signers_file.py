@@ -47,6 +47,8 @@ def test_keys_count_however_the_file_is_laid_out(tmp_path, layout, blank):
         ("ssh-dss {data}", "not supported"),
         ("ssh-rsa {data}", "damaged"),
         ("ssh-ed25519 {data:.60}", "incomplete"),
+        ("ssh-ed25519 {data}AAAA", "damaged"),
+        ("ssh-ed25519 AAAAAWEAAAABYg==", "damaged"),  # This has two fields, but the first is not its type.
         ("ssh-ed25519 {data}é", "damaged"),
         ("ssh-ed25519", "incomplete"),
         ("{data}", "not a public SSH key"),
@@ -171,4 +173,16 @@ def test_a_key_that_was_appended_to_a_line_without_a_newline_is_explained(tmp_pa
     (tmp_path / "keys").write_text(a_key().line.strip() + bob.line)
     file = read_signers(str(tmp_path / "keys"))
     assert len(file.signers) == 1
-    assert file.explain_absence(b64decode(bob.line.split()[1])).endswith("has a second key; give each key its own line")
+    assert file.explain_absence(b64decode(bob.line.split()[1])).endswith(
+        f"does not count: line 1 of {file.path} has a second key; give each key its own line"
+    )
+
+
+@pytest.mark.parametrize(
+    ("second_line", "ending"), [("", "; --key selects another key"), ("junk", ", whose line 2 is not a public SSH key")]
+)
+def test_only_a_line_that_has_no_other_key_may_be_a_damaged_copy_of_a_missing_one(tmp_path, second_line, ending):
+    (tmp_path / "keys").write_text(f"restrict {a_key().line}{second_line}")
+    file = read_signers(str(tmp_path / "keys"))
+    assert file.explain_absence(b64decode(a_key("bob").line.split()[1])).endswith(f"is not in {file.path}{ending}")
+    assert "signed with a certificate" in file.explain_absence(b"\0\0\0\x20ssh-ed25519-cert-v01@openssh.com")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import random
+from contextlib import nullcontext
 
 import pytest
 
@@ -41,6 +42,7 @@ def test_entries_a_day_older_than_the_newest_are_removed_and_their_statements_st
     assert len(os.listdir(used.directory)) == 3
     with pytest.raises(Refused, match="more than a day newer"):
         used.use(b"old", NOW, HANDLER)
+    used.use(b"as old as the kept one", NOW + 1, HANDLER)
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
@@ -75,3 +77,23 @@ def test_an_entry_and_its_directories_are_flushed_and_a_failure_to_flush_is_a_re
     monkeypatch.setattr(os, "fsync", fail)
     with pytest.raises(CannotVerify, match="No space left"):
         used.use(b"another", NOW, HANDLER)
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EROFS, errno.EINVAL, errno.EIO])
+def test_the_directory_above_the_state_directory_may_refuse_a_flush_but_not_fail(used, tmp_path, monkeypatch, code):
+    def fsync(descriptor):
+        if os.readlink(f"/proc/self/fd/{descriptor}") == str(tmp_path.parent):
+            raise OSError(code, os.strerror(code))
+        descriptors.add(descriptor)
+
+    descriptors: set[int] = set()
+    monkeypatch.setattr(os, "fsync", fsync)
+    with pytest.raises(CannotVerify, match=os.strerror(code)) if code == errno.EIO else nullcontext():
+        used.use(b"line", NOW, HANDLER)
+    assert not any(os.path.exists(f"/proc/self/fd/{descriptor}") for descriptor in descriptors)
+
+
+def test_a_directory_that_is_not_writable_is_a_broken_setup(used, monkeypatch):
+    monkeypatch.setattr(os, "access", lambda path, mode: not mode & os.W_OK)
+    with pytest.raises(CannotVerify, match="the directory is not writable"):
+        used.verify_storage()
