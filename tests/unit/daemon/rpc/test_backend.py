@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
+from dataclasses import fields, replace
 from types import SimpleNamespace as Fake
 
 from gossipd.config.schema import Config
@@ -43,13 +43,13 @@ def test_the_statistics_of_a_quiet_daemon_have_sorted_counters_and_no_conditions
 
 
 def test_each_condition_of_the_daemon_appears_in_the_statistics():
-    backend = a_quiet_backend()
+    backend = replace(a_quiet_backend(), handler_failures=lambda: {"1 user": "2"})
     vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0, is_adding_members=True)
     backend.address.waiting_for = "eth0"
     backend.readiness.not_ready_reason = lambda: "a join"
     backend.seeds.report = lambda: {"db": "joined"}
     stats = backend.stats()
-    assert stats["seeds"] == {"db": "joined"}
+    assert (stats["seeds"], stats["handler_failures"]) == ({"db": "joined"}, {"1 user": "2"})
     without_address = {key: value for key, value in QUIET.items() if not key.startswith("advertise")}
     assert stats["gossipd"] == without_address | {
         "name_conflict": "lost",
@@ -73,6 +73,12 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
 def test_the_health_reply_mentions_only_members_that_left_recently():
     backend = a_quiet_backend()
     backend.health.troubles = list
-    left = {"old": Fake(name="old", since=7.0 - LEFT_RECENTLY_S), "new": Fake(name="new", since=8.0 - LEFT_RECENTLY_S)}
+    left = {"old": Fake(name="old", since=7.5 - LEFT_RECENTLY_S), "new": Fake(name="new", since=8.0 - LEFT_RECENTLY_S)}
     backend.engine.node.departures.left = left
     assert backend.health_body()["Left"] == {"new": 1008.0 - LEFT_RECENTLY_S}
+
+
+def test_the_ages_of_failures_are_measured_on_the_daemons_clock():
+    backend = a_quiet_backend()
+    backend.engine.node.departures.failure_times = lambda: {"bea": 2.0, "cal": 7.5}
+    assert backend.failure_ages_body() == {"Ages": {"bea": 5.5, "cal": 0.0}}

@@ -146,3 +146,18 @@ async def test_a_budget_is_not_full_while_a_connection_waits_for_it():
         now += LONG_S
         assert not budget.is_full
     assert budget.is_full
+
+
+@in_virtual_time
+async def test_the_time_that_a_connection_has_waited_is_credited_to_the_bucket():
+    budget = Budget(trio.current_time)
+    await trio.sleep(3 * BURST_S)
+    budget.charge()
+    await budget.wait_for_room()
+    assert budget.has_room and trio.current_time() == pytest.approx(5 * BURST_S + SLICE_S)
+
+
+def test_a_full_budget_is_kept_while_there_are_few_users():
+    budgets = Budgets(lambda: 0.0)
+    first = [budgets.for_user(f"uid {uid}") for uid in range(USERS_KEPT)][0]
+    assert budgets.for_user("uid 0") is first

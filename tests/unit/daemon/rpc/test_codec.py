@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from msgpack import packb
 
@@ -28,6 +28,8 @@ def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
     assert header_fields({b"Command": b"stats"}, "members", 4) == ("stats", 4)
     assert header_fields({b"Seq": None}, "members", 4) == ("members", 0)
     assert header_fields([b"stats"], "members", 4) == ("stats", 4)
+    assert header_fields([], "members", 4) == ("members", 4)
+    assert header_fields([b"stats", 5], "members", 4) == ("stats", 5)
     assert header_fields(None, "members", 4) == ("", 0)
 
 
@@ -63,6 +65,8 @@ def test_text_goes_out_with_the_bytes_it_came_in_with(data):
 
 
 @given(st.integers(0, (1 << 64) - 1))
+@example(127)
+@example(128)
 def test_a_response_header_is_a_map_with_sorted_keys(seq):
     assert encode_reply(seq) == packb({"Error": "", "Seq": seq})
     assert encode_reply(seq, "no", b"\x80") == packb({"Error": "no", "Seq": seq}) + b"\x80"

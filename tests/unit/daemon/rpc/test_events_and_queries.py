@@ -223,6 +223,12 @@ def test_a_client_may_respond_if_its_stream_matches_and_is_not_watch_only(kinds,
     assert not client.session.may_respond(LOAD)
 
 
+def test_a_closed_client_may_not_respond():
+    client = subscribed_client()
+    client.session.close()
+    assert not client.session.may_respond(LOAD)
+
+
 def test_serfs_monitor_follows_everything_and_answers_nothing():
     client = subscribed_client("*")
     client.ask({"Command": "monitor", "Seq": 2}, {"LogLevel": "INFO"})
@@ -374,7 +380,7 @@ def test_one_monitor_at_a_time_and_only_known_levels():
     assert log.listeners == {}
 
 
-def test_a_full_monitor_drops_new_lines_and_warns_only_once():
+def test_a_full_monitor_drops_new_lines_and_warns_once_each_time():
     client, log = log_client()
     client.session._notice = lambda level, notice: (client.notices.append(str(notice)), log.emit(level, str(notice)))
     client.ask({"Command": "monitor", "Seq": 1}, {"LogLevel": "DEBUG"})
@@ -384,6 +390,9 @@ def test_a_full_monitor_drops_new_lines_and_warns_only_once():
     assert [value["Log"] for value in client.read()[1::2]] == [str(number) for number in range(RECORDS_MAX)]
     log.emit(INFO, "again")
     assert client.read() == [ok(1), {"Log": "again"}]
+    for number in range(RECORDS_MAX + 1):
+        log.emit(INFO, str(number))
+    assert len(client.notices) == 2
 
 
 def test_stopping_an_event_stream_leaves_the_monitor_running():
@@ -399,10 +408,12 @@ def test_stopping_an_event_stream_leaves_the_monitor_running():
 
 
 @pytest.mark.parametrize(("view", "expected"), [("gossipd", True), ("", False)])
-def test_only_gossipds_clients_can_ask_for_script_results(view, expected):
+def test_only_gossipds_clients_can_ask_for_script_results_and_only_such_queries_are_logged(caplog, view, expected):
+    caplog.set_level(INFO, "gossipd.query")
     client = Client(view=view)
     client.ask(ASK, {"Name": "load", "Results": True})
     assert client.backend.commands[0].results is expected
+    assert bool(caplog.messages) is expected
 
 
 def test_a_query_is_resumed_by_its_lamport_time_and_id():

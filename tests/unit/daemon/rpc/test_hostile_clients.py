@@ -103,6 +103,7 @@ async def test_a_client_for_which_there_is_no_memory_is_closed_and_the_others_go
         with trio.fail_after(5.0):
             assert await greedy.stream.receive_some(100) == b""
         assert (await good.ask("stats"))["Error"] == ""
+        assert daemon.engine.counters == {"rpc client closed, out of memory": 1}
 
 
 @in_real_time
@@ -119,10 +120,11 @@ async def test_clients_whose_machine_is_gone_are_noticed(tmp_path):
                 (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
                 (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE),
                 (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL),
+                (socket.IPPROTO_TCP, socket.TCP_KEEPCNT),
                 (socket.IPPROTO_TCP, socket.TCP_NODELAY),
             )
         ]
-        assert options == [1, 15, 15, 1]
+        assert options == [1, 15, 15, 9, 1]
         await caller.stream.aclose()
     listener.close()
 

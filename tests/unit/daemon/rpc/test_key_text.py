@@ -31,6 +31,7 @@ def test_every_key_comes_back(key):
         ("AA=A", 2),
         ("AAAA AAAA", 4),
         ("AA-_", 2),
+        ("a0+/!", 4),
         ("\udcff", 0),
         ("é", 0),
     ],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
@@ -10,8 +11,10 @@ import pytest
 import trio
 
 from gossipd.core.effects import DEBUG
+from gossipd.daemon.access import Permissions
 from gossipd.daemon.rpc import listeners
 from gossipd.daemon.rpc.listeners import bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
+from gossipd.daemon.system import systemd
 from gossipd.errors import GossipdError
 from tests.support.require import need
 from tests.support.virtual import in_real_time
@@ -91,6 +94,21 @@ def test_the_users_runtime_directory_is_created_private(tmp_path, monkeypatch):
     assert stat.S_IMODE((tmp_path / "gossipd").stat().st_mode) == 0o700
 
 
+def test_another_directory_is_created_for_all_users_and_may_be_shared(tmp_path):
+    (tmp_path / "model").mkdir(0o755)  # The umask applies to both directories.
+    bind_rpc_unix(str(tmp_path / "run" / "rpc.sock")).close()
+    assert (tmp_path / "run").stat().st_mode == (tmp_path / "model").stat().st_mode
+    (tmp_path / "run").chmod(0o777)
+    bind_rpc_unix(str(tmp_path / "run" / "rpc.sock")).close()
+
+
+def test_a_path_without_a_directory_is_in_the_current_one(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    listener = bind_rpc_unix("rpc.sock")
+    assert (tmp_path / "rpc.sock").is_socket() and not listener.sock.getblocking()
+    listener.close()
+
+
 def test_a_users_own_directory_that_others_can_write_to_is_refused(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     (tmp_path / "gossipd").mkdir()
@@ -104,8 +122,13 @@ def test_the_configured_path_wins_over_the_usual_ones(tmp_path, monkeypatch):
     monkeypatch.setattr(listeners, "SYSTEM_SOCKET", str(tmp_path / "system" / "rpc.sock"))
     assert rpc_socket_path("/a/b") == "/a/b"
     assert rpc_socket_path("") == str(tmp_path / "gossipd" / "rpc.sock")
+    (tmp_path / "system").touch()
+    assert rpc_socket_path("") == str(tmp_path / "gossipd" / "rpc.sock")
+    (tmp_path / "system").unlink()
     (tmp_path / "system").mkdir()
     assert rpc_socket_path("") == str(tmp_path / "system" / "rpc.sock")
+    monkeypatch.setattr(os, "access", lambda path, mode: not mode & os.W_OK)
+    assert rpc_socket_path("") == str(tmp_path / "gossipd" / "rpc.sock")
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0"])
@@ -155,3 +178,32 @@ def test_a_taken_tcp_port_is_refused_in_one_line():
     with pytest.raises(GossipdError, match=f"cannot bind the RPC address 127.0.0.1:{port}: Address already in use"):
         bind_rpc_tcp(f"127.0.0.1:{port}", "")
     first.close()
+
+
+def test_no_other_error_makes_the_wildcard_fall_back_to_ipv4(monkeypatch):
+    def no_socket(family: int, kind: int) -> socket.socket:
+        code = errno.EADDRINUSE if family == socket.AF_INET6 else errno.EMFILE
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(listeners.socket, "socket", no_socket)
+    with pytest.raises(GossipdError, match="Address already in use"):
+        bind_rpc_tcp("[::]:0", "secret")
+
+
+def test_a_tcp_listener_can_be_rebound_at_once_and_has_neither_a_file_nor_permissions(caplog):
+    listener = bind_rpc_tcp("127.0.0.1:0", "")
+    assert listener.sock.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
+    listener.change_permissions(Permissions(os.getuid()))
+    assert (listener.has_lost_its_file(), listener.permissions, caplog.messages) == (False, None, [])
+    listener.close()
+
+
+def test_the_sockets_that_systemd_has_kept_are_reused_even_if_they_do_not_listen_yet(tmp_path, monkeypatch):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    with socket.socket(socket.AF_UNIX) as unix, socket.socket() as tcp:
+        unix.bind(str(tmp_path / "rpc.sock"))
+        tcp.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(systemd, "_take_inherited_sockets", lambda: {"rpc": unix, "rpc-tcp": tcp})
+        store = systemd.SocketStore(systemd.Notifier())
+        assert bind_rpc_unix(unix.getsockname(), store=store).sock is unix
+        assert bind_rpc_tcp(f"127.0.0.1:{tcp.getsockname()[1]}", "", store).sock is tcp

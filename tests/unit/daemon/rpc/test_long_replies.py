@@ -42,6 +42,22 @@ def test_a_long_list_is_encoded_one_slice_at_a_time_and_then_cached(monkeypatch)
     assert client.ask(ALL) == expected
 
 
+def test_a_list_that_was_encoded_for_one_client_serves_another_that_has_waited():
+    backend, bodies = FakeBackend(MEMBERS), records.BodyCache()
+    first, second = Client(backend, bodies=bodies), Client(backend, bodies=bodies)
+    first.send(ALL)
+    second.send(FILTERED, {})
+    reply = finish(first)
+    second.session.continue_long_reply()
+    assert second.read() == reply
+
+
+@pytest.mark.parametrize("request_", [[ALL], [FILTERED, {"Status": "alive"}]], ids=["all", "filtered"])
+def test_a_list_of_one_slice_is_sent_at_once(request_):
+    _, body = Client(FakeBackend(MEMBERS[:MEMBERS_PER_SLICE])).ask(*request_)
+    assert len(body["Members"]) == MEMBERS_PER_SLICE
+
+
 def test_a_list_that_changes_during_its_encoding_is_encoded_again_for_the_next_request():
     client = Client(FakeBackend(list(MEMBERS)))
     client.send(ALL)

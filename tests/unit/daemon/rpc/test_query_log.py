@@ -23,6 +23,7 @@ def at_info_level(caplog):
         ([], "no_ack", "WARNING"),
         ([ACK], "unknown", "INFO"),
         ([ACK | {"declined": True}], "no_handler", "INFO"),
+        ([ACK | {"unsupported": True}], "unsupported", "WARNING"),
         ([ACK, PLAIN], "succeeded", "INFO"),
         ([PLAIN, ACK], "succeeded", "INFO"),
         ([RUNNING, PLAIN], "no_result", "WARNING"),
@@ -52,7 +53,9 @@ def test_the_first_line_names_the_targets_and_cuts_long_labels_and_lists_short(c
     names = [f"n{number:02}" for number in range(52)]
     QueryLog(StartQuery("q", b"secret"), "peer", "x" * 201).log_start()
     QueryLog(StartQuery("q", nodes=names[::-1], tags={"a": "1"}), "peer", "").log_start()
+    QueryLog(StartQuery("q", nodes=names[:50], resumes=(1, 2)), "peer", "").log_start()
     assert caplog.messages == [
         f"sent name='q' client='peer' label='{'x' * 200}' nodes=all",
         f"sent name='q' client='peer' label='' nodes='{','.join(names[:50])} and 2 more' tags={{'a': '1'}}",
+        f"resumed name='q' client='peer' label='' nodes='{','.join(names[:50])}'",
     ]

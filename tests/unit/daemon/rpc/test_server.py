@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import functools
+import os
 import resource
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,9 +19,10 @@ import trio
 import trio.testing
 
 from gossipd.core.effects import WARNING, Emit, Reply
-from gossipd.core.events import MEMBER_JOIN, MemberEvent
+from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
 from gossipd.daemon.access import PeerCredentials, Permission, Permissions
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.health.faults import ACCEPT_GRACE_S, QUIET_MIN_S
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.rpc import connection
 from gossipd.daemon.rpc import server as server_module
@@ -347,7 +350,7 @@ async def test_a_few_admins_are_accepted_beyond_the_limit(tmp_path, monkeypatch)
 
 
 def test_clients_leave_file_descriptors_for_others(monkeypatch):
-    for limit, room in ((4096, 3000), (1024, 624), (100, 1)):
+    for limit, room in ((resource.RLIM_INFINITY, 3000), (4096, 3000), (1024, 624), (100, 1)):
         monkeypatch.setattr(server_module.resource, "getrlimit", lambda which, limit=limit: (limit, 9999))
         assert server_module.client_limit() == room
 
@@ -447,3 +450,63 @@ async def test_each_kind_of_problem_is_logged_once_a_second_whatever_its_detail(
         "Dropping events of a slow client: a",
         "Closing client that does not read: c more=1",
     ]
+
+
+@with_unix_sockets
+async def test_only_the_problems_for_which_a_client_misses_something_are_troubles_for_a_while(tmp_path):
+    async with a_daemon(tmp_path) as daemon:
+        for kind in NoticeKind:
+            daemon.server.log_notice(WARNING, Notice(kind))
+        await trio.sleep(QUIET_MIN_S - 1)
+        assert [trouble.reason for trouble in daemon.engine.faults.troubles()] == [
+            "an RPC client reads too slowly and misses events",
+            "RPC clients are refused, as too many are connected",
+        ]
+        await trio.sleep(1)
+        assert not daemon.engine.faults.troubles()
+
+
+@with_unix_sockets
+async def test_the_node_may_respond_to_a_query_while_any_client_follows_it(tmp_path):
+    query = QueryEvent(1, "load", None, 1, "bea", 9.0)
+    async with a_daemon(tmp_path) as daemon:
+        idle, following = await daemon.caller(), await daemon.caller()
+        await idle.ask("stream", {"Type": "user"})
+        assert not daemon.engine.may_respond(query)
+        await following.ask("stream", {"Type": "query"})
+        assert daemon.engine.may_respond(query)
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        (errno.EMFILE, "gossipd has no free file descriptors"),
+        (errno.EINVAL, "cannot accept RPC clients: Invalid argument"),
+    ],
+)
+@with_unix_sockets
+async def test_a_listener_that_fails_is_a_trouble_and_serves_its_client_afterwards(tmp_path, monkeypatch, code, reason):
+    def fail(sock: socket.socket) -> None:
+        raise OSError(code, os.strerror(code))
+
+    async with a_daemon(tmp_path) as daemon:
+        with monkeypatch.context() as patch:
+            patch.setattr(socket.socket, "accept", fail)
+            caller = await daemon.connect()
+            await advance(ACCEPT_GRACE_S + 0.5)
+        assert [trouble.reason for trouble in daemon.engine.faults.troubles()] == [reason]
+        assert daemon.engine.counters["rpc accept failed"] > 1
+        await caller.hello()
+
+
+@with_unix_sockets
+async def test_a_client_that_is_gone_before_it_is_identified_does_not_stop_the_next(tmp_path, monkeypatch):
+    def fail(sock: socket.socket) -> None:
+        raise OSError(errno.ENOTCONN, os.strerror(errno.ENOTCONN))
+
+    async with a_daemon(tmp_path) as daemon:
+        with monkeypatch.context() as patch:
+            patch.setattr(server_module, "peer_credentials", fail)
+            assert await (await daemon.connect()).read() is None
+        await daemon.caller()
+        assert trio.current_time() == 0 and not daemon.engine.counters

@@ -76,6 +76,17 @@ def test_a_failed_join_has_a_body_too():
     header, body = client.ask({"Command": "join", "Seq": 1}, {"Existing": ["a"], "Replay": True})
     assert header["Error"] and body == {"Num": 0}
     assert client.backend.joins == [(["a"], True)]
+    client.backend.join_outcome = (None, "stopping")
+    assert client.ask({"Command": "join", "Seq": 2}, {"Existing": ["a"]})[1] == {"Num": 0}
+
+
+def test_a_command_that_fails_without_a_result_has_an_empty_body_of_its_usual_form():
+    client = Client()
+    _, no_changes = client.ask({"Command": "reload", "Seq": 1})
+    client.backend.reload_outcome = None, "invalid"
+    assert client.ask({"Command": "reload", "Seq": 2}) == [{"Error": "invalid", "Seq": 2}, no_changes]
+    client.backend.invitations.error = "expired"
+    assert client.ask({"Command": "accept", "Seq": 3}, {"Line": "x"}) == [{"Error": "expired", "Seq": 3}, {}]
 
 
 def test_tags_are_asked_for_as_changes():
@@ -219,6 +230,17 @@ def test_only_the_own_view_shows_why_a_member_failed_and_what_changed():
     assert received[0] == received[2] and "Reason" not in received[0] and "Previous" not in received[0]
     assert received[1]["Reason"] == "no answer"
     assert received[1]["Previous"] == {"Address": None, "Status": "alive", "Tags": None}
+
+
+def test_the_member_list_does_not_show_what_the_last_event_has_changed():
+    client = Client(FakeBackend([a_member("gamma", 13, "failed", previous={"status": "alive"})]), view="gossipd")
+    _, body = client.ask({"Command": "members-filtered", "Seq": 1}, {})
+    assert "Previous" not in body["Members"][0]
+
+
+def test_an_event_is_encoded_once_for_all_clients():
+    bodies = BodyCache()
+    assert bodies.event(FAILED, None) is bodies.event(FAILED, None)
 
 
 def test_queries_are_numbered_for_each_connection():
