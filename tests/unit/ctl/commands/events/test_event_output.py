@@ -21,9 +21,10 @@ def test_an_unknown_kind_of_event_gets_a_suggestion(ctl, given, meant):
     assert code == 2 and f"; did you mean --type {meant}?" in err
 
 
-def test_an_unknown_kind_of_event_is_a_usage_error(ctl):
-    error = "gossipctl: option --type: bogus: unknown kind of event (see: gossipctl events --help)\n"
-    assert ctl("events", "--type", "bogus") == (2, "", error)
+@pytest.mark.parametrize("kind", ["bogus", "failed:web1"])
+def test_an_unknown_kind_of_event_is_a_usage_error(ctl, kind):
+    error = f"gossipctl: option --type: {kind}: unknown kind of event (see: gossipctl events --help)\n"
+    assert ctl("events", "--type", kind) == (2, "", error)
 
 
 HAPPENED = [

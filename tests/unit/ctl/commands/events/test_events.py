@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
-from itertools import count
+from contextlib import redirect_stdout
+from itertools import count, islice
+from queue import Queue
 from time import mktime
 from types import SimpleNamespace
 
 import pytest
 
+from gossipd.client.blocking import Client, ClientError
 from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.events import command as events
 from gossipd.ctl.commands.events import lines as event_lines
+from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
 from gossipd.model.incidents import GAP_MAX_S
+from tests.support.processes import WAIT_S
 from tests.support.screens import assert_screen
 from tests.unit.ctl.fleet import DOMAIN, SILENT
 from tests.unit.daemon.rpc.fakes import a_member
@@ -272,6 +278,157 @@ def test_on_a_terminal_the_changes_of_one_member_stay_in_order(ctl, daemon, monk
     assert changes == ["v=2 (was 1)", "v=1 (was 2)", "v=2 (was 1)"]
 
 
+class Reader(io.BytesIO):
+    """The other end of a pipe or terminal, at which text arrives only when it is flushed."""
+
+    def __init__(self, is_terminal):
+        self.arrivals = Queue()
+        self.isatty = lambda: is_terminal
+
+    def write(self, data):
+        if data:
+            self.arrivals.put(bytes(data).decode())
+        return len(data)
+
+
+@pytest.mark.parametrize(
+    ("columns", "quiet_s", "delay_max_s"),
+    [(None, 60, 60), (300, 60, 60), (80, 0.001, 60), (80, 60, 0.001), (80, 60, -1)],
+    ids=["pipe", "fits", "quiet", "longest delay", "overdue"],
+)
+def test_an_event_is_shown_although_no_other_follows(ctl, daemon, monkeypatch, columns, quiet_s, delay_max_s):
+    daemon.events = [MemberEvent("member-failed", [a_member(name, 1, "failed", reason=SILENT)]) for name in "ab"]
+    reader = Reader(is_terminal=bool(columns))
+    shown = []
+
+    def follow_one_by_one(arguments, follow=events._follow_events):
+        for event in islice(follow(arguments), len(daemon.events)):
+            yield event
+            shown.append(reader.arrivals.get(timeout=WAIT_S))
+
+    monkeypatch.setattr(events, "_follow_events", follow_one_by_one)
+    monkeypatch.setattr(events, "QUIET_S", quiet_s)
+    monkeypatch.setattr(events, "DELAY_MAX_S", delay_max_s)
+    monkeypatch.setenv("COLUMNS", str(columns))
+    with redirect_stdout(io.TextIOWrapper(reader)):
+        code = ctl("events")[0]
+    assert (code, [text.split()[2] for text in shown]) == (0, ["a", "b"])
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "gist"),
+    [
+        ("member-join", {"reason": "joined", "previous": {"status": "failed"}}, "was failed"),
+        ("member-leave", {"status": "left", "reason": "", "previous": {"status": "alive"}}, "was alive"),
+        ("member-leave", {"status": "left", "reason": "stopped", "previous": {"status": "alive"}}, "stopped"),
+        (
+            "member-update",
+            {"previous": {"address": ("192.0.2.1", 7946)}},
+            "moved from 192.0.2.1:7946 to 192.0.2.9:7946",
+        ),
+        (
+            "member-update",
+            {"tags": {"b": "2", "c": "3"}, "previous": {"tags": {"a": "1", "c": "3"}}},
+            "a=1 removed, b=2 added",
+        ),
+    ],
+)
+def test_a_line_that_is_too_long_keeps_the_gist_of_the_change(ctl, daemon, terminal, kind, fields, gist):
+    daemon.events = [MemberEvent(kind, [a_member("n" * 33, 9, **fields)])]
+    terminal(58, 24)
+    assert ctl("events", "--count=1")[1].splitlines()[1] == f"    {gist}"
+
+
+def test_json_is_the_same_on_a_terminal(ctl, daemon, terminal):
+    daemon.events = [UserEvent("deploy", None, 1, True)]
+    terminal(40, 24)
+    assert json.loads(ctl("events", "--json", "--count=1")[1])["name"] == "deploy"
+
+
+def test_past_events_that_fit_a_terminal_look_as_in_a_pipe(ctl, machine, terminal):
+    machine.journal(an_entry(LOCAL_MORNING, "member-failed", "ann", GOSSIPD_REASON=SILENT))
+    piped = ctl("events", "--since=2h")
+    terminal(len(piped[1]) - 1, 24)
+    assert ctl("events", "--since=2h") == piped
+
+
+def failure(names, details="", gist=""):
+    return event_lines.Change(LOCAL_MORNING, "member-failed", list(names), details, gist)
+
+
+HEAD = "09:08  member-failed  "
+LONG = "a reason that does not fit on the line"
+
+
+@pytest.mark.parametrize(
+    ("changes", "width", "lines", "has_cut"),
+    [
+        ([failure("a", "late", "x")], 29, [f"{HEAD}a  late"], False),
+        ([failure("a", "late", "lost")], 28, [f"{HEAD}a", "    lost"], True),
+        ([failure("a", "late", "gap")], 28, [f"{HEAD}a  gap"], True),
+        ([failure("a", "late", "late")], 28, [f"{HEAD}a", "    late"], False),
+        ([failure("a", "late")], 22, [HEAD.rstrip(), "    a"], True),
+        ([failure("a", "late")], 23, [f"{HEAD}a"], True),
+        ([failure("a", "late", "late")], 23, [f"{HEAD}a", "    late"], False),
+        ([failure("a", LONG, "x"), failure("b", "late", "y")], 40, [f"{HEAD}a  x", f"{HEAD}b  late"], True),
+        (
+            [failure("a", LONG, "x"), failure("b", LONG, LONG)],
+            50,
+            [f"{HEAD}a  x", f"{HEAD}b", f"    {LONG}"],
+            True,
+        ),
+        ([failure("a", LONG, "x"), failure("b", "x", "x")], 40, [f"{HEAD}2 members: x", "    a,b"], True),
+    ],
+)
+def test_a_line_loses_its_details_before_it_is_broken(changes, width, lines, has_cut):
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    text = "".join(formatter.add(change, width) for change in changes) + formatter.flush(width)
+    assert (text.splitlines(), formatter.has_cut) == (lines, has_cut)
+
+
+def test_members_of_an_earlier_incident_can_be_part_of_the_next():
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    text = "".join(formatter.add(failure(name), 80) for name in "abcdef" * 2) + formatter.flush(80)
+    assert text == f"{HEAD}6 members\n    a,b,c,d,e,f\n" * 2
+
+
+def test_one_full_entry_makes_the_count_of_an_incident_a_lower_bound():
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    formatter.add(failure(f"n{number}" for number in range(SUMMARY_FIELDS_MAX)), 80)
+    formatter.add(failure("a"), 80)
+    assert formatter.flush(80).splitlines()[0] == f"{HEAD}at least 201 members"
+
+
+@pytest.mark.parametrize(("kind", "shown"), [("member-failed", colored("member-failed", RED)), ("trouble", "trouble")])
+def test_only_some_kinds_of_event_have_a_color(monkeypatch, kind, shown):
+    monkeypatch.setattr(event_lines, "colors_wanted", lambda: True)
+    line = event_lines.history_lines(event_lines.Change(LOCAL_MORNING, kind, ["a"], "", ""), 80)
+    assert line.split()[3:] == [shown, "a"]
+
+
+def test_the_history_of_a_member_mentions_no_others_if_it_was_alone():
+    text = event_lines.history_lines(failure(["n" * 40], "late", "late"), 60)
+    assert text == "Nov 14 09:08:07  member-failed  late\n"
+
+
+@pytest.mark.parametrize(
+    ("options", "only_watches"),
+    [
+        ("--json --type=user --type=query:load", False),
+        ("--json --type=query", False),
+        ("--json --type=user", True),
+        ("--json", True),
+        ("--type=query", True),
+    ],
+)
+def test_queries_wait_only_for_a_client_that_selects_them_and_can_respond(ctl, monkeypatch, options, only_watches):
+    def refuse(client, *kinds, watch):
+        raise ClientError(f"watch={watch}")
+
+    monkeypatch.setattr(Client, "events", refuse)
+    assert f"watch={only_watches}" in ctl("events", *options.split())[2]
+
+
 def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, terminal):
     monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
     payload = "release 2.14.1 of the checkout service, built from main; run: deploy; then  wait"
@@ -290,6 +447,7 @@ def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, t
         ("Nov 14 08:08:07", "2023-11-14 08:08:07"),
         ("Nov 14 23:30", "2023-11-14 23:30"),
         ("nov  3", "2023-11-03"),
+        ("9:05:07", "2023-11-14 09:05:07"),
         ("Dec 26 23:30", "2022-12-26 23:30"),
         ("Feb 29 00:00", "2020-02-29 00:00"),
         ("Feb 30 00:00", "Feb 30 00:00"),
