@@ -22,6 +22,10 @@ KNOWN = [*(f"ip-10-0-12-{number}{DOMAIN}" for number in (7, 14, 140, 142, 143)),
         (["ip-10-0-12-7", "ip-10-0-12-14"], f"ip-10-0-12-[7,14]{DOMAIN}"),
         (["…12-142…"], f"'ip-10-0-12-142{DOMAIN}'"),
         (["ip-10-0-12-7..."], f"'ip-10-0-12-7{DOMAIN}'"),
+        (["ip-…-143.eu…"], f"'ip-10-0-12-143{DOMAIN}'"),
+        (["a…st"], "api.east,api.west"),
+        (["d…1…"], "'db1'"),
+        (["…e"], "'Cache'"),
         (["db1.example.org."], "'db1'"),
         (["cache"], "'Cache'"),
         (["api"], "api.east,api.west"),
@@ -44,12 +48,32 @@ def test_a_name_that_resembles_none_suggests_nothing(name):
         ("db1.lon.corp", "app21.lon.corp", False),
         ("db1.lon.corp", "web1.lon.corp", False),
         ("shop-production-cache", "shop-production-worker", False),
+        ("frankfurt-abc", "frankfurt-xyz", True),
+        ("frankfurt-abcd", "frankfurt-wxyz", False),
+        ("frankfurt-a", "frankfurt-wxyz", False),
+        ("frankfurt-abcd", "frankfurt-w", False),
+        ("webab", "webyz", True),
+        ("webab.lon.corp", "webxyz.lon.corp", False),
+        ("web1.lon.corp", "web2.frankfurt", False),
+        ("web1.lon.corp", "web2.lon.example", False),
         ("apq21.lon.corp", "app21.lon.corp", True),
         ("app21-lon.corp", "app21.lon.corp", True),
     ],
 )
 def test_what_all_names_share_does_not_make_two_similar(name, member, is_suggested):
     assert suggest_members([name], [member]) == (f"; did you mean {member!r}?" if is_suggested else "")
+
+
+@pytest.mark.parametrize(
+    ("unknown", "known", "suggested"),
+    [
+        (["WEB1", "web2"], ["web1", "web1.lon", "web2.lon", "web2.fra"], "web1,web2.fra,web2.lon"),
+        (["web1.lon"], ["web1", "web2.lon"], "'web1'"),
+        (["web-1"], ["web-1-backup", "web-2"], "'web-1-backup'"),
+    ],
+)
+def test_a_typo_is_assumed_only_if_no_member_has_the_host_name_or_begins_with_it(unknown, known, suggested):
+    assert suggest_members(unknown, known) == f"; did you mean {suggested}?"
 
 
 def test_suggestions_are_printable_and_bounded():

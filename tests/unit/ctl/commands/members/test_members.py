@@ -8,6 +8,9 @@ import sys
 
 import pytest
 
+from gossipd.client.blocking import Member
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.commands.members.details import format_details
 from tests.unit.daemon.rpc.fakes import a_member, three_members
 
 SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0, reason="beta: no ack", rtt_s=0.00042)
@@ -155,3 +158,17 @@ def test_the_last_ten_events_of_one_member_are_read_with_a_match_for_its_name(ct
     code, out, _ = ctl("members", "beta")
     assert (code, out.split()[-2:]) == (0, ["member-join", "beta"])
     assert {"GOSSIPD_MEMBER=beta", "--lines=10"} <= set(machine.calls("journalctl")[0])
+
+
+def test_a_member_without_a_reason_or_a_history_ends_with_its_state(ctl, daemon, machine):
+    machine.journal()
+    daemon.backend.member_list[:] = [a_member("beta", 12, reason="")]
+    assert ctl("members", "beta")[1].endswith(": no reason known\n")
+    assert ctl("members", "beta", "-o", "wide")[1].split()[-2:] == ["-", "-"]
+
+
+def test_the_local_journal_is_not_read_for_a_member_of_a_remote_daemon(machine):
+    machine.journal()
+    member = Member({"Name": "beta", "Status": "alive"})
+    text = format_details(member, parse(["members", "--rpc-addr=127.0.0.1:7373"]))
+    assert (text, machine.calls("journalctl")) == ("\nalive: no reason known\n", [])

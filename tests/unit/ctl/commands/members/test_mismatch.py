@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.client.blocking import Client, Member
 from tests.unit.daemon.rpc.fakes import a_member
 
 WEBS = [f"web-0{number}.example.com" for number in (1, 2, 3)]
@@ -25,8 +26,10 @@ def members(daemon):
         ([RANGE], 0, WEBS[::2], ""),
         ([f"odd1,{RANGE}"], 0, ["odd1", *WEBS[::2]], ""),
         (["odd[1,2]"], 0, ["odd[1,2]"], ""),
+        (["odd1", "odd[1,2]"], 0, ["odd1", "odd[1,2]"], ""),
+        (["odd1", "dead"], 4, ["odd1"], "no member is named dead\n"),
         (["odd[1,2]", "--failed"], 3, [], "no member matches"),
-        (["odd[1-9999]"], 4, ["odd1"], "no member is named odd[2-9999]"),
+        (["odd[1-999]"], 4, ["odd1"], "no member is named odd[2-999]"),
         ([RANGE, "rack=b1"], 4, WEBS[:1], f"the filters exclude {WEBS[2]}"),
         (["web-[01,03"], 3, [], "a [ is not closed"),
         (["web-[01,03]"], 3, [], f"did you mean {RANGE}?"),
@@ -43,6 +46,11 @@ def test_members_accepts_ranges_and_lists(ctl, words, code, names, message):
 def test_a_command_for_one_member_refuses_a_range(ctl, command, word):
     code, _, err = ctl(command, word)
     assert code == 3 and err.count("\n") == 1 and "needs one name" in err and f"such as {WEBS[0]!r}" in err
+
+
+@pytest.mark.parametrize(("word", "end"), [("odd[0-1]", "such as 'odd1'\n"), ("db[0-1]", "it matches no member\n")])
+def test_the_example_for_a_refused_range_is_a_member(ctl, word, end):
+    assert ctl("rtt", word)[2].endswith(end)
 
 
 @pytest.mark.parametrize(
@@ -77,3 +85,14 @@ def test_a_member_that_status_reports_as_missing_is_not_taken_for_a_typo(ctl, da
         {"Cause": "missing", "Members": missing, "Since": 0.0, "Reason": "failed long ago", "Advice": ""}
     ]
     assert ctl("members", word) == (3, "", f"gossipctl: no member matches; {hint}; for advice, run: gossipctl status\n")
+
+
+def test_a_name_in_another_kind_of_trouble_is_not_called_missing(ctl, daemon):
+    daemon.backend.troubles = [{"Cause": "key", "Members": ["stranger"], "Since": 0.0, "Reason": "", "Advice": ""}]
+    assert ctl("members", "stranger") == (3, "", "gossipctl: no member matches\n")
+
+
+def test_a_serf_agent_is_not_asked_for_missing_members(ctl, monkeypatch):
+    monkeypatch.setattr(Client, "members", lambda client, **filters: [Member({"Name": "alpha", "Status": "alive"})])
+    monkeypatch.setattr(Client, "health", lambda client: pytest.fail("the agent would log an error"))
+    assert ctl("members", "stranger") == (3, "", "gossipctl: no member matches\n")

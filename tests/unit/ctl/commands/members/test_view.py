@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from gossipd.client.blocking import Client, Member
+from gossipd.ctl.text.output import GREEN, colored
 from gossipd.model.incidents import GAP_MAX_S, NOTABLE_MEMBERS_MIN
 from tests.support.screens import assert_screen
 from tests.unit.ctl.fleet import DOMAIN, a_fleet
@@ -162,3 +163,52 @@ def test_a_terminal_without_the_ellipsis_gets_dots(ctl, daemon, terminal):
     sys.stdout.reconfigure(encoding="ascii")
     out = ctl("members")[1]
     assert first_words(out)[1] == "ip-10-0-0-8..." and "\\" not in out and max(map(len, out.splitlines())) <= 80
+
+
+@pytest.mark.parametrize("option", ["--tag=role=web", "--name=.*central.*", "--status=alive"])
+def test_a_filter_in_an_option_changes_no_short_name_either(ctl, daemon, terminal, option):
+    daemon.backend.member_list = [*a_fleet(1), a_member("ip-10-0-0-8.eu-west-1.compute.internal", 99, "left")]
+    terminal(80, 24)
+    assert first_words(ctl("members", option)[1])[1] == "ip-10-0-0-8.eu-central-1…"
+
+
+@pytest.mark.parametrize("words", [["alpha"], ["-o", "name"], ["-o", "jsonl"], ["nobody"]])
+def test_one_member_that_just_fits_and_the_other_formats_are_the_same_as_in_a_pipe(ctl, machine, terminal, words):
+    piped = ctl("members", *words)[1]
+    terminal(len("alpha  192.0.2.11:7946  alive   dc=east,role=web"), 2)
+    assert ctl("members", *words)[1] == piped
+
+
+@pytest.mark.parametrize(
+    ("columns", "address"), [(23, ["ADDRESS", "192.0.2.13:7946"]), (24, ["ADDRESS  192.0.2.13:7946"])]
+)
+def test_a_field_that_does_not_fit_moves_below_its_title_and_only_the_status_has_a_color(
+    ctl, daemon, machine, terminal, monkeypatch, columns, address
+):
+    daemon.backend.member_list = [a_member("up", 13)]
+    terminal(columns, 24)
+    monkeypatch.setattr("gossipd.ctl.commands.members.details.colors_wanted", lambda: True)
+    fields = ctl("members", "up")[1].partition("\n\n")[0]
+    assert fields.splitlines() == ["NAME     up", *address, f"STATUS   {colored('alive', GREEN)}", "TAGS"]
+
+
+def test_a_list_that_is_only_too_tall_keeps_its_cells_and_counts_the_members(ctl, daemon, terminal, watch):
+    piped = ctl("members")[1]
+    terminal(max(map(len, piped.splitlines())), 4)
+    assert ctl("members")[1] == piped + "3 members: 3 alive\n"
+    assert watch((80, 4))[0].splitlines()[2] == "3 members: 3 alive"
+
+
+def test_a_watched_list_that_is_only_too_wide_keeps_its_order_and_may_fill_the_screen(ctl, daemon, terminal, watch):
+    daemon.backend.member_list = [a_member("a", 1), failed(2)]
+    terminal(80, 24)
+    whole = ctl("members")[1]
+    rows = whole.count("\n")
+    assert watch((80, rows + 1)) == [whole]
+    assert first_words(watch((80, rows))[0])[1] == "n2…"
+
+
+def test_a_watched_list_leaves_room_for_its_warning(daemon, watch):
+    daemon.backend.member_list = a_fleet(10)
+    daemon.backend.numbers = {"isolated_s": "5"}
+    assert watch((120, 8))[0].count("\n") == 8 - 2
