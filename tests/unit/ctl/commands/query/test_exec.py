@@ -357,3 +357,14 @@ def test_the_command_that_resumes_asks_for_a_payload_that_cannot_be_an_argument(
     give_stdin(monkeypatch, payload)
     err = ctl("query", "--batch=1", "x", "-")[2]
     assert err.endswith(" -- x -\n") and "the same payload on its standard input" in err
+
+
+@pytest.mark.parametrize(
+    ("words", "is_terminal", "is_prompted"), [(["-"], True, True), (["-"], False, False), (["--", "true"], True, False)]
+)
+def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch, words, is_terminal, is_prompted):
+    give_stdin(monkeypatch, b"true")
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: is_terminal)
+    monkeypatch.setattr(command, "run_query", lambda *query: 0)
+    code, _, err = ctl("exec", *words)
+    assert (code, "Ctrl-D" in err) == (0, is_prompted)

@@ -12,6 +12,7 @@ from gossipd.ctl.commands.query.summary_text import format_briefly, format_with_
 from gossipd.ctl.text.output import BOLD, RED, colored
 from gossipd.model.ranges import expand
 from tests.support.screens import assert_screen
+from tests.unit.ctl.cluster import long_text
 
 DOMAIN = ".eu-central-1.compute.internal"
 UPTIME = " 04:12:40 up 12 min,  0 users,  load average: 0.21, 0.33, 0."
@@ -153,6 +154,65 @@ def test_a_result_without_news_after_a_response_gets_no_line(terminal, ctl, clus
     assert ctl("query", "x")[1].startswith("a  early\nb  [no output]\n")
 
 
+def test_a_result_after_a_response_gets_a_line_for_its_output_or_its_failure(terminal, ctl, cluster):
+    cluster.steps += [{"Type": "response", "From": name, "Payload": b"early"} for name in "ab"]
+    cluster.add("a", long_text("late"))
+    cluster.add("b", b"", Status=1, ScriptS=None)
+    for name in "cdef":
+        cluster.add(name, b"")
+    terminal()
+    out = ctl("query", "x")[1]
+    assert "\na\n  late\n" in out and "\nb  [failed, status 1 after 0.0 s]\n" in out
+
+
+@pytest.mark.parametrize(
+    ("output_format", "start", "counts"),
+    [
+        ("text", "a  [4201 bytes left out]\n", "answered  5\ndone      1\nno ack    0\n"),
+        ("fold", "a (1)\n  [4201 bytes left out]\n", "ok  6\n"),
+    ],
+)
+def test_an_output_that_stays_cut_is_marked_and_does_not_count_as_an_answer(
+    terminal, ctl, cluster, output_format, start, counts
+):
+    cluster.add("a", long_text("a"), kept_max=0)
+    cluster.add("b", long_text("b"))
+    for name in "cdef":
+        cluster.add(name, name.encode())
+    terminal()
+    out = ctl("query", "x", "-o", output_format)[1]
+    assert out.startswith(start) and out.endswith(f"\n\n{counts}")
+
+
+def test_lines_that_differ_only_in_the_final_newline_can_be_told_apart(terminal, ctl, cluster):
+    for name, output in zip("abcdef", [b"ok", b"ok\n", b"ok\n\n", b"d", b"e", b"f"], strict=True):
+        cluster.add(name, output)
+    terminal()
+    assert ctl("query", "x", "-o", "fold")[1].startswith(
+        "a (1)\n  ok\n  [no final newline]\nb  ok\nc\n  ok\n  \nd  d\n"
+    )
+
+
+def test_members_that_only_acknowledge_get_a_summary_and_an_explanation(terminal, ctl, cluster):
+    cluster.steps += [{"Type": "ack", "From": name} for name in "abcdef"]
+    terminal()
+    _, out, err = ctl("query", "x")
+    assert out == "answered  0\nunknown   6  a,b,c,d,e,f\nno ack    0\n" and err.startswith("gossipctl: no answer: ")
+
+
+def test_only_the_selected_members_decide_the_layout(terminal, ctl, cluster):
+    for name in "abcdef":
+        cluster.add(name, b"ok")
+    piped = ctl("query", "x", "--node=a")
+    terminal()
+    assert ctl("query", "x", "--node=a") == piped
+
+
+def test_a_name_of_a_third_of_the_line_does_not_stick_out():
+    names = ["a", "sixsix"]
+    assert "".join(MemberLines(names, names, 18).format("a", ["note"], "", has_failed=False)) == "a       [note]\n"
+
+
 def test_a_failed_name_is_red_and_a_name_above_its_output_is_bold(monkeypatch):
     monkeypatch.setattr("gossipd.ctl.commands.query.member_lines.colors_wanted", lambda: True)
     lines = MemberLines(["a"], ["a"], 20)
@@ -181,3 +241,46 @@ def test_the_reason_for_a_stop_names_members_that_fit_a_line(terminal, ctl, clus
         cluster.add(name, b"", Status=1)
     terminal()
     assert ctl("query", "x", "--batch=2")[2].startswith("gossipctl: stopped: a, b failed. To resume:")
+
+
+@pytest.mark.parametrize(
+    ("names", "streams", "reason"),
+    [
+        (["a" * 19, "b" * 19], ("stdout", "stderr"), f"{'a' * 19}, {'b' * 19}"),
+        (["a" * 19, "b" * 20], ("stdout", "stderr"), "2 members"),
+        (["a" * 19, "b" * 20], ("stderr",), f"{'a' * 19}, {'b' * 20}"),
+        (["a" * 41], ("stdout", "stderr"), "a" * 41),
+    ],
+    ids=["just fit", "too wide", "summary in a pipe", "one member"],
+)
+def test_the_reason_for_a_stop_counts_only_several_members_that_the_screen_names(
+    terminal, ctl, cluster, names, streams, reason
+):
+    for name in names:
+        cluster.add(name, b"", Status=1)
+    terminal(40, streams)
+    err = " ".join(ctl("query", "x", "--batch=2")[2].split())
+    assert err.startswith(f"gossipctl: stopped: {reason} failed. To resume:") and "The command above" not in err
+
+
+@pytest.mark.parametrize(("length", "nodes"), [(18, "--node={0}1 --node={0}2"), (19, "'--node={0}[1-2]'")])
+def test_on_a_terminal_the_command_that_resumes_has_ranges_for_a_wide_list(terminal, ctl, cluster, length, nodes):
+    stem = "n" * length
+    for number in (1, 2):
+        cluster.add(f"{stem}{number}", b"", Status=1)
+    terminal()
+    assert f"gossipctl query --batch 2 {nodes.format(stem)} -- x\n" in ctl("query", "x", "--batch=2")[2]
+
+
+def test_the_heading_of_a_failure_is_red_and_any_other_is_bold(ctl, cluster, monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.commands.query.fold_view.colors_wanted", lambda: True)
+    cluster.add("a", b"")
+    cluster.add("b", b"", Status=1)
+    headings = ctl("query", "x", "-o", "fold")[1].splitlines()[:2]
+    assert headings == [colored("a (1)", BOLD), colored("b (1) failed, status 1", RED)]
+
+
+def test_the_command_that_resumes_repeats_the_flags_and_escapes_only_what_is_not_printable(ctl, cluster):
+    cluster.add("a", b"", Status=1)
+    err = ctl("query", "x", "--batch=1", "--require-handler", "\x1f ~\x7f")[2]
+    assert err.endswith(" gossipctl query --batch 1 --require-handler --node=a -- x $'\\x1f ~\\x7f'\n")

@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 from functools import partial
+from hashlib import sha256
 
 import pytest
 
@@ -51,6 +52,20 @@ def test_groups_span_batches_and_are_ordered_by_success_size_and_name(ctl, clust
         *("b1,x1 (2)", "  two", "a (1)", "n9 (1)", "  nine", "n10 (1)", "  ten"),
         *("y[2-3] (2) failed, timed out", "y1 (1) failed, signal 9", "  two"),
     ]
+
+
+def test_groups_of_one_size_are_ordered_by_their_first_names(ctl, cluster):
+    for name, output in zip("abcd", [b"outer", b"inner", b"inner", b"outer"], strict=True):
+        cluster.add(name, output)
+    assert ctl("query", "x", "-o", "fold")[1].startswith("a,d (2)\n  outer\nb,c (2)\n  inner\n")
+
+
+@pytest.mark.parametrize(("names", "kept_max", "may_differ"), [("a", 0, False), ("ab", 0, True), ("ab", 4999, True)])
+def test_only_several_members_may_differ_in_what_they_have_not_kept(ctl, cluster, names, kept_max, may_differ):
+    cluster.on_fetch = lambda name: "refused"
+    for name in names:
+        cluster.add(name, long_text(""), kept_max=kept_max)
+    assert ("may differ" in ctl("query", "x", "-o", "fold")[1]) == may_differ
 
 
 def test_folded_names_and_outputs_are_escaped(ctl, cluster):
@@ -98,6 +113,26 @@ def test_an_unsupported_member_is_listed_in_every_format(ctl, cluster):
     assert "\nunsupported    1  serf\n" in ctl("query", "x")[1]
     document = json.loads(ctl("query", "x", "-o", "json")[1])
     assert (document["acked"], document["unsupported"], document["unknown"]) == (["serf"], ["serf"], [])
+
+
+NO_HANDLER = {"Type": "ack", "From": "web1", "Declined": True}
+
+
+@pytest.mark.parametrize(
+    ("steps", "warning"),
+    [
+        ([], "no answer:"),
+        ([NO_HANDLER], "no gossipd member has a handler"),
+        ([NO_HANDLER, {"Type": "ack", "From": "old", "Unsupported": True}], "no gossipd member that replied has"),
+        ([NO_HANDLER, {"Type": "result", "From": "web2", "Status": 1}], "no answer:"),
+        ([NO_HANDLER, {"Type": "result", "From": "web2", "Status": 0, "LeftOut": 1}], None),
+    ],
+    ids=["only Serf", "no handler", "unsupported", "failed", "done"],
+)
+def test_members_without_results_are_explained_unless_one_has_succeeded(ctl, cluster, steps, warning):
+    cluster.steps += [{"Type": "ack", "From": "serf"}, *steps]
+    err = ctl("query", "x")[2]
+    assert err.startswith(f"gossipctl: {warning}") if warning else "unknown" not in err
 
 
 # --- text and JSON, which are written in pieces ---
@@ -241,6 +276,11 @@ def test_a_file_name_is_neither_a_path_nor_an_option(member, name):
     assert file_name(member) == name + ".out"
 
 
+@pytest.mark.parametrize(("member", "start"), [("a" * 252, "a" * 218), ("/" + "a" * 249, "%2F" + "a" * 215)], ids=len)
+def test_a_long_file_name_ends_with_the_hash_of_the_member(member, start):
+    assert file_name(member) == f"{start}~{sha256(member.encode()).hexdigest()[:32]}.out"
+
+
 def test_names_that_are_too_long_for_a_file_stay_distinct(ctl, cluster, tmp_path):
     names = [start + "ä" * 62 + end for start in ("", "a", "ab") for end in "12"]
     for name in names:
@@ -307,3 +347,27 @@ def test_nothing_is_sent_if_the_directory_cannot_be_used(ctl, cluster, tmp_path,
     error = f"gossipctl: --output-dir: cannot write to {tmp_path / path}: Not a directory\n"
     assert ctl("query", "x", "--output-dir", str(tmp_path / path)) == (1, "", error)
     assert cluster.queries == 0
+
+
+def test_an_acknowledgement_gets_no_file_and_the_last_output_of_a_member_is_kept(ctl, cluster, tmp_path):
+    cluster.steps.append({"Type": "ack", "From": "serf"})
+    for name, output in {"a": b"", "b": b"result"}.items():
+        cluster.steps.append({"Type": "response", "From": name, "Payload": b"response"})
+        cluster.add(name, output, Status=1)
+    assert ctl("query", "x", "--output-dir", str(tmp_path / "out"))[0] == 4
+    assert files(tmp_path / "out") == {"a.out": b"response", "b.out": b"result"}
+
+
+def test_an_empty_directory_is_explained(ctl, cluster, tmp_path):
+    cluster.steps.append({"Type": "ack", "From": "serf"})
+    assert ctl("query", "x", "--output-dir", str(tmp_path / "out"))[2].startswith("gossipctl: no answer: ")
+
+
+def test_a_disk_that_is_full_from_the_start_keeps_no_file_and_nothing_is_sent(ctl, cluster, tmp_path, monkeypatch):
+    def write_and_fail(self, data, write=directory_view.DirectoryView._write_temporary):
+        write(self, b"")
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(directory_view.DirectoryView, "_write_temporary", write_and_fail)
+    code = ctl("query", "x", "--output-dir", str(tmp_path / "out"))[0]
+    assert (code, files(tmp_path / "out"), cluster.queries) == (1, {}, 0)

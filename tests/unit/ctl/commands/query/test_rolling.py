@@ -14,6 +14,7 @@ from gossipd.client.operations.readiness import SETTLE_S
 from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
 from gossipd.ctl.commands.query.resume import CLAUSES_MAX
 from gossipd.ctl.commands.query.step_messages import StepMessages, describe_notice, describe_unready
+from gossipd.ctl.text.names import PLAIN_NAMES_MAX
 from gossipd.model.services.tags import Announcement, ServiceState
 from tests.support.jsondocs import schema_problems
 from tests.support.screens import assert_screen
@@ -212,3 +213,14 @@ def test_the_cost_of_a_range_grows_with_its_size_only(ctl, cluster):
     started = time.process_time()
     err = ctl("query", "--node=n[0-19999]", "--batch=1", "x")[2]
     assert err.endswith(" '--node=n[0-19999]' -- x\n") and time.process_time() - started < 3
+
+
+@pytest.mark.parametrize("count", [PLAIN_NAMES_MAX, PLAIN_NAMES_MAX + 1])
+def test_many_names_become_a_range(count):
+    names = [f"web{number}" for number in range(1, count + 1)]
+    expected = names if count == PLAIN_NAMES_MAX else [f"web[1-{count}]"]
+    assert node_values(names, set(names), prefer_ranges=False) == expected
+
+
+def test_a_name_that_looks_like_a_range_is_escaped_unless_it_is_a_member():
+    assert node_values(["a[1]", "b[1]"], {"a[1]"}, prefer_ranges=False) == ["a[1]", r"b\[1\]"]
