@@ -125,3 +125,8 @@ def test_troubles_of_this_machine_are_told_apart_by_their_reasons():
 def test_a_new_group_gets_neither_the_id_of_another_nor_that_of_one_that_has_just_ended():
     after = [trouble("disk", name, since=1, reason=name) for name in "bc"]
     assert sorted(ids_after([trouble("disk", "a", since=1)], after).values()) == ["disk-01-2", "disk-01-3"]
+
+
+def test_groups_of_one_kind_that_begin_together_get_different_ids():
+    cluster = cluster_of(*(trouble("disk", reason=reason) for reason in "xyz"))
+    assert sorted(group.reason for group in cluster.groups.values()) == ["x", "y", "z"]

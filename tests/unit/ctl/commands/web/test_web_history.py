@@ -108,6 +108,21 @@ def test_an_event_about_several_members_is_an_episode_of_each():
     ]
 
 
+def test_a_member_that_is_reaped_without_a_failure_in_the_journal_has_not_joined():
+    assert episodes(reading(), changes=[change(-9, "member-reap", "v")]) == []
+
+
+def test_another_kind_of_event_does_not_end_a_trouble():
+    changes = [change(-90, "trouble", "v"), change(-80, "member-update", "v"), change(-70, "trouble-over", "v")]
+    assert episodes(reading(), changes=changes) == [("trouble", -90, -70, "over")]
+
+
+def test_a_trouble_that_lasts_has_no_ending_and_does_not_count_as_a_failure():
+    troubles = [trouble("loss", "v", since=-50)]
+    found = episodes(reading([member("v", "suspect", -5)], troubles), reading([member("v", since=1)], troubles, at=2))
+    assert found == [("trouble", -50, inf, "unknown"), ("suspect", -5, 1, "over")]
+
+
 @pytest.mark.parametrize(("start", "end"), [("trouble", "trouble-over"), ("isolated", "reconnected")])
 def test_the_end_of_a_trouble_belongs_to_the_latest_start_with_the_same_members(start, end):
     changes = [
@@ -202,6 +217,24 @@ def test_a_trouble_ends_when_it_was_last_seen_or_when_its_member_failed(status, 
     before = reading([member("v")], [trouble("loss", "v", reason="lossy")])
     found = episodes(before, victim(status, since, at=2), fields=("start", "end", "ending", "reason", "group_id"))
     assert found[0] == (-60, end, ending, "lossy", None)
+
+
+def test_an_episode_ends_whatever_becomes_of_those_before_it():
+    before = reading([member("a", "failed", -30), member("b", "suspect", -20), member("c", "failed", -10)])
+    after = reading([member("a", "failed", -30), member("b", "failed", 1), member("c", "alive", 1)], at=2)
+    assert episodes(before, after, fields=("name", "start", "end")) == [("a", -30, inf), ("c", -10, 1), ("b", 1, inf)]
+
+
+@pytest.mark.parametrize(("returned", "ending"), [(-299, "removed"), (-298.5, "over")])
+def test_the_end_of_a_failure_in_the_journal_counts_unless_the_server_has_seen_it_last_longer(returned, ending):
+    changes = [change(-600, "member-failed", "v"), change(-300, "member-reap", "v")]
+    found = episodes(victim("failed", -599, at=-400), victim("alive", returned), changes=changes)
+    assert found == [failed(-600, returned, ending)]
+
+
+def test_the_server_supplies_the_ending_that_the_journal_lacks():
+    readings = victim("failed", -600, at=-599.8), victim("left", -599.5, at=-200), victim("unlisted", 0)
+    assert episodes(*readings, changes=[change(-600, "member-failed", "v")])[0] == failed(-600, -599.5, "removed")
 
 
 def test_a_member_that_left_and_was_reaped_is_remembered():

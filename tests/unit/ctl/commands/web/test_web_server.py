@@ -11,6 +11,8 @@ import socket
 import subprocess
 from contextlib import ExitStack
 from http.client import HTTPConnection
+from threading import Event, Semaphore
+from types import SimpleNamespace
 
 import pytest
 
@@ -158,6 +160,53 @@ def test_idle_connections_make_room_for_a_request(server):
         assert [connection.recv(1) for connection in closed] == [b""] * len(closed)
 
 
+def test_a_request_may_end_its_lines_without_carriage_returns(server):
+    with connect(server) as connection:
+        connection.sendall(b"GET /data HTTP/1.0\n\n")
+        assert connection.recv(100).startswith(b"HTTP/1.0 403 ")
+
+
+def test_a_client_that_gives_up_in_the_middle_of_its_request_is_disconnected(server, monkeypatch):
+    monkeypatch.setattr(bounded_http, "REQUEST_TIMEOUT_S", 2 * WAIT_S)
+    with connect(server) as connection:
+        connection.sendall(b"GET /")
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1) == b""
+
+
+def test_requests_that_are_being_answered_are_not_closed_to_make_room(server, monkeypatch, capsys):
+    arrived, may_answer = Semaphore(0), Event()
+
+    def answer_later(handler):
+        arrived.release()
+        may_answer.wait(WAIT_S)
+        handler.wfile.write(b"!")
+
+    monkeypatch.setattr(server.RequestHandlerClass, "do_GET", answer_later)
+    monkeypatch.setattr(bounded_http, "ROOM_WAIT_S", 0.0)
+    with ExitStack() as stack:
+        busy = [stack.enter_context(connect(server)) for _ in range(bounded_http.CONNECTIONS_MAX)]
+        for connection in busy:
+            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            assert arrived.acquire(timeout=WAIT_S)
+        assert stack.enter_context(connect(server)).recv(1) == b"" and capsys.readouterr().err == ""
+        may_answer.set()
+        assert [connection.recv(1) for connection in busy] == [b"!"] * len(busy)
+
+
+@pytest.mark.parametrize(
+    ("error", "said"), [(ValueError("bug"), "gossipctl: internal error: ValueError: bug\n"), (BrokenPipeError(), "")]
+)
+def test_a_bug_is_reported_in_one_line_and_a_broken_connection_is_not(server, monkeypatch, capsys, error, said):
+    def fail(handler):
+        raise error
+
+    monkeypatch.setattr(server.RequestHandlerClass, "do_GET", fail)
+    with connect(server) as connection:
+        connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        assert (connection.recv(1), capsys.readouterr().err) == (b"", said)
+
+
 def test_a_request_that_is_too_large_is_refused(server):
     with connect(server) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\nCookie: ".ljust(bounded_http.REQUEST_BYTES_MAX, b"x"))
@@ -215,6 +264,17 @@ def test_the_hint_logs_in_as_this_session_did(ctl, machine, hours, monkeypatch, 
     _, out, err = ctl("web")
     port = re.search(r":(\d+)/", out)[1]
     assert err.splitlines()[0].endswith(f" ssh -L {port}:127.0.0.1:{port} -N {destination}")
+
+
+@pytest.mark.parametrize(
+    ("users", "destination"), [({os.getuid(): SimpleNamespace(pw_name="bo")}, "bo@web1"), ({}, "web1")]
+)
+def test_without_sudo_the_hint_names_this_user_if_it_has_a_name(ctl, machine, hours, monkeypatch, users, destination):
+    for name in ("SSH_CONNECTION", "SUDO_USER"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr(command, "getpwuid", users.__getitem__)
+    monkeypatch.setattr(command, "gethostname", lambda: "web1")
+    assert ctl("web")[2].splitlines()[0].endswith(f" -N {destination}")
 
 
 @pytest.mark.parametrize(

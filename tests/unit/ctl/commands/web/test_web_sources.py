@@ -18,6 +18,7 @@ from tests.support.web_readings import trouble
     ("troubles", "address", "has_address"),
     [
         ([trouble("address")], "", False),
+        ([trouble("disk"), trouble("address")], "", False),
         ([trouble("address")], "192.0.2.11:7946", True),
         ([trouble("address", "beta"), trouble("disk")], "", True),
     ],
@@ -61,6 +62,13 @@ def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, m
     assert ctl("web", f"--write={tmp_path}/page") == (0, "", warning)
 
 
+@pytest.mark.parametrize("has_access", [True, False])
+def test_a_silent_reading_of_the_journal_neither_warns_nor_fails(ctl, machine, monkeypatch, capsys, has_access):
+    machine.journal(then="exit 1" if has_access else "")
+    monkeypatch.setattr("os.getuid", lambda: os.geteuid() + (not has_access))
+    assert (read_changes(parse(["web", "--since=never"]), silent=True), capsys.readouterr().err) == ([], "")
+
+
 @pytest.mark.parametrize(
     ("since", "start"),
     [
@@ -74,6 +82,7 @@ def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, m
         ("2026-06-01 10:30", "2026-06-01 10:30"),
         ("2026-06-01t10:30:00z", "2026-06-01 10:30+00:00"),
         ("9" * 30 + "y", "1970-01-01 00:00+00:00"),
+        ("1960-01-01", "1970-01-01 00:00+00:00"),
         ("3 fortnights", None),
         ("25:00", None),
     ],

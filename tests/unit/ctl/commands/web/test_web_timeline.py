@@ -76,6 +76,7 @@ def test_everything_includes_the_period_and_the_first_incident():
         ([episodes("a", -300)], (-400, 0)),
         ([episodes("a", -300, -290)], (-330, -260)),
         ([episodes("a", 100)], (-30, 0)),
+        ([episodes("ab", -300), episodes("c", 3000)], (-400, 0)),
         ([episodes("abc", -900, -800), episodes("d", -700, -600), episodes("e", -2000)], (-1000, -500)),
         ([episodes("abc", -900, state="trouble"), episodes("d", -300)], (-400, 0)),
         ([episodes("abc", -3601), episodes("d", -300, state="suspect")], (-400, 0)),
@@ -126,6 +127,10 @@ def test_small_old_failures_share_a_row_while_they_last():
     assert letters(rows(*lists, episodes("h", -5000, state="suspect"))) == ["def", "abc", "g", "h"]
 
 
+def test_a_failure_at_the_start_of_the_range_is_not_old():
+    assert letters(rows(episodes("a", -9000), episodes("b", -3600))) == ["b", "a"]
+
+
 def grouped_rows(starts):
     """Return the rows for one group, whose members have failed at these times."""
     members = [member(name, "failed", start) for start, names in starts.items() for name in names]
@@ -168,3 +173,9 @@ def test_the_row_of_a_whole_group_has_the_tag_of_the_group(in_group, in_row, tag
     cluster = Cluster(reading(RACKS, [trouble("key", *in_group)]))
     found = row_tag(cluster, *rows(episodes(in_row, -60, group_id=next(iter(cluster.groups))), cluster=cluster))
     assert (found and found.value) == tag
+
+
+def test_only_live_members_count_against_the_tag_of_a_row():
+    gone = [member(f"gone{number}", "left", Tags={"rack": "r0"}) for number in range(20)]
+    cluster = Cluster(reading(RACKS + gone))
+    assert row_tag(cluster, *rows(episodes("abc", -60, -30), cluster=cluster)).value == "r0"
