@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import errno
 import json
+import sys
 from types import SimpleNamespace
 
 import pytest
 
-from gossipd.client.blocking import Unreachable
+from gossipd.client.blocking import TimedOut, Unreachable
+from gossipd.ctl.main import report_error
 from gossipd.errors import how_to_get_access
+from gossipd.paths import SYSTEM_SOCKET
 from tests.support.screens import assert_screen
+from tests.unit.daemon.rpc.fakes import a_member
 
 
 def test_screen_of_a_missing_daemon(transcript):
@@ -46,3 +50,43 @@ def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
     daemon.backend.stats = lambda: {"agent": 7}
     assert ctl("info") == (1, "", "gossipctl: internal error: AttributeError: 'int' object has no attribute 'items'\n")
     assert json.loads(ctl("info", "-o", "json")[2])["exit_status"] == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "said"),
+    [
+        (TimedOut("slow", address=SYSTEM_SOCKET), 5, "slow; see: systemctl status gossipd"),
+        (TimedOut("slow", address="rpc.sock"), 5, "slow"),
+        (OSError(errno.EIO, "Input/output error"), 1, "Input/output error"),
+        (OSError("odd"), 1, "odd"),
+    ],
+)
+def test_an_error_has_its_exit_status_and_advice_only_in_text(ctl, monkeypatch, error, code, said):
+    def fail(*words, **options):
+        raise error
+
+    monkeypatch.setattr("gossipd.ctl.connection.Client", fail)
+    assert ctl("members") == (code, "", f"gossipctl: {said}\n")
+    assert json.loads(ctl("members", "--json")[2]) == {"error": said.partition(";")[0], "exit_status": code}
+
+
+@pytest.mark.parametrize(
+    ("argv", "code"),
+    [(["stauts", "--nagios"], 3), (["status", "\u2013nagios"], 3), (["event", "\u2013nagios"], 2)],
+    ids=ascii,
+)
+def test_only_a_plug_in_reports_an_error_as_unknown(argv, code):
+    assert report_error(argv, 2, "wrong") == code
+
+
+@pytest.mark.parametrize(("spare", "lines"), [(0, 1), (-1, 2)])
+def test_the_reference_to_the_help_becomes_a_message_of_its_own_on_a_narrow_terminal(transcript, spare, lines):
+    line = "gossipctl: option --watch takes no value (see: gossipctl members --help)"
+    assert transcript("members --watch=1", columns=len(line) + spare).count("gossipctl: ") == lines
+
+
+def test_text_that_a_stream_cannot_encode_is_escaped(ctl, daemon):
+    daemon.backend.member_list[:] = [a_member("\u00e4", 1)]
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(encoding="ascii", errors="strict")
+    assert ctl("members", "-oname", "\u00e4", "\u00f6") == (4, "\\xe4\n", "gossipctl: no member is named \\xf6\n")

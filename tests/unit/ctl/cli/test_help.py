@@ -10,7 +10,7 @@ import pytest
 from gossipd.config.flags import parser
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
-from gossipd.ctl.cli.help import command_help, general_help
+from gossipd.ctl.cli.help import DESCRIPTION_WIDTH_MIN, command_help, general_help
 from gossipd.ctl.cli.spec import COMMANDS
 from tests.support.screens import assert_screen
 
@@ -61,3 +61,13 @@ def test_the_examples_are_valid_as_printed(name):
             words = shlex.split(line)
             end = next((index for index, word in enumerate(words) if re.match("[|<>]", word)), len(words))
             assert parse(words[1:end]).name == name
+
+
+@pytest.mark.parametrize(("spare", "is_beside"), [(0, True), (-1, False)])
+def test_a_description_moves_below_its_option_if_it_has_too_little_room(terminal, spare, is_beside):
+    def lines():
+        return command_help(COMMANDS["members"]).partition("\nOptions:\n")[2].splitlines()
+
+    term, description = re.fullmatch(r"(  \S.*?  +)(\S+).*", lines()[0]).groups()
+    terminal(len(term) + DESCRIPTION_WIDTH_MIN + spare, 24)
+    assert "\n".join(lines()).startswith(term + description if is_beside else f"{term.rstrip()}\n      {description}")

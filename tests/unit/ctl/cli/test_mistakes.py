@@ -73,6 +73,7 @@ def test_a_mangled_option_is_a_usage_error_for_events_too(ctl, daemon):
         ["curl --timeout 5 --output x"],
         ["Gr\u00fc\u00dfe \u2013 node 5"],
         ["my-node web1"],
+        ["\u201csort -- nodes\u201d"],
         ['{"node": "a", "tag": "b"}'],
         ["\u00e9 --help"],
         ["\u30b5\u30fc\u30d0\u30fc\u3000\u518d\u8d77\u52d5"],

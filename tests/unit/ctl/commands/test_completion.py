@@ -86,6 +86,9 @@ MEMBERS, ANY_FILE = {"alpha", "beta"}, {""}
         ("query --node=", {"--node=alpha", "--node=beta"}),
         ("members --rpc-socket ", ANY_FILE),
         ("members --name ", set()),
+        ("members --failed ", MEMBERS),
+        ("members role=", MEMBERS),
+        ("rtt -- ", MEMBERS),
         ("keygen --bytes ", {"16", "24", "32"}),
     ],
 )
@@ -156,6 +159,11 @@ def test_a_tilde_in_the_socket_path_is_expanded(offered, daemon, monkeypatch, tm
     daemon.backend.member_list[:] = [a_member("web", 11, tags={"service:web": "80"})]
     monkeypatch.setenv("HOME", str(tmp_path))
     assert offered("gossipctl", "--rpc-socket", "~/rpc.sock", command, "") == {"web"}
+
+
+def test_options_are_offered_with_their_help(ctl):
+    help = daemon_options()["--check"].help
+    assert help and f"--check:{help}" in ctl("__complete", "zsh", "gossipd", "-")[1].splitlines()
 
 
 def test_an_alarm_ends_a_completion_that_hangs(monkeypatch):

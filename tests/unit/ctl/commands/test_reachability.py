@@ -81,10 +81,12 @@ def test_an_inconclusive_test_has_not_passed(ctl, daemon):
     daemon.backend.results[CheckPaths] = [PathResult("beta", ("192.0.2.12", 7946), tests, True, "")], ""
     code, out, _ = ctl("reachability", "beta")
     assert code == 4 and out.startswith("beta at 192.0.2.12:7946: 1 passed, 1 inconclusive\n")
+    assert json.loads(ctl("reachability", "beta", "--json")[1])["seen_from"] is None
 
 
 def test_a_member_without_results_is_an_error(ctl):
-    assert ctl("reachability", "beta")[:2] == (1, "")
+    error = "gossipctl: 'beta' could not be tested; for the reason, run: gossipctl status\n"
+    assert ctl("reachability", "beta") == (1, "", error)
 
 
 @pytest.mark.parametrize(
@@ -163,3 +165,18 @@ def test_screen_of_more_pings_than_a_terminal_has_rows(terminal):
     terminal(80, 24)
     assert_screen("reachability/pings-80x24", reachability._pings_text(reached, silent))
     assert [len(reachability._pings_text(reached[:count], []).splitlines()) for count in (17, 18)] == [18, 10]
+
+
+@pytest.mark.parametrize(
+    ("reached", "silent", "first_words"),
+    [
+        ("abcde", "", ["NODE", *"abcde"]),
+        ("abcde", "f", ["5", "SLOWEST", *"edcba", "no", "For"]),
+        ("abcdef", "", ["6", "SLOWEST", *"fedcb", "For"]),
+        ("", "abcdef", ["no", "For"]),
+    ],
+)
+def test_on_a_low_terminal_more_than_five_pings_are_summarized(terminal, reached, silent, first_words):
+    terminal(80, 3)
+    text = reachability._pings_text([(name, 1.0) for name in reached], list(silent))
+    assert [line.split()[0] for line in text.splitlines() if line] == first_words

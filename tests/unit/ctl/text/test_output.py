@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossipd.ctl.text.output import json_line, json_text, rfc3339
+from gossipd.ctl.text.output import elapsed_ms, json_line, json_text, rfc3339
 from gossipd.text import format_duration, printable
 
 VALUES = st.recursive(
@@ -79,3 +79,13 @@ def test_only_the_strings_that_need_it_are_escaped_to_ascii():
 def test_json_is_ascii_if_standard_output_is_not_utf8(monkeypatch):
     monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), encoding="latin-1"))
     assert json_line("é") == '"\\u00e9"\n'
+
+
+@pytest.mark.parametrize(("number", "text"), [("nan", "[nan]\n"), ("inf", "[inf]\n"), ("-inf", "[-inf]\n")])
+def test_numbers_that_json_lacks_are_written_in_lower_case(number, text):
+    assert json_line([float(number)]) == text
+
+
+def test_elapsed_time_is_in_milliseconds_with_three_decimals(monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.text.output.monotonic", lambda: 100.0123456)
+    assert elapsed_ms(100.0) == 12.346

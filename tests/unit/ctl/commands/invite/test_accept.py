@@ -28,11 +28,11 @@ def test_accept_reads_the_line_from_standard_input(ctl, daemon, monkeypatch, wor
     assert (ctl("accept", *words)[0], daemon.backend.invitations.asked) == (status, asked)
 
 
-@pytest.mark.parametrize("flag", ["Encrypted", "Already", "Udp", "Kept"])
-def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag):
+@pytest.mark.parametrize(("flag", "cluster"), [("Encrypted", "shop"), ("Already", ""), ("Udp", ""), ("Kept", "")])
+def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag, cluster):
     flags = {name: name == flag for name in ("Encrypted", "Already", "Udp", "Kept")}
-    daemon.backend.invitations.accepted |= flags | {"Cluster": ""}
-    expected = {"cluster": None, "members": 3} | {name.lower(): value for name, value in flags.items()}
+    daemon.backend.invitations.accepted |= flags | {"Cluster": cluster}
+    expected = {"cluster": cluster or None, "members": 3} | {name.lower(): value for name, value in flags.items()}
     assert json.loads(ctl("accept", LINE, "--json")[1]) == expected
 
 

@@ -108,3 +108,10 @@ def test_a_daemon_that_may_not_be_reached_is_not_started(ctl, stopped, monkeypat
     a_systemctl(stopped, "")
     monkeypatch.setattr("gossipd.client.blocking.Client._connect_unix", refuse)
     assert ctl("accept", LINE)[0] == 6 and not stopped.exists()
+
+
+@pytest.mark.parametrize(("error", "code"), [("", 0), ("the invitation is mistyped", 1)])
+def test_a_daemon_that_was_running_is_neither_enabled_nor_stopped(ctl, daemon, machine, error, code):
+    machine.install("systemctl")
+    daemon.backend.invitations.error = error
+    assert (ctl("accept", LINE)[0], machine.calls("systemctl")) == (code, [])
