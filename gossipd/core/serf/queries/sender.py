@@ -184,8 +184,8 @@ class Queries:
     ) -> None:
         """Send a query, which may be an internal one, and deliver it to this node too.
 
-        See rolling.py for `rolling`, and forget_many.py for `forget`. Raise CommandError if the query is too large, or
-        if this node's protocol version has no queries.
+        See rolling.py for `rolling`, and members/forget.py for `forget`. Raise CommandError if the query is too large,
+        or if this node's protocol version has no queries.
         """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
@@ -314,7 +314,7 @@ class Queries:
             member = running.unfiltered.pop()
             is_local = member.name == self._memberlist.config.name
             tags = self._local_node.published_tags if is_local else decode_tags(member.meta)
-            if not filters.match(member.name, tags):
+            if not filters.match(member.name, tags) and not filters.uncertain:
                 del running.recipients[member.name]
                 running.awaited.pop(member.name, None)
             if filters.work_done > work_limit:

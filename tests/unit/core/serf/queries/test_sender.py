@@ -141,6 +141,12 @@ def test_no_member_is_asked_again_if_only_others_may_understand_the_filters(monk
     assert asking.bench.replies() == [Reply(3, QueryOutcome([], [], None))]
 
 
+@pytest.mark.parametrize("tags", [{"role": "web"}, UNKNOWN_SYNTAX])
+def test_a_split_query_is_sent_to_the_named_members_also_if_only_they_may_understand_the_filters(tags):
+    asking = Asking(3, nodes=["n0", "n1", *TOO_MANY_NAMES], tags=tags, early=True, timeout_s=1.0)
+    assert {host for _, host, _ in asking.requests(1.0)} == {"127.1.0.0", "127.1.0.1"}
+
+
 def test_the_recipients_of_a_query_whose_expression_exceeds_the_limit_are_unknown():
     bench = crowd(1, query_bytes=1300)
     bench.run_command(StartQuery("load", tags={"role": 1025 * "x"}, early=True, timeout_s=1.0), 3)
