@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import tomllib
+from collections import Counter
 from functools import cache
 from pathlib import Path
 
@@ -40,6 +41,20 @@ def test_the_version_is_defined_in_one_place():
 def test_the_changelog_begins_with_this_version():
     versions = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert f"{versions[0]}.0" == gossipd.__version__
+
+
+def test_no_module_defines_a_constant_twice():
+    """The second value would silently replace the first, and neither ruff nor mypy objects."""
+    for path in python_files("gossipd"):
+        names = Counter(re.findall(r"^([A-Z_][A-Z0-9_]*)(?::| =)", path.read_text(), re.MULTILINE))
+        assert [name for name, count in names.items() if count > 1] == [], path
+
+
+def test_every_source_file_that_a_comment_names_exists():
+    existing = "\n".join(map(str, python_files("."))) + "\n"
+    for path in python_files("gossipd"):
+        named = re.findall(r"\b[\w/]+\.py\b", path.read_text())
+        assert [name for name in named if f"/{name}\n" not in existing] == [], path
 
 
 def test_every_directory_with_tests_is_a_package():

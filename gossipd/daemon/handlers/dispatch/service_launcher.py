@@ -1,4 +1,4 @@
-"""Asks the handler service (service.py) to run scripts, so that they run outside the daemon's sandbox."""
+"""Asks the handler service (service/server.py) to run scripts, so that they run outside the daemon's sandbox."""
 
 from __future__ import annotations
 
@@ -73,9 +73,7 @@ class ServiceLauncher(Launcher):
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
         self._last_failure: Advice = ()  # This is why the service was unreachable, until it has replied again.
         self._failed = trio.Event()
-        self._signers_errors: dict[
-            str, str
-        ] = {}  # This is why the service cannot verify signatures, by file of signers.
+        self._signers_errors: dict[str, str] = {}  # why the service cannot verify signatures, by file of signers
 
     def validate(self, handler: Handler) -> None:
         """Raise HandlerError if the handler's user does not exist, or the service cannot verify its signatures."""

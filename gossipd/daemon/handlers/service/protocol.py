@@ -37,7 +37,7 @@ REPLY_BYTES_MAX = 64 << 10  # This is ample for 8 KiB of output, and is all that
 LONG_REPLY_BYTES_MAX = REPLY_BYTES_MAX + RESULT_BYTES_MAX  # This applies if the request asks for a long output.
 REASON_CHARACTERS_MAX = 2000  # The reason for a refusal is cut to this length.
 SIGNERS_ERRORS_MAX = 16  # A reply names the errors of at most this many files of signers.
-ERROR_CHARACTERS_MAX = 500  # It has at most this much of each error.
+SIGNERS_CHARACTERS_MAX = 500  # It has at most this much of each error, and no longer path.
 ERROR_CHARACTERS_MAX = REPLY_BYTES_MAX // 8  # An error of this length fits into a reply, whatever its characters.
 VARIABLES_MAX = 1024  # Most variables are tags, and all tags of a node fit into 512 bytes.
 _LENGTH_BYTES = 4
@@ -166,8 +166,8 @@ def _take_bytes_map(fields: dict[bytes, object], key: bytes) -> dict[bytes, byte
 
 def encode_signers_errors(errors: Mapping[str, str]) -> bytes:
     """Return a reply that has an error for each of these files of signers, with its length prefix."""
-    listed = [(path, text) for path, text in errors.items() if len(path) <= ERROR_CHARACTERS_MAX][:SIGNERS_ERRORS_MAX]
-    return _framed(pack({"Problems": {path: text[:ERROR_CHARACTERS_MAX] for path, text in listed}}))
+    listed = [(path, text) for path, text in errors.items() if len(path) <= SIGNERS_CHARACTERS_MAX][:SIGNERS_ERRORS_MAX]
+    return _framed(pack({"Problems": {path: text[:SIGNERS_CHARACTERS_MAX] for path, text in listed}}))
 
 
 def decode_signers_errors(body: bytes) -> dict[str, str]:

@@ -55,10 +55,16 @@ def test_an_error_is_blamed_on_an_earlier_service_only_if_the_request_was_signed
 
 
 def test_the_errors_of_signers_are_limited_in_number_and_length():
-    longest = "x" * protocol.ERROR_CHARACTERS_MAX
+    longest = "x" * protocol.SIGNERS_CHARACTERS_MAX
     others = {f"/{number}": "missing" for number in range(protocol.SIGNERS_ERRORS_MAX - 1)}
     reply = protocol.encode_signers_errors({longest + "y": "missing", longest: longest + "y", **others, "/last": "x"})
     assert protocol.decode_signers_errors(reply[4:]) == {longest: longest, **others}
+
+
+def test_the_longest_errors_of_signers_fit_into_a_reply():
+    longest = "\N{GRINNING FACE}" * protocol.SIGNERS_CHARACTERS_MAX  # Each of these characters takes four bytes.
+    errors = {longest[2:] + str(number): 100 * longest for number in range(99)}
+    assert len(protocol.encode_signers_errors(errors)) <= protocol.REPLY_BYTES_MAX
 
 
 def test_a_list_of_tokens_loses_the_entries_that_are_not_tokens():
