@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import socket
 import threading
+from math import inf
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.client import blocking
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, JoinFailed, Member, TimedOut, Unreachable
 from gossipd.client.msgpack import pack
+from gossipd.client.records import Outcome
 from gossipd.client.session import WAITING_MAX, Records
 from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, Respond, StartQuery
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
@@ -132,6 +135,61 @@ def test_a_daemon_that_hangs_up_raises_connection_lost(tmp_path):
 def test_a_daemon_that_does_not_reply_raises_timed_out(tmp_path):
     with Client(a_server(tmp_path, b"\x82\xa5Error\xa0"), timeout_s=0.05) as client, pytest.raises(TimedOut):
         client.members()
+
+
+class StallingSocket:
+    """A socket in virtual time. Its operations take the given times, and all later ones block."""
+
+    def __init__(self, durations_s, replies):
+        self.now = 0.0
+        self._durations_s = iter(durations_s)
+        self._replies = replies
+        self._timeout_s = inf
+
+    def settimeout(self, timeout_s):
+        self._timeout_s = inf if timeout_s is None else timeout_s
+
+    def recv(self, argument):
+        duration_s = next(self._durations_s, inf)
+        self.now += min(duration_s, self._timeout_s)
+        if duration_s >= self._timeout_s:
+            raise TimeoutError
+        return self._replies
+
+    connect = sendall = recv
+
+    def fileno(self):
+        return 0
+
+    def close(self):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("call", "durations_s", "gives_up_at"),
+    [
+        # The durations are those of connecting, sending, and receiving the reply up to its body or its first record.
+        (Client.stats, [], 15),
+        (Client.stats, [5], 5 + 15),
+        (Client.stats, [5, 1, 2], 5 + 15),
+        (lambda client: client.forget("a"), [5], 5 + 75),
+        (lambda client: client.forget_many(["a"]), [5], 5 + 75),
+        (lambda client: client.outputs([]), [5], 5 + 45),
+        (lambda client: next(client.query("load", timeout_s=2)), [5, 1, 2], 8 + 2 + 15),
+        (lambda client: next(client.query("load")), [5, 1, 2], 8 + 60 + 15),
+        (lambda client: next(client.query("load", results=True)), [5, 1, 2], 8 + 86400 + 15),
+        (lambda client: next(client.resume_query(Outcome(), 2)), [5, 1, 2], 8 + 2 + 15),
+        (lambda client: next(client.resume_query(Outcome())), [5, 1, 2], 8 + 86400 + 15),
+        (lambda client: next(client.events()), [5, 1, 2], inf),
+    ],
+)
+def test_each_call_has_its_own_time_limit(tmp_path, monkeypatch, call, durations_s, gives_up_at):
+    stalling = StallingSocket(durations_s, GREETED)
+    monkeypatch.setattr(blocking, "socket", SimpleNamespace(**vars(socket) | {"socket": lambda *kind: stalling}))
+    monkeypatch.setattr(blocking, "monotonic", lambda: stalling.now)
+    with pytest.raises(TimedOut):
+        call(Client(str(tmp_path / "s")))
+    assert stalling.now == gives_up_at
 
 
 def test_slow_name_resolution_raises_timed_out(monkeypatch):

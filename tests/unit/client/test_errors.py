@@ -11,7 +11,7 @@ import trio
 
 from gossipd.client import blocking
 from gossipd.client import trio as trio_client
-from gossipd.client.calls import TimedOut, Unreachable, connect_failed
+from gossipd.client.calls import JoinFailed, TimedOut, Unreachable, connect_failed, parse_address
 
 
 def greet_blocking(address, **options):
@@ -53,6 +53,34 @@ def test_a_refused_tcp_connection_has_the_errno_of_connect(greet):
 
 def test_a_malformed_address_has_no_errno(greet):
     assert unreachable(greet, "no-port") == ("no-port", None)
+
+
+@pytest.mark.parametrize(("address", "parts"), [("db1:1", ("db1", 1)), ("[::1]:65535", ("::1", 65535))])
+def test_an_address_is_split_into_host_and_port(address, parts):
+    assert parse_address(address) == parts
+
+
+@pytest.mark.parametrize("address", ["7373", "db1:0", "db1:65536", "::1:7373", "[::1:7373", "::1]:7373"])
+def test_an_address_needs_a_host_a_port_in_range_and_brackets_around_ipv6(address):
+    with pytest.raises(Unreachable, match="expected HOST:PORT"):
+        parse_address(address)
+
+
+@pytest.mark.parametrize(("mode", "expected"), [(0o700, errno.ENOENT), (0o770, None)])
+def test_a_socket_in_a_shared_directory_is_tried_only_if_that_is_private(greet, tmp_path, monkeypatch, mode, expected):
+    monkeypatch.setattr("gossipd.client.calls.is_in_shared_dir", lambda path: True)
+    tmp_path.chmod(mode)
+    path = str(tmp_path / "rpc.sock")
+    assert unreachable(greet, path) == (path, expected)
+
+
+def test_an_error_without_a_number_keeps_its_text():
+    assert str(connect_failed("db1:7373", OSError("no address"))) == "db1:7373: no address"
+
+
+def test_a_failed_join_without_a_list_has_its_text_as_the_only_reason():
+    error = JoinFailed("not now\n")
+    assert (error.reasons, error.text, str(error)) == (["not now"], "not now\n", "not now")
 
 
 def test_the_code_of_a_resolver_error_is_not_an_errno():

@@ -166,6 +166,60 @@ def test_a_query_that_never_ends_times_out_and_leaves_the_connection_usable(tmp_
         run(main)(daemon)
 
 
+def test_slow_commands_and_queries_get_more_time_than_other_calls(tmp_path):
+    clock = trio.testing.MockClock()
+
+    async def patience_s(call):
+        started = trio.current_time()
+        with pytest.raises(TimedOut):
+            await call
+        return trio.current_time() - started
+
+    async def main(path):
+        async with Client(path) as client:
+            query = await client.query("load", timeout_s=2)
+            clock.autojump_threshold = 0  # the server sends nothing more
+            return [await patience_s(call) for call in (anext(query), client.stats(), client.forget("a"))]
+
+    with a_fake_server(tmp_path / "s", pack(OK), pack(OK | {"Seq": 2})) as path:
+        assert trio.run(main, path, clock=clock) == [2 + 15, 15, 75]
+
+
+def test_a_call_that_is_cancelled_while_it_is_sent_closes_the_connection(tmp_path):
+    async def main(listener):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask)
+            await trio.testing.wait_all_tasks_blocked()
+            with listener.accept()[0] as connection:
+                connection.sendall(pack(OK))  # and it never reads
+                await ended.wait()
+
+    async def ask():
+        async with Client(path) as client:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(client.send_event, "large", bytes(4 << 20))
+                await trio.testing.wait_all_tasks_blocked()
+                nursery.cancel_scope.cancel()
+            with pytest.raises(ConnectionLost, match="this connection was closed"):
+                await client.stats()
+        ended.set()
+
+    path, ended = str(tmp_path / "s"), trio.Event()
+    with socket.create_server(path, family=socket.AF_UNIX) as listener:
+        run(main)(listener)
+
+
+def test_closing_a_stream_waits_for_the_daemon_to_stop_it(tmp_path):
+    async def main(path):
+        async with Client(path) as client:
+            events = await client.events()
+            with pytest.raises(ClientError, match="^no$"):
+                await events.aclose()
+
+    with a_fake_server(tmp_path / "s", pack(OK), pack(OK | {"Seq": 2}), pack({"Error": "no", "Seq": 3})) as path:
+        run(main)(path)
+
+
 def test_no_records_are_queued_for_a_call_cancelled_before_its_reply(tmp_path):
     async def main(path):
         async with Client(path) as client:
@@ -281,6 +335,29 @@ def test_a_rejected_session_raises_on_entering(tmp_path):
 
     with running_fake_daemon(tmp_path / "s", auth_key="sesame") as daemon:
         run(main)(daemon.path)
+
+
+def test_a_client_whose_session_was_rejected_is_closed(tmp_path):
+    async def main(path):
+        client = Client(path)
+        with pytest.raises(ClientError, match="^no$"):
+            async with client:
+                raise AssertionError("entered")
+        with pytest.raises(ConnectionLost, match="this connection was closed"):
+            await client.stats()
+
+    with a_fake_server(tmp_path / "s", pack(OK | {"Error": "no"}), pack(OK | {"Seq": 2}) + pack({})) as path:
+        run(main)(path)
+
+
+def test_a_client_that_was_never_entered_makes_no_calls_and_can_be_closed(tmp_path):
+    async def main():
+        client = Client(str(tmp_path / "s"))
+        with pytest.raises(ConnectionLost, match="not connected"):
+            await client.stats()
+        client.close()
+
+    run(main)()
 
 
 def test_an_exception_in_the_block_is_not_wrapped(daemon):
