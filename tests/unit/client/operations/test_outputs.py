@@ -12,7 +12,7 @@ import pytest
 
 from gossipd.client.blocking import Client
 from gossipd.client.calls import UNKNOWN_TO_SERF
-from gossipd.client.operations import outputs
+from gossipd.client.operations import outputs, query_sender, reconnection
 from gossipd.client.operations.arrivals import Omission
 from gossipd.client.operations.rolling import Plan
 from tests.unit.client.operations.queries import Caller
@@ -174,6 +174,93 @@ def clock(monkeypatch):
     return passed
 
 
+@pytest.fixture
+def no_threads(monkeypatch):
+    """Deny the fetcher its threads. It then plans with all arrivals at hand, and makes its calls in a fixed order."""
+
+    class Refused(threading.Thread):
+        def start(self):
+            raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(outputs, "Thread", Refused)
+
+
+@pytest.mark.parametrize(
+    ("limits", "count", "sizes"),
+    [
+        ({}, 12, [2, 2, 2, 2, 1, 1, 1, 1]),
+        ({"CALLS_MAX": 2}, 20, [8, 8, 2, 2]),
+        ({"CALLS_MAX": 1, "CALL_BYTES_MAX": 10_000}, 5, [2, 2, 1]),
+        ({"CALLS_MAX": 1, "CALL_BYTES_MAX": 4999}, 2, [1, 1]),
+        ({"CALLS_MAX": 2, "RECENT_BYTES_HIGH": 20_001}, 8, [4, 4]),
+        ({"CALLS_MAX": 2, "RECENT_BYTES_HIGH": 20_000}, 8, [4, 2, 2]),
+        ({"CALLS_MAX": 2, "RECENT_BYTES_HIGH": 20_000, "RECENT_S": 0}, 8, [4, 4]),
+    ],
+)
+def test_members_are_spread_over_the_calls_that_may_start(
+    caller, cluster, clock, no_threads, monkeypatch, limits, count, sizes
+):
+    for name, value in limits.items():
+        monkeypatch.setattr(outputs, name, value)
+    for number in range(count):
+        cluster.add(f"n{number}", long_text(number))
+    assert set(caller.reasons().values()) == {None}
+    assert [len(call) for call in cluster.calls] == sizes
+
+
+@pytest.mark.parametrize(("slow_s", "calls"), [(2, [["a", "c"]]), (0, [["a", "b", "c"]])])
+def test_an_output_that_two_members_supply_counts_once(caller, cluster, clock, no_threads, monkeypatch, slow_s, calls):
+    monkeypatch.setattr(outputs, "CALLS_MAX", 1)
+    monkeypatch.setattr(outputs, "SLOW_S", slow_s)
+    monkeypatch.setattr(outputs, "HELD_BYTES_MAX", 10_000)
+    caller.holds_outputs = caller.folds_outputs = True
+    for name, label in zip("abc", "112", strict=True):
+        cluster.add(name, long_text(label))
+    assert (caller.reasons(), cluster.calls) == (dict.fromkeys("abc"), calls)
+
+
+def test_a_call_that_brings_any_output_does_not_count_as_a_failure(caller, cluster, clock, no_threads, monkeypatch):
+    monkeypatch.setattr(outputs, "CALLS_MAX", 1)
+    monkeypatch.setattr(outputs, "CALL_OUTPUTS_MAX", 2)
+    cluster.on_fetch = lambda name: clock.append(30.0) or (name == "a" and "timed out")
+    for name in "abc":
+        cluster.add(name, long_text(name))
+    assert caller.reasons() == {"a": "timed out", "b": None, "c": None}
+
+
+def test_the_time_in_which_several_calls_fail_counts_once(caller, cluster, clock):
+    together = threading.Barrier(2, action=lambda: clock.append(20.0), timeout=WAIT_S)
+    cluster.on_fetch = lambda name: name != "c" and together.wait() >= 0 and "timed out"
+    for name in "abc":
+        cluster.add(name, long_text(name))
+    assert caller.reasons(Plan(2)) == {"a": "timed out", "b": "timed out", "c": None}
+
+
+def test_after_a_resumption_only_the_failed_fetches_are_repeated(caller, cluster, clock, no_threads, monkeypatch):
+    def restart_once():
+        if cluster.queries == 1:
+            raise ConnectionError
+
+    monkeypatch.setattr(outputs, "CALLS_MAX", 1)
+    monkeypatch.setattr(query_sender, "monotonic", outputs.monotonic)
+    monkeypatch.setattr(reconnection, "sleep", lambda seconds: None)
+    cluster.on_fetch = lambda name: name == "b" and sum(clock) < 1 and "that member is not alive"
+    cluster.add("a", long_text("a"))
+    cluster.steps.append(restart_once)
+    cluster.add("b", long_text("b"))
+    assert caller.reasons() == {"a": None, "b": None}
+    assert (cluster.calls, clock) == ([["a", "b"], ["b"], ["b"]], [0.5, 0.5])
+
+
+def test_a_member_is_listed_as_being_fetched_until_its_output_is_delivered(caller, cluster, no_threads):
+    cluster.on_fetch = lambda name: " ".join(sorted(caller.sender.fetching))
+    cluster.add("long", long_text("a"))
+    cluster.add("short", b"x")
+    cluster.steps.append({"Type": "ack", "From": "long"})
+    caller.run()
+    assert (caller.arrivals["long"].fetch_error, caller.sender.fetching) == ("long", set())
+
+
 def test_no_more_is_fetched_after_thirty_seconds_of_failures(caller, cluster, clock):
     cluster.on_fetch = lambda name: clock.append(10.0) or (name not in "bc" and "timed out")
     for name in "abcdefg":
@@ -264,12 +351,7 @@ def test_a_failed_fetch_takes_up_none_of_the_total(caller, cluster, monkeypatch)
     assert caller.reasons() == {"a": "refused", "b": None}
 
 
-def test_outputs_are_fetched_even_if_no_thread_can_be_started(caller, cluster, monkeypatch):
-    class Refused(threading.Thread):
-        def start(self):
-            raise RuntimeError("can't start new thread")
-
-    monkeypatch.setattr(outputs, "Thread", Refused)
+def test_outputs_are_fetched_even_if_no_thread_can_be_started(caller, cluster, no_threads):
     for name in "ab":
         cluster.add(name, long_text(name))
     assert caller.reasons() == {"a": None, "b": None}

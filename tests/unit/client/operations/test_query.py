@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.client.blocking import ConnectionLost, Member, Query
+from gossipd.client.blocking import ConnectionLost, Member, Query, TimedOut
 from gossipd.client.operations import query_sender, targets
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.rolling import Plan
@@ -105,7 +105,25 @@ def test_unknown_names_are_sent_unless_they_are_skipped(caller, cluster, nodes, 
     assert cluster.batches() == sent
 
 
-def lose_the_daemon(monkeypatch, cluster, first, down_s):
+@pytest.mark.parametrize(("sudo_user", "user"), [(None, "root"), ("root", "root"), ("alice", "alice as root")])
+def test_the_invoking_user_includes_the_caller_of_sudo(monkeypatch, sudo_user, user):
+    monkeypatch.setattr("pwd.getpwuid", lambda uid: SimpleNamespace(pw_name="root"))
+    monkeypatch.delenv("SUDO_USER", raising=False)
+    if sudo_user:
+        monkeypatch.setenv("SUDO_USER", sudo_user)
+    assert query_sender.invoking_user() == user
+
+
+def test_silent_members_add_up_over_the_batches_and_are_unsuccessful():
+    summary = QuerySummary()
+    summary.add(Query(iter(())), expected=None)
+    assert (summary.no_ack, summary.unsuccessful(require_handler=False)) == (None, [])
+    for name in "ba":
+        summary.add(Query(iter(())), expected=[name])
+    assert (summary.no_ack, summary.unsuccessful(require_handler=False)) == (["b", "a"], ["a", "b"])
+
+
+def lose_the_daemon(monkeypatch, cluster, first, down_s, error=ConnectionLost):
     """Make the daemon stop after the `first` record of a query. Return the timeouts with which it is resumed."""
     timeouts = []
 
@@ -113,7 +131,7 @@ def lose_the_daemon(monkeypatch, cluster, first, down_s):
         yield first
         cluster.restart_daemon(after_s=0, down_s=down_s)
         cluster.sleep(0)
-        raise ConnectionLost("the daemon closed the connection")
+        raise error("the daemon has stopped")
 
     def resume(client, query, timeout_s):
         timeouts.append(timeout_s)
@@ -132,6 +150,7 @@ ACK = {"Type": "ack", "From": "web1", "LTime": 1, "ID": 1}
 @pytest.mark.parametrize(("timeout_s", "left_s"), [(0, 0), (20, 15)])
 def test_a_query_is_resumed_for_the_rest_of_its_time(caller, cluster, monkeypatch, timeout_s, left_s):
     timeouts = lose_the_daemon(monkeypatch, cluster, ACK, down_s=4.95)
+    cluster.sleep(100)
     summary = caller.run(tags=WEB_SERVERS, timeout_s=timeout_s)
     assert (summary.acked, groups(summary)) == (["web1"], {"done": ["web1"], "no_ack": ["web2", "web3"]})
     assert (summary.interruption, timeouts) == (None, [pytest.approx(left_s)])
@@ -143,9 +162,15 @@ def test_a_daemon_that_stays_away_interrupts_a_query_that_has_time_left(
     caller, cluster, monkeypatch, timeout_s, waited_s, is_interrupted
 ):
     lose_the_daemon(monkeypatch, cluster, ACK, down_s=999)
+    cluster.sleep(100)
     summary = caller.run(nodes=["web1"], timeout_s=timeout_s)
     assert (summary.unknown, isinstance(summary.interruption, ConnectionLost)) == (["web1"], is_interrupted)
-    assert round(cluster.now) == waited_s
+    assert round(cluster.now) == 100 + waited_s
+
+
+def test_a_query_is_not_resumed_after_a_timeout(caller, cluster, monkeypatch):
+    timeouts = lose_the_daemon(monkeypatch, cluster, ACK, down_s=1, error=TimedOut)
+    assert (type(caller.run().interruption), timeouts) == (TimedOut, [])
 
 
 def test_a_query_that_cannot_be_identified_is_not_resumed(caller, cluster, monkeypatch):

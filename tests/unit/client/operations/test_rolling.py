@@ -12,6 +12,7 @@ from gossipd.client.operations.query_progress import (
     OwnNodeLast,
     Polled,
     Reconnecting,
+    Rejoining,
     ServicesIgnored,
     Unready,
 )
@@ -139,12 +140,12 @@ def test_the_run_outlasts_a_restart_of_the_daemon_and_is_announced_again(roll, c
 
 
 @pytest.mark.parametrize(("found_after_s", "sent_at"), [(8, 8), (999, 15)])
-def test_a_restarted_daemon_gets_ten_seconds_to_find_the_next_batch(roll, cluster, found_after_s, sent_at):
+def test_a_restarted_daemon_gets_ten_seconds_to_find_the_next_batch(roll, caller, cluster, found_after_s, sent_at):
     cluster.restart_daemon(after_s=3, down_s=1)
     cluster.set_status("web2", "failed", after_s=3, lag_s=0)
     cluster.set_status("web2", "alive", after_s=found_after_s, lag_s=0)
     roll(pause_s=5)
-    assert round(cluster.sent[1].at) == sent_at
+    assert (round(cluster.sent[1].at), len(caller.reported(Rejoining))) == (sent_at, 1)
 
 
 def test_a_daemon_that_stays_away_after_a_pause_interrupts_the_run(roll, cluster):
@@ -180,6 +181,13 @@ def test_a_run_works_through_an_earlier_daemon_and_is_announced_once_that_is_upg
     cluster.after(10, lambda: setattr(cluster, "is_earlier_version", False))
     cluster.restart_daemon(after_s=10, down_s=1)
     assert groups(roll(wait_s=60)) == SUCCESS and [round(moment) for moment in cluster.announcements] == [11]
+
+
+@pytest.mark.parametrize("is_earlier_version", [False, True])
+def test_an_uneventful_run_reports_no_notices(roll, caller, cluster, is_earlier_version):
+    cluster.is_earlier_version = is_earlier_version
+    roll(pause_s=0)
+    assert caller.reported(OwnNodeLast | MembersLeftOut | OtherRuns | Rejoining) == []
 
 
 def test_a_run_is_not_announced_to_the_agent_of_serf(roll, cluster, monkeypatch):

@@ -279,9 +279,21 @@ def test_a_request_to_touch_the_key_is_reported(caller, monkeypatch, home):
 def test_ssh_keygen_must_succeed_and_sign(caller, monkeypatch, home, script, has_terminal, needs_terminal):
     fake_ssh_keygen(monkeypatch, home, script)
     monkeypatch.setattr(signing, "_has_terminal", lambda: has_terminal)
-    with pytest.raises(KeygenFailed) as raised:
+    with pytest.raises(KeygenFailed, match=": (incorrect passphrase|it exited with status 1)$") as raised:
         caller.run(is_signed=True)
     assert raised.value.needs_terminal == needs_terminal
+
+
+@pytest.mark.parametrize(("has_terminal", "askpass"), [(True, "never"), (False, "unset")])
+def test_ssh_keygen_prompts_on_the_terminal_and_avoids_a_dead_agent(caller, monkeypatch, has_terminal, askpass):
+    def refuse(words, env, **files):
+        raise OSError(0, " ".join(env.get(name, "unset") for name in ("SSH_ASKPASS_REQUIRE", "SSH_AUTH_SOCK")))
+
+    monkeypatch.setattr(subprocess, "Popen", refuse)
+    monkeypatch.setenv("SSH_AUTH_SOCK", "")
+    monkeypatch.setattr(signing, "_has_terminal", lambda: has_terminal)
+    with pytest.raises(SigningError, match=f"^ssh-keygen: {askpass} unset$"):
+        caller.run(is_signed=True)
 
 
 # --- the key ---
@@ -325,6 +337,23 @@ def test_a_public_key_that_the_agent_lacks_is_not_replaced_by_another(keys, home
     ssh_add(keys / "one")
     with pytest.raises(KeyNotInAgent, match="the ssh-agent does not have it$"):
         key_for(shutil.copy(keys / "two.pub", home))
+
+
+@pytest.mark.parametrize("name", ["key", "key.pub"])
+def test_a_public_key_is_useless_without_an_agent_or_its_private_key(keys, home, name):
+    with pytest.raises(KeyNotInAgent, match="there is no ssh-agent"):
+        key_for(shutil.copy(keys / "two.pub", home / name))
+
+
+@pytest.mark.parametrize(
+    ("status", "stderr", "responds"), [(0, b"warning", True), (1, b"", True), (1, b"error", False), (2, b"", False)]
+)
+def test_the_status_and_the_errors_of_ssh_add_tell_whether_the_agent_responds(
+    home, monkeypatch, status, stderr, responds
+):
+    monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
+    monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, status, b"", stderr))
+    assert key_for() == SigningKey(str(home / "id_ed25519"), may_use_agent=responds)
 
 
 def test_a_certificate_in_the_agent_is_not_used(keys, home, ssh_add):
