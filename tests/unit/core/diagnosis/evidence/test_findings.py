@@ -362,6 +362,7 @@ def test_a_report_counts_only_for_a_few_other_known_members_and_with_the_causes_
         return [(one.cause, *one.members) for one in reporting(*hints).findings.between_others(START)]
 
     assert pairs(Hint("ann", None), Hint("bea", TroubleCause.KEY), Hint("nobody", TroubleCause.KEY)) == []
+    assert pairs(Hint("nobody", TroubleCause.KEY), MISSES_ANN) == [("udp there", "ann", "bea")]
     hints = [Hint(name, TroubleCause.OUTAGE) for name in ("ann", "cal", "dan", "eve")]
     assert pairs(*hints) == [
         ("unreachable", "ann", "bea"),
@@ -417,3 +418,27 @@ def test_a_refused_node_that_has_since_joined_is_no_newcomer():
     bench.refuse(ANN, "ann")
     bench.hear("ann", ANN)
     assert bench.newcomers() == {}
+
+
+def test_a_member_whose_finding_is_passed_over_does_not_hide_the_next_ones():
+    bench = Bench(("ann", "bea", "cal", "dan"))
+    bench.find("ann", "tcp", "tcp")  # Its control comes later, so it must be observed again.
+    bench.find("bea", cause="down")  # It suggests no test.
+    bench.passes("dan", "tcp")
+    bench.find("cal", "tcp", "tcp")
+    assert (bench.current(), bench.findings.refresh(START)) == ({"bea": "down", "cal": "tcp"}, ["cal"])
+
+
+def test_a_silent_refused_node_does_not_hide_a_newcomer():
+    bench = Bench()
+    bench.refuse(ELSEWHERE, "silent")
+    bench.refuse(ELSEWHERE)
+    bench.hear("new", ELSEWHERE)
+    assert bench.newcomers() == {"new": "unreachable"}
+
+
+def test_having_run_while_listed_as_failed_does_not_replace_a_specific_cause():
+    bench = Bench()
+    bench.findings.note_probe_from_failed("ann", START - 1)
+    bench.find("ann", cause="key")
+    assert bench.current() == {"ann": "key"}

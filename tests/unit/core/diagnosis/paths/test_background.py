@@ -115,6 +115,29 @@ def test_a_new_finding_makes_two_other_members_controls(behaviour, cause):
     assert bench.tester.has_control("a", bench.path("a").finding)
 
 
+def test_neither_an_ordinary_run_nor_a_members_own_run_is_awaited_as_its_control():
+    bench = started({"large": False}, names="ae")
+    assert not bench.background.awaits_control("e")
+    for _ in range(200):
+        if not bench.path("a").finding:
+            bench.tick_for(1)
+    assert [bench.background.awaits_control(name) for name in "ae"] == [True, False]
+
+
+def test_an_abandoned_run_does_not_hold_up_the_others():
+    bench = started()
+    bench.lose_probe("e")
+    bench.fail("a")
+    bench.tick()
+    assert bench.tested() == ["e"]
+
+
+def test_a_node_without_members_has_no_routine_run():
+    bench = Bench("", routine=0.0)
+    bench.tick()
+    assert not bench.background.is_busy
+
+
 def test_a_control_that_fails_calls_for_no_further_controls():
     bench = Bench()
     for peer in bench.peers.values():

@@ -163,6 +163,16 @@ def test_what_an_earlier_round_saw_is_not_returned():
     assert (marks(ann), ann.seen_from, ann.lists_this_node) == ("-...-...", "", False)
 
 
+@pytest.mark.parametrize(("first", "then"), [(None, REFUSED), (REFUSED, None)])
+def test_tcp_to_a_silent_member_passes_if_any_connection_of_the_round_has(first, then):
+    rig = cluster({"udp": False, "tcp": first})
+    id = rig.ask()
+    rig.run_until(START + 0.1)
+    rig.peers["ann"].tcp = then
+    rig.run_until(START + 2)
+    assert [marks(result) for result in rig.replies[id] if result.name == "ann"] == ["-...+..."]
+
+
 def test_commands_for_the_same_members_share_a_round_and_the_next_one_starts_after_a_pause():
     rig = cluster()
     first, named, waiting = rig.ask(), rig.ask("ann"), rig.ask()

@@ -102,6 +102,7 @@ def rejected(reason):
         (SILENT | {"relayed": lost(10.9)}, OPEN),
         (SILENT | {"relayed": lost(49.5)}, "down"),
         (SILENT | {"relayed": lost(49.6)}, OPEN),
+        (SILENT | {"relayed": lost(10.9, 11, 49.6)}, "down"),
         # Errors of this machine need no other route.
         ({"pings": lost(*FIVE), "send_error": "EPERM", "send_error_at": 11}, "own firewall"),
         ({"pings": lost(*FIVE), "send_error": "ENETUNREACH", "send_error_at": 11}, "unreachable"),
@@ -179,6 +180,23 @@ def test_the_ping(observed, expected):
             None,
         ),
         (SILENT | rejected(OTHER_CLUSTER), f"sends messages that this node rejects ({OTHER_CLUSTER})", None),
+        (
+            SILENT | {"connections": broken(ExchangeFailure.remote_error("no"), 11)},
+            f"something listens at {WHERE}, but does not respond as this member "
+            "(UDP: no response; TCP: remote error: no)",
+            None,
+        ),
+        (
+            BLOCKED | {"connections": broken(TIMEOUT, 11), "relayed": acked(11)},
+            f"responds to other members, but not to this node at {WHERE} (UDP: no response; TCP: timeout)",
+            None,
+        ),
+        (BLOCKED, "responds by TCP, but not by UDP (UDP: no response; TCP: works)", None),
+        (
+            BLOCKED | {"report": HEARD, "report_at": 20},
+            "receives this node's pings, but its UDP packets do not arrive (UDP: no response; TCP: works)",
+            None,
+        ),
         (BLOCKED | {"refused_at": 11}, "does not receive this node's UDP packets (UDP: refused; TCP: works)", None),
         (
             BLOCKED | {"report": PathReport(pinged_ago_s=9), "report_at": 20},

@@ -260,6 +260,12 @@ def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
     assert other_key.advice == "on this machine, run: gossipctl invite  # then run its output on cal"
 
 
+def test_settled_claims_to_a_name_do_not_hide_another():
+    claims = {HOSTS["bea"]: ("ann", 990.0), "192.0.2.98": ("bea", 990.0), OTHER_HOST: ("cal", 990.0)}
+    moving = {"bea": [ProbeResult.NO_EVIDENCE]}
+    assert causes(name_conflicts=claims, up=["ann", "bea", "cal"], probes=moving) == [("name", "cal")]
+
+
 def test_a_machine_that_replaces_a_failed_one_is_not_asked_to_change_its_name():
     first, _ = troubles(name_conflicts={OTHER_HOST: ("cal", 990.0)}, failed=[member("cal", SILENT)])
     assert first.advice == f"if {OTHER_HOST} replaces it, run: gossipctl forget cal"
