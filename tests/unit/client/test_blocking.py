@@ -165,11 +165,20 @@ class StallingSocket:
         pass
 
 
+def stall(monkeypatch, durations_s):
+    """Make clients use a `StallingSocket` and its clock."""
+    stalling = StallingSocket(durations_s, GREETED)
+    monkeypatch.setattr(blocking, "socket", SimpleNamespace(**vars(socket) | {"socket": lambda *kind: stalling}))
+    monkeypatch.setattr(blocking, "monotonic", lambda: stalling.now)
+    return stalling
+
+
 @pytest.mark.parametrize(
     ("call", "durations_s", "gives_up_at"),
     [
         # The durations are those of connecting, sending, and receiving the reply up to its body or its first record.
         (Client.stats, [], 15),
+        (Client.greet, [5], 5 + 15),
         (Client.stats, [5], 5 + 15),
         (Client.stats, [5, 1, 2], 5 + 15),
         (lambda client: client.forget("a"), [5], 5 + 75),
@@ -184,12 +193,16 @@ class StallingSocket:
     ],
 )
 def test_each_call_has_its_own_time_limit(tmp_path, monkeypatch, call, durations_s, gives_up_at):
-    stalling = StallingSocket(durations_s, GREETED)
-    monkeypatch.setattr(blocking, "socket", SimpleNamespace(**vars(socket) | {"socket": lambda *kind: stalling}))
-    monkeypatch.setattr(blocking, "monotonic", lambda: stalling.now)
+    stalling = stall(monkeypatch, durations_s)
     with pytest.raises(TimedOut):
         call(Client(str(tmp_path / "s")))
     assert stalling.now == gives_up_at
+
+
+def test_a_timeout_names_the_limit_of_its_call(tmp_path, monkeypatch):
+    stall(monkeypatch, [0, 0])
+    with pytest.raises(TimedOut, match="within 75 s"):
+        Client(str(tmp_path / "s")).forget("a")
 
 
 def test_slow_name_resolution_raises_timed_out(monkeypatch):
