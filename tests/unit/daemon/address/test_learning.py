@@ -11,7 +11,7 @@ import trio
 
 from gossipd.config.schema import Config, NetworkSection
 from gossipd.core.addresses import pack_ip
-from gossipd.core.commands import CheckPaths, Command, PathResult, PathTest
+from gossipd.core.commands import CheckPaths, Command, Join, PathResult, PathTest
 from gossipd.core.effects import Reply
 from gossipd.core.swim.table import ALIVE, DEAD
 from gossipd.core.wire.messages import PushPullEntry
@@ -46,7 +46,10 @@ class Machine:
         self.clock = trio.current_time
         self.reached_by = ""  # This is the name of the incoming test that passes.
         self.out_of_reach: set[tuple[str, int]] = set()
+        self.listed_by: set[tuple[str, int]] = set()
         self.checks = 0
+        self.commands: list[tuple[float, Command]] = []  # These are the commands since the last move.
+        self.origin = ""
         self.moves: list[str] = []
         self.listener: Callable[[Contact], None] = lambda contact: None
         self.learner = AddressLearner(self, Config(network=NetworkSection(**network)), self)
@@ -58,13 +61,18 @@ class Machine:
 
     async def run_command(self, command: Command) -> Reply:
         self.checks += isinstance(command, CheckPaths)
+        self.commands.append((trio.current_time(), command))
         results = []
         for address in self.members:
             tests = (PathTest("ping", address not in self.out_of_reach, ""), PathTest(self.reached_by, True, ""))
-            results.append(PathResult("peer", address, tests, False, ""))
+            results.append(PathResult("peer", address, tests, address in self.listed_by, ""))
         return Reply(1, results)
 
+    def submit(self, command: Command, on_reply: object) -> None:
+        self.commands.append((trio.current_time(), command))
+
     def settle_at(self, advertised: Advertised) -> None:
+        self.commands, self.origin = [], advertised.origin
         self.node.address = advertised.address
         self.moves.append(advertised.address[0])
 
@@ -179,7 +187,7 @@ async def test_a_node_without_members_leaves_an_address_that_a_running_node_has_
 @in_virtual_time
 async def test_an_address_that_cannot_be_advertised_is_never_adopted(monkeypatch, at, by):
     async with Machine(monkeypatch).running() as machine:
-        assert await machine.is_dialled(at, by) == []
+        assert await machine.is_dialled(at, by) == [] and machine.checks == 0
 
 
 @pytest.mark.parametrize("network", [{"advertise": CHOSEN}, {"bind": CHOSEN}, {"interface": "eth0"}], ids=str)
@@ -200,3 +208,102 @@ async def test_only_a_node_without_members_offers_a_few_addresses_of_other_inter
     assert machine.learner.alternative_hosts() == [OTHER]
     machine.addresses += [(f"vlan{number}", f"10.6.{number}.1") for number in range(ALTERNATIVES_MAX)]
     assert len(machine.learner.alternative_hosts()) == ALTERNATIVES_MAX
+
+
+REJOIN = Join([(PEER, 7946)], replay=True, intent=False)
+
+
+def an_entry(name: str, host: str, port: int = 7946, state: int = ALIVE) -> PushPullEntry:
+    return PushPullEntry(name, pack_ip(host), port, b"", 1, state, b"")
+
+
+@pytest.mark.parametrize("dialled", [False, True])
+@in_virtual_time
+async def test_after_a_move_a_dialled_peer_is_joined_again_and_the_paths_are_tested_anew(monkeypatch, dialled):
+    async with Machine(monkeypatch).running() as machine:
+        began = trio.current_time()
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled, entries=[]))
+        await trio.sleep(3 * GRACE_S)
+    assert machine.origin == f"address of eth1, as seen by {PEER}; no member reached {CHOSEN}"
+    expected = [(GRACE_S, REJOIN)] * dialled + [(2 * GRACE_S, CheckPaths())]
+    assert [(round(at - began, 3), command) for at, command in machine.commands] == expected
+
+
+@pytest.mark.parametrize(
+    ("entries", "reason"),
+    [
+        ([an_entry("twin", CHOSEN)], f"another member has {CHOSEN} too"),
+        ([an_entry("peer", PEER), an_entry("me", OTHER)], f"the members know this node there, not at {CHOSEN}"),
+        ([an_entry("peer", PEER), an_entry("me", CHOSEN), an_entry("twin", CHOSEN, port=7947)], ""),
+        ([an_entry("peer", OTHER), an_entry("me", OTHER, port=7947)], ""),
+    ],
+)
+@in_virtual_time
+async def test_a_lone_node_moves_at_once_only_if_the_peers_list_disproves_its_address(monkeypatch, entries, reason):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members = {machine.node.address}
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=entries))
+        assert (machine.moves, machine.origin.partition("; ")[2]) == ([OTHER] if reason else [], reason)
+        assert [command for _, command in machine.commands] == ([REJOIN] if reason else [])
+
+
+@pytest.mark.parametrize(("knows_others", "moves"), [(False, [OTHER]), (True, [])])
+@in_virtual_time
+async def test_a_node_moves_to_where_its_first_invitee_arrives(monkeypatch, knows_others, moves):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members, machine.node.knows_others = set(), knows_others
+        machine.listener(Contact(OTHER, (PEER, 40000), dialled=False, entries=None))
+        await trio.sleep(2 * GRACE_S)
+    assert (machine.moves, machine.commands) == (moves, [])
+
+
+@pytest.mark.parametrize(
+    ("inviter", "shared", "source", "moves"),
+    [
+        (PEER, CHOSEN, OTHER, [OTHER]),
+        (PEER, "10.0.2.16", OTHER, []),
+        (PEER, CHOSEN, "", []),
+        (PEER, CHOSEN, CHOSEN, []),
+        (OTHER, CHOSEN, OTHER, []),
+        ("127.0.0.2", CHOSEN, OTHER, []),
+    ],
+    ids=["shared", "not shared", "no route", "same source", "this machine", "loopback"],
+)
+def test_an_invitee_leaves_an_address_that_the_inviting_machine_has_too(monkeypatch, inviter, shared, source, moves):
+    monkeypatch.setattr("gossipd.daemon.address.learning.route_source", {inviter: source}.get)
+    machine = Machine(monkeypatch)
+    machine.members = set()
+    machine.learner.on_admitted((inviter, 7946), [shared, inviter])
+    assert machine.moves == moves
+
+
+@in_virtual_time
+async def test_a_node_stays_if_one_member_lists_it(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.listed_by = {("192.168.56.3", 7946)}
+        machine.members |= machine.listed_by
+        assert await machine.is_dialled() == [] and machine.checks == 1
+
+
+@in_virtual_time
+async def test_a_new_node_moves_even_if_it_reaches_only_some_members(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.out_of_reach = {("10.0.2.99", 7946)}
+        machine.members |= machine.out_of_reach
+        assert await machine.is_dialled() == [OTHER]
+
+
+@in_virtual_time
+async def test_a_confirmed_node_checks_nothing_because_of_troubles_of_others(monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.address.learning.route_source", lambda host: OTHER)
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed = True
+        machine.troubles = [
+            Trouble(TroubleCause.ADVERTISE, ("peer",), 0.0, "", ""),
+            Trouble(TroubleCause.DISK, (), 0.0, "", ""),
+        ]
+        machine.learner.review()
+        entries = [an_entry("me", CHOSEN), an_entry("gone", "192.168.56.3", state=DEAD)]
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=entries))
+        await trio.sleep(2 * GRACE_S)
+    assert (machine.checks, machine.moves) == (0, [])

@@ -15,23 +15,26 @@ from gossipd.daemon.address.advertise import Advertised
 from gossipd.errors import GossipdError
 from tests.support.virtual import in_virtual_time
 
-FIRST, SECOND, BRIDGE = "10.0.0.1", "10.0.0.2", "172.17.0.1"
+FIRST, SECOND, THIRD, BRIDGE = "10.0.0.1", "10.0.0.2", "10.0.0.3", "172.17.0.1"
 
 
 class Machine:
-    """A machine and its engine, whose node starts at FIRST. Every address except BRIDGE has a default route."""
+    """A machine and its engine, whose node starts at FIRST. Only `unrouted` addresses lack a default route."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, bound: str = "0.0.0.0", **network: str) -> None:
         self.ips, self.moves, self.error = [FIRST], [], None
         self.node, self.port = SimpleNamespace(address=(FIRST, 7946)), SimpleNamespace(address=(bound, 7946))
         self.members: set[tuple[str, int]] = set()
         self.node.live_addresses = lambda: self.members
+        self.node.name, self.node.is_confirmed, self.node.members = "me", False, list
+        self.node.departures = SimpleNamespace(searched={})
+        self.unrouted = {BRIDGE}
         self.has_address = trio.Event()
         self.has_address.set()
         self.watcher = watcher_module.AddressWatcher(self, Config(network=NetworkSection(**network)), self.rebind)
         monkeypatch.setattr(watcher_module, "is_local_ip", lambda ip: ip in self.ips)
         monkeypatch.setattr(watcher_module, "own_hosts", lambda: set(self.ips))
-        monkeypatch.setattr(watcher_module, "default_route_sources", lambda: set(self.ips) - {BRIDGE})
+        monkeypatch.setattr(watcher_module, "default_route_sources", lambda: set(self.ips) - self.unrouted)
         monkeypatch.setattr(watcher_module, "advertised_address", self.detect)
 
     def detect(self, config, bound):
@@ -76,8 +79,10 @@ async def test_a_lost_address_is_logged_once_and_announced_again_when_it_returns
     async with Machine(monkeypatch).watched() as machine:
         await machine.has()
         assert machine.watcher.waiting_for == "a network address"
+        assert [trouble.reason for trouble in machine.watcher.troubles(5.0)] == ["waiting for a network address"]
         await machine.has(FIRST)
     assert (machine.watcher.waiting_for, machine.moves) == ("", [(FIRST, 16)])
+    assert [record.levelno for record in caplog.records].count(logging.WARNING) == 1
     assert caplog.text.count("waiting for a network address") == 1
 
 
@@ -132,8 +137,82 @@ async def test_a_configured_address_that_the_machine_never_had_is_no_trouble(mon
 async def test_the_snapshots_address_is_resumed_unless_members_reach_the_new_one(monkeypatch, is_confirmed, moves):
     machine = Machine(monkeypatch)
     machine.watcher = watcher_module.AddressWatcher(machine, Config(), machine.rebind, former_host=SECOND)
-    vars(machine.node).update(is_confirmed=is_confirmed, members=list, departures=SimpleNamespace(searched={}))
+    machine.node.is_confirmed = is_confirmed
     monkeypatch.setattr(watcher_module, "resumed_address", lambda *arguments: Advertised((SECOND, 7946), "known"))
     async with machine.watched():
+        machine.node.is_confirmed = False
         await machine.has(FIRST, SECOND)
     assert [host for host, _ in machine.moves] == moves
+
+
+@pytest.mark.parametrize(
+    ("steps", "moves"),
+    [
+        ([([SECOND], []), ([FIRST, SECOND], [])], [SECOND]),
+        ([([SECOND], [SECOND]), ([THIRD, SECOND], [THIRD, SECOND]), ([FIRST, SECOND], [SECOND])], [SECOND, FIRST]),
+        ([([SECOND], [SECOND]), ([SECOND], []), ([FIRST, SECOND], [])], [SECOND]),
+        ([([BRIDGE], [BRIDGE]), ([THIRD, BRIDGE], [THIRD]), ([FIRST, THIRD], [THIRD])], [BRIDGE, THIRD]),
+    ],
+    ids=["routed", "unrouted", "routed later", "chosen as an improvement"],
+)
+@in_virtual_time
+async def test_only_an_unrouted_substitute_for_a_lost_address_is_left_for_a_routed_one(monkeypatch, steps, moves):
+    async with Machine(monkeypatch).watched() as machine:
+        for ips, unrouted in steps:
+            machine.unrouted = set(unrouted)
+            await machine.has(*ips)
+    assert [host for host, _ in machine.moves] == moves
+
+
+@in_virtual_time
+async def test_a_makeshift_address_stays_for_good_once_it_has_lost_its_drawback(monkeypatch):
+    machine = Machine(monkeypatch)
+    machine.watcher = watcher_module.AddressWatcher(
+        machine, Config(), machine.rebind, Advertised((FIRST, 7946), "no carrier", is_makeshift=True)
+    )
+    machine.ips, machine.unrouted = [BRIDGE, FIRST], set()
+    async with machine.watched():
+        assert machine.watcher.origin == "no carrier"
+        await machine.has(FIRST, BRIDGE)
+        await machine.has(SECOND, FIRST)
+    assert (machine.moves, machine.watcher.origin) == ([], "the first")
+
+
+@pytest.mark.parametrize(
+    ("leads_to_members", "moves"), [(True, [SECOND, FIRST] * 2 + [SECOND]), (False, [SECOND, FIRST])]
+)
+@in_virtual_time
+async def test_a_node_returns_to_where_it_settled_if_that_still_leads_to_members(monkeypatch, leads_to_members, moves):
+    home, asked = Advertised((SECOND, 7946), "known"), []
+
+    def resumed_address(config, bound, host, members):
+        asked.append((host, members))
+        return home if leads_to_members else None
+
+    monkeypatch.setattr(watcher_module, "resumed_address", resumed_address)
+    me, alive, lost = (
+        SimpleNamespace(name=name, address=(f"10.0.1.{len(name)}", 1)) for name in ("me", "alive", "lost")
+    )
+    async with Machine(monkeypatch).watched() as machine:
+        machine.node.is_confirmed, machine.node.members = True, lambda: [me, alive]
+        machine.node.departures.searched["lost"] = lost
+        machine.watcher.settle_at(home)
+        assert machine.watcher.origin == "known"
+        for _ in range(2):
+            await machine.has(FIRST)
+            assert machine.node.address[0] == FIRST
+            await machine.has(FIRST, SECOND)
+    assert [host for host, _ in machine.moves] == moves
+    assert asked == [(SECOND, [alive.address, lost.address])] * (2 if leads_to_members else 1)
+
+
+@in_virtual_time
+async def test_a_node_that_starts_at_the_snapshots_address_returns_there_after_an_outage(monkeypatch):
+    machine = Machine(monkeypatch)
+    machine.watcher = watcher_module.AddressWatcher(machine, Config(), machine.rebind, former_host=FIRST)
+    machine.node.is_confirmed = True
+    monkeypatch.setattr(watcher_module, "resumed_address", lambda *arguments: Advertised((FIRST, 7946), "known"))
+    async with machine.watched():
+        for ips in ((), (SECOND,), (SECOND, FIRST)):
+            await machine.has(*ips)
+    assert [host for host, _ in machine.moves] == [SECOND, FIRST]

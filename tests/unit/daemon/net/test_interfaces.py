@@ -1,0 +1,59 @@
+"""What the kernel says about the loopback interface, and the reading of its tables from files that tests write."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from ipaddress import IPv4Interface, IPv6Interface
+
+import pytest
+
+from gossipd.daemon.net import interfaces
+
+ROUTE_HEADER = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n"
+
+
+def test_the_loopback_interface_is_up_has_its_network_and_a_route_and_is_no_bridge():
+    wanted = interfaces.IFF_UP | interfaces.IFF_LOOPBACK
+    assert interfaces.interface_flags("lo") & wanted == wanted
+    assert ("lo", IPv4Interface("127.0.0.1/8")) in list(interfaces.ipv4_addresses_with_networks())
+    assert interfaces.route_source("127.0.0.1") == "127.0.0.1"
+    assert interfaces.bridge_ports("lo") is None
+
+
+def test_an_interface_that_has_been_removed_has_no_flags_ports_or_networks(monkeypatch):
+    monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("gone0", "10.0.0.1"), ("lo", "127.0.0.1")])
+    assert (interfaces.interface_flags("gone0"), interfaces.bridge_ports("gone0")) == (0, None)
+    assert list(interfaces.ipv4_addresses_with_networks()) == [("lo", IPv4Interface("127.0.0.1/8"))]
+
+
+def test_a_process_that_may_not_open_sockets_has_no_ipv6_and_no_route(monkeypatch):
+    def refuse(*arguments):
+        raise OSError(errno.EAFNOSUPPORT, "")
+
+    monkeypatch.setattr(socket, "socket", refuse)
+    assert (interfaces.has_ipv6(), interfaces.route_source("::1")) == (False, "")
+
+
+def test_the_flags_of_an_ipv6_address_decide_where_it_counts(monkeypatch, tmp_path):
+    flags = {1: "20", 2: "01", 3: "80", 4: "40", 5: "08"}  # deprecated, temporary, permanent, tentative, duplicate
+    (tmp_path / "table").write_text("".join(f"fd{number:030} 02 40 00 {flags[number]} eth0\n" for number in flags))
+    monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(tmp_path / "table"))
+    monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [("lo", "127.0.0.1"), ("eth0", "169.254.0.1")])
+    assert interfaces.ipv6_addresses() == [("eth0", "fd00::3"), ("eth0", "fd00::1")]
+    assert interfaces.ipv6_addresses_with_networks() == [("eth0", IPv6Interface(f"fd00::{n}/64")) for n in (1, 2, 3)]
+    assert interfaces.deprecated_hosts() == ["fd00::1"]
+    assert interfaces.own_hosts() == {"127.0.0.1", "169.254.0.1", *(f"fd00::{number}" for number in flags)}
+    assert set(filter(interfaces.is_local_ip, interfaces.own_hosts())) == {"fd00::1", "fd00::3"}
+
+
+@pytest.mark.parametrize(
+    ("masks", "default"),
+    [({"tun0": "00000080", "eth0": "00000000", "wlan0": "00000000"}, "eth0"), ({"eth0": "00FFFFFF"}, ""), (None, "")],
+)
+def test_the_default_route_is_the_first_with_an_empty_mask(monkeypatch, tmp_path, masks, default):
+    if masks:
+        rows = (f"{name} 00000000 0100000A 0003 0 0 100 {mask} 0 0 0\n" for name, mask in masks.items())
+        (tmp_path / "route").write_text(ROUTE_HEADER + "".join(rows))
+    monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
+    assert interfaces.default_route_interface() == default
