@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import time
 from contextlib import asynccontextmanager
@@ -32,21 +33,22 @@ from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import AlwaysReady
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.services.test_checks import Server
+from tests.unit.daemon.services.test_checks import Finished, Server
 
 ADDRESS = ("127.0.0.1", 7946)
 WEB = Service("web", 80, http="/")
 NGINX = Service("web", 80, http="/", unit="nginx", interval_s=60.0)
+DB = Service("db", 5432)
 MOMENT_S = 0.01
 
 
 class Machine:
     """A node whose services respond with `status`, raise `error`, or hang if the status is None."""
 
-    def __init__(self, services):
+    def __init__(self, services, address=ADDRESS):
         serf = SerfConfig(managed_tags=Config(services=services).managed_tags())
-        node = Node(NodeConfig(a_swim_config("me", ADDRESS), serf), rng=Random(1), entropy=bytes)
-        self.engine = Engine(node, MemoryNetwork().port(ADDRESS), Lifecycle(), trio.current_time, time.time)
+        node = Node(NodeConfig(a_swim_config("me", address), serf), rng=Random(1), entropy=bytes)
+        self.engine = Engine(node, MemoryNetwork().port(address), Lifecycle(), trio.current_time, time.time)
         self.status = 200
         self.error = 0
         self.checks = []
@@ -66,12 +68,12 @@ class Machine:
 
 
 @asynccontextmanager
-async def a_machine(*services, status=200):
-    machine = Machine(services)
-    machine.status = status
+async def a_machine(*services, status=200, error=0, address=ADDRESS, launcher=None):
+    machine = Machine(services, address)
+    machine.status, machine.error = status, error
     engine = machine.engine
     async with open_tasks(engine.guard) as tasks:
-        machine.checker = checker = Checker(engine, machine.connect, None, tasks)
+        machine.checker = checker = Checker(engine, machine.connect, launcher, tasks)
         current = catalog.CurrentCatalog(engine)
         machine.service_troubles = ServiceTroubles(engine, current, AlwaysReady(), checker.explanations)
         engine.start()
@@ -88,7 +90,7 @@ def markers(tmp_path, monkeypatch):
     """Return the directory of the unit nginx, which is enabled and active."""
     monkeypatch.setattr(units, "MARKERS", str(tmp_path / "units"))
     monkeypatch.setattr(units, "INVOCATIONS", str(tmp_path))
-    monkeypatch.setattr(units, "UNIT_DIRECTORIES", (str(tmp_path),))
+    monkeypatch.setattr(units, "UNIT_DIRECTORIES", (str(tmp_path / "empty"), str(tmp_path)))
     (tmp_path / "nginx.service.wants").mkdir()
     (tmp_path / "nginx.service.wants/gossipd-drain@nginx.service").symlink_to("template")
     (tmp_path / "units/nginx").mkdir(parents=True)
@@ -195,6 +197,105 @@ async def test_a_removed_service_is_no_longer_checked_and_leaves_no_trouble(mark
         machine.checker.replace(())
         await trio.sleep(10.0)
         assert machine.troubles() == [] and machine.checks == [] and machine.engine.tags == {}
+
+
+@in_virtual_time
+async def test_a_reload_restarts_only_the_checks_of_changed_services_and_skips_those_without_a_tag():
+    async with a_machine(WEB, DB) as machine:
+        machine.checker.replace([WEB, Service("db", 5432, interval_s=2.0), Service("untagged", 1)])
+        await trio.sleep(2.5)
+        assert [round(at, 3) for at in machine.checks] == [0, 0, MOMENT_S, 1, 2, 2]
+
+
+@in_virtual_time
+async def test_intervals_count_from_the_start_of_the_checker():
+    await trio.sleep(100.25)
+    async with a_machine(WEB) as machine:
+        await trio.sleep(2.5)
+        assert machine.checks == [100.25, 101.25, 102.25]
+
+
+@in_virtual_time
+async def test_a_unit_is_followed_beside_other_services_and_after_a_time_without_units(markers):
+    async with a_machine(NGINX, DB) as machine:
+        machine.checker.replace([WEB, DB])
+        await trio.sleep(2 * UNIT_POLL_S)
+        machine.checker.replace([DB, NGINX])
+        await machine.engine.run_command(SetTags({"drain": "db"}))
+        await trio.sleep(2 * UNIT_POLL_S)
+        (markers / "active").unlink()
+        assert await machine.tag_after(1.0) == "80:down:stopped"
+
+
+@in_virtual_time
+async def test_a_missing_drain_unit_is_a_fault_only_while_it_keeps_the_service_down(markers, tmp_path):
+    link = tmp_path / "nginx.service.wants/gossipd-drain@nginx.service"
+    async with a_machine(NGINX) as machine:
+        faults = machine.engine.faults
+        link.unlink()
+        assert faults.troubles() == []
+        (markers / "active").unlink()
+        assert [(trouble.cause, trouble.services) for trouble in faults.troubles()] == [("check", ("web",))]
+        link.symlink_to("template")
+        assert faults.troubles() == []
+
+
+@in_virtual_time
+async def test_an_impossible_check_is_retried_soon_logged_once_and_forgotten_with_its_service(caplog):
+    async with a_machine(Service("web", 80, interval_s=60.0), error=errno.EMFILE) as machine:
+        await trio.sleep(FAULT_AFTER_S)
+        assert machine.checks == [0, RETRY_S, 2 * RETRY_S] and caplog.text.count("service not checked") == 1
+        assert [trouble.services for trouble in machine.engine.faults.troubles()] == [("web",)]
+        machine.checker.replace(())
+        assert machine.engine.faults.troubles() == []
+
+
+@in_virtual_time
+async def test_each_change_of_state_is_logged_once(caplog):
+    caplog.set_level(logging.INFO, "gossipd.services")
+    async with a_machine(WEB) as machine:
+        assert await machine.tag_after(1.5) == "80" and machine.checker.explanations() == {}
+        machine.status = 503
+        await trio.sleep(3.0)
+        for tags in ({"drain": "yes"}, {"rack": "1"}):
+            await machine.engine.run_command(SetTags(tags))
+            await trio.sleep(1.0)
+    assert [record[1:] for record in caplog.record_tuples if record[0] == "gossipd.services"] == [
+        (logging.INFO, "service up name=web port=80"),
+        (logging.WARNING, "service down name=web why=http-503 detail='GET http://127.0.0.1:80/'"),
+        (logging.INFO, "service drained name=web"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("service", "host", "error", "commands"),
+    [
+        (WEB, "127.0.0.2", errno.ECONNREFUSED, ["ss -ltnp sport = 80"]),
+        (WEB, "10.0.0.1", errno.ECONNREFUSED, ["ss -ltnp sport = 80"]),
+        (WEB, "192.0.2.1", errno.ECONNREFUSED, []),
+        (WEB, "192.0.2.1", errno.EHOSTUNREACH, []),
+        (WEB, "192.0.2.1", 0, ["journalctl -eu gossipd"]),
+        (Service("web", 80, run="check"), "192.0.2.1", 0, ["journalctl -eu gossipd"]),
+        (NGINX, "10.0.0.1", 0, ["journalctl -eu nginx"]),
+        (Service("web", 80, unit="a"), "10.0.0.1", 0, ["systemctl status a", "systemctl enable --now gossipd-drain@a"]),
+    ],
+)
+@in_virtual_time
+async def test_the_advice_depends_on_the_failure_and_on_nat(markers, monkeypatch, service, host, error, commands):
+    monkeypatch.setattr("gossipd.daemon.services.checker.own_hosts", lambda: {"10.0.0.1"})
+    launcher = Finished(status=-9, timed_out=True)
+    async with a_machine(service, status=503, error=error, address=(host, 7946), launcher=launcher) as machine:
+        advice = machine.checker.explanations()["web"].advice
+    assert [part.text for part in advice if part.is_command] == commands
+    assert ("behind NAT" in advice[0].text) == (not commands)
+
+
+@pytest.mark.parametrize(("output", "detail"), [(b"", ""), (b"no lock\n", " (no lock)")])
+@in_virtual_time
+async def test_a_failed_command_is_explained_with_its_last_line_if_it_has_one(output, detail):
+    async with a_machine(Service("db", 1, run="check"), launcher=Finished(status=3, output=output)) as machine:
+        assert machine.checker.explanations()["db"].text == f"the check exited with status 3{detail}"
+        assert machine.checks == []
 
 
 def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_with_it(markers, tmp_path):

@@ -11,6 +11,7 @@ import trio
 
 from gossipd.config.services import Service
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.services.checks import (
     DETAIL_LENGTH_MAX,
     RESPONSE_BYTES_MAX,
@@ -77,6 +78,9 @@ class Server(trio.abc.Stream):
         (Server(OK, b"x", then="repeat", pause_s=0.01), "", RESPONSE_END_S + 0.02),
         (Server(), "not-http", 0.0),
         (Server(b"HTTP/1.1 2000 OK\r\n"), "not-http", 0.0),
+        (Server(b"HTTP/1.1 OK\r\n", then="hang"), "not-http", 0.0),
+        (Server(b"HTTP/1.1 100\n\n" + OK), "", 0.0),
+        (Server(OK, then="hang", pause_s=1.95), "", 1.95 + RESPONSE_END_S),
         (Server(b"SSH-2.0-OpenSSH", then="hang"), "not-http", 0.0),
         (Server(b"\xff\x00" * 999, then="repeat"), "not-http", 0.0),
         (Server(b"HTTP/", b"1" * 999, then="repeat"), "not-http", 0.0),
@@ -105,6 +109,25 @@ async def test_the_request_names_an_ipv6_host_in_brackets_and_a_tcp_check_sends_
     assert server.request == b"" and server.is_closed
 
 
+@in_virtual_time
+async def test_the_body_is_read_before_the_connection_is_closed():
+    server = Server(OK, b"all ", b"is well")
+    assert await check_port(WEB, "10.0.0.2", server.connect) == CheckResult("", "GET http://10.0.0.2:80/health")
+    assert server.pieces == []
+
+
+@in_virtual_time
+async def test_a_broken_connection_is_described_by_its_cause_if_it_has_one():
+    async def broken(to):
+        raise trio.BrokenResourceError
+
+    for connect, text in (
+        (Server(then="reset").connect, "Connection reset by peer"),
+        (broken, "the connection was closed"),
+    ):
+        assert await check_port(WEB, "10.0.0.2", connect) == CheckResult("network", f"10.0.0.2:80: {text}")
+
+
 def failing(number):
     async def connect(to):
         raise OSError(number, "")
@@ -118,6 +141,8 @@ async def test_a_shortage_of_this_daemon_is_not_blamed_on_the_service():
     assert (await check_port(WEB, "10.0.0.2", failing(errno.EHOSTUNREACH))).reason == "network"
     with pytest.raises(CannotCheck, match="Too many open files"):
         await check_port(WEB, "10.0.0.2", failing(errno.EMFILE))
+    with pytest.raises(CannotCheck, match="No buffer space"):
+        await check_port(WEB, "10.0.0.2", failing(errno.ENOBUFS))
 
 
 @in_real_time
@@ -130,6 +155,28 @@ async def test_a_socket_that_has_connected_to_itself_is_no_service():
             return trio.SocketStream(sock)
 
         assert (await check_port(Service("db", sock.getsockname()[1]), "127.0.0.1", connect)).reason == "refused"
+
+
+class Finished:
+    """A launcher whose commands end at once with the given result."""
+
+    def __init__(self, status, output=b"", timed_out=False):
+        self.result = ProcessResult(status, output, duration_s=0.0, timed_out=timed_out)
+
+    async def start(self, script, environment, payload):
+        return self.finish
+
+    async def finish(self, timeout_s, on_slow):
+        return self.result
+
+
+@pytest.mark.parametrize(("output", "detail"), [(b"waiting\n", "waiting"), (b"", "the command was killed after 2 s")])
+@in_virtual_time
+async def test_a_timeout_is_described_by_the_last_line_or_else_by_the_limit(output, detail):
+    launcher = Finished(status=-9, output=output, timed_out=True)
+    assert await check_command(Service("db", 1, run="check"), "10.0.0.2", "me", launcher) == CheckResult(
+        "timeout", detail
+    )
 
 
 class Impatient(Service):

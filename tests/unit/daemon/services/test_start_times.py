@@ -69,3 +69,11 @@ def test_an_outage_begins_when_the_last_instance_is_lost_and_lasts_until_one_is_
     assert cluster.starts(at=90) == [("outage", 60)]
     cluster.change("b", UP)
     assert cluster.starts(at=99) == [("service", 10)]
+
+
+def test_an_outage_begins_with_the_latest_of_several_events_between_two_readings():
+    cluster = Cluster()
+    for name, at in (("a", 10), ("b", 12)):
+        cluster.change(name, DOWN)
+        cluster.announce(MEMBER_UPDATE, name, at)
+    assert cluster.starts(at=15) == [("outage", 12)]
