@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.daemon.state import files
-from gossipd.daemon.state.files import LockedFile, replace_file
+from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX, LockedFile, read_small_file, replace_file, try_replacing
 from gossipd.errors import GossipdError
 from tests.support.disks import small_disk
 from tests.support.require import need_root
@@ -94,6 +96,29 @@ def test_any_failure_leaves_the_old_file_and_no_temporary_file(tmp_path, monkeyp
         replace_file(str(tmp_path / "f"), b"new", 0o600)
     monkeypatch.undo()
     assert (tmp_path / "f").read_bytes() == b"old" and os.listdir(tmp_path) == ["f"]
+    assert open_in(tmp_path) == []
+
+
+def open_in(directory: Path) -> list[str]:
+    """Return the names of the files in `directory` that this process has open, once for each descriptor."""
+    paths = (Path(os.path.realpath(link)) for link in Path("/proc/self/fd").iterdir())
+    return [path.name for path in paths if path.parent == directory]
+
+
+def test_a_small_file_is_read_up_to_the_limit(tmp_path):
+    path = tmp_path / "f"
+    path.write_bytes(bytes(SMALL_FILE_BYTES_MAX))
+    assert len(read_small_file(str(path))) == SMALL_FILE_BYTES_MAX
+    os.truncate(path, SMALL_FILE_BYTES_MAX + 1)
+    with pytest.raises(OSError, match="File too large"):
+        read_small_file(str(path))
+
+
+def test_a_trial_replacement_of_an_existing_file_fails_as_a_real_one_would(tmp_path, monkeypatch):
+    (tmp_path / "f").write_bytes(b"old")
+    monkeypatch.setattr(files.os, "fchmod", raising(PermissionError(errno.EPERM, "")))
+    with pytest.raises(PermissionError):
+        try_replacing(str(tmp_path / "f"), 0o600)
 
 
 # reading and replacing a LockedFile
@@ -146,6 +171,48 @@ def test_what_cannot_be_read_is_an_error_that_names_the_file(tmp_path, make, rea
         list(LockedFile(str(tmp_path / "f")).read())
 
 
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EDQUOT, errno.ETXTBSY])
+def test_a_file_that_cannot_be_opened_for_writing_is_still_read_and_locked(tmp_path, monkeypatch, number):
+    real_open = os.open
+
+    def open_read_only(path: str, flags: int, mode: int) -> int:
+        if flags & os.O_RDWR:
+            raise OSError(number, "")
+        return real_open(path, flags, mode)
+
+    monkeypatch.setattr(files.os, "open", open_read_only)
+    assert list(LockedFile(str(tmp_path / "none")).read()) == []
+    file = a_file(tmp_path, b"1\n")
+    assert is_locked(tmp_path / "f")
+    file.close()
+
+
+def test_a_file_in_a_missing_directory_is_an_error(tmp_path):
+    with pytest.raises(GossipdError, match="none/f: No such file or directory"):
+        list(LockedFile(str(tmp_path / "none/f")).read())
+
+
+@pytest.mark.parametrize(
+    ("blocks", "inodes", "has_room"),
+    [((9, 1), (9, 1), True), ((9, 0), (9, 1), False), ((9, 1), (9, 0), False), ((0, 0), (0, 0), True)],
+)
+def test_a_file_looks_writable_only_while_its_disk_has_blocks_and_inodes(
+    tmp_path, monkeypatch, blocks, inodes, has_room
+):
+    disk = SimpleNamespace(f_blocks=blocks[0], f_bavail=blocks[1], f_files=inodes[0], f_favail=inodes[1])
+    monkeypatch.setattr(files.os, "statvfs", lambda directory: disk)
+    assert a_file(tmp_path).looks_writable() is has_room
+
+
+def test_a_file_does_not_look_writable_in_a_closed_directory_or_after_it_was_replaced(tmp_path, monkeypatch):
+    file = a_file(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(files.os, "access", lambda path, mode: (path, mode) != (str(tmp_path), os.W_OK))
+        assert not file.looks_writable()
+    replace_file(file.path, b"theirs", 0o600)
+    assert not file.looks_writable()
+
+
 # one process at a time
 
 
@@ -166,7 +233,7 @@ def test_the_lock_survives_replacements_until_the_file_is_closed(tmp_path):
     assert is_locked(path)
     for _ in range(3):
         file.replace(b"3\n")
-        assert is_locked(path)
+        assert is_locked(path) and open_in(tmp_path) == ["f"]
     file.close()
     assert not is_locked(path) and path.read_bytes() == b"3\n"
 
@@ -198,6 +265,7 @@ def test_a_file_that_is_replaced_between_open_and_lock_is_opened_again(tmp_path,
 
     monkeypatch.setattr(files, "_try_lock", slow_lock)
     assert list(LockedFile(str(path)).read()) == [b"new\n"] and len(attempts) == 3
+    assert open_in(tmp_path) == ["f"]
 
 
 def test_a_file_that_another_process_created_and_locked_at_our_path_is_not_replaced(tmp_path):

@@ -98,6 +98,7 @@ def test_a_file_is_read_and_its_invalid_lines_are_logged(tmp_path, caplog):
     with caplog.at_level(logging.INFO):
         restored = read_snapshot(LockedFile(str(tmp_path / "s")), False)
     assert (restored.alive, restored.clock) == ({"a": "10.0.0.1:7946"}, 7)
+    assert "more lines" not in caplog.text
     assert "unrecognized" in caplog.text and "incomplete" in caplog.text and "restored path=" in caplog.text
 
 
@@ -154,17 +155,20 @@ async def test_what_changes_is_on_the_disk_soon_and_nothing_is_written_without_a
 
 
 @in_virtual_time
-async def test_a_leave_a_save_and_the_end_do_not_wait_for_the_next_write(tmp_path):
+async def test_a_leave_a_save_and_the_end_do_not_wait_for_the_next_write(tmp_path, caplog):
     daemon = Daemon(tmp_path, NEVER)
     async with daemon.running():
         daemon.joins("a")
         await daemon.writer.save()
         assert list(daemon.on_disk().alive) == ["a"]
         daemon.joins("b")
+        await trio.sleep(1)
+        assert list(daemon.on_disk().alive) == ["a"]
         daemon.ending.set()
         await until(lambda: list(daemon.on_disk().alive) == ["a", "b"])
         daemon.joins("c")
     assert list(daemon.on_disk().alive) == ["a", "b", "c"]
+    assert "too slow" not in caplog.text
 
 
 @in_real_time
@@ -210,7 +214,11 @@ async def test_a_full_disk_is_logged_once_and_all_changes_are_written_later(tmp_
             assert daemon.counters == ["snapshot failures"] and caplog.text.count("cannot write") == 1
             daemon.file.error = None
             await until(lambda: list(daemon.on_disk().alive) == ["a"])
-            await until(lambda: "can be written again" in caplog.text)
+            writes = daemon.file.writes
+            await trio.sleep(0.5)
+            assert (daemon.file.writes, daemon.writer.write_error) == (writes, "")
+            daemon.joins("b")
+    assert caplog.text.count("can be written again") == 1
 
 
 @in_virtual_time
@@ -248,6 +256,27 @@ async def test_an_abandoned_write_that_runs_late_does_not_replace_a_newer_one(tm
 
 
 # faults
+
+
+@in_virtual_time
+async def test_a_snapshot_that_was_removed_is_restored_although_nothing_has_changed(tmp_path):
+    daemon = Daemon(tmp_path, SerfConfig(snapshot_flush_s=0.5))
+    async with daemon.running():
+        daemon.joins("a")
+        await trio.sleep(1)
+        Path(daemon.file.path).unlink()
+        await trio.sleep(module.VERIFY_S + 1)
+        assert (list(daemon.on_disk().alive), daemon.file.writes) == (["a"], 2)
+
+
+@in_virtual_time
+async def test_a_disk_that_is_full_at_the_end_is_not_called_slow(tmp_path, caplog):
+    daemon = Daemon(tmp_path, NEVER)
+    async with daemon.running():
+        await trio.sleep(1)
+        daemon.file.error = NO_SPACE
+        daemon.joins("a")
+    assert "cannot write" in caplog.text and "too slow" not in caplog.text
 
 
 @in_virtual_time

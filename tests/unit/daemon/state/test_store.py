@@ -18,9 +18,11 @@ import trio
 from gossipd.config.fingerprint import fingerprint
 from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config, EncryptionSection, NodeSection
+from gossipd.config.services import Service
 from gossipd.config.tags_file import read_tags
 from gossipd.core.guard import Guard
 from gossipd.daemon.health.faults import Faults
+from gossipd.daemon.state.files import replace_file
 from gossipd.daemon.state.store import (
     APPLIED_FILE,
     KEYRING_FILE,
@@ -126,6 +128,23 @@ def test_tags_of_clients_stay_until_the_settings_change_the_same_tag(state):
     assert start(role="lb", rack="1")[1] == {"role": "lb", "zone": "a"}
     assert start(rack="1")[1] == {"zone": "a"}
     assert start(rack="2")[1] == {"zone": "a", "rack": "2"}
+
+
+def test_a_service_replaces_a_stored_tag_of_its_name_but_never_displaces_other_tags(state):
+    config = Config(services=(Service("web", 80),))
+    client_changes_tags(state, drain="yes", **{"service:web": "80"})
+    assert StateStore(config, True).restore()[1] == read_tags(str(state / TAGS_FILE)) == {"drain": "yes"}
+    client_changes_tags(state, notes="x" * 495)
+    with pytest.raises(ConfigError, match="remove a tag from this file"):
+        StateStore(config, True).restore()
+
+
+def test_a_restart_without_changes_writes_no_file(state, monkeypatch, caplog):
+    start(A, role="web")
+    client_changes_tags(state, role="db")
+    monkeypatch.setattr("gossipd.daemon.state.store.replace_file", no_space)
+    assert start(A, role="web") == ([A], {"role": "db"})
+    assert "cannot write" not in caplog.text
 
 
 def test_the_configured_tags_win_if_the_merged_tags_are_too_long(state, caplog):
@@ -344,4 +363,45 @@ async def test_a_keyring_that_has_been_removed_is_a_fault_until_it_is_back(state
         assert await reasons_later() == [f"{keyring} has been removed, so the next start would lack its content"]
         (state / "away").rename(keyring)
         assert await reasons_later() == []
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_file_that_a_client_has_created_is_missed_when_it_is_removed(tmp_path, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    path = tmp_path / "tags"
+    engine, writer = Engine(), tags_writer(str(path))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(writer.run, engine)
+        writer.save({"a": "b"}, lambda failure, now, out: None, 0.0, [])
+        await trio.sleep(VERIFY_S + 1)
+        path.unlink()
+        writer.verify_if_due()
+        await trio.sleep(1)
+        assert engine.reasons() == [f"{path} has been removed, so the next start would lack its content"]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("starts_on_full_disk", [False, True])
+@in_virtual_time
+async def test_a_retry_never_brings_back_the_content_of_the_start(tmp_path, monkeypatch, starts_on_full_disk):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    path = tmp_path / "tags"
+    engine, writer = Engine(), tags_writer(str(path))
+
+    def set_disk(is_full: bool) -> None:
+        monkeypatch.setattr("gossipd.daemon.state.store.replace_file", no_space if is_full else replace_file)
+
+    set_disk(starts_on_full_disk)
+    writer.write_at_start({"from": "start"})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(writer.run, engine)
+        for origin, is_full in (("accepted", False), ("rejected", True)):
+            set_disk(is_full)
+            writer.save({"from": origin}, lambda failure, now, out: None, 0.0, [])
+            await trio.sleep(RETRY_S / 4)
+            assert len(engine.reasons()) == is_full
+        set_disk(is_full=False)
+        await trio.sleep(RETRY_S)
+        assert (engine.reasons(), read_tags(str(path))) == ([], {"from": "accepted"})
         nursery.cancel_scope.cancel()
