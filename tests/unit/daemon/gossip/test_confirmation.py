@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
+import pytest
 import trio
 
 from gossipd.core.addresses import pack_ip
-from gossipd.daemon.gossip.confirmation import CONFIRM_S
+from gossipd.core.commands import CheckPaths, Command, Join, PathResult, PathTest
+from gossipd.core.effects import Reply
+from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
+from gossipd.core.wire.messages import PushPullEntry
+from gossipd.daemon.gossip.confirmation import CONFIRM_S, Confirmation
+from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.net.contacts import Contact
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.test_invitations import Machine, machines, started
 
@@ -85,3 +93,120 @@ async def test_the_wait_begins_again_only_after_the_first_move():
         assert isinstance(await join(two, "127.0.0.1"), str)
         assert 1.5 * CONFIRM_S - 0.1 <= trio.current_time() - began < 1.5 * CONFIRM_S + 3 * CHECK_S
         nursery.cancel_scope.cancel()
+
+
+# with scripted replies
+
+
+def at(number: int) -> tuple[str, int]:
+    return f"10.0.0.{number}", 7946
+
+
+def entry(number: int, state: int = ALIVE, name: str = "") -> PushPullEntry:
+    return PushPullEntry(name or f"n{number}", pack_ip(at(number)[0]), 7946, b"", 1, state, b"")
+
+
+def result(number: int, passed: str = "ping", lists: bool = False, seen_from: str = "") -> PathResult:
+    tests = tuple(PathTest(test, test == passed, "") for test in ("ping", "tcp"))
+    return PathResult(f"n{number}", at(number), tests, lists, seen_from)
+
+
+class Joiner:
+    """The engine of n9, which joins through n1 to n5 and knew n6 before. Each check of the paths yields `results`."""
+
+    def __init__(self, *results: PathResult, probe_interval_s: float = 0.5) -> None:
+        self.results = list(results)
+        self.left: set[str] = set()
+        self.node = SimpleNamespace(
+            name="n9",
+            address=at(9),
+            live_addresses=lambda: {at(6)},
+            member=lambda name: SimpleNamespace(status="left" if name in self.left else "alive"),
+            config=SimpleNamespace(swim=SimpleNamespace(probe_interval_s=probe_interval_s)),
+        )
+        self.life = Lifecycle()
+        self.commands: list[Command] = []
+        self.confirmation = Confirmation(self, [at(number) for number in range(1, 6)])
+
+    def hears(self, peer: int, *entries: PushPullEntry, dialled: bool = True) -> None:
+        self.confirmation.on_contact(Contact("", at(peer), dialled, list(entries)))
+
+    async def run_command(self, command: Command) -> Reply:
+        self.commands.append(command)
+        return Reply(1, self.results)
+
+
+@pytest.mark.parametrize(
+    ("own", "is_listed"),
+    [
+        (entry(9), True),
+        (entry(9, SUSPECT), True),
+        (entry(9, DEAD), False),
+        (entry(9, LEFT), False),
+        (entry(8, name="n9"), False),
+    ],
+)
+@in_virtual_time
+async def test_a_node_is_listed_if_the_latest_list_has_it_running_at_its_address(own, is_listed):
+    joiner = Joiner()
+    joiner.hears(1, entry(1), entry(9))
+    joiner.hears(1, entry(1), entry(2, DEAD), own)
+    assert joiner.confirmation.is_listed is is_listed
+
+
+@in_virtual_time
+async def test_only_running_members_in_the_reply_of_a_dialled_peer_count():
+    joiner = Joiner(result(1, lists=True))
+    joiner.hears(1, entry(1), dialled=False)
+    joiner.hears(7, entry(7))
+    joiner.hears(1, entry(9), entry(2, DEAD), entry(3, LEFT), PushPullEntry("n4", b"bad", 7946, b"", 1, ALIVE, b""))
+    assert (await joiner.confirmation.failure()).startswith("only a node with this node's name responded")
+
+
+@in_virtual_time
+async def test_a_few_witnesses_are_asked_at_a_slowing_pace_and_a_few_peers_are_joined_again():
+    joiner = Joiner(result(2))
+    joiner.left = {"n3"}
+    joiner.hears(1, entry(9))
+    for peer in (2, 2, 3, 4, 5):
+        joiner.hears(peer, entry(6), entry(7, SUSPECT), entry(peer))
+    await joiner.confirmation.failure()
+    check, rejoin = CheckPaths(("n2", "n4", "n7")), Join([at(2), at(3), at(4)], replay=True, intent=False)
+    assert joiner.commands[:9] == [CheckPaths(("n2",)), *[check] * 7, rejoin]
+    assert joiner.commands.count(rejoin) == 2
+
+
+@pytest.mark.parametrize(("probe_interval_s", "ends_at"), [(0.5, 100 + CONFIRM_S), (2.0, 100 + 2 * CONFIRM_S)])
+@in_virtual_time
+async def test_the_wait_counts_from_the_first_reply_and_grows_with_the_probe_interval(probe_interval_s, ends_at):
+    joiner = Joiner(result(1), probe_interval_s=probe_interval_s)
+    for pause_s in (100, 3):
+        await trio.sleep(pause_s)
+        joiner.hears(1, entry(1))
+    assert await joiner.confirmation.failure()
+    assert trio.current_time() == pytest.approx(ends_at, abs=0.5)
+
+
+NOT_REACHED = "n1 has not reached this node at its advertised address 10.0.0.9:7946"
+CANNOT_REACH = "this machine cannot reach n{0} at its advertised address 10.0.0.{0}:7946"
+
+
+@pytest.mark.parametrize(
+    ("results", "finding"),
+    [
+        ([result(2), result(1, "tcp", lists=True)], ""),
+        ([result(1), result(6, lists=True)], NOT_REACHED),
+        ([result(2, passed=""), result(1, seen_from="10.0.0.9")], NOT_REACHED),
+        ([result(1, seen_from="192.0.2.1")], f"{NOT_REACHED}, and sees its packets come from 192.0.2.1"),
+        ([result(1, "tcp")], f"{NOT_REACHED}, and no UDP packets arrive from 10.0.0.1:7946"),
+        ([result(2, passed="", lists=True)], CANNOT_REACH.format(2)),
+        ([], CANNOT_REACH.format(1)),
+    ],
+)
+@in_virtual_time
+async def test_a_daemon_that_stops_reports_the_finding_of_one_check(results, finding):
+    joiner = Joiner(*results)
+    joiner.hears(1, entry(1), entry(2), entry(9))
+    joiner.life.stop()
+    assert (await joiner.confirmation.failure()).partition(". ")[0] == finding
+    assert len(joiner.commands) == 1
