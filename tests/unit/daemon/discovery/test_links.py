@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from ipaddress import ip_network
+from ipaddress import ip_interface, ip_network
 
 import pytest
 
@@ -89,3 +89,27 @@ def test_a_link_that_is_gone_is_an_os_error():
 def test_an_interface_must_be_up_and_running_and_support_multicast(monkeypatch, missing):
     monkeypatch.setattr(links, "interface_flags", lambda interface: (IFF_UP | IFF_RUNNING | IFF_MULTICAST) & ~missing)
     assert bool(find_links(["lo"], v4=True, v6=False, loopback=False)) == (not missing)
+
+
+def test_a_link_has_all_networks_of_its_family_and_only_ipv6_prefers_a_link_local_source(monkeypatch):
+    ipv4 = [("other0", "10.1.0.1/24"), ("gone0", "10.2.0.1/24"), ("lo", "10.0.0.1/24"), ("lo", "169.254.0.1/16")]
+    ipv6 = [("lo", "fd00::1/64"), ("lo", "fe80::1/64")]
+    monkeypatch.setattr(links, "ipv4_addresses_with_networks", lambda: [(name, ip_interface(ip)) for name, ip in ipv4])
+    monkeypatch.setattr(links, "ipv6_addresses_with_networks", lambda: [(name, ip_interface(ip)) for name, ip in ipv6])
+    monkeypatch.setattr(links, "interface_flags", lambda interface: IFF_UP | IFF_RUNNING | IFF_MULTICAST)
+    found = find_links(["gone0", "lo"], v4=True, v6=True, loopback=False)
+    assert [(bound.host, bound.link.v6, *map(str, bound.link.networks)) for bound in found] == [
+        ("10.0.0.1", False, "10.0.0.0/24", "169.254.0.0/16"),
+        ("fe80::1", True, "fd00::/64", "fe80::/64"),
+    ]
+
+
+def test_the_sockets_stay_on_their_link_never_block_and_use_the_ttl_of_mdns():
+    ip_multicast_all = 49  # This is the value from linux/in.h.
+    with open_group_socket(loopback()) as group, open_query_socket(loopback()) as querier:
+        for sock in (group, querier):
+            assert not sock.getblocking()
+            assert sock.getsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL) == 255
+            assert sock.getsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, 4) == socket.inet_aton("127.0.0.1")
+        assert [group.getsockopt(socket.IPPROTO_IP, option) for option in (socket.IP_TTL, ip_multicast_all)] == [255, 0]
+        assert querier.getsockname()[0] == "127.0.0.1"

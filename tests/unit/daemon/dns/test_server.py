@@ -219,6 +219,7 @@ async def test_a_new_connection_replaces_the_one_that_has_been_idle_longest():
         assert not await streams.pop(1).receive_some()
         assert [await ask(stream) for stream in streams] == [ANSWER] * (CONNECTIONS_MAX - 1)
         assert bench.cluster.counters == {"dns connection displaced": 1}
+        assert trio.current_time() < IDLE_S, "it did not merely time out"
 
 
 @in_virtual_time
@@ -234,6 +235,29 @@ async def test_a_stop_answers_the_open_connections_and_leaves_new_queries_for_th
         assert not await stream.receive_some()
         assert trio.current_time() == CLOSE_GRACE_S
         assert len(bench.port.waiting) == len(bench.port.dialled) == 1
+
+
+@in_virtual_time
+async def test_a_stop_waits_only_for_open_connections_and_ends_those_that_idle():
+    async with running() as bench:
+        await (await bench.connect()).aclose()
+        await trio.testing.wait_all_tasks_blocked()
+        await bench.server.close()
+        assert trio.current_time() == 0
+    async with running() as bench:
+        stream = await bench.connect()
+        await bench.server.close()
+        assert trio.current_time() == CLOSE_GRACE_S
+        assert not await stream.receive_some()
+        assert trio.current_time() == CLOSE_GRACE_S
+
+
+@in_virtual_time
+async def test_a_datagram_that_is_no_query_gets_no_response():
+    async with running() as bench:
+        bench.client.send(b"abc", bench.port.address)
+        await trio.sleep(1)
+        assert not bench.client.waiting and not bench.cluster.counters
 
 
 @in_virtual_time

@@ -101,6 +101,20 @@ async def test_a_pending_error_does_not_drop_the_next_datagram():
     await other.wait()
     assert received(other) == [(b"hello", port.address)]
     assert port.has_errors and len(port.refusals()) == 1 and port.counters == {}
+    assert not other.has_errors
+
+
+@in_real_time
+async def test_a_pending_error_does_not_end_a_batch():
+    port, _ = bound()
+    other, _ = bound()
+    port.send(b"lost", ("127.0.0.1", free_port()))
+    await port.wait()
+    for data in (b"1", b"2"):
+        other.send(data, port.address)
+    got: list[bytes] = []
+    port.drain(lambda data, source: got.append(data), should_pause=lambda: False)
+    assert got == [b"1", b"2"] and port.has_errors
 
 
 @in_real_time
@@ -239,6 +253,8 @@ REFUSED = errno.ECONNREFUSED
         (an_error(REFUSED, 2, 3, 2, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
         (an_error(errno.EMSGSIZE, 1, 0, 0, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
         (an_error(REFUSED, 2, 3, 3, b""), "192.0.2.1", False),
+        (b"", "192.0.2.1", False),
+        (an_error(errno.EACCES, 2, 3, 3, sockaddr_in("192.0.2.1")), "192.0.2.1", False),
     ],
     ids=[
         "IPv4",
@@ -250,6 +266,8 @@ REFUSED = errno.ECONNREFUSED
         "protocol unreachable",
         "too large, said our own kernel",
         "cut short",
+        "empty",
+        "another error number",
     ],
 )
 def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, expected):
@@ -263,6 +281,9 @@ def test_only_the_host_itself_can_say_that_its_port_is_closed(error, to, expecte
         (("::ffff:192.0.2.1", 7946, 0, 0), ("192.0.2.1", 7946)),
         (("2001:db8::1", 7946, 0, 0), ("2001:db8::1", 7946)),
         (("fe80::1", 7946, 0, 3), ("fe80::1%3", 7946)),
+        (("fe80::1%eth0", 7946, 0, 3), ("fe80::1%eth0", 7946)),
+        (("::ffff:0:1:2", 7946, 0, 0), ("::ffff:0:1:2", 7946)),
+        (("::192.0.2.1", 7946, 0, 0), ("::192.0.2.1", 7946)),
     ],
 )
 def test_socket_names_become_addresses(name, address):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.config.handlers import Handler
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
+from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.settings.settings import Settings
 
@@ -49,3 +51,18 @@ def test_settings_that_wait_for_a_restart_show_their_next_value_even_if_it_is_th
     settings.replace(config, configured(node={"name": "bea"}))
     assert settings.config is config
     assert rows(settings, "Value", "Waiting") == {"node.name": ('"bea"', True), "rpc.auth_key": ('""', True)}
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        configured(node={"name": "bea"}),
+        Config(services=(Service("web", 80),)),
+        Config(handlers=(Handler((("user", ""),), "true", 1.0),)),
+    ],
+    ids=["setting", "service", "handler"],
+)
+def test_only_the_settings_of_the_latest_reload_count_as_last_read(changed):
+    settings = Settings(Config(), dict)
+    settings.replace(Config(), changed)
+    assert settings.were_last_read(changed) and not settings.were_last_read(Config())
