@@ -103,6 +103,15 @@ def test_a_new_link_is_announced_on_and_queried_at_once_unless_it_flaps():
     assert {type(action) for action in host.run(400.0)} == {PeersFound}
 
 
+def test_only_a_new_link_restarts_the_three_announcements():
+    host = Host(ETH0, ETH1)
+    host.run(10.0)
+    host.machine.set_links([ETH0], 10.0)
+    assert of_type(host.run(20.0), SendResponse) == []
+    host.machine.set_links([ETH1], 20.0)
+    assert len(of_type(host.run(30.0), SendResponse)) == 3
+
+
 def test_a_loopback_address_is_announced_and_joined_on_loopback_only():
     host = Host(ETH0, LO, own=("127.0.0.1", 7946))
     assert {action.link for action in of_type(host.run(5.0), SendResponse)} == {LO}
@@ -145,6 +154,17 @@ def test_queries_from_port_5353_get_one_delayed_multicast_response():
     assert host.when(SendResponse)[-1] >= host.when(SendResponse)[-2] + 1.0, "RFC 6762 §6: once a second"
 
 
+def test_a_later_query_adds_its_records_to_the_delayed_response_without_postponing_it():
+    host = Host()
+    host.run(10.0)
+    service = host.machine.service
+    host.receive(encode(Packet(questions=[Question(service.instance, TXT)])), BOTH)
+    due_at = host.machine.next_deadline()
+    host.receive(encode(Packet(questions=[Question(service.instance, SRV)])), BOTH, at=due_at - 0.001)
+    (response,) = responses_in(host.run(due_at))
+    assert [record.type for record in response.records] == [TXT, SRV, A]
+
+
 def test_an_exception_loses_only_one_response(monkeypatch):
     host = Host()
     host.run(10.0)
@@ -180,6 +200,8 @@ def test_a_known_answer_with_enough_ttl_suppresses_the_response():
         assert len(host.receive(ask, SERF_PORT)) == answers
     stranger = encode(Packet(questions=[Question(NAME, PTR)], records=[node().ptr_record]))
     assert len(host.receive(stranger, SERF_PORT)) == 1
+    details = encode(Packet(questions=[Question(host.machine.service.instance, SRV)], records=[known]))
+    assert len(host.receive(details, SERF_PORT)) == 1
 
 
 def test_a_forged_sender_gets_nothing_sent():
@@ -276,6 +298,23 @@ def test_another_node_with_this_nodes_address_is_joined_at_the_source_of_its_ann
     host = Host()
     host.receive(ServiceRecords("app", name or host.machine.service.node, OWN).announcement(), ("192.0.2.9", 5353))
     assert host.found == found
+
+
+@pytest.mark.parametrize(
+    ("source", "link"), [(OWN[0], ETH0), ("203.0.113.9", ETH0), ("192.0.2.255", ETH0), ("2001:db8::9", ETH0_V6)]
+)
+def test_a_node_with_this_nodes_address_is_not_joined_at_an_unusable_source(source, link):
+    host = Host(link, families=(False,))
+    host.receive(ServiceRecords("app", "other", OWN).announcement(), (source, 5353), link)
+    assert host.found == []
+
+
+def test_a_truncated_packet_is_counted_only_if_it_concerns_the_cluster():
+    host = Host()
+    host.receive(announcement_of(cluster="other")[:-1])
+    assert host.counters.total() == 0
+    host.receive(announcement_of()[:-1])
+    assert host.counters.total() == 1
 
 
 def test_a_node_does_not_discover_itself():

@@ -88,6 +88,27 @@ def test_a_planned_stop_is_sent_at_once_also_in_a_busy_cluster_and_repeated_in_a
         assert bench.sent == [(0.0, UP | {"service:web": "80:down:stopped"})] and bench.repeats == repeats
 
 
+def test_only_the_first_change_schedules_an_update_and_that_is_not_sent_early():
+    bench = Bench(1000)
+    bench.announcer.record("web", "", 0.0)
+    assert bench.announcer.next_deadline() == inf
+    bench.announcer.record("web", "refused", 0.0)
+    due_at = bench.announcer.next_deadline()
+    bench.announcer.record("db", "refused", 0.0)
+    bench.announcer.advance(0.0, [])
+    assert bench.sent == [] and bench.announcer.next_deadline() == due_at > 0.0
+
+
+def test_a_change_after_a_planned_stop_waits_for_a_turn_of_its_own():
+    bench = Bench(1000, busy_until=inf)
+    bench.announcer.record("web", "stopped", 0.0)
+    bench.announcer.record_planned_stop("web", 0.0)
+    bench.run()
+    bench.announcer.record("db", "refused", 2.0)
+    bench.run()
+    assert bench.sent[1][0] > 2.0 + JITTER_MAX_S
+
+
 def test_a_service_keeps_its_health_unless_its_port_changes():
     announcer = Bench(3).announcer
     web, db = announcer.health("web"), announcer.health("db")

@@ -105,3 +105,29 @@ def test_a_service_that_flaps_at_random_changes_at_most_seven_times_a_minute(see
         health.record(result, now)
         changes += now >= CALM_S and health.reason != before
     assert changes <= 7 * 10
+
+
+def test_a_planned_stop_ends_the_hold_down_of_a_flapping_service():
+    health = ServiceHealth("")
+    fail_and_recover(health, 0.0)
+    health.record("stopped", 10.0)
+    health.forget_failures()
+    health.record("", 11.0)
+    assert health.reason == ""
+    assert fail_and_recover(health, 20.0) == 0
+
+
+def test_a_result_that_changes_nothing_does_not_restart_the_calm_time():
+    health = ServiceHealth("")
+    fail_and_recover(health, 0.0)
+    health.record("", CALM_S)
+    assert fail_and_recover(health, CALM_S + 1) == 0
+
+
+def test_an_unconfirmed_failure_does_not_hold_down_a_service_that_has_flapped():
+    health = ServiceHealth("")
+    fail_and_recover(health, 0.0)
+    fail_and_recover(health, 10.0)
+    health.record("timeout", 30.0)
+    health.record("", 30.1)
+    assert (health.reason, health.recheck_at) == ("", inf)

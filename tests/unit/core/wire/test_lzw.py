@@ -65,3 +65,10 @@ def test_any_codes_expand_or_are_refused(codes):
 
 def test_one_step_of_a_bomb_is_bounded_in_bytes():
     assert max(map(len, pieces(compress(bytes(1_000_000)), 100_000, limit=1_000_000))) < 300_000
+
+
+@pytest.mark.parametrize("codes", [254, 255, 256, 767, 1791, 3837, 3838, 3839])
+def test_the_data_may_end_where_the_codes_grow_wider_or_the_table_is_full(codes):
+    # No pair of bytes occurs twice, so each byte takes one code.
+    plain = bytes(index * step % 256 for step in range(1, 32, 2) for index in range(256))[:codes]
+    assert decompress(compress(plain), codes) == plain

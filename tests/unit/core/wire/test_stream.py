@@ -369,3 +369,14 @@ def test_only_a_short_request_is_kept_for_the_invitations():
         read(REQUEST_BYTES_MAX + 1, dialled=False)
     with pytest.raises(UnwrapError):
         read(100, dialled=True)
+
+
+def test_a_push_pull_carries_its_cluster_and_its_sender():
+    message = received(encode_push_pull(True, [], b"", cluster="shop", named_only=True, sender="web1"))
+    assert (message.cluster, message.named_only, message.sender) == ("shop", True, "web1")
+
+
+@pytest.mark.parametrize(("size", "compressed"), [(COMPRESS_BYTES_MAX, True), (COMPRESS_BYTES_MAX + 1, False)])
+def test_one_message_is_compressed_on_request_unless_it_is_too_long(size, compressed):
+    sealed = seal_stream(envelope(compress=False), bytes(size), dialled=False, compress=True)
+    assert (len(sealed) < size) == compressed
