@@ -5,9 +5,12 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from contextlib import nullcontext
+from io import FileIO
 
 import pytest
 
+from gossipd.client.blocking import ClientError
 from gossipd.render import managed_file
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory, replace_state_file
 from gossipd.render.permissions import FilePermissions
@@ -145,3 +148,95 @@ def test_attributes_that_the_kernel_computes_or_does_not_support_are_left_out(tm
     monkeypatch.setattr(os, "listxattr", failing_with(errno.EIO))
     with pytest.raises(OSError):
         FilePermissions.of(str(tmp_path))
+
+
+@pytest.fixture
+def attributes(monkeypatch):
+    """Keep extended attributes in memory, because not every temporary directory supports them."""
+    by_inode = {}
+
+    def of(file):
+        return by_inode.setdefault(os.stat(file).st_ino, {})
+
+    monkeypatch.setattr(os, "listxattr", lambda file: list(of(file)))
+    monkeypatch.setattr(os, "getxattr", lambda file, name: of(file)[name])
+    monkeypatch.setattr(os, "setxattr", lambda file, name, value: of(file).update({name: value}))
+    monkeypatch.setattr(os, "removexattr", lambda file, name: of(file).pop(name))
+    return of
+
+
+def test_applied_permissions_replace_the_attributes_of_a_file(tmp_path, attributes):
+    with open(tmp_path / "file", "w") as file:
+        attributes(file.name).update({"user.inherited": b"", "user.note": b"old"})
+        wanted = FilePermissions.of(file.name)._replace(mode=0o640, attributes={"user.note": b"new", "user.b": b""})
+        wanted.apply(file.fileno())
+    assert FilePermissions.of(file.name) == wanted
+
+
+@pytest.mark.parametrize("original", [{}, {".file.orig": "by hand"}])
+def test_only_a_file_that_render_did_not_create_has_an_original_which_is_saved_once(
+    tmp_path, attributes, warnings, original
+):
+    if original:
+        (tmp_path / "file").write_text("by hand")
+    for text in (b"one", b"two"):
+        with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+            file.update(text)
+    with pytest.raises(ClientError), ManagedFile(f"{tmp_path}/file", "", "false", warnings.append) as file:
+        file.update(b"three")
+    assert contents(tmp_path) == {"file": "two", **original}
+    assert len(warnings) == len(original)
+
+
+@pytest.mark.parametrize(("check", "end"), [("exit 3", "exited with status 3"), ("kill $$", "was killed by signal 15")])
+def test_the_text_of_an_interrupted_run_is_checked_again(tmp_path, warnings, check, end):
+    (tmp_path / "file").write_text("unchecked")
+    (tmp_path / ".file.old").write_text("good")
+    with pytest.raises(Rejected, match=end), ManagedFile(f"{tmp_path}/file", check, "", warnings.append) as file:
+        file.check(b"unchecked")
+
+
+def test_the_previous_text_is_restored_after_several_were_checked_in_place(tmp_path, warnings):
+    (tmp_path / "file").write_text("old")
+    with ManagedFile(f"{tmp_path}/file", "false", "", warnings.append) as file:
+        for text in (b"one", b"two"):
+            with pytest.raises(Rejected):
+                file.check(text)
+    assert contents(tmp_path) == {"file": "old"}
+
+
+@pytest.mark.parametrize("writable", [True, False])
+def test_a_file_whose_permissions_cannot_be_copied_is_overwritten_in_place_if_it_is_writable(
+    tmp_path, monkeypatch, warnings, writable
+):
+    path = tmp_path / "file"
+    path.write_text("old")
+    path.chmod(0o640)
+    monkeypatch.setattr(os, "fchown", failing_with(errno.EPERM))
+    monkeypatch.setattr(os, "access", lambda path, mode: writable)
+    with (
+        nullcontext() if writable else pytest.raises(Rejected),
+        ManagedFile(str(path), "", "", warnings.append) as file,
+    ):
+        file.update(b"")
+    assert (path.read_text(), FilePermissions.of(str(path)).mode) == ("" if writable else "old", 0o640)
+    assert any("written in place" in warning for warning in warnings) == writable
+
+
+def test_a_failure_to_overwrite_in_place_restores_the_previous_text(tmp_path, monkeypatch, warnings):
+    class FullDisk(FileIO):
+        def write(self, text):
+            if self.tell() >= len("old"):
+                failing_with(errno.ENOSPC)()
+            return super().write(text[: len("old")])
+
+    def open_file(path, mode, **options):
+        return FullDisk(path, mode) if mode == "r+b" else open(path, mode, **options)
+
+    (tmp_path / "file").write_text("old")
+    monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
+    monkeypatch.setattr(managed_file, "open", open_file, raising=False)
+    with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+        with pytest.raises(OSError):
+            file.update(b"a longer text")
+        assert (tmp_path / "file").read_text() == "old"

@@ -1,0 +1,39 @@
+"""The arguments and the directory of each render command in a script."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from gossipd.render.shell_script import NESTING_MAX, UNKNOWN_DIRECTORY, RenderCommand, render_commands
+
+RENDER = "gossipctl render a b"
+
+
+@pytest.mark.parametrize(
+    ("script", "directory"),
+    [
+        (f"result=`{RENDER}`", "/etc"),
+        (f"nothing=$(); {RENDER}", "/etc"),
+        (f"cd -; {RENDER}", UNKNOWN_DIRECTORY),
+        (f"cd; {RENDER}", UNKNOWN_DIRECTORY),
+        (f"(cd sub; true; {RENDER})", "/etc/sub"),
+        (f"case $1 in start) {RENDER};; esac", "/etc"),
+        (f"cat <<END\ntext\nEND\n{RENDER}", "/etc"),
+        (f"gossipctl members; wc -c; {RENDER}", "/etc"),
+        (f"grep '{RENDER} c' log; {RENDER}", "/etc"),
+        (f"env 'HINT=see /bin/gossipctl' {RENDER}", "/etc"),
+    ],
+)
+def test_only_the_render_command_is_found_with_its_directory(script, directory):
+    assert list(render_commands(script, "/etc")) == [RenderCommand(["render", "a", "b"], directory)]
+
+
+@pytest.mark.parametrize("innermost", [f"sh -c '{RENDER}'", f"result=$({RENDER})"])
+def test_scripts_inside_scripts_are_followed_to_a_limited_depth(innermost):
+    script, found = innermost, []
+    for _ in range(NESTING_MAX + 1):
+        found.append(len(list(render_commands(script, "/"))))
+        script = f"sh -c {shlex.quote(script)}"
+    assert found == [1] * NESTING_MAX + [0]

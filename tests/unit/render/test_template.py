@@ -1,0 +1,90 @@
+"""What a template can read of a member, and which of its errors are bugs rather than a member's fault."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gossipd.render.managed_file import Rejected
+from gossipd.render.template import NEEDS_SERVICE, Reference, Template, TemplateBug
+
+MEMBER = {"name": "web1", "tags": {"role": "web", "items": "3"}, "coordinate": {"height": 1}}
+
+
+@pytest.fixture(autouse=True)
+def in_an_empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def template(text: str) -> Template:
+    Path("t.j2").write_text(text)
+    return Template("t.j2")
+
+
+def render(expression: str) -> str:
+    return template("{% set m = members[0] %}\n{{ " + expression + " }}").render([MEMBER])
+
+
+@pytest.mark.parametrize(
+    ("expression", "text"),
+    [
+        ("m.tags.items", "3"),
+        ("m.tags.keys is defined", "False"),
+        ("m.tags.get('rack', m.tags.get('role')).upper()", "WEB"),
+        ("nothing | default('x')", "x"),
+        ("m.tags.rack < '' or m.tags.rack > ''", "False"),
+        ("[{'k': 'a'}, {'k': 'A'}] | groupby('k', none) | length", "2"),
+        ("[{'k': 'a'}, {'k': 'A'}] | groupby('k', none, false) | length", "1"),
+    ],
+)
+def test_an_expression_has_its_value(expression, text):
+    assert render(expression) == text
+
+
+@pytest.mark.parametrize(
+    ("expression", "kind", "cause"),
+    [
+        ("m.coordinate.service", TemplateBug, "there is no field 'service'"),
+        ("m.service", TemplateBug, f"{NEEDS_SERVICE}; for a tag, write tags.service"),
+        ("m.role", TemplateBug, "there is no field 'role'; for a tag, write tags.role"),
+        ("nothing is none", TemplateBug, "'nothing' is undefined"),
+        ("m.name | int(default=nothing)", TemplateBug, "'nothing' is undefined"),
+        ("[1][nothing] is defined", TemplateBug, "'nothing' is undefined"),
+        ("m.tags.rack", Rejected, 'web1 has no tag "rack"'),
+        ("{'db': 1}[m.tags.role]", Rejected, "'dict object' has no attribute 'web'"),
+        ("members[1]", Rejected, "list object has no element 1"),
+        ("{}.pop(m.name)", Rejected, "no key 'web1'"),
+        ("m.name.index('x')", Rejected, "substring not found"),
+    ],
+)
+def test_an_unknown_name_is_a_bug_but_an_error_that_depends_on_the_members_is_not(expression, kind, cause):
+    with pytest.raises(kind) as caught:
+        render(expression)
+    assert str(caught.value) == f"t.j2: {cause} (line 2)"
+
+
+def test_an_error_outside_any_line_names_the_file():
+    with pytest.raises(Rejected) as caught:
+        Template("absent.j2").render([])
+    assert str(caught.value) == "absent.j2: there is no template absent.j2"
+
+
+def test_only_references_that_may_be_missing_are_optional():
+    text = "{% include 'a' %}\n{% include 'b' ignore missing %}\n{% include ['c', name] %}\n{% import 'd' as d %}"
+    assert template(text).compile("t.j2") == [
+        Reference("a", 1, False),
+        Reference("b", 2, True),
+        Reference("c", 3, True),
+        Reference("d", 4, False),
+    ]
+
+
+def test_the_first_line_that_reads_the_service_of_a_member_is_found():
+    lines = [
+        "{% for m in others %}{{ m.service }}{% endfor %}",
+        "{% for m in members | sort %}{{ other.service }}{{ m.tags.service }}{{ m.name }}",
+        "{{ m.service.port }}",
+        "{{ m.service.state }}{% endfor %}",
+    ]
+    assert template("\n".join(lines)).line_with_service("t.j2") == 3
