@@ -315,3 +315,51 @@ def test_unprintable_keys_do_not_break_the_error_line(tmp_path):
             load([str(tmp_path / name)])
         lines = str(error.value).splitlines()
         assert len(lines) == 2 and all(line.startswith(f"{tmp_path}/{name}") for line in lines)
+
+
+def test_every_path_that_cannot_be_listed_is_reported(tmp_path, monkeypatch):
+    def denied(path):
+        raise PermissionError(13, "Permission denied")
+
+    paths = [tmp_path / "a", tmp_path / "b"]
+    for path in paths:
+        path.mkdir()
+    with monkeypatch.context() as patch, pytest.raises(ConfigError) as error:
+        patch.setattr("os.listdir", denied)
+        patch.setattr("os.scandir", denied)
+        load(map(str, paths))
+    assert [line.partition(":")[0] for line in str(error.value).splitlines()] == [str(path) for path in paths]
+
+
+def test_one_file_in_serfs_format_brings_serfs_rpc_address_whatever_its_name(tmp_path):
+    toml, serf = tmp_path / "a.toml", tmp_path / "serf.conf"
+    toml.write_text("")
+    serf.write_text(' {"node_name": "web1"}')
+    assert load([str(toml)]).rpc.tcp == ""
+    assert load([str(toml), str(serf)]).rpc.tcp == "127.0.0.1:7373"
+
+
+@pytest.mark.parametrize(
+    "values", [{"node": {f"key{number}": 1 for number in range(ERRORS_MAX + 1)}}, {"handler": [{}] * (ERRORS_MAX + 1)}]
+)
+def test_reading_stops_at_the_limit_of_errors(values):
+    assert len(errors(values)) == ERRORS_MAX
+
+
+def test_sections_after_the_services_are_read_and_only_services_and_once_become_tags():
+    services = [{"name": "web", "port": 80}, {"name": "db", "port": 5432, "run": "true", "http": ""}]
+    config = merge([ConfigSource({"service": services, "handler": [{"run": "x"}], "node": {"name": "web1"}})])
+    assert (config.node.name, config.has_check_commands, config.notices) == ("web1", True, ())
+    assert config.managed_tags() == {"service:web": "80:down:starting", "service:db": "5432:down:starting"}
+
+
+@pytest.mark.parametrize(
+    ("interface", "chosen", "used"), [("", [], ()), ("eth0", [], ("eth0",)), ("eth0", ["eth1"], ("eth1",))]
+)
+def test_discovery_uses_the_gossip_interface_unless_it_has_its_own(interface, chosen, used):
+    config = merge([ConfigSource({"network": {"interface": interface}, "discovery": {"interfaces": chosen}})])
+    assert config.discovery.interfaces == used
+
+
+def test_the_line_of_a_repeated_table_is_found_among_other_tables():
+    assert find_line('[node]\n[[handler]]\nrun = "a"\n[[handler]]\nrun = "b"', "handler", "run", 2) == 5

@@ -17,6 +17,7 @@ from gossipd.config.value_types import (
     Key,
     ListOf,
     Seconds,
+    SeedList,
     SeedText,
     Tags,
     Text,
@@ -276,3 +277,37 @@ def test_lists_and_tables_are_shown_on_one_line():
     assert ADDRESSES.show(("a", "b:1")) == '["a", "b:1"]'
     assert Tags().show({"a": "1", "b c": ""}) == '{ "a" = "1", "b c" = "" }'
     assert (ADDRESSES.show(()), Tags().show({})) == ("[]", "{}")
+
+
+@pytest.mark.parametrize(
+    ("value_type", "value"),
+    [
+        (Durations(), ["-1s", "1s"]),
+        (ListOf(AddressText(), "a list of addresses"), [""]),
+        (SeedList(), "db"),
+        (SeedList(), [" "]),
+        (SETTINGS["network"]["interface"].value_type, "10.0.0.0/33"),
+    ],
+)
+def test_a_value_with_one_invalid_part_is_refused(value_type, value):
+    with pytest.raises(ValueError):
+        value_type.read(value)
+
+
+def test_a_choice_accepts_its_synonyms_in_any_case():
+    assert Choice("warning", synonyms={"warn": "warning"}).read("WARN") == "warning"
+    assert Choice("warning").read("Warning") == "warning"
+
+
+@pytest.mark.parametrize(
+    ("value_type", "expected", "limits"),
+    [
+        (Integer(1, 9), "an integer from 1 to 9", "The range is 1 to 9."),
+        (Integer(1, 9, "bytes"), "an integer from 1 to 9 (bytes)", "The range is 1 to 9 bytes."),
+        (Seconds(0), "a duration such as", ""),
+        (Seconds(1), "a duration of at least 1s such as", "Must be at least 1s."),
+        (Seconds(1, allow_zero=True), "a duration of at least 1s such as", 'Must be at least 1s, or "0s".'),
+    ],
+)
+def test_a_type_states_only_the_limits_that_it_has(value_type, expected, limits):
+    assert (value_type.expected.partition(' "')[0], value_type.limits) == (expected, limits)

@@ -7,7 +7,16 @@ from time import process_time
 
 import pytest
 
-from gossipd.model.ranges import DIGITS_MAX, EXPANDED_CHARACTERS_MAX, NAMES_MAX, RangeError, expand, fold, name_order
+from gossipd.model.ranges import (
+    DIGITS_MAX,
+    EXPANDED_CHARACTERS_MAX,
+    NAMES_MAX,
+    RangeError,
+    expand,
+    fold,
+    fold_within,
+    name_order,
+)
 
 # ClusterShell's `nodeset -f` prints the same for these names.
 LIKE_CLUSTERSHELL = [
@@ -38,12 +47,16 @@ def test_names_fold_as_in_clustershell(names, folded):
 def test_brackets_commas_and_backslashes_in_names_are_escaped():
     assert fold(["a,b", "c[1]", "c[2]", "d\\"]) == r"a\,b,c\[[1-2]\],d\\"
     assert expand(r"a\b") == ["a\\b"]
+    assert expand("a\\") == ["a\\"]
 
 
 def test_only_ascii_digits_of_a_usable_length_are_numbers():
     assert fold(["n\u0661", "n\u0662", "n\u00b2"]) == "n\u00b2,n\u0661,n\u0662"
     long = ["1" * DIGITS_MAX + last for last in "12"]
     assert fold(long) == ",".join(long)
+    longest = [name[1:] for name in long]
+    assert fold(longest) == f"[{longest[0]}-{longest[1]}]"
+    assert expand(fold(longest)) == longest
 
 
 def test_expanding_keeps_the_written_order_and_takes_steps():
@@ -78,6 +91,7 @@ def test_expanding_returns_the_names_that_were_folded(seed):
         ("web[\u0661]", "'\u0661' in brackets is neither a number nor a span like 1-3"),
         ("web[3-1]", "the span 3-1 ends before it starts"),
         ("web[1-03]", "the ends of the span 1-03 are padded to different lengths"),
+        ("web[01-100]", "the ends of the span 01-100 are padded to different lengths"),
         ("web[1-3/0]", "the span 1-3/0 has a step of 0"),
         ("web1,", "a name is empty"),
         ("", "a name is empty"),
@@ -90,6 +104,11 @@ def test_expanding_returns_the_names_that_were_folded(seed):
             f"[1-{NAMES_MAX}]{'x' * 300}",
             f"its names have more than {EXPANDED_CHARACTERS_MAX} characters in all",
             id="characters",
+        ),
+        pytest.param(
+            f"[1-{NAMES_MAX - 1},{'1' * DIGITS_MAX}]{'x' * 200}",
+            f"its names have more than {EXPANDED_CHARACTERS_MAX} characters in all",
+            id="characters in brackets",
         ),
     ],
 )
@@ -109,3 +128,18 @@ def test_ten_thousand_irregular_names_need_no_quadratic_time():
     started = process_time()
     assert sorted(expand(fold(names))) == sorted(names)
     assert process_time() - started < 3
+
+
+@pytest.mark.parametrize(
+    ("text", "width", "ranges"),
+    [
+        ("n[1,3,5,7]", 10, [("n[1,3,5,7]", 4)]),
+        ("n[1,3,5,7]", 8, [("n[1,3,5]", 3), ("n7", 1)]),
+        ("n[1,3,5,7]", 7, [("n[1,3]", 2), ("n[5,7]", 2)]),
+        ("n[1-2]", 5, [("n1", 1), ("n2", 1)]),
+        ("n12345-[1,3]", 8, [("n12345-1", 1), ("n12345-3", 1)]),
+        ("longname[1,3]", 7, [("longname[1,3]", 2)]),
+    ],
+)
+def test_a_range_is_divided_to_fit_a_width(text, width, ranges):
+    assert fold_within(expand(text), width) == ranges

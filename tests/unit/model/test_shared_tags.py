@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from gossipd.model.shared_tags import SHARED_TAGS_MAX, find_shared_tags
+from gossipd.model.shared_tags import SHARED_TAGS_MAX, SharedTag, find_shared_tags
 
 
 def fleet(count, rack_size=25):
@@ -97,3 +97,60 @@ def test_the_number_of_tags_is_limited_and_their_text_is_printable():
     found = find_shared_tags([{f"key{number}": "\x1b[2J" for number in range(30)}] * 3, [{}] * 9)
     assert len(found) == SHARED_TAGS_MAX
     assert found[0].describe(3).startswith("all have key0=\\x1b[2J;")
+
+
+@pytest.mark.parametrize(
+    ("hit", "affected", "missed", "others", "is_named"),
+    [
+        (2, 2, 2, 4, True),  # Half of the others may have the tag,
+        (4, 4, 3, 5, False),  # but no more.
+        (2, 2, 3, 9, False),  # Most members with the tag are fine, and chance explains it.
+        (3, 4, 0, 4, True),  # The smallest number and the smallest share of the affected members.
+        (3, 5, 0, 4, False),
+        (3, 5, 0, 40, True),  # A smaller share counts if it is no coincidence.
+        (2, 3, 0, 200, False),
+        (3, 4, 3, 200, False),
+        (3, 4, 2, 200, True),
+        (50, 1000, 49, 100, False),  # The tag is rarer among the affected members than among the others.
+    ],
+)
+def test_a_tag_is_named_only_if_it_sets_the_affected_members_apart(hit, affected, missed, others, is_named):
+    def members(tagged, total):
+        return [{"rack": "r7"}] * tagged + [{}] * (total - tagged)
+
+    found = find_shared_tags(members(hit, affected), members(missed, others))
+    assert found == [SharedTag("rack", "r7", hit, missed)] * is_named
+
+
+@pytest.mark.parametrize(
+    ("affected", "others", "named"),
+    [
+        ("1122", "99", "12"),  # In a small cluster, several values must match exactly.
+        ("11223344", "99", "1234"),
+        ("1122334455", "99", ""),
+        ("1122", "199", ""),
+        ("1122", "1" + "9" * 30, "12"),
+        ("112233", "33" + "9" * 60, "12"),
+    ],
+)
+def test_a_few_racks_are_named_together_unless_chance_explains_them(affected, others, named):
+    found = find_shared_tags([{"rack": rack} for rack in affected], [{"rack": rack} for rack in others])
+    assert "".join(tag.value for tag in found) == named
+
+
+@pytest.mark.parametrize(("count", "keys"), [(2, ["rack"]), (3, ["rack", "role"])])
+def test_the_members_that_a_tag_leaves_unexplained_get_their_own_if_there_are_three(count, keys):
+    found = find_shared_tags([{"rack": "r7"}] * 20 + [{"role": "ci"}] * count, [{}] * 20)
+    assert [tag.key for tag in found] == keys
+
+
+@pytest.mark.parametrize(
+    ("others", "rest"),
+    [
+        (0, "no other live member that runs db and web has it"),
+        (1, "so does 1 other live member that runs db and web"),
+        (2, "so do 2 other live members that run db and web"),
+    ],
+)
+def test_the_sentence_names_the_services_of_the_members_that_were_compared(others, rest):
+    assert SharedTag("rack", "r7", 3, others, ("db", "web")).describe(3) == f"all have rack=r7; {rest}"

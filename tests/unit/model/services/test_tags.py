@@ -78,3 +78,12 @@ def test_fifteen_services_with_names_of_five_letters_fit_in_every_state():
     with pytest.raises(CommandError, match="exceeds limit of 512") as error:
         require_room({}, services(16), 5)
     assert "room for services" in error.value.full
+
+
+def test_an_invalid_tag_does_not_hide_the_services_after_it():
+    assert [one.service for one in announcements({"service:db": "none", "service:web": "80"})] == ["web"]
+
+
+@pytest.mark.parametrize("reason", ["exit-x", "http-x", "code-7"])
+def test_a_reason_that_only_resembles_a_status_stands_for_itself(reason):
+    assert describe_reason(reason) == reason
