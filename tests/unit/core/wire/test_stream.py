@@ -325,16 +325,19 @@ def test_what_a_stream_expands_to_is_capped(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "data",
+    "build",  # Building the messages on import would delay every run by a second.
     [
-        wrap_compressed(encode_stream_user(bytes(3_000_000))),
-        b"\x06" + codec.pack({"Nodes": 9000}) + b"".join(codec.pack({"Name": f"node-{n}"}) for n in range(9000)),
-        header(UserStateLen=3_000_000) + bytes(2_900_000),
-        b"\x09" + codec.pack({"Algo": 0, "Buf": bytes(3_000_000)})[:-1],
+        lambda: wrap_compressed(encode_stream_user(bytes(3_000_000))),
+        lambda: (
+            b"\x06" + codec.pack({"Nodes": 9000}) + b"".join(codec.pack({"Name": f"node-{n}"}) for n in range(9000))
+        ),
+        lambda: header(UserStateLen=3_000_000) + bytes(2_900_000),
+        lambda: b"\x09" + codec.pack({"Algo": 0, "Buf": bytes(3_000_000)})[:-1],
     ],
     ids=["a long run, compressed", "members", "a state", "an incomplete value"],
 )
-def test_the_memory_that_a_message_takes_is_known_while_it_is_read(data, monkeypatch):
+def test_the_memory_that_a_message_takes_is_known_while_it_is_read(build, monkeypatch):
+    data = build()
     monkeypatch.setattr(stream, "intern", str)  # its table of all strings may grow by megabytes at any moment
     tracemalloc.start()
     try:
