@@ -203,11 +203,9 @@ class LocalNode:
 
         self._queues.send(self._clock, message, now, self._wait_for_broadcast(on_sent, now))
 
-    def broadcast_leave_intent(self, name: str, now: float, out: list[Effect], *, prune: bool) -> bytes:
-        """Apply and broadcast a leave intent for the member `name`, without waiting. Return the encoded intent."""
-        message = self._apply_leave_intent(name, now, out, prune=prune)
-        self._queues.send(self._clock, message, now)
-        return message
+    def broadcast_leave_intent(self, name: str, now: float, out: list[Effect], *, prune: bool) -> None:
+        """Apply and broadcast a leave intent for the member `name`, without waiting."""
+        self._queues.send(self._clock, self._apply_leave_intent(name, now, out, prune=prune), now)
 
     def _apply_leave_intent(
         self, name: str, now: float, out: list[Effect], *, prune: bool = False, returns: bool = False

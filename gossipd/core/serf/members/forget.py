@@ -69,6 +69,9 @@ REQUEST_GAP_PER_MEMBER_S = 0.0002
 READS_AT_ONCE = 8
 """The member lists that one command reads at the same time."""
 
+OPEN_READS_MAX = COMMANDS_MAX * READS_AT_ONCE
+"""The reads of all commands that may be open at the same time. The other connections stay free for push/pulls."""
+
 READS_MAX = 10
 """How often the list of one node is read."""
 
@@ -77,6 +80,9 @@ READ_PAUSE_S = 0.3
 
 READING_MAX_S = 20.0
 """No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
+
+SINGLE_READING_MAX_S = 3.0
+"""The same for `Forget`, for whose reply earlier clients wait only 15 s. A read that fails takes 10 s."""
 
 RETRY_PAUSE_S = 1.0
 RETRYING_MAX_S = 10.0
@@ -104,6 +110,7 @@ class Forgetting:
     names: list[str]
     unsent: deque[bytes]  # The names of each request that is yet to be sent.
     requests: int  # The number of all requests.
+    reading_max_s: float
     ended: int = 0  # The number of those that have ended.
     alive: dict[str, None] = field(default_factory=dict)  # The names that are up at some node.
     confirmations: Counter[str] = field(default_factory=Counter)  # For each node that has answered any request.
@@ -155,6 +162,7 @@ class Forgetter:
         self._remove_from_snapshot = remove_from_snapshot
         self._receive_message = receive_message
         self._running: set[Forgetting] = set()  # Those that count towards COMMANDS_MAX.
+        self._open_reads = 0
 
     # Commands
 
@@ -166,7 +174,9 @@ class Forgetter:
             raise CommandError(f"the name of a member has 1 to {NAME_MAX} bytes")
         if len(self._running) >= COMMANDS_MAX:
             raise CommandError("other members are being forgotten: try again when that has ended")
-        forgetting = self._prepare(id, command.names, lambda outcome, now, out: out.append(Reply(id, outcome)))
+        forgetting = self._prepare(
+            id, command.names, READING_MAX_S, lambda outcome, now, out: out.append(Reply(id, outcome))
+        )
         self._running.add(forgetting)
         self.send_request(forgetting, now, out)
 
@@ -191,7 +201,8 @@ class Forgetter:
         if self._roster.is_active(single.name):
             self._retry_later(single, now, out)
         else:
-            forgetting = self._prepare(single.command_id, [single.name], partial(self._end_attempt, single))
+            on_outcome = partial(self._end_attempt, single)
+            forgetting = self._prepare(single.command_id, [single.name], SINGLE_READING_MAX_S, on_outcome)
             self.send_request(forgetting, now, out)
 
     def _end_attempt(self, single: SingleForget, outcome: ForgetManyOutcome, now: float, out: list[Effect]) -> None:
@@ -207,7 +218,7 @@ class Forgetter:
         else:
             out.append(Reply(single.command_id, error=still_alive_error(single.name)))
 
-    def _prepare(self, id: int, names: list[str], on_outcome: OnOutcome) -> Forgetting:
+    def _prepare(self, id: int, names: list[str], reading_max_s: float, on_outcome: OnOutcome) -> Forgetting:
         """Pack the names into requests. Raise CommandError if one does not fit."""
         names = sorted(dict.fromkeys(names))
         query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
@@ -217,7 +228,7 @@ class Forgetter:
         if max(map(len, blocks)) > room:
             raise CommandError("a name does not fit a query: remove that member with force-leave --prune")
         alive = dict.fromkeys(filter(self._roster.is_active, names))
-        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), alive=alive)
+        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), reading_max_s, alive=alive)
 
     # Sending requests
 
@@ -254,7 +265,7 @@ class Forgetter:
         forgetting.outcome.silent = [node for node in forgetting.silent if node not in forgetting.confirmations]
         for node, count in forgetting.confirmations.items():
             (forgetting.outcome.confirmed if count >= forgetting.requests else forgetting.unread).append(node)
-        forgetting.reading_until = now + READING_MAX_S
+        forgetting.reading_until = now + forgetting.reading_max_s
         self._read_more(forgetting, now, out)
 
     # Reading member lists
@@ -272,11 +283,15 @@ class Forgetter:
         member = self._roster.table.get(read.node)
         if member is None or not member.is_up or now > read.forgetting.reading_until:
             self._end_reading(read, now, out, is_confirmed=False)
+        elif self._open_reads >= OPEN_READS_MAX:
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, read), now + READ_PAUSE_S)
         else:
+            self._open_reads += 1
             self._memberlist.push_pulls.read_state(member.address, partial(self._on_list, read), now, out)
 
     def _on_list(self, read: ListRead, state: PushPull | None, now: float, out: list[Effect]) -> None:
         """Confirm a node that lists none of the departed members. Otherwise send it prunes, and read its list again."""
+        self._open_reads -= 1
         forgetting = read.forgetting
         member = self._roster.table.get(read.node)
         ltimes = None if state is None else self._listed_departed(forgetting, state)
@@ -329,13 +344,16 @@ class Forgetter:
         return [name for name in forgetting.names if name not in forgetting.alive]
 
     def _finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
-        """Report the outcome, and remove the members here. If a node is unconfirmed, broadcast prunes for it."""
+        """Report the outcome, and remove the members here. If a node is unconfirmed, broadcast prunes for it.
+
+        A single prune costs little, so it is also broadcast for a silent node, which may have lost only its ack.
+        """
         self._running.discard(forgetting)
         departed = self._departed(forgetting)
         forgetting.outcome.alive = list(forgetting.alive)
         forgetting.on_outcome(forgetting.outcome, now, out)
         self._remove(departed, now, out)
-        if forgetting.outcome.unconfirmed:
+        if forgetting.outcome.unconfirmed or (forgetting.outcome.silent and len(departed) == 1):
             for name in departed:
                 self._local_node.broadcast_leave_intent(name, now, out, prune=True)
 

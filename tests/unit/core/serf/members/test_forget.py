@@ -509,6 +509,47 @@ def test_the_request_is_repeated_while_the_member_is_up_at_another_node():
     assert bench.replies() == [Reply(7, ForgetOutcome(["me", "a"]))]
 
 
+def test_one_member_is_also_forgotten_by_an_agent_whose_ack_is_lost():
+    world = make_world(["gone"])
+    act_as_serf(world, "n3")
+    world.network.cut("n3", "n0")
+    id = world.command("n0", Forget("gone"))
+    assert world.wait_for(lambda: id in world.hosts["n0"].replies, 10.0) is not None
+    assert world.hosts["n0"].replies[id].result.silent == ["n3"]
+    world.run_for(1.0)
+    assert listed(world, "n3") == set()
+
+
+def forget_one_with_acks(bench: SerfBench, id: int, peers: list[str]) -> None:
+    bench.run_command(Forget("gone"), id)
+    query = request(bench)
+    for peer in peers:
+        responds(bench, query, peer, flags=ACK_FLAG)
+    bench.run_until(bench.now)
+
+
+def test_many_commands_together_read_only_a_few_lists_at_once():
+    peers = [f"n{number}" for number in range(READS_AT_ONCE)]
+    bench = make_cluster(*peers)
+    lists = PeerLists(bench)
+    for id in range(3):
+        forget_one_with_acks(bench, id, peers)
+    assert len(lists.waiting) == forget_module.OPEN_READS_MAX == 16
+    lists.reply({})
+    assert len(lists.waiting) == 16
+
+
+@pytest.mark.parametrize(("read_s", "further_reads"), [(2.9, 1), (3.1, 0)])
+def test_for_one_member_no_further_list_is_read_after_three_seconds(read_s, further_reads):
+    peers = [f"n{number}" for number in range(READS_AT_ONCE + 1)]
+    bench = make_cluster(*peers)
+    lists = PeerLists(bench)
+    forget_one_with_acks(bench, 7, peers)
+    bench.run_until(bench.now + read_s)
+    lists.reply({})
+    assert len(lists.waiting) == READS_AT_ONCE - 1 + further_reads
+
+
 def test_single_members_do_not_count_towards_the_limit_of_commands():
     bench = make_cluster("silent")
     commands = [Forget("gone"), *COMMANDS_MAX * [ForgetMany(["gone"])], Forget("gone")]
