@@ -151,7 +151,10 @@ def _urgency(group: TroubleGroup[T], now: float) -> tuple[object, ...]:
 
 
 def _divide_by_time(alike: list[_Dated[T]], now: float) -> Iterator[list[_Dated[T]]]:
-    """Divide troubles into the latest incident, the largest incident, and the other recent and old troubles."""
+    """Divide troubles into the latest incident, the largest incident, and the other recent and old troubles.
+
+    Amid steady turnover no incident stands out, so there the recent splits that the daemon has found stay apart.
+    """
     incidents = distinct_incidents(time for dated in alike for time in dated.times)
     latest_first = [times for times in reversed(incidents) if len(times) >= NOTABLE_MEMBERS_MIN]
     separate = [latest_first[0], max(latest_first, key=len)] if latest_first else []
@@ -159,7 +162,8 @@ def _divide_by_time(alike: list[_Dated[T]], now: float) -> Iterator[list[_Dated[
     for dated in alike:
         start = next((times[0] for times in separate if times[0] <= dated.times[0] <= times[-1]), None)
         is_old = start is None and now - dated.times[-1] > RECENT_S
-        parts.setdefault((start, is_old), []).append(dated)
+        is_split = start is None and not is_old and dated.trouble.cause == TroubleCause.SPLIT
+        parts.setdefault((start, is_old, is_split), []).append(dated)
     yield from parts.values()
 
 
@@ -173,7 +177,12 @@ def _combine(
     since = min(*times, *(trouble.since for trouble in troubles))
     latest = max(times)
     cause, reason, advice = _describe(troubles, len(names), is_incident=len(find_incidents(times, float)) == 1)
-    sentences = [sentence for sentence in (advice, _forget_advice(cause, names, now - latest, failed_s)) if sentence]
+    is_turnover = (
+        len(names) >= FORGET_MEMBERS_MIN and cause == TroubleCause.DOWN and all(one.cause == cause for one in troubles)
+    )
+    age_s = now - latest
+    forget_advice = _forget_advice(cause, names, age_s, failed_s) if age_s > RECENT_S or is_turnover else ()
+    sentences = [sentence for sentence in (advice, forget_advice) if sentence]
     return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
 
 
@@ -204,12 +213,11 @@ def as_example(parts: Sequence[tuple[str, bool]]) -> Advice:
 
 
 def _forget_advice(cause: str, names: list[str], age_s: float, failed_s: Mapping[str, float]) -> Advice:
-    """Return advice on forgetting members that have been gone for `age_s`, or none if that would be premature.
+    """Return advice on forgetting members that have been gone for `age_s`, or none if they may still be there.
 
     The command selects no recent failure outside this group. It may select old ones, and the advice says so.
     """
-    is_turnover = cause == TroubleCause.DOWN and len(names) >= FORGET_MEMBERS_MIN
-    if len(names) < 2 or not traits_of(cause).may_be_gone or not (age_s > RECENT_S or is_turnover):
+    if len(names) < 2 or not traits_of(cause).may_be_gone:
         return ()
     text, limit_s = _round_down(age_s)
     selected = {name for name, duration_s in failed_s.items() if duration_s >= limit_s}

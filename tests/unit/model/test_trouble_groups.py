@@ -80,6 +80,15 @@ def test_steady_turnover_is_one_group_and_no_incident(cluster):
     assert summary(cluster) == [("down", 50, [])]
 
 
+def test_a_rack_that_fails_amid_steady_turnover_stays_apart_and_is_not_to_be_forgotten(cluster):
+    cluster.fail("down", {number: 10 + number * 25 for number in range(8)})
+    cluster.fail("split", dict.fromkeys(RACK, 60))
+    assert summary(cluster)[0] == ("split", 25, ["r7"])
+    assert (sizes(cluster), forgetting(cluster)) == ([25, 8], ["", ""])
+    cluster.fail("split", dict.fromkeys(range(250, 255), 170))
+    assert (sizes(cluster), forgetting(cluster)) == ([30, 8], ["", ""])
+
+
 def test_the_latest_and_the_largest_incident_stay_separate(cluster):
     cluster.fail("crash", dict.fromkeys(RACK, 2000))
     for batch in range(5):
@@ -188,8 +197,8 @@ def test_two_members_can_share_a_tag(cluster):
 
 def test_a_trouble_is_recent_as_long_as_its_last_failure_is(cluster):
     cluster.fail("split", {0: HOUR - 5, 25: HOUR + 5})
-    cluster.fail("down", {50: 10})
-    assert sizes(cluster) == [3]
+    cluster.fail("split", {50: 10, 75: 10})
+    assert sizes(cluster) == [4]
 
 
 def test_only_other_live_members_count_against_a_shared_tag(cluster):
