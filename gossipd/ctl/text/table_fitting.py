@@ -5,8 +5,8 @@
 3. Texts are cut, down to TEXT_WIDTH_MIN. Reasons are reduced to their gist.
 4. Addresses are hidden.
 
-If even that is too little, names lose their middle, down to NAME_WIDTH_MIN, and finally the texts are hidden, the
-reasons last. Columns are hidden from right to left, and the room that this frees goes to the texts.
+If even that is too little, names are cut, down to NAME_WIDTH_MIN, and finally the texts are hidden, the reasons last.
+Columns are hidden from right to left, and the room that this frees goes to the texts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
 TEXT_WIDTH_AMPLE = 32
 TEXT_WIDTH_MIN = 20  # room for one tag such as "zone=eu-central-1a,…"
@@ -39,6 +39,7 @@ class _Column:
         self.heading = heading
         self.role = MINOR if role in _TEXT_ROLES and not any(complete) else role
         self.complete = complete
+        self.others: list[str] = []  # the names, also of members without a row, that the cells must not look like
         self.show(complete)
 
     def show(self, cells: list[str]) -> None:
@@ -108,6 +109,7 @@ class _Layout:
             if not self._fits():
                 short_names = shorten_names([*column.cells, *member_names], 0, self._mark)
                 column.show([short_names[name] for name in column.cells])
+                column.others = list(short_names.values())
 
     def _keep_gists(self) -> None:
         for column in self._having([REASON]):
@@ -127,17 +129,22 @@ class _Layout:
         self._hide([REASON], REASON_WIDTH_MIN, name_width)
 
     def _cut_names(self) -> None:
-        """Cut the middle out of names that are too wide. Those that would then look alike stay whole."""
+        """Cut names that are too wide where the fewest then look alike, if possible in the middle. Those stay whole."""
         if self._fits(TEXT_WIDTH_MIN):
             return
         widths = range(self._width, NAME_WIDTH_MIN, -1)
         width = next((width for width in widths if self._fits(TEXT_WIDTH_MIN, width)), NAME_WIDTH_MIN)
         for column in self._having(_NAME_ROLES):
-            alike: dict[str, set[str]] = {}
-            for name in column.cells:
-                alike.setdefault(cut_middle(name, width, self._mark), set()).add(name)
-            short_names = {names.pop(): short for short, names in alike.items() if len(names) == 1}
+            names = {*column.cells, *column.others}
+            short_names = max((self._distinct(names, cut, width) for cut in (cut_middle, cut_end, cut_start)), key=len)
             column.show([short_names.get(name, name) for name in column.cells])
+
+    def _distinct(self, names: set[str], cut: Callable[[str, int, str], str], width: int) -> dict[str, str]:
+        """Map each name to what `cut` leaves of it, unless it leaves the same of another one."""
+        alike: dict[str, list[str]] = {}
+        for name in names:
+            alike.setdefault(cut(name, width, self._mark), []).append(name)
+        return {group[0]: short for short, group in alike.items() if len(group) == 1}
 
     def _cut_texts(self) -> None:
         widths = range(self._width, REASON_WIDTH_MIN, -1)

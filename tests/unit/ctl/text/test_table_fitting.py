@@ -105,8 +105,21 @@ def test_a_name_cannot_be_taken_for_a_member_without_a_row():
     assert fit({"NAME": (NAMES, "db.fra.example.com")}, 17, member_names=["db.ams.example.com"])[0] == ["db.fra…"]
 
 
+@pytest.mark.parametrize(
+    ("other", "shown"),
+    [
+        ("db1", "prod-eu-cen…t-node-pool"),
+        ("prod-eu-central-101-frontend-001-default-node-pool", "prod-eu-central-001-fr…"),
+        ("prod-eu-central-001-frontend-101-default-node-pool", "…-001-default-node-pool"),
+    ],
+)
+def test_a_name_is_cut_where_it_does_not_differ_from_those_of_other_members(other, shown):
+    name = "prod-eu-central-001-frontend-001-default-node-pool"
+    assert fit({"NAME": (NAMES, name), "TAGS": (TEXT, TAGS)}, 45, member_names=[name, other])[0] == [shown, tags(4)]
+
+
 def test_names_that_would_look_alike_stay_whole_at_the_expense_of_the_texts():
-    names = [f"{'a' * 15}{number}{'z' * 15}" for number in (1, 2)]
+    names = [f"{'a' * 18}{number}{'z' * 18}" for number in (1, 2)]
     text, losses = fit_table(["NAME", "TAGS"], [[name, TAGS] for name in names], [NAMES, TEXT], 40)
     assert (text.split(), losses) == (["NAME", *names], "TAGS is hidden")
 
