@@ -84,9 +84,9 @@ def _divide(texts: tuple[str, ...], box: Box, width: int, measure: Callable[[str
 
 
 def name_order(name: str) -> tuple[object, ...]:
-    """Return a key that sorts names by their patterns and then by their numbers, with web9 before web10."""
+    """Return a key that sorts names alphabetically, except that web9 comes before web10."""
     texts, numbers = _split(name)
-    return _pattern_order(texts), [_number_order(number) for number in numbers]
+    return tuple(zip(texts, map(_number_order, [*numbers, ""]), strict=True))
 
 
 def _split(name: str) -> tuple[tuple[str, ...], list[str]]:

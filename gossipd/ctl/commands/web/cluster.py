@@ -19,7 +19,7 @@ from gossipd.text import pluralize, printable
 
 SORT_KEYS_MAX = 16384  # enough for the names, addresses and tags of several thousand members
 
-natural_order = lru_cache(SORT_KEYS_MAX)(name_order)
+cached_order = lru_cache(SORT_KEYS_MAX)(name_order)
 """The same texts are sorted for every update, and their keys would be the largest part of its cost."""
 
 Group = TroubleGroup[Trouble]
@@ -57,7 +57,7 @@ class Cluster:
     def __init__(self, reading: Reading, previous: Cluster | None = None) -> None:
         self.now = reading.now
         self.health = reading.health
-        self.members = {one.name: one for one in sorted(reading.members, key=lambda one: natural_order(one.name))}
+        self.members = {one.name: one for one in sorted(reading.members, key=lambda one: cached_order(one.name))}
         groups = group_troubles(reading.health.troubles, reading.members, reading.now)
         self.groups: dict[str, Group] = identify_groups(groups, previous.groups if previous else {})
         self.groups_of: dict[str, list[str]] = {}

@@ -12,7 +12,7 @@ from typing import Any
 
 from gossipd.client.blocking import Trouble
 from gossipd.ctl.commands.status.document import advice_json
-from gossipd.ctl.commands.web.cluster import Cluster, State, natural_order
+from gossipd.ctl.commands.web.cluster import Cluster, State, cached_order
 from gossipd.ctl.commands.web.history import Episode, History
 from gossipd.ctl.commands.web.inventory import Inventory
 from gossipd.ctl.commands.web.sources import CHANGES_MAX, period_start
@@ -136,7 +136,7 @@ def _row_json(cluster: Cluster, row: Row) -> Json:
     return {
         "key": row.key,
         "state": row.state,
-        "members": sorted(row.names, key=natural_order),
+        "members": sorted(row.names, key=cached_order),
         "tag": tag and _tag_text(tag),
         "reason": last.reason if row.state is State.TROUBLE else None,
         **_onset(row.incidents[0].start, last.latest_start),

@@ -8,7 +8,7 @@ from typing import Any
 
 from gossipd.client.blocking import ServiceInstance
 from gossipd.client.services import list_instances
-from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State, natural_order
+from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State, cached_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 
 FEW_VALUES = 3  # a tag with this many values divides even a small cluster into groups
@@ -35,7 +35,7 @@ class Inventory:
                 if key not in service_keys:
                     holders.setdefault(key, {}).setdefault(value, []).append(name)
         self.holders = {
-            key: {value: holders[key][value] for value in sorted(holders[key], key=natural_order)}
+            key: {value: holders[key][value] for value in sorted(holders[key], key=cached_order)}
             for key in sorted(holders, key=lambda key: _key_order(key, holders[key], len(cluster.members)))
         }
         self.tags: dict[str, dict[str, str]] = {name: {} for name in cluster.members}
@@ -52,14 +52,14 @@ class Inventory:
         for instances in self.instances.values():
             for instance in instances:
                 counts.setdefault(instance.name, Counter())[instance.state] += 1
-        return {name: counts[name] for name in sorted(counts, key=natural_order)}
+        return {name: counts[name] for name in sorted(counts, key=cached_order)}
 
     def ranks(self) -> dict[str, dict[str, int]]:
         """Return each member's position in the table if that is sorted by each column. Ties are sorted by name."""
         members = self._cluster.members
         sort_keys: dict[str, Callable[[str], Any]] = {
             "state": self._state_order,
-            "address": lambda name: natural_order(members[name].address),
+            "address": lambda name: cached_order(members[name].address),
             "services": lambda name: _empty_last([(one.name, one.state) for one in self.instances[name]]),
             "tags": lambda name: _empty_last(self._tag_places[name]),
         }
