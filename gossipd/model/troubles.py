@@ -15,6 +15,9 @@ from gossipd.model.advice import Advice, advice_text, advise
 NAMES_SHOWN = 3
 """The text of a trouble names at most this many members or addresses."""
 
+THIS_MACHINE = "this machine"
+"""Stands for the members of a trouble that has none, on the screen and in the journal."""
+
 # Both the daemon and gossipctl combine members that have failed together, and describe them in the same words.
 SPLIT_REASON = "stopped responding at about the same time"
 SPLIT_ADVICE = advise("check what they have in common, such as a switch, a router or a power supply")

@@ -11,7 +11,6 @@ from gossipd.text import display_width, printable
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
-    from typing import TextIO
 
 PLAIN_NAMES_MAX = 10  # a longer list of names is written as ranges
 MESSAGE_LINES_MAX = 2  # how many lines of a terminal the names in a message may fill
@@ -19,15 +18,15 @@ MESSAGE_MARGIN = 4  # the columns of such a line that are left for its indentati
 SEPARATE_MESSAGES_MAX = 3  # on a terminal, more members than this do not get a message each
 
 
-def names_in_sentence(names: Collection[str], width: int | None = None, *, stream: TextIO | None = None) -> str:
+def names_in_sentence(names: Collection[str], width: int | None = None) -> str:
     """Return the names as a phrase for a message: "web1, web2", or ranges if there are many: "web[1-47,49],db1".
 
     Names that do not fit `width` are replaced with "and 12 more", which comes on top of the width. Without a `width`,
-    they may fill two lines if `stream`, by default standard error, is a terminal. Otherwise the phrase is complete.
+    they may fill two lines if standard error is a terminal. Otherwise the phrase is complete.
     """
     distinct = set(names)
     lines_max = 1
-    if width is None and (size := terminal_size(stream or sys.stderr)):
+    if width is None and (size := terminal_size(sys.stderr)):
         width = size[0] - MESSAGE_MARGIN
         lines_max = MESSAGE_LINES_MAX
     if len(distinct) <= PLAIN_NAMES_MAX:

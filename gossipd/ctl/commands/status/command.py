@@ -24,7 +24,7 @@ from gossipd.text import pluralize, printable
 COUNT_MAX = 10**6  # The upper limit of the options that count members.
 NAGIOS_TIMEOUT_S = 5.0  # The default of --timeout with --nagios, because NRPE gives a plug-in 10 s.
 NAGIOS_TEST_EXTRA_S = 3.0  # This is added to that default for the tests, which may take 6 s with the wan profile.
-PROMPT_ROWS = 2  # The rows of a terminal that are left for the command line and the next prompt.
+SHELL_ROWS = 2  # The rows of a terminal that are left for the command line and the next prompt.
 NO_RESPONSE = "gossipd to respond"  # This completes "waiting for" as long as there is no report.
 UNTESTED = "the tests of the other members did not finish in time; allow more with --timeout"
 
@@ -126,7 +126,7 @@ def _print_status(report: Report, arguments: Arguments) -> None:
     """Print the report as JSON, or as text that fits the terminal unless --all is given."""
     room = Room()
     if size := terminal_size():
-        room = Room(size[0], None if arguments.flag("all") else size[1] - PROMPT_ROWS)
+        room = Room(size[0], None if arguments.flag("all") else size[1] - SHELL_ROWS)
     now = time()
     sys.stdout.write(json_text(status_json(report, now)) if arguments.json else status_text(report, now, room))
     sys.stdout.flush()  # Warnings then follow it in a log that has both streams.

@@ -7,10 +7,10 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from gossipd.client.operations.health import Report
-from gossipd.ctl.commands.status.screen import THIS_MACHINE, headline, when_left
+from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.trouble_groups import by_importance
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.troubles import THIS_MACHINE, TroubleCause
 from gossipd.text import printable
 
 TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.

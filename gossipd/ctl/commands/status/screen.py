@@ -19,10 +19,9 @@ from gossipd.model.advice import Advice, AdvicePart, advice_text, advise
 from gossipd.model.incidents import LENGTH_MAX_S
 from gossipd.model.ranges import name_order
 from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import TroubleCause, first_few
+from gossipd.model.troubles import THIS_MACHINE, TroubleCause, first_few
 from gossipd.text import display_width, format_duration, pluralize, printable
 
-THIS_MACHINE = "this machine"
 INDENT = "    "
 PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long lists of names are broken.
 NAMES_IN_TITLE_MAX = 3  # Up to this many members are named in the title, if it then fits on a line.

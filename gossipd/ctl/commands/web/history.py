@@ -17,11 +17,10 @@ from operator import attrgetter
 
 from gossipd.ctl.commands.web.cluster import Cluster, State
 from gossipd.ctl.commands.web.sources import Change
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.troubles import THIS_MACHINE, TroubleCause
 
 SEEN_MAX = 5000  # how many past episodes the server remembers from its own readings
 TOLERANCE_S = 1.0  # the journal and the daemon may date one change this far apart
-THIS_MACHINE = "this machine"  # the journal's name for the subject of a trouble without members
 
 
 class Ending(StrEnum):

@@ -104,10 +104,11 @@ def test_names_that_exceed_a_width_become_ranges():
     assert [names_in_sentence(["web1", "web2"], width) for width in (10, 9)] == ["web1, web2", "web[1-2]"]
 
 
-def test_a_sentence_is_complete_in_a_pipe_and_has_two_lines_on_a_terminal(terminal):
+def test_a_sentence_is_complete_in_a_pipe_and_has_two_lines_on_a_terminal(terminal, monkeypatch):
     names = [letter * 7 for letter in "abcdefghijkl"]
     terminal(20, 24)
     assert names_in_sentence(names) == ",".join(names)
-    assert names_in_sentence(names, stream=sys.stdout) == ", ".join(names[:4]) + " and 8 more"
+    monkeypatch.setattr(sys, "stderr", sys.stdout)
+    assert names_in_sentence(names) == ", ".join(names[:4]) + " and 8 more"
     terminal(19, 24)
-    assert names_in_sentence(names, stream=sys.stdout) == ", ".join(names[:2]) + " and 10 more"
+    assert names_in_sentence(names) == ", ".join(names[:2]) + " and 10 more"
