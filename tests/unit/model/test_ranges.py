@@ -65,8 +65,8 @@ def test_expanding_keeps_the_written_order_and_takes_steps():
 
 def test_names_are_ordered_by_their_numbers():
     assert sorted(["web10", "web9", "db2", "web"], key=name_order) == ["db2", "web", "web9", "web10"]
-    for names in (["web1-fra", "web2-ams", "web3-fra"], ["pool1-ab3x", "pool1-k2mm", "pool2-ab4x"]):
-        assert sorted(names[::-1], key=name_order) == names
+    assert name_order("web1-fra") < name_order("web2-ams") < name_order("web3-fra")
+    assert name_order("pool1-ab3x") < name_order("pool1-k2mm") < name_order("pool2-ab4x")
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
