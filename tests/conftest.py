@@ -7,6 +7,7 @@ import signal
 from collections import Counter
 from collections.abc import Iterator
 from importlib.metadata import PackageNotFoundError, version
+from itertools import groupby
 from typing import Any
 
 import pytest
@@ -30,7 +31,9 @@ SLOW_LIMIT_S = 400
 FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}
 """All tests in these folders are slow, and have these limits instead. They have make targets of their own."""
 FIRST = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
-"""The tests in these places run first. They are spread over all workers unless they share a fixture."""
+"""The long tests, which start early. They are spread over all workers unless they share a fixture."""
+FILES_BETWEEN = 3
+"""This many other files run between two of those, so that the workers do not all wait for processes at once."""
 
 
 def pytest_configure(config: Any) -> None:
@@ -56,7 +59,16 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
                 item.add_marker(pytest.mark.timeout(limit_s))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
-    items.sort(key=lambda item: (not item.nodeid.startswith(FIRST), not _shares_fixture(item)))
+    items.sort(key=lambda item: not _shares_fixture(item))
+    long = _positions([item for item in items if item.nodeid.startswith(FIRST)], FILES_BETWEEN)
+    others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)
+    items[:] = [item for _, item in sorted(long + others, key=lambda pair: pair[0])]
+
+
+def _positions(items: list[Any], step: int) -> list[tuple[int, Any]]:
+    """Pair each item with the position of its file. The positions are `step` apart."""
+    files = groupby(items, key=lambda item: item.path)
+    return [(number * step, item) for number, (_, file) in enumerate(files) for item in file]
 
 
 @pytest.hookimpl(hookwrapper=True)
