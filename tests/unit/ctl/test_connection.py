@@ -21,6 +21,7 @@ from tests.unit.ctl.daemon import running_fake_daemon
         ("--rpc-addr=[::1]:1", "[::1]:1"),
         ("--rpc-addr=/a/b", "/a/b"),
         ("--rpc-socket=rpc.sock", "./rpc.sock"),
+        ("--rpc-socket=run/rpc.sock", "run/rpc.sock"),
     ],
 )
 def test_an_address_gets_the_default_port_and_a_socket_stays_a_path(option, address):
@@ -72,6 +73,13 @@ def test_the_rpc_auth_key_is_required_and_checked(ctl, tmp_path, monkeypatch):
         assert ctl("members", *where, "--rpc-auth", "s3cret")[0] == 0
         monkeypatch.setenv("GOSSIPCTL_RPC_AUTH", "s3cret")
         assert ctl("members", *where)[0] == 0
+        assert ctl("members", *where, "--rpc-auth", "x")[0] == 1
+
+
+def test_an_address_on_the_command_line_takes_precedence_over_the_environment(monkeypatch):
+    monkeypatch.setenv("GOSSIPCTL_RPC", "web1")
+    assert connection.explicit_address(parse(["members"])) == "web1:7373"
+    assert connection.explicit_address(parse(["members", "--rpc-addr=web2"])) == "web2:7373"
 
 
 def test_a_socket_and_an_address_cannot_be_combined():
@@ -88,7 +96,7 @@ def test_a_daemon_behind_a_unix_socket_is_local(monkeypatch, options, is_local):
 @pytest.mark.parametrize(
     ("line", "pid", "address"),
     [
-        ("reload", os.getpid(), "TMP/listening"),
+        ("reload", os.getpid(), "TMP/it listens"),
         ("reload", 0, None),
         ("reload --rpc-socket=/a", os.getpid(), "/a"),
         ("members", os.getpid(), None),
@@ -101,7 +109,7 @@ def test_only_reload_finds_the_daemons_socket_through_mainpid(monkeypatch, tmp_p
     monkeypatch.setenv("MAINPID", str(pid))
     with socket.socket(socket.AF_UNIX) as bound, socket.socket(socket.AF_UNIX) as listening:
         bound.bind(f"{tmp_path}/bound")
-        listening.bind(f"{tmp_path}/listening")
+        listening.bind(f"{tmp_path}/it listens")
         listening.listen()
         # Other tests may have left sockets in this process.
         descriptors = [str(bound.fileno()), "999999", str(listening.fileno())]

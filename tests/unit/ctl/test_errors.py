@@ -28,7 +28,8 @@ def test_a_daemon_that_cannot_be_reached_is_one_line_and_exits_with_6(ctl, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("mode", "has_name", "group"), [(0o750, True, "ops"), (0o755, True, ""), (0o700, True, ""), (0o750, False, "")]
+    ("mode", "has_name", "group"),
+    [(0o750, True, "ops"), (0o714, True, "ops"), (0o751, True, ""), (0o740, True, ""), (0o750, False, "")],
 )
 def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_path, mode, has_name, group):
     def refuse(*words, **options):
@@ -36,7 +37,8 @@ def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_pa
             f"{tmp_path}/run/rpc.sock: Permission denied", address=f"{tmp_path}/run/rpc.sock", errno=errno.EACCES
         )
 
-    (tmp_path / "run").mkdir()
+    (tmp_path / "real").mkdir()
+    (tmp_path / "run").symlink_to("real")
     (tmp_path / "run").chmod(mode)
     groups = {(tmp_path / "run").stat().st_gid: SimpleNamespace(gr_name="ops")} if has_name else {}
     monkeypatch.setattr("grp.getgrgid", groups.__getitem__)
@@ -44,6 +46,15 @@ def test_a_permission_error_names_the_group_with_access(ctl, monkeypatch, tmp_pa
     error = f"{tmp_path}/run/rpc.sock: permission denied for this user"
     assert ctl("members") == (6, "", f"gossipctl: {error}: {how_to_get_access('read', group)}\n")
     assert json.loads(ctl("members", "-o", "json")[2]) == {"error": error, "exit_status": 6}
+
+
+def test_a_permission_error_names_no_group_if_the_directory_cannot_be_examined(ctl, monkeypatch, tmp_path):
+    def refuse(*words, **options):
+        raise Unreachable("denied", address=f"{tmp_path}/hidden/rpc.sock", errno=errno.EACCES)
+
+    monkeypatch.setattr("gossipd.ctl.connection.Client", refuse)
+    code, _, err = ctl("members")
+    assert code == 6 and err.endswith(f": {how_to_get_access('read', '')}\n")
 
 
 def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
@@ -58,6 +69,7 @@ def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
         (TimedOut("slow", address=SYSTEM_SOCKET), 5, "slow; see: systemctl status gossipd"),
         (TimedOut("slow", address="rpc.sock"), 5, "slow"),
         (OSError(errno.EIO, "Input/output error"), 1, "Input/output error"),
+        (OSError(errno.EIO, "Input/output error", "a.txt"), 1, "a.txt: Input/output error"),
         (OSError("odd"), 1, "odd"),
     ],
 )
@@ -72,11 +84,23 @@ def test_an_error_has_its_exit_status_and_advice_only_in_text(ctl, monkeypatch, 
 
 @pytest.mark.parametrize(
     ("argv", "code"),
-    [(["stauts", "--nagios"], 3), (["status", "\u2013nagios"], 3), (["event", "\u2013nagios"], 2)],
+    [
+        (["stauts", "--nagios"], 3),
+        (["status", "\u2013nagios"], 3),
+        (["event", "\u2013nagios"], 2),
+        (["status", "nagios"], 2),
+        (["status", "-nagiosx"], 2),
+        (["exec", "--", "--nagios"], 2),
+    ],
     ids=ascii,
 )
 def test_only_a_plug_in_reports_an_error_as_unknown(argv, code):
     assert report_error(argv, 2, "wrong") == code
+
+
+@pytest.mark.parametrize("words", [["--", "--json"], ["--jsonx"], ["x--json"], ["-o", "wide", "json"], ["-o json"]])
+def test_words_that_only_resemble_a_request_for_json_leave_the_error_as_text(capsys, words):
+    assert (report_error(["exec", *words], 2, "wrong"), capsys.readouterr().err) == (2, "gossipctl: wrong\n")
 
 
 @pytest.mark.parametrize(("spare", "lines"), [(0, 1), (-1, 2)])

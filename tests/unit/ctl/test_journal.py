@@ -2,9 +2,23 @@
 
 from __future__ import annotations
 
+import os
+from datetime import datetime
+
 import pytest
 
-from gossipd.ctl.journal import may_read_system_journal, read_events
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.journal import (
+    change_json,
+    change_line,
+    daemon_match,
+    future_warning,
+    may_read_system_journal,
+    read_events,
+    with_date,
+)
+
+MORNING = datetime(2023, 11, 14, 9, 8, 7).timestamp()
 
 
 def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(machine):
@@ -22,7 +36,55 @@ def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(machine
 def test_the_system_journal_is_readable_only_if_it_shows_an_entry(machine, script, may_read):
     machine.journal(then=script)
     assert may_read_system_journal() is may_read
+    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--quiet", "--system", "--lines=1"]]
 
 
 def test_a_machine_without_journalctl_has_no_permission_problem(machine):
     assert may_read_system_journal()
+
+
+@pytest.mark.parametrize(("options", "said"), [({}, "denied\n"), ({"silent": True}, "")])
+def test_journalctl_explains_its_own_failure_unless_it_is_silenced(machine, capfd, options, said):
+    machine.journal(then="echo denied >&2; exit 3")
+    with pytest.raises(ValueError, match="status 3"):
+        list(read_events(**options))
+    assert capfd.readouterr().err == said
+
+
+def test_the_daemons_user_owns_the_default_socket_and_not_a_link_to_it(monkeypatch, tmp_path):
+    monkeypatch.delenv("GOSSIPCTL_RPC", raising=False)
+    monkeypatch.setattr("gossipd.ctl.journal.default_socket", lambda: f"{tmp_path}/link")
+    monkeypatch.setattr(os, "getuid", lambda: 4242)
+    (tmp_path / "link").symlink_to("rpc.sock")
+    assert daemon_match(parse(["events"])) == "_UID=4242"
+    (tmp_path / "rpc.sock").touch()
+    assert daemon_match(parse(["events"])) == f"_UID={os.geteuid()}"
+
+
+def test_an_event_is_shown_with_all_its_members_and_its_reason_if_it_has_one():
+    joined = {"event": "member-join", "member": "ann"}
+    assert change_line(MORNING, joined) == "Nov 14 09:08:07  member-join    ann\n"
+    assert change_json(0.5, joined) == {
+        "time": "1970-01-01T00:00:00.500Z",
+        "event": "member-join",
+        "names": ["ann"],
+        "reason": None,
+    }
+    failed = {"event": "member-failed", "member": ["ann", "bea"], "reason": "a\nb"}
+    assert change_line(MORNING, failed) == "Nov 14 09:08:07  member-failed  ann, bea  a\\x0ab\n"
+
+
+@pytest.mark.parametrize(
+    ("typed", "dated"),
+    [("today", "2104-02-28"), ("yesterday", "2104-02-27"), ("7:05", "2104-02-28 07:05"), (" Feb 29 ", "2096-02-29")],
+)
+def test_a_relative_time_gets_its_date_even_if_that_is_eight_years_ago(typed, dated):
+    assert with_date(typed, datetime(2104, 2, 28, 12).timestamp()) == dated
+
+
+@pytest.mark.parametrize(
+    ("since", "warns"),
+    [("09:08:07", False), ("09:08:08", True), ("2023-11-20t00:00z", True), ("today", False), ("2h", False)],
+)
+def test_only_a_time_that_has_not_come_yet_gets_a_warning(since, warns):
+    assert bool(future_warning(since, MORNING)) == warns

@@ -18,7 +18,7 @@ def an_error(message: object, moment: float = 100.0) -> dict[str, object]:
 
 def test_the_errors_of_the_last_five_seconds_of_the_process_are_quoted_oldest_first(machine):
     machine.install("systemctl", *FAILED)
-    machine.journal(an_error(list(b"gossipd: second")), an_error("first", 95.1), an_error("unrelated", 94.9))
+    machine.journal(an_error(list(b"gossipd: second")), an_error("first", 95.1), an_error("unrelated", 95.0))
     assert str(service_failure()) == "gossipd has failed: first; second"
     (options,) = machine.calls("journalctl")
     assert {"--boot", "--reverse", "--lines=10", "--priority=3", "_PID=7"} <= set(options)

@@ -14,7 +14,7 @@ BEA = {
     "Addr": bytes((192, 0, 2, 12)),
     "Port": 7946,
     "Interfaces": ["eth0", "wlan0"],
-    "Source": "192.0.2.12",
+    "Source": "192.0.2.99",
     "Heard": WALL,
     "Expires": WALL + 120.5,
     "Status": "member",
@@ -60,7 +60,7 @@ def test_json_has_every_key(ctl, found):
                 "port": 7946,
                 "address": "192.0.2.12:7946",
                 "interfaces": ["eth0", "wlan0"],
-                "source": "192.0.2.12",
+                "source": "192.0.2.99",
                 "heard": "2023-11-14T22:13:20.000Z",
                 "expires": "2023-11-14T22:15:20.500Z",
                 "status": "member",
@@ -68,6 +68,12 @@ def test_json_has_every_key(ctl, found):
             }
         ],
     }
+
+
+def test_json_has_the_troubles_of_links_and_nodes(ctl, found):
+    found.update(Seen=[EVE], Links=[{**LINKS[0], "Trouble": "Network is down"}])
+    record = json.loads(ctl("discover", "--json")[1])
+    assert (record["links"][0]["trouble"], record["seen"][0]["failures"]) == ("Network is down", 3)
 
 
 @pytest.mark.parametrize("cluster", ["app", ""])

@@ -111,6 +111,17 @@ def test_screen_of_interrupted_drains(transcript, backend, tags, clock, monkeypa
     assert_screen("drain/interrupted-60", text + transcript("drain", columns=60))
 
 
+def test_a_drain_fails_if_the_node_loses_all_its_services(ctl, backend, tags, clock):
+    clock.on_sleep = lambda: change(backend, {}, SERVICES)
+    code, _, err = ctl("drain")
+    assert code == 1 and "no longer announces any service as drained" in err
+
+
+def test_the_command_that_ends_an_interrupted_drain_names_each_service_once(ctl, tags, clock):
+    clock.on_sleep = raising(KeyboardInterrupt())
+    assert ctl("drain", "web", "api", "web")[2].endswith(" gossipctl undrain api web\n")
+
+
 def test_the_json_has_the_instances_and_the_doubt(ctl, backend, tags):
     record = json.loads(ctl("drain", "web", "--json")[1])
     assert [(one["name"], one["member"], one["state"]) for one in record["services"]] == [("web", "alpha", "drained")]

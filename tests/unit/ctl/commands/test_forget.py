@@ -58,6 +58,7 @@ def fail_at(monkeypatch, name, error):
         ("--failed-for 1h30m", ForgetMany(["old", "web1"])),
         ("--failed-for '1.5 days'", ForgetMany(["old"])),
         ("--failed-for 0", ForgetMany(["old", "web1", "web2", "web3", "web[4-5]"])),
+        ("--failed-for 1s web3", ForgetMany(["web3"])),
         ("--failed-for 0 web3", ForgetMany(["web3"])),
         ("--failed-for 1h web[2-3] alpha db1", ForgetMany(["web2"])),
     ],
@@ -81,6 +82,11 @@ def test_a_single_listed_name_needs_no_request_that_an_earlier_daemon_lacks(ctl,
 def test_ranges_are_expanded_only_until_a_name_must_be_unknown(ctl, backend):
     assert ctl("forget", "x[1-9]", "web[")[2].endswith("no members are named x1, x2, x3, x4, x5, x6, x7, x8, x9\n")
     assert "it is not a range" in ctl("forget", "x[1-8]", "web[")[2]
+
+
+def test_a_member_that_is_named_already_is_not_suggested(ctl, backend):
+    assert ctl("forget", "db1", "dbb1") == (3, "", "gossipctl: nothing was forgotten: no member is named 'dbb1'\n")
+    assert ctl("forget", "dbb1", "oldd")[2].endswith("no members are named dbb1, oldd; did you mean db1,old?\n")
 
 
 def test_screen_of_forgotten_members(transcript, backend):
@@ -176,6 +182,13 @@ def test_the_json_of_several_names_has_the_fate_of_each(ctl, backend, monkeypatc
     }
     record = json.loads(ctl("forget", "web[1-2]", "--json", "--dry-run")[1])
     assert (record["names"], record["remaining"], record["dry_run"]) == (["web1", "web2"], [], True)
+
+
+def test_the_json_has_the_names_in_numerical_order(ctl, backend):
+    backend.failure_ages = dict.fromkeys(["n10", "n9", "x10", "x9"], 60.0)
+    backend.results[ForgetMany] = ForgetManyOutcome(alive=["x10", "x9"]), ""
+    record = json.loads(ctl("forget", "--failed-for=1m", "--json")[1])
+    assert (record["names"], record["alive"]) == (["n9", "n10"], ["x9", "x10"])
 
 
 def test_the_progress_message_counts_the_members_that_are_done(ctl, backend, monkeypatch):

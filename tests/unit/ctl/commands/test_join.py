@@ -30,7 +30,7 @@ def test_a_join_is_partial_unless_every_address_was_contacted(ctl, daemon, conta
     assert (code, json.loads(out)) == (status, {"addresses": 3, "contacted": contacted})
 
 
-@pytest.mark.parametrize(("other", "warns"), [("failed", True), ("alive", False)])
+@pytest.mark.parametrize(("other", "warns"), [("failed", True), ("left", True), ("alive", False)])
 def test_a_join_warns_if_this_node_is_still_alone(ctl, daemon, other, warns):
     daemon.backend.member_list[1:] = [a_member("beta", 12, other)]
     code, _, err = ctl("join", "a")

@@ -34,6 +34,12 @@ def test_force_leave_sends_nothing_for_an_unknown_name(ctl, daemon, omega):
     assert (ctl("force-leave", "omgea")[0], daemon.backend.commands) == (3, [])
 
 
+@pytest.mark.parametrize("status", ["leaving", "left"])
+def test_force_leave_does_not_warn_about_a_member_that_is_on_its_way_out(ctl, daemon, status):
+    daemon.backend.member_list.append(a_member("omega", 15, status))
+    assert ctl("force-leave", "omega")[::2] == (0, "")
+
+
 def test_screen_of_leave(transcript):
     assert_screen("leave/left", transcript("leave"))
 

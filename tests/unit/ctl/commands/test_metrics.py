@@ -51,4 +51,5 @@ def test_metrics_are_served_over_http(ctl, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"))
     code, out, _ = ctl("metrics", "--http")
     head, _, body = out.partition("\r\n\r\n")
-    assert (code, head.splitlines()[0]) == (0, "HTTP/1.0 200 OK") and body.startswith("# HELP gossipd_members ")
+    assert (code, body) == ctl("metrics")[:2]
+    assert head.split("\r\n") == ["HTTP/1.0 200 OK", "Content-Type: text/plain; version=0.0.4; charset=utf-8"]

@@ -128,6 +128,46 @@ def test_a_serf_agent_whose_members_have_all_failed_does_not_deny_a_service(ctl,
     assert ctl("services", "mail")[0] == 3
     del shop.member_list[1]
     assert ctl("services", "mail")[0] == 1
+    del shop.member_list[1]
+    assert ctl("services", "mail")[0] == 3, "a member that has left is no sign of isolation"
+
+
+@pytest.mark.parametrize(
+    ("words", "end"),
+    [
+        ([], "any service: {}; for the reason, run: gossipctl status"),
+        (["b", "a"], "a service named 'a', 'b': {}; for the reason, run: gossipctl status"),
+        (["beta"], "a service named 'beta': {}; the arguments are names of services, not of members"),
+    ],
+)
+def test_an_isolated_node_without_instances_gives_advice_instead_of_a_list(ctl, daemon, words, end):
+    daemon.backend.numbers["isolated_s"] = "0"
+    doubt = "this node is isolated, and no member has responded for 0s"
+    assert ctl("services", *words) == (1, "", f"gossipctl: cannot tell whether there is {end.format(doubt)}\n")
+
+
+@pytest.mark.parametrize("words", [[], ["web"]])
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_node_without_the_service_says_if_it_is_the_only_member(ctl, daemon, words, count):
+    del daemon.backend.member_list[count:]
+    code, _, err = ctl("services", *words)
+    assert (code, "which is the only member" in err) == (3, count == 1)
+
+
+def test_failed_instances_that_get_traffic_beside_those_that_are_up_are_pointed_out(ctl, shop):
+    lost = {"tags": shop.tags, "since": 1.0, "changed": 1.0, "incarnation": 1}
+    shop.member_list[1:] = [a_member(f"web{host}", host, "failed", **lost) for host in (1, 2)]
+    assert ctl("services")[2] == (
+        "gossipctl: most members with web have failed together, so clients may still be sent to: web1, web2\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("rows", "states"), [(24, ["drained", "up", "down", "failed"]), (5, ["up", "failed", "drained", "down"])]
+)
+def test_instances_are_sorted_by_state_only_if_they_do_not_fit_the_screen(ctl, shop, terminal, rows, states):
+    terminal(80, rows)
+    assert [line.split()[3] for line in ctl("services")[1].splitlines()[1:5]] == states
 
 
 def test_the_client_uses_the_same_instances_as_the_daemon(daemon):

@@ -27,6 +27,8 @@ from gossipd.ctl.text.cutting import cut_end, cut_middle, cut_start, ellipsis
         (cut_start, "/etc/gossipd/a.toml", 18, "…/gossipd/a.toml"),
         (cut_start, "/etc/gossipd/a.toml", 5, "…toml"),
         (cut_start, "abc東\u0301x", 3, "…x"),
+        (cut_start, "abc", 1, "…"),
+        (cut_start, "/a/b/c/d", 5, "…/c/d"),
         (cut_middle, "abcdefgh", 8, "abcdefgh"),
         (cut_middle, "abcdefgh", 7, "abc…fgh"),
         (cut_middle, "abcdefgh", 6, "ab…fgh"),

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from gossipd.ctl.text.names import SEPARATE_MESSAGES_MAX, names_by_reason
+from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, fit_prose, warn, warn_verbatim
 from gossipd.text import display_width
 from tests.support.screens import assert_screen
@@ -93,7 +93,8 @@ def test_the_reference_to_the_help_is_not_broken(terminal, ctl):
 
 
 def test_many_members_with_one_reason_share_a_message_only_on_a_terminal(terminal):
-    reasons = {f"web{number}": "has failed" for number in range(SEPARATE_MESSAGES_MAX + 1)}
+    reasons = {f"web{number}": "has failed" for number in range(4)}
     assert names_by_reason(reasons) == [(name, 1, "has failed") for name in reasons]
     terminal()
     assert names_by_reason(reasons) == [("web0, web1, web2, web3", 4, "has failed")]
+    assert names_by_reason(dict.fromkeys("ab\x1b", "left")) == [(name, 1, "left") for name in ("a", "b", "\\x1b")]

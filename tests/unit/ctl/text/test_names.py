@@ -70,6 +70,8 @@ def test_the_largest_ranges_are_kept():
     [
         (35, ["ok  w[1-3]-and-more,alpha,beta", "    gamma-is-a-long-name", "    and 1 more; see"]),
         (25, ["ok  w[1-3]-and-more,alpha", "    beta and 2 more; see"]),
+        (30, ["ok  w[1-3]-and-more,alpha,beta", "    gamma-is-a-long-name", "    and 1 more; see"]),
+        (40, ["ok  w[1-3]-and-more,alpha,beta", "    gamma-is-a-long-name and 1 more; see"]),
         (20, ["ok  w[1-3]-and-more", "    alpha,beta", "    and 2 more; see"]),
     ],
 )

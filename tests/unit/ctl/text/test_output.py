@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossipd.ctl.text.output import elapsed_ms, json_line, json_text, rfc3339
+from gossipd.ctl.text.output import COLORS, colored, elapsed_ms, json_line, json_text, rfc3339
 from gossipd.text import format_duration, printable
 
 VALUES = st.recursive(
@@ -81,6 +81,12 @@ def test_json_is_ascii_if_standard_output_is_not_utf8(monkeypatch):
     assert json_line("é") == '"\\u00e9"\n'
 
 
+@pytest.mark.parametrize("encoding", ["UTF-8", "utf8"])
+def test_json_stays_readable_however_utf8_is_spelled(monkeypatch, encoding):
+    monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), encoding=encoding))
+    assert json_line("é") == '"é"\n'
+
+
 @pytest.mark.parametrize(("number", "text"), [("nan", "[nan]\n"), ("inf", "[inf]\n"), ("-inf", "[-inf]\n")])
 def test_numbers_that_json_lacks_are_written_in_lower_case(number, text):
     assert json_line([float(number)]) == text
@@ -89,3 +95,17 @@ def test_numbers_that_json_lacks_are_written_in_lower_case(number, text):
 def test_elapsed_time_is_in_milliseconds_with_three_decimals(monkeypatch):
     monkeypatch.setattr("gossipd.ctl.text.output.monotonic", lambda: 100.0123456)
     assert elapsed_ms(100.0) == 12.346
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        (32, {"alive", "up", "member-join", "reconnected"}),
+        (33, {"suspect", "leaving", "drained", "member-leave", "member-reap"}),
+        (31, {"failed", "down", "member-failed", "isolated"}),
+        (2, {"left"}),
+    ],
+    ids=["green", "yellow", "red", "dim"],
+)
+def test_the_color_of_a_word_says_how_bad_it_is(code, words):
+    assert {word for word, color in COLORS.items() if colored("x", color) == f"\x1b[{code}mx\x1b[0m"} == words

@@ -70,6 +70,15 @@ def test_a_message_is_drawn_at_each_alarm_within_the_line_and_erased_at_the_end(
     assert (line.timers, line.handler) == ([(0.4, 0.25), (0.0,)], signal.SIG_DFL)
 
 
+@pytest.mark.parametrize(("columns", "shown"), [(0, "x" * 70 + "..., 2 s "), (10, "..., 2 s "), (6, "..., ")])
+def test_a_message_never_wraps_on_a_terminal_that_is_tiny_or_has_no_size(line, monkeypatch, columns, shown):
+    monkeypatch.setattr(progress.os, "get_terminal_size", lambda fd: os.terminal_size((columns, 0)))
+    line.attach()
+    with Progress(lambda: "x" * 100):
+        line.ring()
+    assert line.written == [CLEAR + shown, CLEAR]
+
+
 @pytest.mark.parametrize(("is_terminal", "term"), [(False, "xterm"), (True, "dumb")])
 def test_no_alarm_is_set_unless_the_line_can_be_erased(line, monkeypatch, is_terminal, term):
     if is_terminal:

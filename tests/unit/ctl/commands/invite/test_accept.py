@@ -66,6 +66,11 @@ def test_screen_of_each_result(transcript, daemon, name, changes):
     assert_screen(f"accept/{name}-80", text)
 
 
+def test_the_port_to_open_is_that_of_the_peer_also_with_ipv6(ctl, daemon):
+    daemon.backend.invitations.accepted |= {"Udp": False, "Peer": "[fd00::5]:7947"}
+    assert "open UDP port 7947 on" in ctl("accept", LINE)[2]
+
+
 def test_screen_of_text_without_an_invitation_and_of_a_serf_agent(transcript, monkeypatch):
     monkeypatch.delitem(COMMANDS, "accept")
     assert_screen("accept/errors", transcript("accept 10.0.0.5", f"accept {LINE}"))

@@ -57,6 +57,27 @@ def test_a_daemon_started_for_a_failed_accept_is_stopped_again(ctl, stopped, dae
     assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n"
 
 
+@pytest.mark.parametrize(("error", "code", "said"), [("", 0, ""), ("mistyped", 1, "gossipctl: mistyped\n")])
+def test_a_service_that_cannot_be_enabled_or_stopped_is_not_said_to_be(ctl, stopped, daemon, error, code, said):
+    a_systemctl(stopped, f'[ "$1" = start ] && ln -s {daemon.path} {stopped.parent}/new.sock')
+    daemon.backend.invitations.error = error
+    assert ctl("accept", LINE)[::2] == (code, said)
+
+
+def test_a_started_daemon_is_stopped_again_if_it_does_not_respond_or_the_user_interrupts(
+    ctl, stopped, daemon, monkeypatch
+):
+    def interrupt(client, line):
+        raise KeyboardInterrupt
+
+    a_systemctl(stopped, "")
+    assert ctl("accept", LINE)[0] == 6
+    a_systemctl(stopped, f"ln -sf {daemon.path} {stopped.parent}/new.sock")
+    monkeypatch.setattr(Client, "accept", interrupt)
+    assert ctl("accept", LINE)[0] == 130
+    assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n" * 2
+
+
 def test_the_output_of_systemctl_does_not_go_to_stdout(monkeypatch, tmp_path, capfd):
     a_systemctl(tmp_path / "called", "")
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")

@@ -63,7 +63,30 @@ def test_the_json_of_invite_has_the_values_of_the_invitation(ctl):
 
 @pytest.mark.parametrize(
     "words",
-    ["revoke 0", f"revoke {2**32 + 1}", "revoke", "lst", "--uses=0", "--uses=1001", "--ttl=0.5", "--ttl=86401s"],
+    [
+        "list 3",
+        "revoke 3 4",
+        "drop 3",
+        "revoke 0",
+        f"revoke {2**32 + 1}",
+        "revoke",
+        "lst",
+        "--uses=0",
+        "--uses=1001",
+        "--ttl=0.5",
+        "--ttl=86401s",
+    ],
 )
 def test_invalid_arguments_neither_create_nor_revoke_an_invitation(ctl, daemon, words):
     assert ctl("invite", *words.split())[:2] == (2, "") and daemon.backend.invitations.asked == []
+
+
+def test_the_json_of_an_unused_invitation_names_no_user(ctl, daemon):
+    daemon.backend.invitations.made |= {"Used": 0, "Name": "", "Host": ""}
+    (listed,) = json.loads(ctl("invite", "list", "--json")[1])["invitations"]
+    assert (listed["last_used_by"], listed["last_used_from"]) == (None, None)
+
+
+@pytest.mark.parametrize("number", [1, 2**32])
+def test_any_number_that_an_invitation_can_have_reaches_the_daemon(ctl, number):
+    assert ctl("invite", "revoke", str(number)) == (3, "", f"gossipctl: no open invitation has the number {number}\n")

@@ -107,6 +107,12 @@ def test_key_commands_accept_a_fingerprint(ctl, cluster):
     assert list(cluster.rings.values()) == 3 * [[NEW]]
 
 
+@pytest.mark.parametrize("words", [["add", KEY], ["install", KEY, "--force"], ["rotate", "-"]])
+def test_a_wrong_action_option_or_key_changes_nothing(ctl, cluster, monkeypatch, words):
+    stdin(monkeypatch, b"c2hvcnQ=")
+    assert (ctl("keys", *words)[0], cluster.commands) == (2, [])
+
+
 def test_screen_of_wrong_command_lines_and_keys(transcript, cluster, monkeypatch):
     stdin(monkeypatch, b"")
     lines = ["keys rotate -", f"keys rotate {KEY}", "keys install", "keys list --force", f"keys list {KEY}"]
@@ -146,6 +152,24 @@ def test_screen_of_results_that_do_not_fit_a_table(transcript, daemon):
     outcome = KeyOutcome(300, 288, done=[f"web{number}" for number in range(288)], silent=silent)
     daemon.backend.results[ChangeKeys] = outcome, "288/300 nodes reported success"
     assert_screen("keys/change-on-terminals", text + transcript(f"keys use {KEY}", columns=45))
+
+
+def test_keys_that_nobody_uses_are_listed_by_how_many_members_have_them(ctl, daemon):
+    rare, common = (b64encode(bytes([number]) * 16).decode() for number in range(2))
+    daemon.backend.results[ChangeKeys] = KeyOutcome(3, 3, 0, {}, {rare: 1, common: 2}, {}), ""
+    assert [line.split()[1] for line in ctl("keys", "list")[1].splitlines()[1:]] == ["2/3", "1/3"]
+
+
+def test_a_summary_of_results_starts_with_the_most_common_one(ctl, daemon, terminal):
+    daemon.backend.results[ChangeKeys] = KeyOutcome(3, 1, done=["a"], silent=["b", "c"]), "1/3 nodes reported success"
+    terminal(80, 3)
+    assert ctl("keys", "use", KEY)[1] == "2 of 3 members: no reply\n  b,c\n1 of 3 members: done\n"
+
+
+def test_the_json_has_null_for_what_a_serf_agent_does_not_report(ctl, listing, monkeypatch):
+    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    record = json.loads(ctl("keys", "list", "--json")[1])
+    assert (record["done"], record["silent"], {key["in_use"] for key in record["keys"]}) == (None, None, {None})
 
 
 def test_the_json_of_a_change_has_each_members_result(ctl, daemon):

@@ -11,6 +11,7 @@ import pytest
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.members.details import format_details
+from tests.support.members import build_member
 from tests.unit.daemon.rpc.fakes import a_member, three_members
 
 SUSPECT = a_member("delta", 14, state="suspect", incarnation=7, changed=-3600.0, reason="beta: no ack", rtt_s=0.00042)
@@ -61,6 +62,19 @@ def test_wide_output_adds_the_columns_that_only_gossipd_provides(ctl, daemon):
     assert heading.split() == ["NAME", "ADDRESS", "STATUS", "SINCE", "INCARNATION", "RTT", "PROTOCOL", "TAGS", "REASON"]
     assert row.split()[:3] == ["delta", "192.0.2.14:7946", "suspect"]
     assert row.split()[4:] == ["7", "0.4ms", "5", "-", "beta:", "no", "ack"]
+
+
+def test_zeros_are_shown_as_values_and_each_protocol_version_has_its_own_key(ctl, daemon):
+    versions = bytes((1, 5, 2, 2, 5, 4))
+    daemon.backend.member_list[:] = [build_member("a", bytes(4), versions=versions, incarnation=0, rtt_s=0.0)]
+    assert ctl("members", "-o", "wide")[1].splitlines()[1].split()[4:7] == ["0", "0.0ms", "4"]
+    record = json.loads(ctl("members", "-o", "jsonl")[1])
+    assert (record["protocol"], record["rtt_ms"]) == ({"min": 2, "max": 5, "version": 4}, 0.0)
+
+
+@pytest.mark.parametrize("option", ["--status=(", "--tag=role=("])
+def test_an_invalid_expression_is_named_whichever_option_has_it(ctl, option):
+    assert ctl("members", option) == (1, "", "gossipctl: expression '(': missing closing )\n")
 
 
 def test_filters_are_sent_to_the_daemon(ctl):

@@ -30,6 +30,7 @@ def render(names, rejects):
         pytest.param("012", lambda text: "0" in text or "1" in text, "2", id="most are rejected alone"),
         pytest.param("01234", lambda text: text != "" and text != "2", "2", id="only the middle one is good"),
         pytest.param("01234", lambda text: text != "0", "0", id="only the first is good"),
+        pytest.param("01234", lambda text: text != "4", "4", id="only the last is good"),
         pytest.param("01234", lambda text: len(text) > 3, "012", id="a minority does not fit"),
     ],
 )

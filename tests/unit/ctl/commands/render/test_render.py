@@ -18,7 +18,7 @@ import pytest
 from gossipd.client.blocking import Client
 from gossipd.ctl.commands.render.selection import members_in_text
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
-from gossipd.render.managed_file import ManagedFile
+from gossipd.render.managed_file import ManagedFile, Rejected
 from tests.support.disks import small_disk
 from tests.support.processes import GOSSIPCTL, ROOT
 from tests.support.require import need_program, need_root
@@ -60,6 +60,8 @@ def test_a_members_handler_prints_that_failed_members_stay_so_that_the_daemon_ca
 ):
     daemon.backend.member_list[:] = [a_member("a", 1), failed("b", 2, 100), failed("c", 3, 101)]
     assert render(NAMES) == (0, "", "a,b,c")
+    monkeypatch.setenv("SERF_EVENT", "member-failed")
+    assert render(NAMES)[1] == ""
     monkeypatch.setenv("SERF_EVENT", "members")
     assert render(NAMES)[1].startswith(KEEPS_FAILED_MEMBERS)
     assert render(NAMES, "--failed")[1] == ""
@@ -114,12 +116,13 @@ def test_members_that_failed_together_between_two_infrequent_runs_all_stay(rende
     assert render(NAMES)[2] == "a,b,c,d,e"
 
 
-@pytest.mark.parametrize(("tag", "lists"), [("role=web", 1), ("role=old", 2)])
+@pytest.mark.parametrize(("tag", "lists"), [("role=web", 1), ("role=old", 2), ("role=old|web", 2), ("role=gone", 1)])
 def test_with_a_filter_the_whole_list_is_fetched_only_if_a_selected_member_has_failed(
     render, daemon, monkeypatch, tag, lists
 ):
     calls, members = [], Client.members
     daemon.backend.member_list.append(failed("old", 1, 100, tags={"role": "old"}))
+    daemon.backend.member_list.append(a_member("gone", 2, "left", tags={"role": "gone"}))
     monkeypatch.setattr(
         Client, "members", lambda client, **filters: calls.append(filters) or members(client, **filters)
     )
@@ -183,7 +186,7 @@ def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
     assert (render(NAMES)[0], len(calls)) == (0, fetches)
 
 
-@pytest.mark.parametrize("record", ["{", "[]", '{"b": 1}', '{"b": ["x", 1]}'])
+@pytest.mark.parametrize("record", ["{", "[]", '{"b": 1}', '{"b": ["x", 1]}', pytest.param("[" * 100_000, id="nested")])
 def test_a_damaged_record_of_failures_is_ignored_with_a_warning(render, tmp_path, record):
     (tmp_path / "etc/.file.failed").write_text(record)
     code, err, text = render(NAMES)
@@ -206,8 +209,34 @@ def test_a_tag_that_is_not_utf_8_is_escaped_as_in_json_output(render, daemon):
 
 
 def test_a_member_whose_name_is_not_a_host_name_is_left_out(render, daemon):
-    daemon.backend.member_list.append(a_member("a@b", 14))
-    assert render(NAMES)[::2] == (0, "alpha,beta,gamma")
+    daemon.backend.member_list += [a_member(name, 14) for name in ("a@b", "z_1.a-B", "é")]
+    assert render(NAMES) == (
+        0,
+        "gossipctl: a@b is left out: not a host name\ngossipctl: é is left out: not a host name\n",
+        "alpha,beta,gamma,z_1.a-B",
+    )
+
+
+def test_many_members_that_are_left_out_share_a_warning_on_a_terminal(transcript, daemon, templates):
+    daemon.backend.member_list += [a_member(f"a@{letter}", 14) for letter in "bcde"]
+    assert "gossipctl: a@b, a@c, a@d, a@e are left out" in transcript("render hosts.j2 hosts", columns=80)
+
+
+def test_a_filter_that_looks_like_a_list_is_accepted_if_it_matches(render, daemon):
+    daemon.backend.member_list.append(a_member("delta", 14, tags={"role": "web,db"}))
+    assert render(NAMES, "--tag", "role=web,db")[::2] == (0, "delta")
+
+
+@pytest.mark.parametrize(
+    ("record", "what"), [("failures", "members have failed"), ("service", "service the file lists")]
+)
+@pytest.mark.parametrize("error", [OSError("no room"), Rejected("no room")], ids=["OSError", "Rejected"])
+def test_a_record_that_cannot_be_saved_is_an_error_but_the_file_is_updated(render, monkeypatch, record, what, error):
+    def fail(path, value):
+        raise error
+
+    monkeypatch.setattr(f"gossipd.ctl.commands.render.command.record_{record}", fail)
+    assert render("new") == (1, f"gossipctl: cannot record which {what}: no room\n", "new")
 
 
 def test_a_member_with_a_number_that_is_too_large_is_left_out(render, daemon):
@@ -337,6 +366,12 @@ def test_a_template_is_not_overwritten(ctl, tmp_path, words):
         (tmp_path / name).write_text(LINES)
     assert ctl("render", *(f"{tmp_path}/{name}" for name in words))[0] == 2
     assert (tmp_path / words[1]).read_text() == LINES
+
+
+def test_a_template_is_not_overwritten_if_it_is_named_through_a_link(ctl, tmp_path):
+    (tmp_path / "t").write_text(LINES)
+    (tmp_path / "link").symlink_to("t")
+    assert (ctl("render", f"{tmp_path}/link", f"{tmp_path}/t")[0], (tmp_path / "t").read_text()) == (2, LINES)
 
 
 def test_a_template_may_generate_another(ctl, tmp_path):
@@ -518,6 +553,15 @@ def test_diff_changes_nothing(ctl, tmp_path):
     (tmp_path / "file").write_text("old\n")
     code, out, _ = ctl("render", "--diff", str(tmp_path / "t.j2"), str(tmp_path / "file"))
     assert code == 0 and out.endswith("-old\n+new\n") and (tmp_path / "file").read_text() == "old\n"
+
+
+@pytest.mark.parametrize(("old", "end"), [(None, "@@ -0,0 +1 @@\n+new\n"), (b"\xff\n", "@@\n-\\xff\n+new\n")])
+def test_diff_accepts_a_file_that_is_missing_or_not_utf_8(ctl, tmp_path, old, end):
+    (tmp_path / "t.j2").write_text("new\n")
+    if old:
+        (tmp_path / "file").write_bytes(old)
+    code, out, _ = ctl("render", "--diff", str(tmp_path / "t.j2"), str(tmp_path / "file"))
+    assert code == 0 and out.endswith(end)
 
 
 def test_a_member_with_a_value_that_the_check_refuses_does_not_exclude_the_others(render, daemon):

@@ -99,6 +99,27 @@ def test_a_file_with_other_servers_is_kept_until_the_service_exists_or_it_is_emp
     assert render(SERVERS, *WEB)[::2] == (0, "backend\n")
 
 
+def test_another_service_is_accepted_once_the_file_is_emptied(render, members, tmp_path):
+    render(SERVERS, *WEB)
+    (tmp_path / "etc/file").write_text("")
+    assert render(SERVERS, "--service", "api")[::2] == (0, "backend\n")
+
+
+def test_a_file_that_is_not_utf_8_is_searched_for_servers(render, tmp_path):
+    (tmp_path / "etc/file").write_bytes(b"# B\xfcro\n")
+    assert render(SERVERS, *WEB)[::2] == (0, "backend\n")
+
+
+def test_a_service_without_a_used_instance_gets_a_warning(render, members):
+    del members[:2]
+    assert render(NAMES, *WEB) == (0, "gossipctl: no instance of web is in use; see: gossipctl services web\n", "")
+
+
+def test_right_after_a_restart_a_filter_finds_the_instances_of_failed_members(render, daemon):
+    daemon.backend.not_found = [a_member("delta", 14, "failed", tags=UP | {"dc": "west"})]
+    assert render(NAMES, *WEB, "--tag", "dc=west", "--failed") == (0, "", "delta")
+
+
 def test_a_member_that_the_template_itself_names_does_not_block_the_file(render, tmp_path):
     (tmp_path / "etc/file").write_text("bind 192.0.2.11:80\n")
     assert render("bind 192.0.2.11:443\n" + SERVERS, *WEB)[0] == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 from gossipd.ctl.commands.status.nagios import Level, Thresholds, describe, level_of, performance_data, write_line
@@ -95,6 +97,8 @@ def test_names_do_not_displace_their_reason():
     names = [letter * 30 for letter in "abcdefghijklmnop"]
     text = describe(a_report(trouble_record("crash", names)), NOW)
     assert text == f"3 members, 1 trouble; {', '.join(names[:3])} and 13 more: crash"
+    text = describe(a_report(left=dict.fromkeys(names, NOW)), NOW)
+    assert text.endswith(f"; {', '.join(names[:3])} and 13 more left recently, the latest 0s ago")
 
 
 @pytest.mark.parametrize(("thresholds", "limits"), [(Thresholds(2, 5), "1;4"), (TOLERANT, "0;")])
@@ -111,3 +115,9 @@ def test_the_performance_data_counts_all_troubles_that_are_not_harmless(threshol
 def test_the_text_leaves_the_performance_data_intact(capsys, text, written):
     assert write_line(WARNING, text, "a=1") == 1
     assert capsys.readouterr().out == f"WARNING: {written} | a=1\n"
+
+
+def test_escapes_count_towards_the_length_of_the_text(capsys):
+    sys.stdout.reconfigure(encoding="ascii")
+    write_line(OK, "é" * 201)
+    assert capsys.readouterr().out == "OK: " + "\\xe9" * 200 + "...\n"

@@ -139,8 +139,18 @@ def test_a_reason_of_several_members_does_not_replace_their_names():
     assert lines(*records) == ["4 members: db is down", "    a,b,c,d", "    3 members: a", "    d: d"]
 
 
-def test_the_reasons_of_silent_members_are_not_listed():
-    records = [trouble_record("down", [name], 0, f"nothing arrives from {name}") for name in "ab"]
+def test_the_note_names_each_omitted_cause_once():
+    records = [trouble_record("service", ["a"], 0, name, services=[name]) for name in ("db", "dns", "web")]
+    assert lines(*records, room=Room(80, 0))[-1] == "and 2 more (service); to see everything, add --all"
+
+
+def test_a_few_members_that_left_are_named_in_order():
+    assert lines(left={"web10": NOW - 5, "web9": NOW - 60}) == ["web9, web10 left recently, the latest 5s ago"]
+
+
+@pytest.mark.parametrize("cause", ["down", "split"])
+def test_the_reasons_of_silent_members_are_not_listed(cause):
+    records = [trouble_record(cause, [name], 0, f"nothing arrives from {name}") for name in "ab"]
     assert [line for line in lines(*records) if "arrives" in line] == []
 
 

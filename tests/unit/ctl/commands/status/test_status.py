@@ -128,6 +128,10 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         ("--nagios --all", 3),
         ("--nagios -w x", 3),
         ("--nagios -c 1000001", 3),
+        ("--nagios --warn-failed=0", 3),
+        ("--nagios --crit-failed=0", 3),
+        ("--nagios --rpc-addr=127.0.0.1:port", 3),
+        ("--members=1000001", 2),
     ],
 )
 def test_options_that_make_no_sense_are_refused_before_the_daemon_is_asked(ctl, daemon, line, code):
@@ -154,6 +158,12 @@ def test_nagios_output_and_exit_status(ctl, daemon, troubles, failed, options, l
     code, out, err = ctl("status", "--nagios", *options)
     assert (code, err, out.count("\n")) == (level, "", 1) and out.startswith(("OK: ", "WARNING: ", "CRITICAL: ")[level])
     assert out.endswith(f" | members={3 + failed} failed={failed};{limits} troubles={len(troubles)};0\n")
+
+
+def test_advice_in_json_is_safe_to_paste_into_a_terminal(ctl, daemon):
+    daemon.backend.troubles = [trouble_record("disk", advice=advise("run:", command("ls\x1b")))]
+    (group,) = json.loads(ctl("status", "--json")[1])["groups"]
+    assert group["advice"][-1] == {"text": "ls\\x1b", "command": True}
 
 
 def test_nagios_status_is_critical_without_a_daemon_and_unknown_without_permission(ctl):

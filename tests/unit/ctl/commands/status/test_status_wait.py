@@ -12,7 +12,7 @@ from gossipd.client.operations import health
 from gossipd.client.operations.health import POLL_INTERVAL_S, STARTING_WAIT_S
 from gossipd.core.commands import CheckPaths
 from gossipd.daemon.rpc.session import COMMANDS
-from tests.unit.client.troubles import trouble_record
+from tests.unit.client.troubles import a_report, trouble_record
 from tests.unit.ctl.commands.status.test_status import CRASHED, FAILED, OVERLOADED
 
 STARTING = trouble_record("starting")
@@ -131,14 +131,19 @@ def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, 
     [
         ([CRASHED], [], "1 trouble", "1 trouble to end"),
         ([], ["--members=5"], "2 more needed", "5 live members (3 so far)"),
-        ([STARTING], ["--members=4"], "still starting, 1 more needed", "4 live members (3 so far) and for this node"),
+        (
+            [STARTING],
+            ["--members=4"],
+            "still starting, 1 more needed",
+            "4 live members (3 so far) and for this node to join",
+        ),
     ],
 )
 def test_a_timeout_shows_the_last_status_and_the_goal(ctl, daemon, clock, troubles, options, headline, goal):
     daemon.backend.troubles = troubles
     code, out, err = ctl("status", "--wait=2s", *options)
     assert (code, out.splitlines()[0], clock.now) == (4, f"3 members, {headline}", pytest.approx(2))
-    assert err.startswith(f"gossipctl: timed out after 2 s while waiting for {goal}")
+    assert err == f"gossipctl: timed out after 2 s while waiting for {goal}\n"
 
 
 def test_too_few_members_are_reported_at_once_without_wait(ctl, clock):
@@ -156,6 +161,14 @@ def test_a_daemon_that_does_not_return_is_reported_after_its_last_status(ctl, da
     assert code == 6 and out.startswith("3 members, 1 trouble\n")
     assert err.startswith("gossipctl: timed out after 3 s while waiting for gossipd to respond\n")
     assert ctl("status", "--wait=3s", "--nagios") == (2, "CRITICAL: gossipd is not running\n", "")
+
+
+def test_a_last_status_without_troubles_is_not_shown_because_it_is_untested(ctl, monkeypatch):
+    def give_up(*arguments, **options):
+        raise health.HealthUnknown(TimedOut("slow"), a_report())
+
+    monkeypatch.setattr("gossipd.ctl.commands.status.command.wait_for_health", give_up)
+    assert ctl("status") == (5, "", "gossipctl: slow\n")
 
 
 def test_errors_that_will_not_go_away_end_the_wait_at_once(ctl, clock, monkeypatch):

@@ -87,8 +87,58 @@ def test_a_full_disk_leaves_the_old_page_and_nothing_else(old, monkeypatch):
     assert [path.read_text() for path in old.parent.iterdir()] == ["the old page"]
 
 
-def test_a_file_that_cannot_be_replaced_is_written_in_place(old, monkeypatch):
-    monkeypatch.setattr(os, "replace", failing(errno.EBUSY))
+def test_an_interrupt_leaves_the_old_page_and_nothing_else(old, monkeypatch):
+    def interrupt(descriptor):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(os, "fsync", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        save(str(old), b"new")
+    assert [path.read_text() for path in old.parent.iterdir()] == ["the old page"]
+
+
+def test_the_new_page_is_private_until_it_has_its_owner_and_complete_when_it_is_synced(old, monkeypatch):
+    if os.geteuid() == 0:
+        os.chown(old, 12, 34)
+    os.setxattr(old, "user.note", b"mine")
+    before = old.stat()
+    modes, sizes = [], []
+
+    def fchown(descriptor, *owner, original=os.fchown):
+        modes.append(stat.S_IMODE(os.fstat(descriptor).st_mode))
+        original(descriptor, *owner)
+
+    monkeypatch.setattr(os, "fchown", fchown)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    save(str(old), b"new")
+    after = old.stat()
+    assert (modes, sizes) == ([0o600], [3])
+    assert (after.st_uid, after.st_gid, os.getxattr(old, "user.note")) == (before.st_uid, before.st_gid, b"mine")
+
+
+def test_a_file_system_without_attributes_gets_the_new_page(old, monkeypatch):
+    monkeypatch.setattr(os, "listxattr", failing(errno.ENOTSUP))
+    save(str(old), b"new")
+    assert old.read_text() == "new"
+
+
+def test_a_loop_of_links_is_an_error(tmp_path):
+    (tmp_path / "link").symlink_to("link")
+    with pytest.raises(OSError, match=os.strerror(errno.ELOOP)):
+        save(str(tmp_path / "link"), b"new")
+
+
+def test_a_descriptor_behind_relative_links_is_written_where_it_stands(old, tmp_path):
+    with old.open("ab") as file:
+        (tmp_path / "inner").symlink_to(f"/dev/fd/{file.fileno()}")
+        (tmp_path / "outer").symlink_to("inner")
+        save(str(tmp_path / "outer"), b" and more")
+    assert old.read_text() == "the old page and more"
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EPERM, errno.EROFS, errno.EBUSY])
+def test_a_file_that_cannot_be_replaced_is_written_in_place(old, monkeypatch, number):
+    monkeypatch.setattr(os, "replace", failing(number))
     save(str(old), b"new")
     assert [path.read_text() for path in old.parent.iterdir()] == ["new"]
 
