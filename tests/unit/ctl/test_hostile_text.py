@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
 
-from gossipd.core.commands import ChangeKeys, KeyOutcome, QueryAnswer, QueryOutcome, StartQuery
+from gossipd.client.blocking import ClientError
+from gossipd.core.commands import (
+    ChangeKeys,
+    CheckPaths,
+    KeyOutcome,
+    PathResult,
+    PathTest,
+    QueryAnswer,
+    QueryOutcome,
+    StartQuery,
+)
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.core.serf.coordinates import Coordinate
+from gossipd.ctl.main import report_error
+from tests.unit.client.troubles import trouble_record
 from tests.unit.daemon.rpc.fakes import a_member
 
 BYTES = 'a\udc80\udcff\ud7ff\x00\x1b[2J\x9b\u202e"\\\n\u2028'
 SHOWN = 'a\\x80\\xff\ud7ff\x00\x1b[2J\x9b\u202e"\\\n\u2028'
+ERASE = "e\x1bc"
 NOT_UTF8 = b"\xff\x00\xc3("
 LINK = {"Interface": BYTES, "Family": "ipv4", "Trouble": BYTES}
 SEEN = {
@@ -89,6 +104,59 @@ def test_arbitrary_bytes_are_escaped_in_json_and_in_text(ctl, hostile, words):
         code, out, err = ctl(*words[:-2], *format)
         assert code in MAY_FAIL and (out + err).replace("\n", "").replace("\t", "").isprintable()
         assert "a\\x80\\xff" in out or words[0] != "members"
+
+
+@pytest.fixture
+def erasing(daemon, machine):
+    """Put text that would erase the screen in every field of the daemon that a peer or a setting can fill."""
+    backend = daemon.backend
+    tags = {ERASE: ERASE, "long": "x" * 30, "service:web": f"80:down:{ERASE}"}
+    member = a_member(ERASE, 11, tags=tags, reason=ERASE)
+    backend.name, backend.member_list, backend.tags = ERASE, [member, a_member("b" * 30, 12, reason=ERASE)], tags
+    backend.coordinates = {ERASE: Coordinate((0.001,) * 8, 0.5, 0.0, 0.0002)}
+    backend.parts = [QueryAnswer(ERASE, ERASE.encode())]
+    backend.results[ChangeKeys] = KeyOutcome(1, 1, 1, {ERASE: ERASE * 5}), ERASE
+    backend.results[CheckPaths] = [PathResult(ERASE, ("::1", 1), (PathTest(ERASE, True, ERASE),), True, "")], ""
+    backend.troubles = [trouble_record("loss", [ERASE + end], 0, ERASE + end) for end in "12"]
+    backend.invitations.made["Name"] = backend.invitations.accepted["Cluster"] = ERASE
+    setting = {"Name": "node.name", "Value": ERASE, "Source": ERASE, "Waiting": False, "Changed": ERASE}
+    backend.set = [setting]
+    left = a_member(ERASE, 11, "left", reason=ERASE, previous={"tags": {ERASE: ERASE}})
+    daemon.events = [MemberEvent("member-leave", [left]), UserEvent(ERASE, ERASE.encode(), 3, True)]
+
+
+@pytest.mark.parametrize("columns", [None, 40])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "members",
+        "members NAME",
+        "members NAME -o wide",
+        "info",
+        "info --settings",
+        "tags set a=b",
+        "rtt NAME",
+        "status",
+        "reachability NAME",
+        "query q",
+        "events --count=2",
+        "keys use AAECAwQFBgcICQoLDA0ODw==",
+        "invite list",
+        "accept 192.0.2.1/secret",
+    ],
+)
+def test_no_layout_lets_a_control_character_through(transcript, erasing, line, columns):
+    output = transcript(line.replace("NAME", shlex.quote(ERASE)), columns=columns).partition("\n")[2]
+    assert "\\x1b" in output and "\x1b" not in output
+
+
+def test_the_error_line_of_a_plug_in_is_printable(ctl, capsys, monkeypatch):
+    def fail(address, **options):
+        raise ClientError(ERASE)
+
+    monkeypatch.setattr("gossipd.ctl.connection.Client", fail)
+    assert ctl("status", "--nagios") == (3, "UNKNOWN: e\\x1bc\n", "")
+    assert (report_error(["--nagios"], 1, ERASE), capsys.readouterr().out) == (3, "UNKNOWN: e\\x1bc\n")
 
 
 def test_a_json_error_escapes_arbitrary_bytes(ctl, daemon):

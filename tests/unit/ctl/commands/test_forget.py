@@ -191,6 +191,16 @@ def test_the_json_has_the_names_in_numerical_order(ctl, backend):
     assert (record["names"], record["alive"]) == (["n9", "n10"], ["x9", "x10"])
 
 
+def test_the_json_of_a_stopped_command_has_sorted_lists(ctl, backend, monkeypatch):
+    names = [f"n{number}" for number in range(6, 14)]
+    backend.failure_ages = dict.fromkeys(names, 60.0)
+    backend.results[ForgetMany] = ForgetManyOutcome([], list("dcba"), list("hgfe"), list("lkji")), ""
+    fail_at(monkeypatch, "n7", ClientError("busy"))
+    record = json.loads(ctl("forget", "--failed-for=1m", "--json")[1])
+    assert record["remaining"] == [name for name in names if name not in record["names"]]
+    assert record["confirmed"] + record["unconfirmed"] + record["silent"] == list("abcdefghijkl")
+
+
 def test_the_progress_message_counts_the_members_that_are_done(ctl, backend, monkeypatch):
     monkeypatch.setattr(operation, "FORGET_NAMES_MAX", 1)
     backend.results[ForgetMany] = ForgetManyOutcome(alive=["web1"]), ""

@@ -84,6 +84,17 @@ def test_an_inconclusive_test_has_not_passed(ctl, daemon):
     assert json.loads(ctl("reachability", "beta", "--json")[1])["seen_from"] is None
 
 
+def test_the_timeout_limits_the_ping_query(ctl, daemon):
+    ctl("reachability", "--timeout=3")
+    assert [command.timeout_s for command in daemon.backend.commands] == [3.0]
+
+
+def test_results_are_colored_on_a_terminal(ctl, daemon, monkeypatch):
+    set_results(daemon, "beta", False)
+    monkeypatch.setattr("gossipd.ctl.text.columns.colors_wanted", lambda: True)
+    assert "\x1b[31mfailed" in ctl("reachability", "beta")[1]
+
+
 def test_a_member_without_results_is_an_error(ctl):
     error = "gossipctl: 'beta' could not be tested; for the reason, run: gossipctl status\n"
     assert ctl("reachability", "beta") == (1, "", error)

@@ -17,6 +17,7 @@ from gossipd.ctl.text.cutting import cut_end, cut_middle, cut_start, ellipsis
         (cut_end, "lost from here", 10, "lost from…"),
         (cut_end, "lost from here", 9, "lost…"),
         (cut_end, "lost from here", 4, "los…"),
+        (cut_end, "lost  from", 7, "lost…"),
         (cut_end, "lost", 0, "…"),
         (cut_end, "role=web,rack=r7,a=b", 18, "role=web,rack=r7,…"),
         (cut_end, "role=web,rack=r7,a=b", 17, "role=web,…"),

@@ -93,6 +93,9 @@ def test_no_names_and_no_room():
 def test_control_characters_are_escaped():
     assert names_in_lines(["a\x1b[2J"], 80, 1) == (["a\\x1b\\[2J"], 0)
     assert names_in_sentence(["a\x1b"]) == "a\\x1b"
+    assert names_in_lines(["a\x1b", "b\x1b"], 11) == (["a\\x1b,b\\x1b"], 0)
+    assert names_in_lines(["a\x1b", "b\x1b"], 10) == (["a\\x1b", "b\\x1b"], 0)
+    assert names_in_sentence([f"\x1b{number}" for number in range(11)]) == "\\x1b[0-10]"
 
 
 def test_up_to_ten_names_are_spelled_out_in_order_and_once():

@@ -14,7 +14,13 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 @pytest.mark.parametrize(
     ("given", "meant"),
-    [("failed", "member-failed"), ("joined,left", "member-join,member-leave"), ("users:deploy", "user:deploy")],
+    [
+        ("failed", "member-failed"),
+        ("joined,left", "member-join,member-leave"),
+        ("users:deploy", "user:deploy"),
+        ("MEMBER_JOIN", "member-join"),
+        ("querys:a b", "'query:a b'"),
+    ],
 )
 def test_an_unknown_kind_of_event_gets_a_suggestion(ctl, given, meant):
     code, _, err = ctl("events", "--type", given)

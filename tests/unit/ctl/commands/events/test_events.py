@@ -140,6 +140,7 @@ def test_the_events_of_a_stopped_daemon_are_those_of_the_user_that_would_run_it(
     [
         ("2h", "-7200s"),
         ("+2h", "+2h"),
+        (" +2h", " +2h"),
         ("1.5 hrs", "-5400s"),
         ("1h 30m", "-5400s"),
         ("24", "24"),

@@ -85,6 +85,10 @@ def test_the_output_of_systemctl_does_not_go_to_stdout(monkeypatch, tmp_path, ca
     assert capfd.readouterr() == ("", "Created symlink\n")
 
 
+def test_a_missing_systemctl_does_not_count_as_success(machine):
+    assert not _systemctl("start")
+
+
 @pytest.mark.parametrize("there", [True, False])
 def test_without_systemd_or_the_service_the_usual_error_is_shown(ctl, stopped, monkeypatch, there):
     if there:

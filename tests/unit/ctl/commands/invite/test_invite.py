@@ -64,7 +64,6 @@ def test_the_json_of_invite_has_the_values_of_the_invitation(ctl):
 @pytest.mark.parametrize(
     "words",
     [
-        "list 3",
         "revoke 3 4",
         "drop 3",
         "revoke 0",

@@ -172,6 +172,20 @@ def test_the_json_has_null_for_what_a_serf_agent_does_not_report(ctl, listing, m
     assert (record["done"], record["silent"], {key["in_use"] for key in record["keys"]}) == (None, None, {None})
 
 
+def test_members_are_listed_by_name_whatever_their_order_of_arrival(ctl, daemon):
+    outcome = KeyOutcome(6, 4, 2, {"d": "full", "a": "full"}, {}, {}, ["e", "b"], ["f", "c"])
+    daemon.backend.results[ChangeKeys] = outcome, "2/6 nodes reported failure"
+    assert [line[0] for line in ctl("keys", "use", KEY)[1].splitlines()[1:]] == list("abcdef")
+    record = json.loads(ctl("keys", "use", KEY, "--json")[1])
+    assert ([*record["messages"]], record["done"], record["silent"]) == (["a", "d"], ["b", "e"], ["c", "f"])
+    assert ctl("keys", "list")[2].startswith("gossipctl: a: full\ngossipctl: d: full\n")
+
+
+def test_a_fingerprint_on_standard_input_may_end_with_a_newline(ctl, cluster, monkeypatch):
+    stdin(monkeypatch, f"{fingerprint(OLD)}\n".encode())
+    assert (ctl("keys", "use", "-")[0], cluster.commands[-1]) == (0, ChangeKeys("use", OLD))
+
+
 def test_the_json_of_a_change_has_each_members_result(ctl, daemon):
     daemon.backend.results[ChangeKeys] = PARTLY_DONE
     assert json.loads(ctl("keys", "use", KEY, "-o", "json")[1]) == {

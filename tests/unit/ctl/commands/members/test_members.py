@@ -181,6 +181,12 @@ def test_a_member_without_a_reason_or_a_history_ends_with_its_state(ctl, daemon,
     assert ctl("members", "beta", "-o", "wide")[1].split()[-2:] == ["-", "-"]
 
 
+def test_a_journal_that_cannot_be_read_leaves_out_only_the_history(ctl, machine):
+    machine.journal(then="exit 1")
+    code, out, _ = ctl("members", "beta")
+    assert code == 0 and out.splitlines()[-1].startswith("alive for ")
+
+
 def test_the_local_journal_is_not_read_for_a_member_of_a_remote_daemon(machine):
     machine.journal()
     member = Member({"Name": "beta", "Status": "alive"})

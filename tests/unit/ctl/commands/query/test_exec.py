@@ -195,6 +195,7 @@ def test_a_usage_error_is_reported_before_anything_is_read_signed_or_sent(ctl, c
     [
         (b"", "empty"),
         (b"\n\n", "empty"),
+        (b"-\n", "empty"),
         (b"cd /\nuptime\r\n", "line 2 of the script has a Windows line ending (CRLF)"),
         (b"\xef\xbb\xbfuptime\n", "UTF-8 byte order mark (BOM)"),
         ("uptime".encode("utf-16"), "UTF-16 byte order mark (BOM)"),
@@ -289,6 +290,15 @@ def test_completion_offers_the_options_of_exec_only_before_the_command():
 @pytest.mark.parametrize("word", ["run", "ssh"])
 def test_other_names_for_exec_get_a_suggestion_that_cannot_run_everywhere(ctl, word):
     assert "run: gossipctl exec --node NAME -- COMMAND" in ctl(word, "web1", "reboot")[2]
+
+
+@pytest.mark.parametrize("state", ["missing", "closed", "device"])
+def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch, state):
+    with open(os.devnull) as stdin:
+        if state == "closed":
+            stdin.close()
+        monkeypatch.setattr(sys, "stdin", None if state == "missing" else stdin)
+        assert ctl("exec", "--", "true")[::2] == (0, "")
 
 
 @pytest.mark.parametrize("data", [b"", b"new\n"])

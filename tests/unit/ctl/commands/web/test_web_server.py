@@ -126,7 +126,7 @@ def test_refused_requests_get_no_data_and_do_not_keep_the_server_running(server)
 
 
 @pytest.mark.parametrize("path", ["/", "/data"])
-@pytest.mark.parametrize(("accepted", "used"), [("br, gzip", "gzip"), ("gzip; q=0.5", "gzip"), ("gzip;q=0.0", None)])
+@pytest.mark.parametrize(("accepted", "used"), [("br, gzip", "gzip"), ("GZip; q=0.5", "gzip"), ("gzip;q=0.0", None)])
 def test_replies_are_compressed_if_the_client_accepts_that(server, path, accepted, used):
     _, headers, body = get(server, path, Cookie=cookie(server), **{"Accept-Encoding": accepted})
     assert headers["Content-Encoding"] == used and "alpha" in body

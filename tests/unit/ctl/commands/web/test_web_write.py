@@ -50,6 +50,17 @@ def test_a_written_page_has_escaped_data_and_allows_only_its_own_script_and_styl
     assert {"--since=-7200s", f"_UID={os.geteuid()}"} <= set(machine.calls("journalctl")[0])
 
 
+def test_a_page_without_scripts_lists_printable_names_with_the_failed_ones_first(ctl, daemon, machine, tmp_path):
+    daemon.backend.member_list.append(a_member("z\x1b", 14, "failed"))
+    ctl("web", f"--write={tmp_path}/page")
+    assert re.findall("<tr><td>(.*?)</td>", (tmp_path / "page").read_text("utf-8")) == [
+        "z\\x1b",
+        "alpha",
+        "beta",
+        "gamma",
+    ]
+
+
 def test_every_style_sheet_and_script_is_part_of_the_page():
     files = {path.name for path in Path(document.__file__).parent.iterdir() if path.suffix in (".css", ".js")}
     assert files == {*document.STYLES, *document.SCRIPTS}
@@ -120,6 +131,14 @@ def test_a_file_system_without_attributes_gets_the_new_page(old, monkeypatch):
     monkeypatch.setattr(os, "listxattr", failing(errno.ENOTSUP))
     save(str(old), b"new")
     assert old.read_text() == "new"
+
+
+def test_a_file_in_the_place_of_the_temporary_one_is_not_overwritten(old, monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.commands.web.saving.token_hex", lambda size: "taken")
+    (old.parent / ".gossipctl-taken").symlink_to(old.name)
+    with pytest.raises(FileExistsError):
+        save(str(old), b"new")
+    assert old.read_text() == "the old page"
 
 
 def test_a_loop_of_links_is_an_error(tmp_path):
