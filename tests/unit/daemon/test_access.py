@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import math
 import os
 import socket
+import struct
 from types import SimpleNamespace
 
 import pytest
@@ -156,3 +158,32 @@ async def test_other_users_may_do_what_the_settings_allow_and_are_told_how_to_ge
         assert await results_for(BEA, STAFF, OPS) == f"ok; ok; {bea} {admin}"
         assert await results_for(BEA, STAFF) == f"{bea} {read}; {bea} {event}; {bea} {admin}"
         assert await results_for(0) == "ok; ok; ok"
+
+
+@pytest.mark.parametrize(
+    ("number", "is_tolerated"), [(errno.ERANGE, True), (errno.ENOPROTOOPT, True), (errno.EBADF, False)]
+)
+def test_only_the_primary_group_counts_if_the_kernel_cannot_list_the_others(number, is_tolerated):
+    def getsockopt(level, option, size):
+        if option == socket.SO_PEERCRED:
+            return struct.pack("iII", 7, ANN, STAFF)
+        if failure:
+            raise failure
+        return struct.pack("II", OPS, 2**31)
+
+    sock, failure = SimpleNamespace(getsockopt=getsockopt), None
+    assert peer_credentials(sock) == PeerCredentials(7, ANN, frozenset({STAFF, OPS, 2**31}))
+    failure = OSError(number, "")
+    if is_tolerated:
+        assert peer_credentials(sock) == PeerCredentials(7, ANN, frozenset({STAFF}))
+    else:
+        with pytest.raises(OSError):
+            peer_credentials(sock)
+
+
+def test_a_user_and_a_group_of_one_name_have_their_own_ids_and_either_opens_the_socket(monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.access.getpwnam", lambda name: SimpleNamespace(pw_uid=ANN, pw_gid=STAFF))
+    monkeypatch.setattr("gossipd.daemon.access.getgrnam", lambda name: SimpleNamespace(gr_gid=OPS))
+    user, group = (read_permissions(OWN, [name], [], []) for name in ("1st", "@1st"))
+    assert (user, group) == (Permissions(OWN, {ANN: Permission.READ}), Permissions(OWN, {}, {OPS: Permission.READ}))
+    assert user.admits_other_users and group.admits_other_users

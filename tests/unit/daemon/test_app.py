@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgpack
@@ -17,8 +18,9 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.client.trio import Client
+from gossipd.client.trio import Client, ClientError
 from gossipd.config.handlers import parse_handler_spec
+from gossipd.config.loader import load
 from gossipd.config.schema import (
     Config,
     LeaveSection,
@@ -26,15 +28,22 @@ from gossipd.config.schema import (
     NodeSection,
     RpcSection,
 )
+from gossipd.config.services import Service
+from gossipd.config.source import ConfigSource
+from gossipd.core.effects import NameLost
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon import app
+from gossipd.daemon.address.advertise import Advertised
 from gossipd.daemon.frontend import Frontend
-from gossipd.daemon.lifecycle import EXIT_ENDED
+from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.net.sockets import bind_gossip
 from gossipd.daemon.rpc import listeners as rpcsocket
+from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
-from tests.support.virtual import in_real_time, until
+from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
 from tests.unit.daemon.rpc.test_server import Caller
 
@@ -199,3 +208,156 @@ async def test_a_users_second_daemon_can_run_with_tcp_rpc_only(tmp_path, monkeyp
         )
     first.close()
     second.close()
+
+
+@pytest.mark.parametrize(
+    ("leave_s", "notice", "waited_s"),
+    [(None, ("stopping", 0.0), 0), (2, ("leaving the cluster", 5), 2), (9, ("leaving the cluster", 5), 5)],
+)
+@in_virtual_time
+async def test_the_shutdown_waits_for_a_leave_as_long_as_it_has_told_systemd(caplog, leave_s, notice, waited_s):
+    life, notices = Lifecycle(), []
+
+    async def leave() -> None:
+        await trio.sleep(leave_s or 0)
+        life.may_stop.set()
+
+    if leave_s is None:
+        life.stop()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(leave)
+        await app.wait_for_leave(life, SimpleNamespace(stopping=lambda *words: notices.append(words)), 5)
+        assert (notices, trio.current_time(), life.may_stop.is_set()) == ([notice], waited_s, True)
+    assert ("leaving took longer" in caplog.text) == (leave_s == 9)
+
+
+def configured(**sections: Any) -> Config:
+    return load([], ConfigSource({"node": {"name": "ann"}, **sections}))
+
+
+def test_the_snapshot_is_in_the_state_directory_unless_the_settings_name_a_path(tmp_path, monkeypatch):
+    monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
+    assert app.snapshot_path(configured()) == str(tmp_path / app.FILE_NAME)
+    assert app.snapshot_path(configured(snapshot={"path": "/srv/members"})) == "/srv/members"
+
+
+ANY = ("0.0.0.0", 7950)
+BEST, FORMER = Advertised(("10.0.0.1", 7950), "best"), Advertised(("10.0.0.2", 7950), "former")
+SNAPSHOT = RestoredState({"ann": "10.0.0.2:7950", "bea": "10.0.0.3:7946"})
+
+
+@pytest.mark.parametrize(
+    ("restored", "best", "resumed", "chosen"),
+    [
+        (None, BEST, FORMER, ("", BEST)),
+        (RestoredState({"bea": "10.0.0.3:7946"}), BEST, FORMER, ("", BEST)),
+        (SNAPSHOT, BEST, FORMER, ("10.0.0.2", FORMER)),
+        (SNAPSHOT, None, FORMER, ("10.0.0.2", FORMER)),
+        (SNAPSHOT, BEST, None, ("10.0.0.2", BEST)),
+        (SNAPSHOT, FORMER, replace(FORMER, origin="resumed"), ("10.0.0.2", FORMER)),
+    ],
+)
+def test_the_address_in_the_snapshot_is_preferred_while_it_leads_to_the_members(
+    monkeypatch, restored, best, resumed, chosen
+):
+    routes = {("10.0.0.2", ("10.0.0.3", 7946)): resumed}
+    monkeypatch.setattr(app, "advertised_address", lambda config, bound: best)
+    monkeypatch.setattr(app, "resumed_address", lambda config, bound, host, members: routes[host, *members])
+    assert app.choose_address(configured(), ANY, restored) == chosen
+
+
+def a_node(config: Config, bound=ANY, advertised=BEST, restored=None):
+    return app.make_node(config, bound, advertised, restored, StateStore(config, False))
+
+
+@pytest.mark.parametrize(
+    ("advertised", "restored", "host"),
+    [
+        (BEST, SNAPSHOT, "10.0.0.1"),
+        (None, SNAPSHOT, "10.0.0.2"),
+        (None, RestoredState(), "127.0.0.1"),
+        (None, None, "127.0.0.1"),
+    ],
+)
+def test_a_node_without_an_address_starts_with_that_of_its_snapshot_or_a_placeholder(advertised, restored, host):
+    node = a_node(configured(), ANY, advertised, restored)
+    node.start(0.0)
+    assert node.address == (host, 7950)
+
+
+@pytest.mark.parametrize(
+    ("bound", "network", "size"), [(ANY, {}, 16), (("10.0.0.1", 7951), {}, 4), (ANY, {"advertise": "10.0.0.1"}, 4)]
+)
+def test_only_a_detected_address_is_sent_in_its_long_form(bound, network, size):
+    swim = a_node(configured(network=network), bound).config.swim
+    assert (len(swim.addr), swim.port, swim.bind_port) == (size, 7950, bound[1])
+
+
+@pytest.mark.parametrize(
+    ("invited", "network", "cluster"), [(True, {}, "shop"), (False, {}, ""), (True, {"cluster": "lab"}, "lab")]
+)
+def test_the_cluster_name_from_an_invitation_survives_a_restart_unless_one_is_configured(invited, network, cluster):
+    restored = RestoredState(cluster="shop", invited=invited)
+    assert a_node(configured(network=network), restored=restored).config.swim.cluster == cluster
+
+
+def test_a_node_on_a_wildcard_listens_at_its_port_on_every_local_address(monkeypatch):
+    checks = []
+    monkeypatch.setattr(app.Node, "set_listening_check", lambda node, check: checks.append(check))
+    monkeypatch.setattr(app, "is_local_ip", "10.0.0.7".__eq__)
+    for bound in (BEST.address, ANY):
+        a_node(configured(), bound)
+    (listens_at,) = checks
+    assert [*map(listens_at, [("10.0.0.7", 7950), ("10.0.0.7", 7951), ("10.0.0.8", 7950)])] == [True, False, False]
+
+
+@in_real_time
+async def test_a_daemon_shares_and_logs_its_troubles_and_leaves_a_snapshot(tmp_path, monkeypatch, caplog):
+    shared = []
+    monkeypatch.setattr(app.Node, "share_troubles", lambda node, troubles: shared.append(troubles))
+    monkeypatch.setattr("gossipd.daemon.health.health.POLL_INTERVAL_S", 0.002)
+    monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
+    config = a_config(tmp_path)
+    async with running(config) as outcome:
+        await until(lambda: hasattr(outcome, "daemon"))
+        os.unlink(config.rpc.socket)
+        assert [trouble.cause for trouble in shared[0]()] == ["subsystem"]
+        await until(lambda: "was removed or replaced" in caplog.text)
+        outcome.daemon.engine.life.stop(3)
+    assert outcome.code == 3 and "alive: ann 127.0.0.1:" in (tmp_path / app.FILE_NAME).read_text()
+
+
+@in_real_time
+async def test_a_daemon_feeds_the_watchdog_and_does_not_count_itself_as_joined(tmp_path, monkeypatch):
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    monkeypatch.setenv("WATCHDOG_USEC", "600000000")
+    monkeypatch.delenv("WATCHDOG_PID", raising=False)
+    config = a_config(tmp_path)
+    with trio.socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        await manager.bind(str(tmp_path / "notify"))
+        async with running(config) as outcome, Client(config.rpc.socket) as client:
+            while await manager.recv(1000) != b"WATCHDOG=1":
+                pass
+            with pytest.raises(ClientError, match="this node itself"):
+                await client.join([f"127.0.0.1:{outcome.daemon.engine.node.address[1]}"])
+            outcome.daemon.engine.stop()
+
+
+def test_a_node_starts_with_its_tags_and_those_of_its_services():
+    config = replace(configured(node={"name": "ann", "tags": {"role": "db"}}), services=(Service("web", 80),))
+    node = a_node(config)
+    node.start(0.0)
+    assert decode_tags(node.member("ann").meta) == {"role": "db", **config.managed_tags()}
+
+
+@in_real_time
+async def test_a_daemon_starts_without_an_address_and_with_its_policy_for_name_conflicts(tmp_path, monkeypatch):
+    async def serve(config, frontend, engine, resources, root):
+        assert not engine.has_address.is_set()
+        engine.run_in_core(lambda now, out: out.append(NameLost("another node has it")))
+
+    monkeypatch.setattr(app, "advertised_address", lambda config, bound: None)
+    monkeypatch.setattr(app, "serve", serve)
+    for policy, status in (("stay", 0), ("exit", 3)):
+        config = replace(a_config(tmp_path), node=NodeSection(name="ann", on_name_conflict=policy))
+        assert await app.run(config, NoLog(), Frontend(Config)) == status

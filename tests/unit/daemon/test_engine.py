@@ -9,7 +9,18 @@ import pytest
 import trio
 
 from gossipd.core.commands import Decline, Leave, Respond, SetTags, StartQuery
-from gossipd.core.effects import INFO, Effect, Emit, Notice, OpenExchange, PartialResult, Rejected, Reply, SendDatagram
+from gossipd.core.effects import (
+    INFO,
+    Effect,
+    Emit,
+    NameLost,
+    Notice,
+    OpenExchange,
+    PartialResult,
+    Rejected,
+    Reply,
+    SendDatagram,
+)
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
 from gossipd.core.wire.secure import Keyring
 from gossipd.daemon import engine as engine_module
@@ -17,6 +28,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.join import Joiner
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.throttle import KINDS_MAX
+from gossipd.daemon.net.contacts import Contact
 from gossipd.errors import CommandError
 from gossipd.model.troubles import Trouble
 from tests.support.fakenode import FakeMachine, FakeNode, refusing
@@ -426,3 +438,59 @@ async def test_an_overdue_timer_is_reported_as_late():
 def a_timed_engine() -> tuple[Any, FakeMachine]:
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
     return Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0), FakeMachine()  # type: ignore[arg-type]
+
+
+def test_only_responders_that_run_scripts_promise_a_report():
+    node, checks = FakeNode(), []
+    node.set_responder_check = lambda *functions: checks.extend(functions)
+    engine = an_engine(node)
+    engine.add_responder(lambda query: query.name == "a")
+    engine.add_responder(lambda query: query.name == "b", runs_scripts=True)
+    engine.add_responder(lambda query: query.name == "c", runs_scripts=True)
+    queries = [QueryEvent(id, name, None, 1, "bea", 200.0) for id, name in enumerate("abcd")]
+    assert [[query.name for query in queries if check(query)] for check in checks] == [[*"abc"], [*"bc"]]
+
+
+def test_dialers_and_contact_listeners_serve_only_during_their_block():
+    engine, contacts = an_engine(), []
+    contact = Contact("127.0.0.1", BEA, dialled=True, entries=None)
+    with engine.dialing("sync", lambda exchange: True), engine.watching_contacts(broken):
+        with engine.watching_contacts(contacts.append):
+            engine.report_contact(contact)
+        does(engine, exchange(1))
+    engine.report_contact(contact)
+    does(engine, exchange(2))
+    assert contacts == [contact] and engine.counters == {"internal error": 1}
+    assert engine.node.exchanges == [(2, None, "this node is not running")]
+
+
+def test_no_exchange_starts_until_the_machine_has_an_address():
+    port = MemoryNetwork().port(("127.0.0.1", 7946))
+    engine = Engine(FakeNode(), port, Lifecycle(), float, float, has_address=False)
+    with engine.dialing("sync", lambda exchange: True):
+        does(engine, exchange(1))
+        engine.on_address_changed(bytes([10, 0, 0, 1]), 7950)
+        does(engine, exchange(2))
+    assert engine.node.exchanges == [(1, None, "this machine has no network address yet")]
+    assert engine.node.address == ("10.0.0.1", 7950)
+
+
+def test_a_callback_that_raises_costs_no_later_effect():
+    engine = an_engine()
+    engine.submit(SetTags({}), broken)
+    does(engine, PartialResult(1, "unwanted"), Reply(1), SendDatagram(b"1", BEA))
+    assert (engine.port.sent, engine.node.send_errors, engine.counters) == ([(b"1", BEA)], [], {"internal error": 1})
+
+
+def test_a_leave_that_ends_after_a_stop_does_not_count():
+    engine = an_engine()
+    engine.leave(lambda result, error: None)
+    engine.life.stop(1)
+    does(engine, Reply(1))
+    assert (engine.life.has_left, engine.life.exit_code) == (False, 0)
+
+
+def test_a_lost_name_ends_the_daemon_with_a_status_of_its_own():
+    engine = an_engine()
+    does(engine, NameLost("another node has it"))
+    assert (engine.life.may_stop.is_set(), engine.life.exit_code) == (True, 3)

@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from errno import EHOSTUNREACH
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
 import trio.testing
 
-from gossipd.config.schema import Config, EncryptionSection, ExplicitValue, JoinSection
+from gossipd.config.schema import Config, DiscoverySection, EncryptionSection, ExplicitValue, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
-from gossipd.core.commands import Join
+from gossipd.core.commands import Join, Leave
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.invitations import SAME_NAME_S
 from gossipd.core.serf.change_queue import OnSaved
 from gossipd.core.wire.invitation import Invitee, read_secret, secret_text
+from gossipd.daemon.address.learning import AddressLearner
 from gossipd.daemon.invitations import (
     ATTEMPTS_MAX,
     HEAD_START_S,
@@ -28,10 +30,13 @@ from gossipd.daemon.invitations import (
     REPLY_TIMEOUT_S,
     InvitationCommands,
     parse_inviter_address,
+    suspended_s,
 )
+from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time
+from tests.unit.daemon.gossip.test_join import Names
 from tests.unit.daemon.test_cluster import Daemon
 
 OLD, NEW = b"o" * 32, b"n" * 32
@@ -676,3 +681,84 @@ async def test_the_failure_of_each_address_in_the_line_is_reported():
     async with started(1) as [one]:
         error = await one.accept(f"127.0.0.8,127.0.0.9/{secret_text(bytes(15))}")
         assert error == "127.0.0.9:7946: connection refused; 127.0.0.8:7946: connection refused"
+
+
+def test_the_time_in_suspension_is_what_the_monotonic_clock_has_missed(monkeypatch):
+    clocks = SimpleNamespace(CLOCK_BOOTTIME="boot", clock_gettime={"boot": 100.0}.get, monotonic=lambda: 70.0)
+    monkeypatch.setattr("gossipd.daemon.invitations.time", clocks)
+    assert suspended_s() == 30.0
+
+
+@in_virtual_time
+async def test_a_node_that_may_discover_its_cluster_creates_no_key():
+    async with machines() as start:
+        one = start(1, Config(discovery=DiscoverySection(cluster="shop")), label="shop")
+        await trio.sleep(0.1)
+        made = await one.invite()
+        assert (made["NewKey"], made["Encrypted"], made["Label"]) == (False, False, True)
+
+
+@in_virtual_time
+async def test_the_advertised_address_is_last_in_the_line_and_a_given_one_stands_alone(monkeypatch):
+    monkeypatch.setattr(AddressLearner, "alternative_hosts", lambda learner: ["10.0.0.1", "10.0.1.1"])
+    async with started(1) as [one]:
+        assert (await one.invite())["Line"].startswith("10.0.1.1,10.0.0.1,127.0.0.1/")
+        assert (await one.invite(address="10.0.2.1"))["Line"].startswith("10.0.2.1/")
+
+
+@in_virtual_time
+async def test_a_line_is_refused_if_its_name_is_unknown_or_its_address_is_this_machines():
+    trio.socket.set_custom_hostname_resolver(Names())
+    secret = secret_text(bytes(15))
+    async with started(1) as [one]:
+        assert await one.accept(f"nosuch/{secret}") == "nosuch: no such host"
+        assert (await one.accept(f"a/b/{secret}")).startswith("expected ADDRESS/SECRET")
+        assert await one.accept(f"127.0.0.1/{secret}") == f"127.0.0.1:7946 {AGAIN}"
+        one.engine.on_address_changed(bytes([10, 0, 0, 1]), 7946)
+        assert (await one.accept(f"10.0.0.1/{secret}")).startswith("10.0.0.1:7946 is an address of this machine")
+        began = trio.current_time()
+        assert await one.accept(f"127.0.0.8,127.0.0.9,10.0.0.1/{secret}") == (
+            "127.0.0.9:7946: connection refused; 127.0.0.8:7946: connection refused"
+        )
+        assert trio.current_time() - began < HEAD_START_S
+
+
+@in_virtual_time
+async def test_an_accept_saves_the_snapshot_and_counts_no_member_that_has_left(monkeypatch):
+    saved = []
+
+    async def save(snapshot, timeout_s):
+        saved.append(two.sees()["n1"])
+
+    async with started(3) as (one, two, three):
+        line = (await one.invite(2))["Line"]
+        await three.accept(line)
+        monkeypatch.setattr(SnapshotWriter, "save", save)
+        assert (await two.accept(line))["Members"] == 3 and saved == ["alive"]
+        await three.engine.run_command(Leave())
+        assert two.sees()["n3"] == "left" and (await two.accept(line))["Members"] == 2
+
+
+@pytest.mark.parametrize("keeps_keys", [False, True])
+@in_virtual_time
+async def test_a_membership_is_kept_only_if_both_the_keys_and_the_members_are_stored(keeps_keys):
+    async with started(2) as (one, two):
+        two.engine.node.keeps_keys, two.engine.node.keeps_members = keeps_keys, True
+        assert (await two.accept((await one.invite())["Line"]))["Kept"] == keeps_keys
+
+
+@in_virtual_time
+async def test_an_inviter_that_is_gone_after_its_first_reply_is_still_joined():
+    async def reset():
+        raise trio.BrokenResourceError
+
+    async def connect(to):
+        streams.append(await two.network.connect(to))
+        if len(streams) > 1:
+            streams[-1].send_stream.send_all_hook = reset
+        return streams[-1]
+
+    streams = []
+    async with started(2) as (one, two):
+        two.connect = connect
+        assert (await two.accept((await one.invite())["Line"]))["Members"] == 2

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import errno
 import os
 
 import pytest
 
 from gossipd.config.loader import load
+from gossipd.config.schema import Config, DnsSection, NetworkSection
 from gossipd.config.source import ConfigSource
 from gossipd.daemon import listening
+from gossipd.daemon.net.sockets import BindError
 from gossipd.errors import GossipdError
 
 TCP = "127.0.0.1:7373"
@@ -88,3 +91,37 @@ def test_the_file_of_the_socket_remains_only_if_systemd_holds_it_for_a_restart(h
     host.listen(tcp=TCP).close(may_restart)
     assert [socket.is_open for socket in host.sockets] == [False] * 4
     assert host.sockets[-1].has_file == (may_restart and is_persistent)
+
+
+def listen_with_dns(host: Host, bind: str) -> listening.ListeningSockets:
+    host.with_prefix = str
+    return listening.ListeningSockets(
+        Config(network=NetworkSection(bind="127.0.0.1:7946"), dns=DnsSection(bind=bind)), host, False
+    )
+
+
+def test_the_sockets_of_the_name_server_are_closed_with_the_others_and_need_one_address(host):
+    listen_with_dns(host, "127.0.0.1").close()
+    assert [socket.is_open for socket in host.sockets] == [False] * 5
+    with pytest.raises(GossipdError, match="^dns.bind: needs one address .* not all addresses$"):
+        listen_with_dns(host, "[0::0]:8600")
+
+
+@pytest.mark.parametrize(
+    ("number", "ending"),
+    [
+        (errno.EADDRINUSE, "failed. Choose another port"),
+        (errno.EADDRNOTAVAIL, "failed. This machine does not have that address"),
+        (errno.EACCES, "failed. gossipd has no privilege"),
+        (errno.EINVAL, "failed$"),
+    ],
+)
+def test_the_advice_for_a_name_server_that_cannot_bind_fits_the_error(host, monkeypatch, number, ending):
+    def bind_gossip(address, store):
+        if address == ("127.0.0.1", 8600):
+            raise BindError("failed", number)
+        return host.bind("udp"), host.bind("tcp")
+
+    monkeypatch.setattr(listening, "bind_gossip", bind_gossip)
+    with pytest.raises(GossipdError, match=f"^dns.bind: {ending}"):
+        listen_with_dns(host, "127.0.0.1")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 import signal
@@ -15,12 +16,15 @@ from pwd import getpwnam
 
 import pytest
 
+from gossipd.config.schema import Config, LogSection
+from gossipd.daemon import app
 from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.join import JOINS_MAX
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX
-from gossipd.daemon.main import EXIT_CONFIG, main
+from gossipd.daemon.main import EXIT_CONFIG, main, run_daemon
 from gossipd.daemon.rpc.server import CLIENTS_MAX
 from gossipd.daemon.settings import check as checks
+from gossipd.errors import ConfigError, GossipdError
 from tests.support.require import ROOT, need_root
 
 COMMAND = [sys.executable, "-m", "gossipd"]
@@ -353,3 +357,46 @@ def test_a_list_with_commas_is_a_warning_with_the_right_form(tmp_path, capsys, t
     (tmp_path / "a.toml").write_text(text)
     assert main(["--check", "--config", str(tmp_path)]) == 0
     assert f"for several, write {right}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("prefix", ["", "<3>"], ids=["terminal", "journal"])
+@pytest.mark.parametrize(
+    ("error", "status", "last_lines"),
+    [
+        (ConfigError("a\nb"), 78, ["gossipd: a", "b"]),
+        (GossipdError("a"), 1, ["gossipd: a"]),
+        (ImportError("a"), 1, ["ImportError: a"]),
+    ],
+)
+def test_a_failed_start_has_the_status_of_its_cause_and_is_an_error_in_the_journal(
+    monkeypatch, capsys, prefix, error, status, last_lines
+):
+    def fail(read_config):
+        raise error
+
+    monkeypatch.setattr(gc, "disable", lambda: None)
+    monkeypatch.setattr("gossipd.daemon.main.run_daemon", fail)
+    monkeypatch.setattr("gossipd.daemon.log.output.stderr_is_journal", lambda: bool(prefix))
+    assert main([]) == status
+    assert capsys.readouterr().err.splitlines()[-len(last_lines) :] == [prefix + line for line in last_lines]
+    with pytest.raises(SystemExit, match="2"):
+        main(["--no-such-flag"])
+    lines = capsys.readouterr().err.splitlines()
+    assert "--no-such-flag" in "".join(lines) and all(line.startswith(prefix) for line in lines)
+
+
+def test_the_daemon_starts_after_the_fork_with_the_configured_log_and_its_warnings(monkeypatch, caplog):
+    async def run(config, log_ring, frontend):
+        steps.append((config, log_ring, frontend.read(), [*caplog.messages]))
+        return 3
+
+    config, steps = Config(log=LogSection(level="error", format="json"), notices=("unwise",)), []
+    monkeypatch.setattr("gossipd.daemon.main.fork_if_pid1", lambda: steps.append("fork"))
+    monkeypatch.setattr("gossipd.daemon.log.output.set_up", lambda level, style: (level, style))
+    monkeypatch.setattr(app, "release_large_blocks_on_free", lambda: None)
+    monkeypatch.setattr(app, "raise_file_limit", lambda: None)
+    monkeypatch.setattr(app, "run", run)
+    monkeypatch.setattr(gc, "freeze", lambda: None)
+    gc.disable()
+    assert run_daemon(lambda: config) == 3 and gc.isenabled()
+    assert steps == ["fork", (config, ("error", "json"), config, ["unwise"])]

@@ -109,3 +109,17 @@ async def test_real_signals_arrive():
             await engine.life.may_stop.wait()
             nursery.cancel_scope.cancel()
     assert state(engine.life) == STOPS and reloads == [True]
+
+
+@in_real_time
+async def test_sighup_reloads_until_the_shutdown_begins():
+    async def signals():
+        for number in (HUP, INT, HUP):
+            yield number
+
+    engine, reloads = an_engine(), []
+    reloader = SimpleNamespace(start_reload=lambda: reloads.append(state(engine.life)))
+    commands = []
+    engine.node.on_command = lambda command, id: commands.append(command) or []
+    await run_signals(engine, signals(), Settings(Config(), dict), reloader)
+    assert (reloads, state(engine.life), commands) == ([""], LEAVES, [Leave(returns=True)])
