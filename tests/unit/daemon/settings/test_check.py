@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,8 +13,10 @@ import pytest
 from gossipd.config.flags import Arguments
 from gossipd.config.handlers import Handler
 from gossipd.config.schema import Config
+from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.settings import check
+from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
@@ -172,3 +175,77 @@ def test_a_template_that_the_handlers_user_cannot_read_is_a_warning(tmp_path, ca
     write(tmp_path / "a.toml", f'[[handler]]\nuser = "nobody"\nrun = "gossipctl render {template} a"')
     check.run_check(Arguments([], True, ConfigSource({})))
     assert "does not let the handler's user, nobody, read it" in capsys.readouterr().err
+
+
+def test_a_link_is_judged_by_the_file_that_it_leads_to(tmp_path):
+    link = tmp_path / "link.toml"
+    link.symlink_to(write(tmp_path / "target", 'rpc.auth_key = "sesame"', 0o700))
+    assert check.check_program(str(link)) == ""
+    assert check.read_settings([str(link)], ConfigSource({})).notices == ()
+
+
+def test_the_permissions_of_this_user_say_nothing_about_another_users_program(tmp_path, monkeypatch):
+    def denied(path):
+        raise PermissionError(13, "Permission denied")
+
+    path = write(tmp_path / "run", "", 0o610)
+    monkeypatch.setattr(
+        check, "os", SimpleNamespace(stat=os.stat, access=lambda path, mode: mode != os.X_OK, X_OK=os.X_OK)
+    )
+    assert [check.check_program(path, user) for user in ("", "ann")] == [f"{path}: is not an executable file", ""]
+    check.os.stat = denied
+    assert [check.check_program(path, user) for user in ("", "ann")] == [f"{path}: Permission denied", ""]
+
+
+def test_the_user_and_the_program_of_a_service_check_are_examined(tmp_path):
+    config = Config(services=(Service("web", 80), Service("db", 5432, run=f"{tmp_path}/missing", user="no-such-user")))
+    assert [*check.settings_warnings(config, [])] == [
+        "service db: there is no user no-such-user",
+        f"service db: {tmp_path}/missing: No such file or directory",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("uid", "switches"), [(0, [("groups", "no-such-user", 60), ("gid", 60), ("uid", 50)]), (1001, [])]
+)
+def test_root_gives_up_its_groups_before_its_user_and_others_stay_who_they_are(monkeypatch, uid, switches):
+    made = []
+    fake_os = SimpleNamespace(
+        getuid=lambda: uid,
+        initgroups=lambda name, gid: made.append(("groups", name, gid)),
+        setgid=lambda gid: made.append(("gid", gid)),
+        setuid=lambda uid: made.append(("uid", uid)),
+    )
+    monkeypatch.setattr(check, "os", fake_os)
+    monkeypatch.setattr(check, "getpwnam", lambda name: SimpleNamespace(pw_uid=50, pw_gid=60))
+    check.become_service_user()
+    assert made == switches and not check.is_service_user()
+
+
+@pytest.mark.parametrize("missing", ["", "user", "settings", "systemd"])
+def test_the_sandbox_matters_only_for_the_service_on_a_machine_with_systemd(tmp_path, monkeypatch, capsys, missing):
+    users = ["root"]
+    monkeypatch.setattr(check, "become_service_user", lambda: missing == "user" or users.append("service"))
+    monkeypatch.setattr(check, "is_service_user", lambda: users[-1] == "service")
+    monkeypatch.setattr(check, "SYSTEMD_RUNTIME_DIRECTORY", str(tmp_path / ("none" if missing == "systemd" else "")))
+    monkeypatch.setattr(sandbox, "HIDDEN", {"ProtectHome": (str(tmp_path),)})
+    path = write(tmp_path / "a.toml", "")
+    check.run_check(Arguments([path] if missing == "settings" else [], True, ConfigSource({})))
+    out, err = capsys.readouterr()
+    assert (f"{path}: the service cannot use this path" in err) == (not missing)
+    assert out.startswith("checking as the service's user") == (missing != "user")
+
+
+@pytest.mark.parametrize(("path", "is_found"), [("service", False), ("service/a.toml", False), ("other", True)])
+def test_a_relative_template_is_in_the_working_directory_except_for_the_service(
+    tmp_path, monkeypatch, capsys, path, is_found
+):
+    monkeypatch.setattr(check, "SERVICE_SETTINGS", str(tmp_path / "service"))
+    monkeypatch.chdir(tmp_path)
+    write(tmp_path / "relative.j2", "")
+    for name in ("service", "other"):
+        (tmp_path / name).mkdir()
+        write(tmp_path / name / "a.toml", '[[handler]]\nrun = "gossipctl render relative.j2 a"')
+    with suppress(ConfigError):
+        check.run_check(Arguments([str(tmp_path / path), write(tmp_path / "b.toml", "")], True, ConfigSource({})))
+    assert ("1 template compiled" in capsys.readouterr().out) == is_found

@@ -317,3 +317,28 @@ async def reload_often(daemon: Daemon, times: int) -> None:
 
 def test_needs_restart_lists_only_existing_settings():
     assert {(section, key) for section, settings in SETTINGS.items() for key in settings} > NEEDS_RESTART
+
+
+ONCE = 'handler = [{ on = ["user:x"], run = "true", once = "backup" }]'
+
+
+@in_real_time
+async def test_a_managed_tag_comes_and_goes_with_its_handler_and_replaces_that_of_a_client(tmp_path):
+    async with running(tmp_path) as daemon, daemon.client() as client:
+        await client.change_tags({"once:backup": "stale", "role": "db"})
+        assert (await daemon.reload(ONCE)).applied == ["handler"]
+        assert daemon.running.engine.tags == {"role": "db", **daemon.running.settings.config.managed_tags()}
+        await daemon.reload("")
+        assert daemon.running.engine.tags == {"role": "db"}
+
+
+@in_real_time
+async def test_a_managed_tag_needs_room_beside_the_tags_that_the_reload_leaves(tmp_path):
+    large = "x" * 490
+    async with running(tmp_path, f'node.tags = {{ a = "{large}" }}') as daemon, daemon.client() as client:
+        assert (await daemon.reload(ONCE)).applied == ["node.tags", "handler"]
+        await daemon.reload("")
+        await client.change_tags({"b": large})
+        with pytest.raises(ClientError, match="remove a service, or a tag"):
+            await daemon.reload(f'{ONCE}\nnode.tags = {{ c = "1" }}')
+        assert daemon.running.engine.tags == {"b": large}

@@ -10,9 +10,11 @@ import trio
 
 from gossipd.config.loader import load
 from gossipd.config.schema import NEEDS_RESTART, Config
+from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.core.effects import Reply
 from gossipd.core.guard import Guard
+from gossipd.daemon.settings import reload
 from gossipd.daemon.settings.check import read_settings
 from gossipd.daemon.settings.reload import (
     FILE_TIMEOUT_S,
@@ -247,3 +249,72 @@ async def test_a_failed_reload_is_a_fault_until_one_succeeds_or_the_files_are_re
         await trio.sleep(100)
         assert engine.faults.troubles() == [] and len(reads) == count
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("latest", "applied", "updated"),
+    [
+        (Config(), [], []),
+        (load([], ConfigSource({"join": {"replay": True}})), ["join.replay"], ["seeds"]),
+        (load([], ConfigSource({"discovery": {"cluster": "a"}})), ["discovery.cluster"], ["discovery"]),
+        (load([], ConfigSource({"log": {"level": "debug"}})), ["log.level"], ["debug"]),
+        (load([], ConfigSource({"rpc": {"read": ["7"]}})), ["rpc.read"], ["permissions"]),
+    ],
+)
+@in_virtual_time
+async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed(monkeypatch, latest, applied, updated):
+    async def confirm_handlers(has_checks):
+        updates.append("confirmed")
+
+    async def record_reload(config):
+        updates.append("recorded")
+
+    updates = []
+    monkeypatch.setattr(reload, "in_thread", call_without_thread)
+    monkeypatch.setattr(reload, "change_level", updates.append)
+    reloader = Reloader(
+        settings=Settings(Config(), dict),
+        read=iter([Config(), latest]).__next__,
+        restart_only=NEEDS_RESTART,
+        engine=an_engine(),
+        store=SimpleNamespace(record_reload=record_reload),
+        seeds=SimpleNamespace(replace=lambda join: updates.append("seeds")),
+        discovery=SimpleNamespace(restart=lambda: updates.append("discovery")),
+        dispatcher=SimpleNamespace(
+            run_members_handlers=lambda: updates.append("members"), confirm_handlers=confirm_handlers
+        ),
+        update_checks=lambda: updates.append("checks"),
+        set_permissions=lambda permissions: updates.append("permissions"),
+        tasks=None,
+    )
+    always = ["checks", "members", "confirmed", "recorded"]
+    await reloader.reload()
+    assert (await reloader.reload()).applied == applied
+    assert updates == ["permissions", *always, *updated, *always]
+
+
+@in_virtual_time
+async def test_a_new_service_is_announced_and_listed_as_applied(monkeypatch):
+    monkeypatch.setattr(reload, "in_thread", call_without_thread)
+    engine, latest = an_engine(), Config(services=(Service("web", 80),))
+    managed = {}
+    engine.node.serf.local_node = SimpleNamespace(
+        tags={}, managed_tags=managed, replace_managed_tags=lambda tags, now, out: managed.update(tags)
+    )
+    assert (await a_reloader(lambda: latest, engine=engine)[0].reload()).applied == ["service"]
+    assert [*managed] == ["service:web"]
+
+
+@in_virtual_time
+async def test_an_error_of_the_system_fails_the_reload_with_its_own_text(monkeypatch):
+    async def no_thread(work):
+        raise OSError("no thread")
+
+    monkeypatch.setattr(reload, "in_thread", no_thread)
+    replies = []
+    async with open_tasks(Guard()) as tasks:
+        reloader, _ = a_reloader(Config, tasks)
+        reloader.start_reload(lambda *reply: replies.append(reply))
+    with trio.move_on_after(2 * RECHECK_S):
+        await reloader.watch_failed_reloads()
+    assert replies == [(None, "no thread")]

@@ -36,3 +36,10 @@ def test_an_unknown_user_is_blamed_on_the_list_that_names_it(tmp_path, key):
     with pytest.raises(ConfigError) as caught:
         resolve_permissions(config)
     assert str(caught.value).startswith(f"{config.where('rpc', key)}: ")
+
+
+@pytest.mark.parametrize(("tags", "blamed"), [("", "^30 services do not fit"), ('node.tags = {a = "1"}', r"a\.toml:1")])
+def test_services_that_do_not_fit_are_blamed_only_if_there_are_no_tags(tmp_path, tags, blamed):
+    services = "".join(f'\n[[service]]\nname = "service-{port}"\nport = {port}' for port in range(1, 31))
+    with pytest.raises(ConfigError, match=blamed):
+        validate(settings(tmp_path, tags + services))

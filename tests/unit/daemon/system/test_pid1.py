@@ -41,3 +41,23 @@ def test_pid_1_forwards_signals_reaps_orphans_and_exits_with_the_daemons_status(
         pid1.fork_if_pid1()
     assert caught.value.code == exit_code
     assert forwarded == [(DAEMON_PID, signal.SIGHUP), (DAEMON_PID, signal.SIGTERM)]
+
+
+@pytest.mark.parametrize("pid", [1, 2])
+def test_the_daemon_gets_its_signals_back_and_under_pid_1_a_process_group_of_its_own(monkeypatch, pid):
+    blocked, groups, blocked_at_fork = {signal.SIGALRM}, [], set()
+
+    def pthread_sigmask(how, mask):
+        nonlocal blocked
+        before, blocked = blocked, blocked | mask if how == signal.SIG_BLOCK else mask
+        return before
+
+    fake_os = SimpleNamespace(
+        getpid=lambda: pid, fork=lambda: blocked_at_fork.update(blocked) or 0, setpgid=lambda *ids: groups.append(ids)
+    )
+    monkeypatch.setattr(pid1, "os", fake_os)
+    monkeypatch.setattr(pid1, "signal", SimpleNamespace(**vars(signal) | {"pthread_sigmask": pthread_sigmask}))
+    pid1.fork_if_pid1()
+    names = {"SIGALRM", "SIGCHLD", "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2"}
+    assert ({number.name for number in blocked_at_fork}, groups) == ((names, [(0, 0)]) if pid == 1 else (set(), []))
+    assert blocked == {signal.SIGALRM}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from gossipd.config.schema import Config, JoinSection, SnapshotSection
+from gossipd.config.schema import Config, EncryptionSection, JoinSection, NodeSection, RpcSection, SnapshotSection
 from gossipd.daemon.system import sandbox
 from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, sandbox_warnings
 from tests.support.require import ROOT
@@ -43,4 +43,20 @@ def test_a_link_into_a_hidden_directory_is_a_warning(tmp_path, monkeypatch):
     (tmp_path / "link").symlink_to(tmp_path / "home/settings")
     assert list(sandbox_warnings(Config(), [str(tmp_path / "link")])) == [
         f"{tmp_path}/link: the service cannot use this path, because gossipd.service sets ProtectHome="
+    ]
+
+
+def test_every_setting_with_a_path_is_examined_and_names_the_option_that_hides_it():
+    config = Config(
+        encryption=EncryptionSection(keyring_file="/root/keys"),
+        node=NodeSection(tags_file="/run/user/tags"),
+        rpc=RpcSection(socket="/var/tmp/rpc.sock"),
+        join=JoinSection(seeds=("exec:/run/gossipd/find", "exec:/dev/shm/find")),
+    )
+    assert [(warning.partition(":")[0], warning.split()[-1]) for warning in sandbox_warnings(config, [])] == [
+        ("/root/keys", "ProtectHome="),
+        ("/run/user/tags", "ProtectHome="),
+        ("/var/tmp/rpc.sock", "PrivateTmp="),
+        ("/run/gossipd/find", "NoExecPaths="),
+        ("/dev/shm/find", "InaccessiblePaths="),
     ]

@@ -456,3 +456,22 @@ async def test_the_socket_file_is_removed_after_a_leave_or_without_a_manager(fak
         rpc_needs_key=True,
     ).close(may_restart=True)
     assert not os.path.exists(config.rpc.socket)
+
+
+def test_a_new_main_process_is_reported(manager):
+    Notifier().set_main_pid(7)
+    assert received(manager) == [b"MAINPID=7"]
+
+
+def test_sockets_outlive_the_process_only_with_a_manager(manager, monkeypatch):
+    assert SocketStore(Notifier()).is_persistent
+    monkeypatch.delenv("NOTIFY_SOCKET")
+    assert not SocketStore(Notifier()).is_persistent
+
+
+@in_virtual_time
+async def test_the_watchdog_needs_a_timeout_but_no_process_id(watched, monkeypatch):
+    monkeypatch.delenv("WATCHDOG_PID")
+    assert await count_keepalives(watched, 0.0, 1.0) == 1
+    monkeypatch.delenv("WATCHDOG_USEC")
+    assert await count_keepalives(watched, 0.0, 1.0) == 0
