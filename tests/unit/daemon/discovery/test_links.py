@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import socket
+import struct
 from ipaddress import ip_interface, ip_network
 
 import pytest
 
+from gossipd.core.mdns.links import Link
 from gossipd.daemon.discovery import links
 from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
 from gossipd.daemon.net import interfaces
@@ -113,3 +115,34 @@ def test_the_sockets_stay_on_their_link_never_block_and_use_the_ttl_of_mdns():
             assert sock.getsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, 4) == socket.inet_aton("127.0.0.1")
         assert [group.getsockopt(socket.IPPROTO_IP, option) for option in (socket.IP_TTL, ip_multicast_all)] == [255, 0]
         assert querier.getsockname()[0] == "127.0.0.1"
+
+
+class UnboundSocket:
+    """Keeps the options and the address of a socket, for a link that this machine need not have."""
+
+    def __init__(self, family, kind) -> None:
+        self.family, self.options = family, {}
+
+    def setblocking(self, is_blocking) -> None:
+        pass
+
+    def setsockopt(self, level, option, value) -> None:
+        self.options[level, option] = value
+
+    def bind(self, address) -> None:
+        self.address = address
+
+
+def test_the_sockets_of_an_ipv6_link_are_scoped_to_its_interface(monkeypatch):
+    bound = BoundLink(Link("eth0", True, ()), 7, "fe80::1")
+    monkeypatch.setattr(socket, "socket", UnboundSocket)
+    group, querier = open_group_socket(bound), open_query_socket(bound)
+    level = socket.IPPROTO_IPV6
+    assert group.address == group_address(bound) == ("ff02::fb", 5353, 0, 7)
+    assert (querier.family, querier.address) == (socket.AF_INET6, ("fe80::1", 0, 0, 7))
+    assert querier.options == {(level, socket.IPV6_MULTICAST_IF): 7, (level, socket.IPV6_MULTICAST_HOPS): 255}
+    assert group.options == querier.options | {
+        (socket.SOL_SOCKET, socket.SO_REUSEADDR): 1,
+        (level, socket.IPV6_UNICAST_HOPS): 255,
+        (level, socket.IPV6_JOIN_GROUP): ip_interface("ff02::fb").packed + struct.pack("@I", 7),
+    }

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import socket
 import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from ipaddress import ip_network
 from types import SimpleNamespace
 
 import pytest
@@ -13,15 +15,21 @@ import trio
 
 from gossipd.client.blocking import Client
 from gossipd.config.schema import Config, DiscoverySection, NetworkSection, NodeSection, RpcSection
+from gossipd.core.mdns.links import Link
+from gossipd.core.mdns.messages import decode, encode
+from gossipd.core.mdns.service import ServiceRecords
 from gossipd.daemon import app
 from gossipd.daemon.discovery import links
 from gossipd.daemon.discovery import mdns as discovery
-from gossipd.daemon.discovery.links import find_links
+from gossipd.daemon.discovery.links import BoundLink, find_links
 from gossipd.daemon.discovery.mdns import OpenLink, gossip_families
 from gossipd.daemon.frontend import Frontend
+from gossipd.daemon.tasks import open_tasks
 from tests.support import virtual
-from tests.support.virtual import in_real_time
+from tests.support.memory import MemoryNetwork
+from tests.support.virtual import in_real_time, in_virtual_time
 from tests.unit.daemon.rpc.fakes import NoLog
+from tests.unit.daemon.test_cluster import Daemon
 
 LO = DiscoverySection(cluster=f"test-{os.getpid()}", interfaces=("lo",))  # Other test runs may share `lo`.
 FAST = {"serf.leave_propagate_delay_s": 0.01}
@@ -182,3 +190,116 @@ def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monke
     driver = discovery.MdnsDriver(engine, SimpleNamespace(config=Config(discovery=LO)), tasks=None)
     driver.offer_addresses([("127.0.0.2", 7946)])
     assert delays == [delay_s]
+
+
+# with fake sockets, in virtual time
+
+GROUP = ("224.0.0.251", 5353)
+ETH0 = BoundLink(Link("eth0", False, (ip_network("127.0.0.0/8"),)), 2, "127.0.0.1")
+
+
+class FakeSocket(socket.socket):
+    """Keeps what is sent, and receives what `deliver` is given. It is readable through a socket pair."""
+
+    def __init__(self) -> None:
+        ours, self.bell = socket.socketpair(type=socket.SOCK_DGRAM)
+        super().__init__(fileno=ours.detach())
+        self.setblocking(False)
+        self.sent, self.error = [], None
+
+    def sendto(self, data, to) -> None:
+        if self.error:
+            raise self.error
+        self.sent.append((decode(data), to))
+
+    async def deliver(self, data, source) -> None:
+        self.source = source
+        self.bell.send(data)
+        await trio.sleep(0.001)
+
+    def recvfrom(self, size):
+        return self.recv(size), self.source
+
+    def close(self) -> None:
+        self.bell.close()
+        super().close()
+
+
+@asynccontextmanager
+async def a_driver(monkeypatch):
+    """Run discovery for n1 on ETH0. `groups` and `queriers` are the sockets that it has opened."""
+    bench = SimpleNamespace(links=[ETH0], groups=[], queriers=[], daemon=Daemon(MemoryNetwork(), 1, ()))
+    monkeypatch.setattr(discovery, "find_links", lambda *names, **options: bench.links)
+    for name, opened in (("open_group_socket", bench.groups), ("open_query_socket", bench.queriers)):
+        monkeypatch.setattr(discovery, name, lambda bound, opened=opened: opened.append(FakeSocket()) or opened[-1])
+    async with open_tasks(bench.daemon.engine.guard) as tasks:
+        tasks.start(bench.daemon.run)
+        await trio.sleep(0.001)
+        settings = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
+        bench.driver = discovery.MdnsDriver(bench.daemon.engine, settings, tasks)
+        tasks.start(bench.driver.run_timers)
+        await trio.sleep(0.001)
+        tasks.start(bench.driver.watch_interfaces)
+        await trio.sleep(0.2)
+        yield bench
+        tasks.cancel_scope.cancel()
+    assert "internal error" not in bench.daemon.engine.counters
+
+
+@in_virtual_time
+async def test_a_node_announces_itself_queries_responds_and_withdraws(monkeypatch, caplog):
+    async with a_driver(monkeypatch) as bench:
+        (group,), (querier,) = bench.groups, bench.queriers
+        ((announcement, to),), ((query, query_to),) = group.sent, querier.sent
+        assert (announcement.response, query.response, to, query_to) == (True, False, GROUP, GROUP)
+        await group.deliver(encode(replace(query, id=7)), ("127.0.0.2", 40000))
+        assert ("127.0.0.2", 40000) in [to for _, to in group.sent]
+        await trio.sleep_until(2.5)
+        querier.sent.clear()
+        for send_query in (False, True):
+            assert bench.driver.report(send_query)["Links"] == [{"Family": "ipv4", "Interface": "eth0", "Trouble": ""}]
+            assert len(querier.sent) == send_query
+        bench.driver.withdraw()
+        assert {record.ttl for record in group.sent[-1][0].records} == {0}
+    assert [record for record in caplog.records if record.levelname == "WARNING"] == []
+
+
+@pytest.mark.parametrize(("refuses", "status", "has_failures"), [(True, "failed", True), (False, "joining", False)])
+@in_virtual_time
+async def test_a_discovered_node_is_joined_until_discovery_ends(monkeypatch, refuses, status, has_failures):
+    async with a_driver(monkeypatch) as bench:
+        bench.daemon.network.refuses = refuses
+        await bench.groups[0].deliver(
+            ServiceRecords("app", "bea", ("127.0.0.2", 7950)).announcement(), ("127.0.0.3", 5353)
+        )
+        await trio.sleep(0.1)
+        (seen,) = bench.driver.report(False)["Seen"]
+        assert (seen["Addr"][-4:], seen["Port"], seen["Source"]) == (bytes([127, 0, 0, 2]), 7950, "127.0.0.3")
+        assert (seen["Status"], bool(seen["Failures"])) == (status, has_failures)
+        rejoiner = bench.daemon.engine.node.rejoiner
+        assert [*rejoiner.searched_addresses()] == [("127.0.0.2", 7950)]
+        bench.driver.withdraw()
+        assert not rejoiner.searched_addresses()
+
+
+@in_virtual_time
+async def test_scans_follow_the_interfaces_and_the_address_of_the_node(monkeypatch):
+    async with a_driver(monkeypatch) as bench:
+        bench.daemon.engine.on_address_changed(bytes([127, 0, 0, 7]), 7946)
+        await trio.sleep_until(16.0)
+        assert bench.driver.machine.service.address == ("127.0.0.7", 7946) and len(bench.groups) == 1
+        bench.links = [replace(ETH0, index=3)]
+        await trio.sleep(discovery.SCAN_PAUSE_MAX_S)
+        assert [sock.fileno() >= 0 for sock in bench.groups + bench.queriers] == [False, True, False, True]
+
+
+@in_virtual_time
+async def test_the_error_of_a_link_lasts_until_a_packet_is_sent(monkeypatch):
+    async with a_driver(monkeypatch) as bench:
+        failures = []
+        for error in (BlockingIOError(), OSError("down"), None):
+            bench.groups[0].error = bench.queriers[0].error = error
+            await trio.sleep(1.5)
+            bench.driver.report(send_query=True)
+            failures.append(bench.driver.failure())
+        assert failures == ["", "eth0: down", ""]

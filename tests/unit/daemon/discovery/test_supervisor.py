@@ -90,3 +90,20 @@ async def test_discovery_is_a_fault_if_it_works_nowhere_or_not_on_a_configured_i
     assert [failure in trouble.reason for trouble in engine.faults.troubles()] == [True] * bool(failure)
     settings.config.discovery = DiscoverySection()
     assert engine.faults.troubles() == []
+
+
+@pytest.mark.parametrize("excuse", ["", "no address", "stopping"])
+@in_virtual_time
+async def test_discovery_that_has_not_started_is_a_fault_unless_it_cannot_run_anyway(excuse):
+    engine = an_engine()
+    if excuse == "no address":
+        engine.has_address = trio.Event()
+    if excuse == "stopping":
+        engine.life.stop()
+    supervisor.DiscoverySupervisor(
+        engine, SimpleNamespace(config=SimpleNamespace(discovery=DiscoverySection(cluster="a")))
+    )
+    assert engine.faults.troubles() == []
+    await trio.sleep(supervisor.FAILURE_GRACE_S)
+    reasons = [trouble.reason for trouble in engine.faults.troubles()]
+    assert reasons == ([] if excuse else ["mDNS discovery does not work: it has not started"])

@@ -270,3 +270,30 @@ async def test_the_loss_of_the_address_is_a_fault_until_it_is_back(monkeypatch):
         assert [trouble.cause for trouble in bench.cluster.faults.troubles()] == [TroubleCause.SUBSYSTEM]
         missing.clear()
         assert bench.cluster.faults.troubles() == []
+
+
+@in_virtual_time
+async def test_a_query_of_the_largest_size_is_read_to_its_end(answered):
+    async with running() as bench:
+        stream = await bench.connect()
+        largest = query().ljust(QUERY_BYTES_MAX, b"\0")
+        await stream.send_all(framed(largest))
+        await trio.sleep(1)
+        assert answered == [largest]
+
+
+@in_virtual_time
+async def test_a_tcp_client_that_is_gone_before_the_response_is_no_error():
+    async def reset():
+        raise trio.BrokenResourceError
+
+    async with running() as bench:
+        errors = []
+        bench.cluster.guard.report = errors.append
+        _, theirs = trio.testing.memory_stream_pair()
+        theirs.receive_stream.put_data(framed(query()))
+        theirs.send_stream.send_all_hook = reset
+        bench.port.dialled.append(theirs)
+        bench.port.stream_bell.set()
+        await trio.sleep(1)
+        assert errors == []

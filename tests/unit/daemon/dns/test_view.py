@@ -147,3 +147,12 @@ async def test_rebuilding_and_indexing_take_a_bounded_share_of_the_time(monkeypa
         await trio.sleep(0.002)
     spent_s = next(readings) / 2 * cost_s
     assert spent_s == pytest.approx(REBUILD_SHARE * trio.current_time(), abs=2.5 * cost_s)
+
+
+@in_virtual_time
+async def test_a_merge_that_took_too_long_does_not_shorten_the_wait_for_the_next_one():
+    cluster = Cluster()
+    zones = current(cluster)
+    await trio.sleep(HOLD_S)
+    for cluster.is_adding_members, wait_s in ((True, HOLD_S), (False, 0), (True, HOLD_S)):
+        assert await waited_s(zones) == wait_s

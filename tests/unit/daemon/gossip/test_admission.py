@@ -120,3 +120,11 @@ def test_data_read_from_a_dismissed_stream_is_not_counted():
     pool.streams.progress(big, 1000, 2000)  # read before the stream's task is cancelled
     pool.streams.progress(small, 999, 1000)
     assert pool.dismissed == [big]
+
+
+def test_an_old_stream_with_some_progress_is_evicted_before_a_new_one_without_any():
+    pool = StreamPool()
+    old = pool.arrive("10.0.0.0", moved=100)
+    pool.now += 5
+    pool.fill(hosts=1, each=STREAMS_PER_SOURCE_MAX)
+    assert pool.dismissed == [old]

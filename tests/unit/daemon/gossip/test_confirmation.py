@@ -210,3 +210,11 @@ async def test_a_daemon_that_stops_reports_the_finding_of_one_check(results, fin
     joiner.life.stop()
     assert (await joiner.confirmation.failure()).partition(". ")[0] == finding
     assert len(joiner.commands) == 1
+
+
+@in_virtual_time
+async def test_a_node_is_listed_at_an_ipv6_address_too():
+    joiner = Joiner()
+    joiner.node.address = ("fd00::9", 7946)
+    joiner.hears(1, entry(1), PushPullEntry("n9", pack_ip("fd00::9"), 7946, b"", 1, ALIVE, b""))
+    assert joiner.confirmation.is_listed

@@ -13,13 +13,15 @@ import trio.testing
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import OpenExchange
+from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.wire.codec import encode
-from gossipd.core.wire.messages import Ack
+from gossipd.core.wire.messages import Ack, Err
 from gossipd.core.wire.packet import Envelope
+from gossipd.core.wire.reasons import CLOSED, RESET
 from gossipd.core.wire.secure import Keyring
 from gossipd.core.wire.stream import StreamDecoder, encode_push_pull, seal_stream
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.exchange import Dialer, read_message
+from gossipd.daemon.gossip.exchange import Dialer, os_error_text, read_message
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX, run_gossiper, run_prober
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
@@ -179,3 +181,68 @@ async def test_long_messages_are_decoded_one_after_another_and_short_ones_do_not
         nursery.start_soon(read, "second", 4000)
     turns = [name for name, _ in groupby(slices)]
     assert len(turns) == 4 and turns[1] == "short" and turns[0] == turns[2]
+
+
+@pytest.mark.parametrize(
+    ("purpose", "reply", "warnings"),
+    [
+        ("sync", encode(Err("no")), 1),
+        ("sync", b"", 1),
+        ("sync", b"\x63nonsense", 0),
+        ("sync", encode(Ack(5)), 0),
+        ("ping", b"", 0),
+    ],
+)
+@in_virtual_time
+async def test_a_push_pull_that_the_peer_rejects_is_a_warning_once(caplog, purpose, reply, warnings):
+    async with a_caller() as caller:
+        for id in range(2):
+            caller.dialer.dial(OpenExchange(id, BEA, b"hello", 5.0, purpose))
+            await caller.answer(reply)
+    assert sum(record.levelname == "WARNING" for record in caplog.records) == warnings
+    assert caller.engine.counters == {}
+
+
+@in_virtual_time
+async def test_a_timeout_says_whether_the_peer_had_accepted_the_connection():
+    async with a_caller() as caller:
+        kinds = {}
+        caller.engine.exchange_done = lambda id, message, failure: kinds.update({id: failure.kind})
+        caller.network.refuses = False
+        caller.dial(1)
+        caller.dial(2, ("127.0.0.9", 7946))
+        await trio.sleep(6)
+    assert kinds == {1: FailureKind.READ_TIMEOUT, 2: FailureKind.CONNECT_TIMEOUT}
+
+
+@pytest.mark.parametrize(("cluster", "expected"), [("shop", [(BEA, True)]), ("lab", [])])
+@in_virtual_time
+async def test_only_a_reply_from_the_same_cluster_is_a_contact(cluster, expected):
+    async with a_caller() as caller:
+        contacts, caller.node.config.swim.cluster = [], "shop"
+        with caller.engine.watching_contacts(contacts.append):
+            caller.dial()
+            await caller.answer(encode_push_pull(False, [], b"", cluster))
+    assert [(contact.peer, contact.dialled) for contact in contacts] == expected
+
+
+def test_an_error_without_a_number_keeps_its_own_text():
+    assert os_error_text(OSError("all attempts failed")) == "all attempts failed"
+
+
+@pytest.mark.parametrize(("cause", "reason"), [(ConnectionResetError(), RESET), (BrokenPipeError(), CLOSED)])
+@in_virtual_time
+async def test_a_connection_that_is_gone_is_reported_as_reset_or_closed(cause, reason):
+    async def fail():
+        raise trio.BrokenResourceError from cause
+
+    async def connect(to):
+        stream, _ = trio.testing.memory_stream_pair()
+        stream.send_stream.send_all_hook = fail
+        return stream
+
+    async with a_caller() as caller:
+        caller.dialer._connect = connect
+        caller.dial()
+        await trio.testing.wait_all_tasks_blocked()
+        assert caller.node.exchanges == [(1, None, str(ExchangeFailure(FailureKind.BAD_REPLY, reason=reason)))]

@@ -94,3 +94,15 @@ async def test_one_host_that_does_not_read_keeps_no_other_from_its_turn(monkeypa
         assert await read_to_end(other) == b"reply"
         assert trio.current_time() - began < TIMEOUT_S
         assert host.engine.counters == {"too many streams": flood // 2}
+
+
+@in_virtual_time
+async def test_one_host_gets_half_of_the_places_and_turns_and_has_them_again_afterwards(monkeypatch):
+    slow_readers(monkeypatch, 1.0, hosts=["10.0.0.1"])
+    monkeypatch.setattr(fetch_queue, "FETCHES_MAX", 6)
+    monkeypatch.setattr(fetch_queue, "SERVED_BYTES_MAX", 4 * REPLY_BYTES_MIN)
+    async with a_host() as host:
+        for rounds in range(2):
+            await start_fetches(host, 4, size=500)
+            assert (len(host.node.streams), host.engine.counters) == (3 * rounds + 2, {"too many streams": rounds + 1})
+            await trio.sleep(3.0)

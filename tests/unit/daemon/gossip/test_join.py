@@ -15,6 +15,7 @@ from gossipd.core.commands import Join
 from gossipd.core.effects import Reply
 from gossipd.core.failures import ExchangeFailure, JoinFailure, serf_error_list
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip import join
 from gossipd.daemon.gossip.join import (
     JOINS_MAX,
     Joiner,
@@ -231,3 +232,30 @@ async def test_a_join_that_the_core_refuses_returns_the_cores_error():
         joins.node.on_command = refusing("cannot join while leaving")
         joins.join("192.0.2.1")
     assert joins.outcomes == [(0, "cannot join while leaving")]
+
+
+@in_virtual_time
+async def test_the_cores_refusal_is_listed_beside_the_unknown_names():
+    async with a_joiner() as joins:
+        joins.node.on_command = refusing("leaving")
+        joins.join("192.0.2.1", "nosuch")
+    assert joins.outcomes == [(0, serf_error_list(["leaving", f"Failed to resolve nosuch: {WRONG['nosuch']}"]))]
+
+
+@pytest.mark.parametrize(
+    ("bound", "own"),
+    [("::", ["192.0.2.1", "fe80::1%eth0", "::"]), ("192.0.2.9", ["::"]), ("127.0.0.1", [])],
+)
+@in_virtual_time
+async def test_the_addresses_of_the_interfaces_are_this_nodes_only_if_it_listens_on_all(monkeypatch, bound, own):
+    def no_descriptor():
+        raise OSError("Too many open files")
+
+    monkeypatch.setattr(join, "ipv4_addresses", lambda: [("eth0", "192.0.2.1")])
+    monkeypatch.setattr(join, "ipv6_addresses", lambda: [("eth0", "fe80::1")])
+    async with a_joiner() as joins:
+        joins.engine.port = MemoryNetwork().port((bound, PORT))
+        hosts = ["192.0.2.1", "192.0.2.2", "fe80::1%eth0", "::"]
+        assert [host for host in hosts if join.is_own_endpoint(joins.engine, (host, PORT))] == own
+        monkeypatch.setattr(join, "ipv4_addresses", no_descriptor)
+        assert not join.is_own_endpoint(joins.engine, ("192.0.2.1", PORT))

@@ -6,6 +6,7 @@ import socket
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import dns.message
@@ -18,6 +19,7 @@ import trio.testing
 from gossipd.config.schema import JoinSection
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.core.serf.config import SerfConfig
+from gossipd.core.serf.members.rejoin import QUIET_ATTEMPTS
 from gossipd.daemon.gossip import seed_sources
 from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seed_sources import expand_seed
@@ -361,3 +363,69 @@ async def test_service_records_name_hosts_and_ports(name_server):
 async def test_service_records_use_search_domains_and_may_mark_the_service_unavailable(name_server):
     assert await expand_seed("srv:_gossip._tcp") == ["c.lan:7946"]
     assert await failure("srv:_gone._tcp") == "the name service says that there is no such service"
+
+
+@pytest.fixture
+def no_jitter(monkeypatch):
+    middle = SimpleNamespace(uniform=lambda low, high: (low + high) / 2)
+    monkeypatch.setattr("gossipd.daemon.gossip.seeds.Random", lambda: middle)
+
+
+@in_virtual_time
+async def test_a_failing_seed_shows_its_next_attempt_and_is_logged_only_after_several(no_jitter, caplog):
+    names = Names()
+    trio.socket.set_custom_hostname_resolver(names)
+    async with daemons(1, "nosuch") as (one,):
+        shown = []
+        for moment in (0.1, 1.4, 1.6, 3.6, 7.6):  # The look-ups are at 0, 0.5, 1.5, 3.5 and 7.5 s.
+            await trio.sleep_until(moment)
+            shown.append(one.backend.seeds.report()["nosuch"].removeprefix("no such host, next attempt "))
+            assert ("seed not reached" in caplog.text) == (len(names.asked) >= QUIET_ATTEMPTS)
+        assert shown == ["now", "now", "in 2s", "in 4s", "in 5s"]
+
+
+@in_virtual_time
+async def test_a_list_of_seeds_is_looked_up_again_while_a_host_that_is_a_member_is_not(no_jitter):
+    names = Names(host=["127.0.0.2"], all=["127.0.0.2"])
+    trio.socket.set_custom_hostname_resolver(names)
+    async with daemons(2, "127.0.0.1") as (one, _):
+        seeds = one.backend.seeds
+        await trio.sleep(1.0)
+        seeds.replace(JoinSection(("host", "dns:all"), retry_interval_s=6.0))
+        await trio.sleep(5.5)
+        assert sorted(names.asked) == ["all", "host"]
+        assert seeds.report() == {"host": "member", "dns:all": "1 members"}
+        del names.names["all"]  # The addresses of the last look-up remain.
+        await trio.sleep(1.0)
+        assert names.asked[2:] == ["all"] and seeds.report()["dns:all"] == "1 members" and not seeds.failing()
+        names.names["all"] = ["127.0.0.2", "127.0.0.8", "127.0.0.9"]
+        await trio.sleep(9.0)
+        assert seeds.failing() == ["dns:all (127.0.0.8:7946: connection refused, and 1 more)"]
+
+
+@in_virtual_time
+async def test_new_settings_keep_the_state_of_the_remaining_seeds_and_end_the_search_for_the_others():
+    trio.socket.set_custom_hostname_resolver(Names())
+    async with daemons(1, "127.0.0.8", "127.0.0.9") as (one,):
+        seeds, rejoiner = one.backend.seeds, one.engine.node.rejoiner
+        await trio.sleep(1.0)
+        assert not seeds.is_resolving()
+        seeds.replace(JoinSection(("127.0.0.9", "slow"), replay=True))
+        assert seeds.failing() == ["127.0.0.9 (connection refused)"] and seeds.is_resolving()
+        assert [*rejoiner.searched_addresses()] == [("127.0.0.9", 7946)] and rejoiner.replay
+
+
+@in_virtual_time
+async def test_seeds_wait_for_an_address_and_show_the_error_of_their_source(monkeypatch):
+    async def expand_seed(seed):
+        raise GossipdError("no addresses")
+
+    monkeypatch.setattr("gossipd.daemon.gossip.seeds.expand_seed", expand_seed)
+    async with daemons(1) as (one,):
+        one.engine.has_address = trio.Event()
+        one.backend.seeds.replace(JoinSection(("file:/seeds",)))
+        await trio.sleep(1.0)
+        assert one.backend.seeds.report() == {"file:/seeds": "joining"}
+        one.engine.has_address.set()
+        await trio.sleep(0.1)
+        assert one.backend.seeds.failing() == ["file:/seeds (file:/seeds: no addresses)"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from errno import ECONNABORTED, EMFILE
+from errno import EBADF, ECONNABORTED, EINVAL, EMFILE, ENFILE, ENOBUFS, ENOMEM
 from itertools import pairwise
 
 import pytest
@@ -12,9 +12,12 @@ import trio
 import trio.testing
 
 from gossipd.core.addresses import Address
+from gossipd.core.serf.blobs.blobs import FETCH
+from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ping
 from gossipd.core.wire.packet import wrap_compressed
+from gossipd.core.wire.stream import encode_push_pull
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip import admission as guests
 from gossipd.daemon.gossip.admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX
@@ -256,3 +259,69 @@ async def test_a_connection_that_broke_before_it_was_accepted_causes_no_pause():
         host.node.stream_reply = b"pong"
         assert await host.ask(PING) == b"pong"
         assert host.tries[0] == host.tries[1]
+
+
+@pytest.mark.parametrize("number", [ENFILE, ENOBUFS, ENOMEM, EINVAL, EBADF])
+@in_virtual_time
+async def test_a_listener_that_keeps_failing_is_a_fault(number):
+    async with a_host(*[number] * 30) as host:
+        await trio.sleep(25 * ACCEPT_PAUSE_S)
+        assert len(host.engine.faults.troubles()) == 1
+
+
+@in_virtual_time
+async def test_nothing_is_received_until_the_machine_has_an_address():
+    host, datagrams = Host(), []
+    host.engine.has_address = trio.Event()
+    host.node.on_datagram = lambda data: datagrams.append(data) or []
+    async with trio.open_nursery() as nursery:
+        scope = await nursery.start(run_transport, host.engine, host.port)
+        host.port.send(b"x", ANN)
+        await (await host.dial()).send_all(PING)
+        await trio.sleep(1)
+        assert datagrams == host.node.streams == []
+        host.engine.has_address.set()
+        await trio.sleep(1)
+        assert (datagrams, host.node.streams) == ([b"x"], [Ping(1, "ann")])
+        scope.cancel()
+
+
+@in_virtual_time
+async def test_a_stream_for_which_there_is_no_room_is_closed_at_once(monkeypatch):
+    monkeypatch.setattr(guests, "STREAMS_MAX", 0)
+    async with a_host() as host:
+        assert await host.ask() == b"" and trio.current_time() == 0
+        assert host.engine.counters == {"too many streams": 1}
+
+
+@pytest.mark.parametrize(
+    ("own", "cluster", "named_only", "is_contact"),
+    [("shop", "shop", True, True), ("shop", "lab", False, False), ("", "lab", True, False)],
+)
+@in_virtual_time
+async def test_a_push_pull_is_a_contact_unless_its_cluster_is_refused(own, cluster, named_only, is_contact):
+    async with a_host() as host:
+        contacts, host.node.config.swim.cluster = [], own
+        with host.engine.watching_contacts(contacts.append):
+            await host.ask(encode_push_pull(False, [], b"", cluster, named_only))
+    assert [(contact.dialled, contact.entries) for contact in contacts] == [(False, [])] * is_contact
+    assert len(host.node.streams) == 1
+
+
+@pytest.mark.parametrize(
+    "request_bytes", [PING, encode_stream_user(FETCH + reference_to(bytes(500)))], ids=["ping", "fetch"]
+)
+@in_virtual_time
+async def test_a_peer_that_is_gone_before_the_reply_is_no_error(request_bytes):
+    async def reset():
+        raise trio.BrokenResourceError
+
+    async with a_host() as host:
+        host.node.stream_reply = b"pong"
+        _, theirs = trio.testing.memory_stream_pair()
+        theirs.receive_stream.put_data(request_bytes)
+        theirs.send_stream.send_all_hook = reset
+        host.port.dialled.append(theirs)
+        host.port.stream_bell.set()
+        await trio.sleep(1)
+        assert (len(host.node.streams), host.engine.counters) == (1, {})
