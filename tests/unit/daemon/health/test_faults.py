@@ -132,3 +132,32 @@ async def test_an_rpc_socket_is_a_fault_while_its_file_is_missing_or_replaced(tm
         assert bench.shown_at(0) == []
     finally:
         sockets.close()
+
+
+def test_a_cleared_fault_must_recur_from_the_start():
+    bench = Bench()
+    bench.recur_at(0, 1, 2)
+    bench.faults.clear("key")
+    bench.recur_at(3, 4)
+    assert bench.shown_at(4) == []
+
+
+@pytest.mark.parametrize(
+    ("number", "reason"),
+    [
+        (errno.EMFILE, "gossipd has no free file descriptors"),
+        (errno.ENFILE, "the machine has no free file descriptors"),
+        (errno.ENOMEM, "gossipd cannot allocate memory"),
+    ],
+)
+def test_a_listener_that_lacks_resources_is_reported_as_that_shortage(number, reason):
+    bench = Bench()
+    for bench.now in (0.0, ACCEPT_GRACE_S / 2, ACCEPT_GRACE_S):
+        report_accept_failure(bench.faults, "clients", OSError(number, ""))
+    assert [(trouble.cause, trouble.reason) for trouble in bench.faults.troubles()] == [("resources", reason)]
+
+
+def test_the_trouble_of_a_fault_names_its_services_too():
+    bench = Bench()
+    bench.faults.report("key", Fault(TroubleCause.SUBSYSTEM, "no checks", (), ("web",)))
+    assert [trouble.services for trouble in bench.faults.troubles()] == [("web",)]

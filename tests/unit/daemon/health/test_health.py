@@ -224,3 +224,29 @@ def test_tcp_is_not_blamed_for_a_machine_that_lacks_resources(lacking, expected)
     found = [Trouble(TroubleCause.TCP, members, 1.0, "") for members in (("bea",), ("cid",), ())]
     machine = Machine(of_core=[*found, Trouble(TroubleCause.RESOURCES, lacking, 1.0, "")])
     assert [trouble.members for trouble in machine.health.troubles() if trouble.cause == "tcp"] == expected
+
+
+@pytest.mark.parametrize(
+    ("state", "target", "advice"),
+    [
+        ({"searched": {BEA: None}}, "10.0.0.2:7980", "port 7980 is open"),
+        ({"resolving": True}, "its cluster", "can resolve them"),
+    ],
+)
+def test_a_node_that_is_alone_names_what_it_waits_for_and_searches_anew_after_it_had_company(state, target, advice):
+    machine = Machine(members=1, **state)
+    machine.now += STARTING_MAX_S
+    (trouble,) = machine.health.troubles()
+    assert trouble.reason == f"alone, cannot join {target} (no response yet)" and advice in trouble.advice
+    assert machine.health.status_line() == f"alone; this machine: {trouble.reason}"
+    machine.members = 2
+    assert machine.causes() == []
+    machine.members = 1
+    assert [trouble.reason for trouble in machine.health.troubles()] == [f"alone, still trying to join {target}"]
+    assert machine.health.status_line() == "alone"
+
+
+def test_the_troubles_of_services_follow_the_others():
+    machine = Machine(of_core=[overloaded("bea")])
+    health = Health(machine, machine, machine, machine.address_watcher(), lambda: [overloaded("cid")])
+    assert health.troubles() == [overloaded("bea"), overloaded("cid")]

@@ -94,3 +94,9 @@ def test_a_trouble_is_logged_when_it_begins_and_ends_but_not_when_its_text_chang
         ("INFO", "trouble-over name=- why='full' advice='free space'"),
     ]
     assert dict(caplog.records[1].fields)["GOSSIPD_MEMBER"] == "this machine"
+
+
+def test_a_leave_is_logged_with_its_reason(caplog):
+    assert lines(caplog, MemberEvent("member-leave", [a_member("bea", "forced")])) == [
+        ("INFO", "member-leave name=bea address=192.0.2.1:7946 why='forced'")
+    ]

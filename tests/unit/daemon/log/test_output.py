@@ -406,3 +406,29 @@ def test_a_line_of_exactly_the_maximum_length_is_not_truncated(pipe):
     line = "x" * (LINE_BYTES_MAX - 1) + "\n"
     handler_on(pipe).write_line(line.encode())
     assert pipe.read() == line
+
+
+@pytest.mark.parametrize(
+    ("style", "format_record"), [("auto", logs.journal_message), ("json", json_line), ("text", text_line)]
+)
+def test_the_message_in_the_journal_has_the_configured_format(monkeypatch, journald, style, format_record):
+    monkeypatch.setattr(logs, "JOURNAL_SOCKET", journald.path)
+    monkeypatch.setattr(logs, "stderr_is_journal", lambda: True)
+    monkeypatch.setattr(logs, "install", lambda handler, level: handler)
+    record = a_record(logging.CRITICAL)
+    logs.set_up("info", style, "serf").emit(record)
+    assert journald.entries() == [
+        [("MESSAGE", format_record(record)), ("PRIORITY", "2"), ("SYSLOG_IDENTIFIER", "serf")]
+    ]
+
+
+def test_each_format_gives_the_time_of_the_record(monkeypatch):
+    monkeypatch.setattr(logs.time, "localtime", logs.time.gmtime)
+    record = a_record(logging.ERROR, "text")
+    record.created, record.msecs = 1_700_000_000.0071, 7.1
+    assert json.loads(json_line(record))["time"] == 1_700_000_000.007
+    assert serf_line(record) == "2023/11/14 22:13:20 [ERR] gossiper: text"
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: False, raising=False)
+    assert text_line(record) == "2023-11-14T22:13:20.007 error   gossiper: text"
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True, raising=False)
+    assert text_line(record) == "\x1b[31m22:13:20.007 error   gossiper: text\x1b[0m"
