@@ -368,3 +368,22 @@ def test_unstable_and_unusable_ipv6_addresses_are_omitted(monkeypatch, tmp_path,
     (tmp_path / "if_inet6").write_text(f"fd000000000000000000000000000001 02 40 00 {flags}     eth0\n")
     monkeypatch.setattr(interfaces, "_PROC_IF_INET6", str(tmp_path / "if_inet6"))
     assert ipv6_addresses() == []
+
+
+def test_a_detected_ipv6_address_is_sent_as_it_is():
+    assert advertised_bytes(("fd00::1", 7946), True) == socket.inet_pton(socket.AF_INET6, "fd00::1")
+
+
+def test_an_address_that_is_chosen_on_an_interface_is_advertised_instead_of_its_first(addresses):
+    addresses(*ETH0)
+    found = advertised_address(a_config("192.0.2.6", interface="eth0"), ("192.0.2.6", 7946))
+    assert (found.address, found.origin) == (("192.0.2.6", 7946), "set by network.bind")
+    assert advertised_address(a_config(advertise=":80", interface="eth0"), ("192.0.2.5", 1)).address == (
+        "192.0.2.5",
+        80,
+    )
+
+
+def test_an_invalid_port_raises_a_readable_error():
+    with pytest.raises(GossipdError, match="^address '127.0.0.1:http': "):
+        resolve("127.0.0.1:http", 7946)

@@ -145,3 +145,25 @@ def test_a_former_address_is_resumed_only_if_it_lasts_and_leads_to_a_member(mach
     assert resumed("10.1.0.1", "10.1.0.9", interface="eth0") is None
     assert resumed("10.1.0.2", "10.1.0.8") is None
     assert resumed("10.2.0.1", "10.2.0.9") is None
+
+
+@pytest.mark.parametrize(
+    "name", ["docker0", "podman1", "virbr0", "lxcbr0", "lxdbr0", "cni0", "flannel.1", "cilium_host", "kube-ipvs0"]
+)
+def test_the_networks_of_container_and_vm_managers_are_known_by_their_names(machine, name):
+    machine(f"{name} 10.0.0.1/24")
+    assert ranking() == [("10.0.0.1", Drawback.GUESTS_ONLY)]
+    assert advertised_address(Config(), BOUND).origin.endswith("it leads only to containers or VMs")
+
+
+def test_a_deprecated_address_is_advertised_only_as_a_makeshift(machine):
+    machine("eth0 fd00::1/64", deprecated=["fd00::1"])
+    origin = "private address of eth0, for lack of a better one: it is deprecated"
+    assert advertised_address(Config(), BOUND) == Advertised(("fd00::1", 7946), origin, is_makeshift=True)
+
+
+def test_a_former_ipv6_address_is_resumed_only_if_the_sockets_receive_ipv6(machine, monkeypatch):
+    machine("eth0 fd00::1/64")
+    monkeypatch.setattr(advertise, "route_source", lambda host: "fd00::1")
+    assert resumed_address(Config(), BOUND, "fd00::1", [("fd00::9", 1)]).address == ("fd00::1", 7946)
+    assert resumed_address(Config(), ("0.0.0.0", 7946), "fd00::1", [("fd00::9", 1)]) is None

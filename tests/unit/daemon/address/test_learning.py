@@ -13,7 +13,7 @@ from gossipd.config.schema import Config, NetworkSection
 from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Command, Join, PathResult, PathTest
 from gossipd.core.effects import Reply
-from gossipd.core.swim.table import ALIVE, DEAD
+from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import PushPullEntry
 from gossipd.daemon.address.advertise import Advertised
 from gossipd.daemon.address.learning import ALTERNATIVES_MAX, BACKOFF_MAX_S, GRACE_S, REVIEW_INTERVAL_S, AddressLearner
@@ -175,7 +175,7 @@ async def test_reports_of_members_move_a_node_unless_the_address_is_translated(m
             assert machine.moves == expected
 
 
-@pytest.mark.parametrize(("state", "moves"), [(ALIVE, [OTHER]), (DEAD, [])])
+@pytest.mark.parametrize(("state", "moves"), [(ALIVE, [OTHER]), (SUSPECT, [OTHER]), (DEAD, []), (LEFT, [])])
 @in_virtual_time
 async def test_a_node_without_members_leaves_an_address_that_a_running_node_has_too(monkeypatch, state, moves):
     async with Machine(monkeypatch).running() as machine:
@@ -307,3 +307,47 @@ async def test_a_confirmed_node_checks_nothing_because_of_troubles_of_others(mon
         machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=entries))
         await trio.sleep(2 * GRACE_S)
     assert (machine.checks, machine.moves) == (0, [])
+
+
+@pytest.mark.parametrize("state", [SUSPECT, LEFT])
+@in_virtual_time
+async def test_a_confirmed_node_checks_nothing_because_a_member_lists_it_as_suspect_or_left(monkeypatch, state):
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.is_confirmed, machine.node.name = True, "peer"
+        assert await machine.is_dialled(listing=CHOSEN, state=state) == [] and machine.checks == 0
+
+
+@pytest.mark.parametrize(("bound", "hosts"), [("::", [OTHER, "fd00::1"]), ("0.0.0.0", [OTHER]), (CHOSEN, [])])
+def test_a_node_offers_only_addresses_at_which_its_sockets_receive(monkeypatch, bound, hosts):
+    machine = Machine(monkeypatch)
+    machine.members, machine.port.address = set(), (bound, 7946)
+    machine.addresses.append(("eth2", "fd00::1"))
+    assert machine.learner.alternative_hosts() == hosts
+
+
+@pytest.mark.parametrize(("has_members", "moves"), [(False, [OTHER]), (True, [])])
+def test_an_invitee_moves_only_without_members_and_then_offers_no_way_back(monkeypatch, has_members, moves):
+    monkeypatch.setattr("gossipd.daemon.address.learning.route_source", lambda host: OTHER)
+    machine = Machine(monkeypatch)
+    machine.members = {(PEER, 7946)} if has_members else set()
+    machine.learner.on_admitted((PEER, 7946), [CHOSEN])
+    assert (machine.moves, machine.learner.alternative_hosts()) == (moves, [])
+
+
+@in_virtual_time
+async def test_tests_of_an_address_that_the_node_has_left_meanwhile_move_nothing(monkeypatch):
+    async with Machine(monkeypatch).running() as machine, trio.open_nursery() as nursery:
+        nursery.start_soon(machine.is_dialled)
+        await trio.sleep(GRACE_S / 2)
+        machine.node.address = ("10.0.2.16", 7946)
+    assert machine.moves == []
+
+
+@in_virtual_time
+async def test_a_lone_node_recognises_addresses_that_a_peer_lists_in_sixteen_bytes(monkeypatch):
+    for name, host in (("twin", CHOSEN), ("me", OTHER)):
+        async with Machine(monkeypatch).running() as machine:
+            machine.members = set()
+            entry = PushPullEntry(name, bytes(10) + b"\xff\xff" + pack_ip(host), 7946, b"", 1, ALIVE, b"")
+            machine.listener(Contact(OTHER, (PEER, 40000), dialled=False, entries=[entry]))
+            assert (machine.moves, machine.commands) == ([OTHER], [])

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from gossipd.config.schema import Config, NetworkSection
+from gossipd.core.guard import Guard
 from gossipd.daemon.address import watcher as watcher_module
 from gossipd.daemon.address.advertise import Advertised
 from gossipd.errors import GossipdError
@@ -216,3 +217,46 @@ async def test_a_node_that_starts_at_the_snapshots_address_returns_there_after_a
         for ips in ((), (SECOND,), (SECOND, FIRST)):
             await machine.has(*ips)
     assert [host for host, _ in machine.moves] == [SECOND, FIRST]
+
+
+@in_virtual_time
+async def test_other_work_runs_after_each_poll_and_its_bugs_do_not_end_the_polls(monkeypatch):
+    machine, times = Machine(monkeypatch), []
+    machine.guard = Guard(lambda error: times.append(trio.current_time()))
+    with trio.move_on_after(2.5):
+        await machine.watcher.run(lambda: 1 / 0)
+    assert times == [0, 1, 2]
+
+
+@pytest.mark.parametrize(
+    ("host", "scope", "interface", "settings"),
+    [(FIRST, "", "eth0", ["interface"]), ("fe80::1", "%2", "", ["bind"]), ("127.0.0.2", "", "", [])],
+)
+@in_virtual_time
+async def test_a_lost_bind_address_is_blamed_on_its_setting_unless_it_is_loopback(
+    monkeypatch, host, scope, interface, settings
+):
+    machine = Machine(monkeypatch, host + scope, bind=host, interface=interface)
+    machine.ips = [host]
+    async with machine.watched():
+        await machine.has()
+    assert [trouble.reason for trouble in machine.watcher.troubles(5.0)] == [
+        f"no longer has the address {host}, which network.{setting} names" for setting in settings
+    ]
+
+
+@in_virtual_time
+async def test_a_configured_address_is_not_called_lost_while_the_addresses_cannot_be_listed(monkeypatch):
+    def no_descriptor():
+        raise OSError("no descriptors")
+
+    async with Machine(monkeypatch, advertise=FIRST).watched() as machine:
+        monkeypatch.setattr(watcher_module, "own_hosts", no_descriptor)
+        assert machine.watcher.troubles(5.0) == []
+
+
+@in_virtual_time
+async def test_the_sockets_keep_their_own_port_when_another_one_is_advertised(monkeypatch):
+    machine = Machine(monkeypatch, bound=FIRST)
+    machine.watcher.settle_at(Advertised((SECOND, 80), "known"))
+    assert (machine.port.address, machine.node.address) == ((SECOND, 7946), (SECOND, 80))

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import fcntl
 import socket
+import struct
 from ipaddress import IPv4Interface, IPv6Interface
 
 import pytest
@@ -14,7 +17,7 @@ ROUTE_HEADER = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Windo
 
 
 def test_the_loopback_interface_is_up_has_its_network_and_a_route_and_is_no_bridge():
-    wanted = interfaces.IFF_UP | interfaces.IFF_LOOPBACK
+    wanted = interfaces.IFF_UP | interfaces.IFF_LOOPBACK | interfaces.IFF_RUNNING
     assert interfaces.interface_flags("lo") & wanted == wanted
     assert ("lo", IPv4Interface("127.0.0.1/8")) in list(interfaces.ipv4_addresses_with_networks())
     assert interfaces.route_source("127.0.0.1") == "127.0.0.1"
@@ -57,3 +60,46 @@ def test_the_default_route_is_the_first_with_an_empty_mask(monkeypatch, tmp_path
         (tmp_path / "route").write_text(ROUTE_HEADER + "".join(rows))
     monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
     assert interfaces.default_route_interface() == default
+
+
+def test_only_loopback_and_link_local_addresses_are_confined_to_the_machine_or_its_link():
+    confined = ["127.0.0.1", "127.9.0.1", "::1", "169.254.9.1", "fe80::1", "fe90::1", "fea0::1", "febf::1"]
+    others = ["12.7.0.1", "169.25.4.1", "169.255.0.1", "fe7f::1", "fec0::1", "fd00::1"]
+    assert [*filter(interfaces.is_loopback_or_link_local, confined + others)] == confined
+
+
+def test_an_alias_belongs_to_its_interface_and_an_interface_that_is_down_has_no_addresses(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(interfaces, "ipv4_addresses", lambda: [("lo:1", "127.0.0.5")])
+        patch.setattr(fcntl, "ioctl", lambda sock, request, ifreq: bytes(20) + bytes([255, 255, 0, 0]))
+        assert list(interfaces.ipv4_addresses_with_networks()) == [("lo", IPv4Interface("127.0.0.5/16"))]
+    monkeypatch.setattr(interfaces, "_read_flags", lambda sock, ifreq: interfaces.IFF_LOOPBACK | interfaces.IFF_RUNNING)
+    assert interfaces.ipv4_addresses() == []
+
+
+@pytest.mark.parametrize(
+    ("driver", "indexes", "ports"),
+    [(b"bridge", [0, 7, 0, 9], ["port7", "port9"]), (b"bridge", [], []), (b"veth", [7], None)],
+)
+def test_only_a_bridge_has_ports_and_its_free_slots_are_skipped(monkeypatch, driver, indexes, ports):
+    def ioctl(sock: socket.socket, request: int, ifreq: bytes) -> None:
+        """Answer as the kernel does, according to linux/ethtool.h and linux/if_bridge.h."""
+        name, pointer = struct.unpack_from("16sP", ifreq)
+        assert name.rstrip(b"\0") == b"br0"
+        if request == 0x8946:  # SIOCETHTOOL
+            assert ctypes.c_uint32.from_address(pointer).value == 3  # ETHTOOL_GDRVINFO
+            ctypes.memmove(pointer + 4, driver.ljust(32, b"\0") + b"2.3", 35)
+        else:
+            command, table, size, _ = (ctypes.c_ulong * 4).from_address(pointer)
+            assert (request, command, size) == (0x89F0, 7, 1024)  # SIOCDEVPRIVATE, BRCTL_GET_PORT_LIST
+            (ctypes.c_int * len(indexes)).from_address(table)[:] = indexes
+
+    monkeypatch.setattr(fcntl, "ioctl", ioctl)
+    monkeypatch.setattr(socket, "if_indextoname", "port{}".format)
+    assert interfaces.bridge_ports("br0") == ports
+
+
+@pytest.mark.parametrize(("ipv6", "sources"), [("fd00::5", ["10.0.0.5", "fd00::5"]), ("", ["10.0.0.5"])])
+def test_each_family_with_a_default_route_has_one_source(monkeypatch, ipv6, sources):
+    monkeypatch.setattr(interfaces, "route_source", lambda host: ipv6 if ":" in host else "10.0.0.5")
+    assert interfaces.default_route_sources() == sources

@@ -16,6 +16,7 @@ ERRORS = {
     "empty": socket.gaierror(socket.EAI_NODATA, "No address"),
     "busy": socket.gaierror(socket.EAI_AGAIN, "Try again"),
     "threadless": RuntimeError("no thread"),
+    "mute": OSError(),
     "bug": KeyError(),
 }
 
@@ -45,6 +46,7 @@ async def test_a_name_gives_each_of_its_addresses_once_and_in_order(text, port):
         ("empty", "lookup empty: no such host"),
         ("010.0.0.1", "lookup 010.0.0.1: no such host"),
         ("busy", "lookup busy: Try again"),
+        ("mute", "lookup mute: no such host"),
         ("threadless", "lookup threadless: no thread"),
     ],
 )
@@ -64,3 +66,21 @@ async def test_neither_a_slow_lookup_nor_a_bug_affects_the_other_names():
 
 def test_a_long_reason_is_cut_short():
     assert LookupFailure("db", "x" * 300).description == "x" * 200
+
+
+@in_virtual_time
+async def test_only_the_first_32_addresses_of_a_name_are_used(monkeypatch):
+    addresses = [(f"10.0.0.{number}", 80) for number in range(33)]
+
+    async def getaddrinfo(host, port, type):
+        return [(socket.AF_INET, type, 0, "", address) for address in addresses]
+
+    monkeypatch.setattr(trio.socket, "getaddrinfo", getaddrinfo)
+    assert await resolve("db", 80) == addresses[:32]
+
+
+@in_virtual_time
+async def test_an_invalid_port_is_rejected_before_any_lookup():
+    failure = await resolve("ann/db:http", 7946)
+    assert (failure.text, failure.host, failure.timed_out, trio.current_time()) == ("ann/db:http", "", False, 0)
+    assert "port" in failure.description

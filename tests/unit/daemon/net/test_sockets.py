@@ -26,6 +26,7 @@ from gossipd.daemon.net.sockets import (
     connect_tcp,
     from_sockaddr,
 )
+from gossipd.daemon.system import systemd
 from gossipd.errors import GossipdError
 from tests.support.require import need
 from tests.support.virtual import in_real_time, in_virtual_time, until
@@ -175,7 +176,11 @@ class SendSocket:
         return "127.0.0.1", 7946
 
 
-@pytest.mark.parametrize("name", ["ENOBUFS", "EPERM", "ENETUNREACH", "EHOSTUNREACH", "ENOMEM", "EACCES"])
+@pytest.mark.parametrize(
+    "name",
+    ["ENOBUFS", "EPERM", "ENETUNREACH", "EHOSTUNREACH", "ENOMEM", "EACCES", "ECONNREFUSED", "EHOSTDOWN", "ENETDOWN"]
+    + ["ENOPROTOOPT", "EPROTO", "ETIMEDOUT", "EAFNOSUPPORT", "ENOTSUP", "ENONET", "EADDRNOTAVAIL"],
+)
 def test_a_lasting_error_of_the_network_is_counted_by_its_name(name):
     sock = SendSocket(*[getattr(errno, name)] * 2)
     port = UdpPort(sock)  # type: ignore[arg-type]
@@ -387,3 +392,87 @@ async def test_the_age_of_a_datagram_counts_from_its_arrival():
     await until(counts_from_arrival)
     udp.close()
     tcp.close()
+
+
+def test_a_send_that_meets_an_earlier_error_has_the_result_of_its_second_attempt():
+    def send(*errors: int) -> str:
+        return UdpPort(SendSocket(errno.ECONNREFUSED, *errors)).send(b"x", ("127.0.0.2", 7946))  # type: ignore[arg-type]
+
+    assert (send(), send(errno.EAGAIN)) == ("", "EAGAIN")
+    with pytest.raises(OSError, match=f"Errno {errno.EBADF}"):
+        send(errno.EBADF)
+
+
+@in_real_time
+async def test_the_largest_datagram_arrives_whole():
+    port, _ = bound()
+    assert port.send(bytes(65507), port.address) == ""
+    await port.wait()
+    assert received(port) == [(bytes(65507), port.address)]
+
+
+@in_real_time
+async def test_a_move_to_a_taken_address_keeps_the_sockets_and_any_other_frees_their_port():
+    (port, listener), (taken, other_listener) = bound(), bound("127.0.0.2")
+    first = port.address
+    for each, transport in ((port, "UDP"), (listener, "TCP")):
+        with pytest.raises(net.BindError, match=rf"127.0.0.2:{taken.address[1]} \({transport}\)") as caught:
+            each.move(taken.address)
+        assert (caught.value.number, each.address) == (errno.EADDRINUSE, first)
+        each.move(("127.0.0.3", 0))
+    for each in (*bind_gossip(first), port, listener, taken, other_listener):
+        each.close()
+
+
+@in_real_time
+async def test_a_task_that_waits_for_a_connection_learns_that_the_listener_was_closed():
+    async def close_soon() -> None:
+        await trio.testing.wait_all_tasks_blocked()
+        listener.close()
+
+    _, listener = bound()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(close_soon)
+        with pytest.raises(trio.ClosedResourceError):
+            await listener.accept()
+
+
+def test_the_sockets_that_systemd_has_kept_are_reused(monkeypatch):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    with socket.socket(type=socket.SOCK_DGRAM) as udp, socket.socket() as tcp:
+        tcp.bind(("127.0.0.9", 0))
+        address = tcp.getsockname()
+        udp.bind(address)
+        monkeypatch.setattr(systemd, "_take_inherited_sockets", lambda: {"udp": udp, "tcp": tcp})
+        port, listener = bind_gossip(address, systemd.SocketStore(systemd.Notifier()))
+        assert port.address == listener.address == address
+
+
+def test_a_socket_matches_only_its_own_host_and_either_its_own_port_or_port_0():
+    with socket.socket() as sock:
+        sock.bind(LOOPBACK)
+        host, port = sock.getsockname()
+        addresses = (host, port), (host, 0), (host, port - 1), ("127.0.0.2", port), ("127.0.0.2", 0)
+        assert [net.is_bound(sock, address) for address in addresses] == [True, True, False, False, False]
+
+
+@pytest.mark.parametrize(
+    ("number", "is_missing"), [(0, False), (errno.EADDRNOTAVAIL, True), (errno.ENODEV, True), (errno.EACCES, False)]
+)
+def test_an_address_is_missing_only_if_the_kernel_says_that_the_machine_lacks_it(monkeypatch, number, is_missing):
+    def bind(sock: socket.socket, address: Address) -> None:
+        if number:
+            raise OSError(number, "")
+
+    monkeypatch.setattr(socket.socket, "bind", bind)
+    assert net.is_address_missing("127.0.0.2") is is_missing
+
+
+def test_the_scope_of_a_link_local_address_reaches_the_kernel_in_its_own_field(monkeypatch):
+    def bind(sock: socket.socket, address: tuple) -> None:
+        if address != ("fe80::1", 0, 0, 3):
+            raise OSError(errno.ENODEV, "")
+
+    need(has_ipv6(), "IPv6 sockets: no IPv6 here")
+    monkeypatch.setattr(socket.socket, "bind", bind)
+    assert [net.is_address_missing(f"fe80::1%{scope}") for scope in (3, 4)] == [False, True]
