@@ -31,6 +31,7 @@ from gossipd.daemon.settings.check import check_warnings
 from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
+from tests.support.paths import ROOT
 from tests.support.subsystems import AlwaysReady
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.services.test_checks import Finished, Server
@@ -274,6 +275,7 @@ async def test_each_change_of_state_is_logged_once(caplog):
         (WEB, "10.0.0.1", errno.ECONNREFUSED, ["ss -ltnp sport = 80"]),
         (WEB, "192.0.2.1", errno.ECONNREFUSED, []),
         (WEB, "192.0.2.1", errno.EHOSTUNREACH, []),
+        (WEB, "10.0.0.1", errno.EHOSTUNREACH, ["journalctl -eu gossipd"]),
         (WEB, "192.0.2.1", 0, ["journalctl -eu gossipd"]),
         (Service("web", 80, run="check"), "192.0.2.1", 0, ["journalctl -eu gossipd"]),
         (NGINX, "10.0.0.1", 0, ["journalctl -eu nginx"]),
@@ -351,3 +353,57 @@ def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
     assert current.get() is first
     engine.now += 0.02
     assert current.get() is not first and current.get() is current.get()
+
+
+@pytest.mark.parametrize("knows_addresses", [True, False])
+@in_virtual_time
+async def test_a_timeout_is_blamed_on_nat_only_if_the_machine_is_known_to_lack_its_address(
+    monkeypatch, knows_addresses
+):
+    def own_hosts():
+        if not knows_addresses:
+            raise OSError(errno.EMFILE, "")
+        return set()
+
+    monkeypatch.setattr("gossipd.daemon.services.checker.own_hosts", own_hosts)
+    async with a_machine(WEB, status=None, address=("192.0.2.1", 7946)) as machine:
+        await trio.sleep(WEB.timeout_s)
+        explanation = machine.checker.explanations()["web"]
+    assert explanation.text.endswith("(no response from 192.0.2.1:80 within 2 s)")
+    assert ("behind NAT" in explanation.advice[0].text) == knows_addresses
+
+
+@in_virtual_time
+async def test_a_command_learns_the_name_and_address_of_this_node():
+    class Echo(Finished):
+        async def start(self, script, environment, payload):
+            return Finished(1, b"%b at %b" % (environment[b"SERF_SELF_NAME"], environment[b"SERF_SERVICE_HOST"])).finish
+
+    async with a_machine(Service("db", 1, run="check"), launcher=Echo(0)) as machine:
+        assert machine.checker.explanations()["db"].text.endswith("(me at 127.0.0.1)")
+
+
+@in_virtual_time
+async def test_a_check_that_becomes_impossible_again_is_logged_again(caplog):
+    async with a_machine(WEB) as machine:
+        for machine.error in (errno.EMFILE, 0, errno.EMFILE):
+            await trio.sleep(2.0)
+    assert caplog.text.count("service not checked") == 2
+
+
+def test_the_markers_are_read_where_the_drain_unit_keeps_them():
+    unit = (ROOT / "systemd/gossipd-drain@.service").read_text()
+    assert f"RuntimeDirectory={units.MARKERS.removeprefix('/run/')}/%i\n" in unit
+
+
+@pytest.mark.parametrize("prefix", ["/etc", "/run", "/usr/lib", "/lib"])
+def test_a_drain_instance_may_be_enabled_in_any_of_systemds_directories(monkeypatch, prefix):
+    links = {
+        f"{prefix}/systemd/system/db.service.wants/gossipd-drain@db.service",
+        "/run/systemd/units/invocation:db.service",
+    }
+    with monkeypatch.context() as patch:
+        patch.setattr(os.path, "lexists", links.__contains__)
+        patch.setattr(os.path, "isdir", lambda path: False)
+        found = [(units.is_drain_enabled(unit), units.runs_without_drain(unit)) for unit in ("db", "web")]
+    assert found == [(True, True), (False, False)]

@@ -77,3 +77,34 @@ def test_an_outage_begins_with_the_latest_of_several_events_between_two_readings
         cluster.change(name, DOWN)
         cluster.announce(MEMBER_UPDATE, name, at)
     assert cluster.starts(at=15) == [("outage", 12)]
+
+
+def test_a_drain_keeps_its_own_start_and_does_not_prevent_an_outage():
+    cluster = Cluster()
+    for name, tag, at in (("a", "5432:drained", 10), ("b", DOWN, 60)):
+        cluster.change(name, tag)
+        cluster.announce(MEMBER_UPDATE, name, at)
+        starts = cluster.starts(at + 1)
+    assert dict(starts) == {"outage": 60, "drained": 10}
+
+
+def test_an_outage_begins_only_when_this_node_sees_the_whole_cluster():
+    cluster, readiness = Cluster(), SimpleNamespace(not_ready_reason=lambda: "another member is found")
+    cluster.service_troubles = ServiceTroubles(cluster, cluster, readiness, dict)
+    cluster.change("a", DOWN)
+    cluster.change("b", DOWN)
+    assert "outage" not in dict(cluster.starts(at=10))
+    readiness.not_ready_reason = str
+    assert cluster.starts(at=20) == [("outage", 20)]
+
+
+def test_no_start_survives_a_time_without_services_and_a_member_without_any_dates_nothing():
+    cluster = Cluster()
+    for at, names, cause in ((10, "a", "service"), (20, "a", "service"), (30, "ab", "outage"), (40, "ab", "outage")):
+        for name in names:
+            cluster.change(name, DOWN)
+        cluster.listener(MemberEvent(MEMBER_JOIN, [a_member("plain", 2)]))
+        assert cluster.starts(at) == [(cause, at)]
+        cluster.catalog = Catalog((), services_of)
+        cluster.announce(MEMBER_UPDATE, "a", at + 1)
+        assert cluster.starts(at + 2) == []

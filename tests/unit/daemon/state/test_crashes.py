@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 import trio
 
-from gossipd.daemon.health.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S
+from gossipd.daemon.health.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S, RECURRENCES_KEPT
 from gossipd.daemon.state import crashes
 from gossipd.daemon.state.crashes import SUFFIX, CrashRecord
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
@@ -60,7 +61,9 @@ async def test_restarts_that_lie_in_the_future_are_ignored(tmp_path):
     assert await run_daemon(tmp_path, 2) == 0
 
 
-@pytest.mark.parametrize("text", ["", "7", '["x"]', "[NaN]", "[" * 5000, " " * (SMALL_FILE_BYTES_MAX + 1)], ids=len)
+@pytest.mark.parametrize(
+    "text", ["", "7", '["x"]', "[NaN]", f"[{10**400}]", "[" * 5000, " " * (SMALL_FILE_BYTES_MAX + 1)], ids=len
+)
 @in_virtual_time
 async def test_a_damaged_record_is_no_crash_loop(tmp_path, text):
     (tmp_path / f"snapshot{SUFFIX}").write_text(text)
@@ -70,3 +73,16 @@ async def test_a_damaged_record_is_no_crash_loop(tmp_path, text):
 @in_virtual_time
 async def test_a_record_that_cannot_be_written_is_ignored(tmp_path):
     assert [await run_daemon(tmp_path / "missing", 2) for _ in range(3)] == [0] * 3
+
+
+@in_virtual_time
+async def test_the_private_record_keeps_the_latest_restarts_in_order_and_each_is_logged(tmp_path, caplog):
+    path = tmp_path / "snapshot.running"
+    await run_daemon(tmp_path, 1)
+    await run_daemon(tmp_path, 1)
+    assert (path.read_text(), path.stat().st_mode & 0o777) == ("[1.0]", 0o600)
+    assert caplog.messages == ["the previous gossipd process ended unexpectedly recent_restarts=1"]
+    earlier = [-age for age in range(RECURRENCES_KEPT)]
+    path.write_text(json.dumps(earlier))
+    await run_daemon(tmp_path, 1)
+    assert json.loads(path.read_text()) == [*sorted(earlier)[1:], 2.0]

@@ -320,3 +320,64 @@ def test_the_file_is_synced_before_the_rename_and_its_directory_after_it(tmp_pat
     monkeypatch.setattr(files.os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, os.listdir(tmp_path))))
     replace_file(str(tmp_path / "f"), b"text", 0o600)
     assert synced == [((tmp_path / "f").stat().st_ino, ["f.compact"]), (tmp_path.stat().st_ino, ["f"])]
+
+
+# links, modes and limits
+
+
+def test_a_link_is_read_locked_and_replaced_like_the_file_that_it_leads_to(tmp_path, monkeypatch):
+    target = tmp_path / "disk/f"
+    target.parent.mkdir()
+    (tmp_path / "f").symlink_to(target)
+    try_replacing(str(tmp_path / "f"), 0o600)
+    assert read_small_file(str(tmp_path / "f")) is None and os.listdir(target.parent) == []
+    file = a_file(tmp_path, b"1\n")
+    file.replace(b"2\n")
+    assert read_small_file(file.path) == target.read_bytes() == b"2\n" and is_locked(target)
+    monkeypatch.setattr(files.os, "access", lambda path, mode: path == str(target.parent))
+    assert file.looks_writable()
+
+
+@pytest.mark.parametrize(("arguments", "mode"), [((), 0o644), ((0o600,), 0o600)])
+def test_a_locked_file_has_its_mode_whether_a_read_or_a_replacement_creates_it(tmp_path, arguments, mode):
+    (tmp_path / "model").touch(mode)  # The umask applies to all three files.
+    list(LockedFile(str(tmp_path / "read"), *arguments).read())
+    LockedFile(str(tmp_path / "replaced"), *arguments).replace(b"")
+    assert {path.stat().st_mode for path in tmp_path.iterdir()} == {(tmp_path / "model").stat().st_mode}
+
+
+@pytest.mark.parametrize("differing", ["geteuid", "getegid"])
+def test_a_replacement_is_private_until_it_has_the_owner_and_group_of_the_old_file(tmp_path, monkeypatch, differing):
+    (tmp_path / "f").touch()
+    old, changes = (tmp_path / "f").stat(), []
+    monkeypatch.setattr(files.os, differing, lambda: 4321)
+    monkeypatch.setattr(files.os, "fchown", lambda fd, *ids: changes.append((*ids, stat.S_IMODE(os.fstat(fd).st_mode))))
+    replace_file(str(tmp_path / "f"), b"secret", 0o644)
+    assert changes == [(old.st_uid, old.st_gid, 0o600)]
+
+
+def test_a_file_is_read_in_chunks_to_its_end(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "READ_CHUNK_BYTES", 2)
+    (tmp_path / "f").write_bytes(b"12345")
+    assert list(LockedFile(str(tmp_path / "f")).read()) == [b"12", b"34", b"5"]
+
+
+def test_a_file_that_is_replaced_before_every_lock_is_given_up(tmp_path, monkeypatch):
+    def lock_too_late(fd: int) -> bool:
+        (tmp_path / "new").touch()
+        (tmp_path / "new").rename(tmp_path / "f")
+        return True
+
+    monkeypatch.setattr(files, "_try_lock", lock_too_late)
+    with pytest.raises(GossipdError, match="f: another process keeps replacing it"):
+        a_file(tmp_path)
+
+
+def test_a_directory_that_cannot_be_synced_does_not_fail_the_replacement(tmp_path, monkeypatch):
+    def fsync(fd: int) -> None:
+        if stat.S_ISDIR(os.fstat(fd).st_mode):
+            raise OSError(errno.EINVAL, "")
+
+    monkeypatch.setattr(files.os, "fsync", fsync)
+    replace_file(str(tmp_path / "f"), b"text", 0o600)
+    assert (tmp_path / "f").read_bytes() == b"text" and tmp_path.name not in open_in(tmp_path.parent)

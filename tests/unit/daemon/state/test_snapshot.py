@@ -314,3 +314,50 @@ async def test_a_write_that_hangs_is_a_fault_until_it_ends(tmp_path, monkeypatch
             await trio.sleep(0.9 * WRITE_TIME_MAX_S)
             counts.append(len(daemon.faults.troubles()))
     assert counts == [0, 1, 0]
+
+
+@in_virtual_time
+async def test_a_failed_write_is_repeated_after_the_recovery_interval_and_not_sooner(tmp_path):
+    daemon = Daemon(tmp_path, SerfConfig(snapshot_flush_s=0.5, snapshot_recovery_s=4.0))
+    daemon.file.error = NO_SPACE
+    daemon.joins("a")
+    async with daemon.running():
+        await trio.sleep(1)
+        assert daemon.writer.write_error == f"cannot write {daemon.file.path}: No space left on device"
+        daemon.file.error = None
+        await trio.sleep(3.25)
+        assert daemon.file.writes == 0
+        await trio.sleep(0.5)
+        assert daemon.file.writes == 1
+
+
+@in_virtual_time
+async def test_a_daemon_that_cannot_start_a_thread_to_verify_the_file_has_a_fault_until_it_can(tmp_path, monkeypatch):
+    async def no_thread(work) -> None:
+        raise OSError(11, "cannot start a thread")
+
+    daemon = Daemon(tmp_path, SerfConfig(snapshot_flush_s=0.5, snapshot_recovery_s=1.0))
+    async with daemon.running():
+        await trio.sleep(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(module, "in_thread", no_thread)
+            await trio.sleep(module.VERIFY_S)
+        assert len(daemon.faults.troubles()) == 1
+        await trio.sleep(2)
+        assert not daemon.faults.troubles()
+
+
+def test_the_options_decide_which_members_are_restored_and_the_log_has_the_numbers(tmp_path, caplog):
+    def restored(*options) -> list[str]:
+        file = LockedFile(str(tmp_path / "s"))
+        names = list(read_snapshot(file, *options).alive)
+        file.close()
+        return names
+
+    caplog.set_level(logging.INFO)
+    assert restored(True) == caplog.messages == []
+    members = "alive: a 10.0.0.1:7946\nalive: b 10.0.0.2:7946\n"
+    (tmp_path / "s").write_text(f"{members}clock: 7\nevent-clock: 8\nquery-clock: 9\nleave\n")
+    assert restored(True) == ["a", "b"]
+    assert caplog.messages[-1] == f"restored path={tmp_path}/s members=2 failed=0 clock=7 event_clock=8 query_clock=9"
+    assert (len(restored(True, 1)), restored(False)) == (1, [])

@@ -405,3 +405,73 @@ async def test_a_retry_never_brings_back_the_content_of_the_start(tmp_path, monk
         await trio.sleep(RETRY_S)
         assert (engine.reasons(), read_tags(str(path))) == ([], {"from": "accepted"})
         nursery.cancel_scope.cancel()
+
+
+def test_a_configured_key_that_is_now_secondary_stays_so_without_a_warning(state, caplog):
+    start(A)
+    client_changes_keys(state, B, A)
+    assert (start(A)[0], caplog.messages) == ([B, A], [])
+
+
+def test_the_record_lists_each_earlier_key_once_and_never_the_current_one(state):
+    for key in (A, B, b"", A, C, B):
+        start(key, role="web")
+    assert json.loads((state / "settings").read_text()) == {
+        "key": fingerprint(B),
+        "earlier_keys": [fingerprint(A), fingerprint(C)],
+        "tags": {"role": "web"},
+    }
+
+
+@pytest.mark.parametrize("tags", ["5", '["abc"]'])
+def test_a_record_whose_tags_are_no_map_is_ignored(state, caplog, tags):
+    (state / APPLIED_FILE).write_text(f'{{"key": "", "earlier_keys": [], "tags": {tags}}}')
+    assert start(role="web")[1] == {"role": "web"} and "ignored" in caplog.text
+
+
+@pytest.mark.parametrize("has_own_files", [False, True])
+@in_virtual_time
+async def test_changes_go_to_the_files_of_the_settings_or_else_to_the_state_directory(
+    state, monkeypatch, has_own_files
+):
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    keys, tags = (str(state / f"{'own-' * has_own_files}{name}") for name in ("keyring", "tags"))
+    own = Config(encryption=EncryptionSection(keyring_file=keys), node=NodeSection(tags_file=tags))
+    saved, failures = StateStore(own if has_own_files else Config(), True), []
+    async with trio.open_nursery() as nursery:
+        saved.start(Tasks(nursery, Guard()), Engine())
+        for save, content in ((saved.save_keys, [B]), (saved.save_tags, {"a": "b"})):
+            save(content, lambda failure, now, out: failures.append(failure), 0.0, [])
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+    assert (failures, read_keyring(keys), read_tags(tags)) == (["", ""], (B,), {"a": "b"})
+
+
+@in_virtual_time
+async def test_a_record_that_stays_unwritable_is_logged_once_and_a_lack_of_threads_is_a_fault(
+    state, monkeypatch, caplog
+):
+    async def no_thread(work: object) -> None:
+        raise OSError(errno.EIO, "no thread")
+
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    monkeypatch.setattr("gossipd.daemon.state.store.replace_file", no_space)
+    engine, saved = Engine(), StateStore(Config(), True)
+    saved.restore()
+    async with trio.open_nursery() as nursery:
+        saved.start(Tasks(nursery, Guard()), engine)
+        await trio.sleep(3 * RETRY_S + 1)
+        assert caplog.messages == [f"cannot write {state / APPLIED_FILE}: No space left on device"]
+        monkeypatch.setattr("gossipd.daemon.state.store.in_thread", no_thread)
+        await trio.sleep(RETRY_S)
+        assert engine.reasons() == [f"cannot write {state / APPLIED_FILE}: no thread"]
+        nursery.cancel_scope.cancel()
+
+
+@in_virtual_time
+async def test_a_change_whose_write_meets_a_bug_is_rejected(tmp_path, monkeypatch):
+    bugs: list[BaseException] = []
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", call_without_thread)
+    monkeypatch.setattr(Engine, "guard", Guard(bugs.append))
+    assert await failure_of(keyring_writer(f"{tmp_path}/k"), [None]) == f"cannot write {tmp_path}/k: internal error"
+    assert [*map(type, bugs)] == [TypeError]
