@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import platform
 from dataclasses import fields, replace
 from types import SimpleNamespace as Fake
 
+from gossipd import __version__
+from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 from gossipd.model.troubles import Trouble, TroubleCause
@@ -82,3 +86,19 @@ def test_the_ages_of_failures_are_measured_on_the_daemons_clock():
     backend = a_quiet_backend()
     backend.engine.node.departures.failure_times = lambda: {"bea": 2.0, "cal": 7.5}
     assert backend.failure_ages_body() == {"Ages": {"bea": 5.5, "cal": 0.0}}
+
+
+def test_the_statistics_have_serfs_sections_for_the_runtime_and_the_handlers():
+    backend = a_quiet_backend()
+    backend.settings.config = Config(handlers=tuple(parse_handler_spec("user:deploy=x.sh")))
+    backend.engine.node.isolated_since = 0.0
+    stats = backend.stats()
+    assert stats["runtime"] == {
+        "os": "linux",
+        "arch": platform.machine(),
+        "version": f"gossipd {__version__}",
+        "max_procs": "1",
+        "goroutines": "1",
+        "cpu_count": str(os.cpu_count()),
+    }
+    assert (stats["event_handlers"], stats["gossipd"]["isolated_s"]) == ({"user:deploy": "x.sh"}, "7")

@@ -125,3 +125,15 @@ async def test_the_lookup_runs_outside_of_the_event_loops_thread(monkeypatch):
     async with open_tasks(Guard()) as tasks:
         label = await UserNames(tasks).label_for(DEPLOY)
     assert label.startswith("user ") and label != f"user {threading.get_ident()}"
+
+
+@in_virtual_time
+async def test_without_a_thread_for_the_lookup_the_user_is_named_by_number_at_once(monkeypatch):
+    async def no_thread(function: object, uid: int) -> None:
+        raise OSError("cannot start a thread")
+
+    bugs: list[BaseException] = []
+    monkeypatch.setattr(denials, "in_thread", no_thread)
+    async with open_tasks(Guard(bugs.append)) as tasks:
+        assert await UserNames(tasks).label_for(DEPLOY) == "uid 1001"
+    assert (bugs, trio.current_time()) == ([], 0)

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from gossipd.core.effects import DEBUG
-from gossipd.daemon.access import Permissions
+from gossipd.daemon.access import Permission, Permissions
 from gossipd.daemon.rpc import listeners
 from gossipd.daemon.rpc.listeners import bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system import systemd
@@ -155,7 +155,7 @@ async def test_the_ipv6_wildcard_accepts_clients_of_both_families(tmp_path, capl
     assert caplog.messages[0].startswith("client connected peer=127.0.0.1:")
 
 
-@pytest.mark.parametrize("code", listeners.NO_IPV6)
+@pytest.mark.parametrize("code", [errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL])
 def test_without_ipv6_the_wildcard_falls_back_to_ipv4(monkeypatch, code):
     real_socket = socket.socket
 
@@ -207,3 +207,59 @@ def test_the_sockets_that_systemd_has_kept_are_reused_even_if_they_do_not_listen
         store = systemd.SocketStore(systemd.Notifier())
         assert bind_rpc_unix(unix.getsockname(), store=store).sock is unix
         assert bind_rpc_tcp(f"127.0.0.1:{tcp.getsockname()[1]}", "", store).sock is tcp
+
+
+def test_a_link_to_a_dead_socket_is_not_removed(tmp_path):
+    with socket.socket(socket.AF_UNIX) as dead:
+        dead.bind(str(tmp_path / "dead"))
+    (tmp_path / "rpc.sock").symlink_to("dead")
+    with pytest.raises(GossipdError, match="a file that is not a socket"):
+        bind_rpc_unix(str(tmp_path / "rpc.sock"))
+    assert (tmp_path / "rpc.sock").is_symlink()
+
+
+def test_the_mode_follows_the_permissions_and_the_file_can_be_kept_for_the_next_process(tmp_path):
+    path = tmp_path / "rpc.sock"
+    listener = bind_rpc_unix(str(path), Permissions(os.getuid(), {1001: Permission.READ}))
+    assert (listener.name, stat.S_IMODE(path.stat().st_mode)) == (str(path), 0o666)
+    listener.change_permissions(Permissions(os.getuid()))
+    listener.close(keep_file=True)
+    assert (listener.sock.fileno(), stat.S_IMODE(path.stat().st_mode)) == (-1, 0o600)
+
+
+def test_a_socket_has_lost_its_file_if_the_path_leads_to_another_or_to_none(tmp_path, caplog):
+    directory = tmp_path / "run"
+    listener = bind_rpc_unix(str(directory / "rpc.sock"))
+    assert not listener.has_lost_its_file()
+    directory.rename(tmp_path / "away")
+    assert listener.has_lost_its_file()
+    listener.change_permissions(Permissions(os.getuid()))
+    assert "cannot change who may connect" in caplog.text
+    directory.touch()
+    assert listener.has_lost_its_file()
+    directory.unlink()
+    directory.mkdir()
+    (directory / "rpc.sock").touch()
+    assert listener.has_lost_its_file()
+    listener.close()
+
+
+def test_a_kept_socket_whose_file_is_gone_is_replaced(tmp_path, monkeypatch):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    path = tmp_path / "rpc.sock"
+    with socket.socket(socket.AF_UNIX) as kept:
+        kept.bind(str(path))
+        path.unlink()
+        monkeypatch.setattr(systemd, "_take_inherited_sockets", lambda: {"rpc": kept})
+        listener = bind_rpc_unix(str(path), store=systemd.SocketStore(systemd.Notifier()))
+        assert listener.sock is not kept and path.is_socket()
+        listener.close()
+
+
+def test_serfs_agent_may_bind_a_wildcard_without_a_key_and_the_default_port_is_serfs(monkeypatch):
+    def bind(sock: socket.socket, address: tuple[str, int]) -> None:
+        raise OSError(errno.EADDRINUSE, f"{address} is taken")
+
+    monkeypatch.setattr(socket.socket, "bind", bind)
+    with pytest.raises(GossipdError, match=r"\('0.0.0.0', 7373\) is taken"):
+        bind_rpc_tcp("0.0.0.0", "", needs_key=False)

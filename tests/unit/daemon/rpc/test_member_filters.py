@@ -28,3 +28,10 @@ def test_only_in_the_own_view_is_a_member_that_is_alive_also_found_as_suspect(ow
         a_member("going", 3, "leaving", state="suspect"),
     ]
     assert [member.name for member in filter(member_filter({}, status, "", own_view), members)] == expected
+
+
+@pytest.mark.parametrize(("expression", "matches"), [("alive", True), ("aliv", False), ("live", False)])
+def test_each_kind_of_expression_must_match_from_the_start_to_the_end(expression, matches):
+    member = a_member("alive", 1, tags={"mood": "alive"})
+    for arguments in (({"mood": expression}, "", ""), ({}, expression, ""), ({}, "", expression)):
+        assert member_filter(*arguments, own_view=False)(member) is matches

@@ -75,3 +75,25 @@ def test_an_object_without_a_table_of_keys_is_a_bug():
 def test_each_kind_of_answer_to_a_query_has_its_own_type(answer, kind, payload, status):
     record = msgpack.unpackb(response_body(answer, with_results=True), raw=True)
     assert (record[b"Type"].decode(), record[b"Payload"], record.get(b"Status")) == (kind, payload, status)
+
+
+def test_a_result_has_the_query_and_how_the_script_ended():
+    answer = QueryAnswer("a", b"out", ltime=7, id=900, result=ScriptResult(-15, 1.5, timed_out=True, left_out=4))
+    assert msgpack.unpackb(response_body(answer, with_results=True)) == {
+        "From": "a",
+        "Payload": b"out",
+        "Type": "result",
+        "Declined": False,
+        "ID": 900,
+        "LTime": 7,
+        "LeftOut": 4,
+        "ScriptS": 1.5,
+        "Status": -15,
+        "TimedOut": True,
+    }
+
+
+def test_only_a_client_that_wants_results_learns_that_a_member_has_declined():
+    ack = QueryAnswer("a", b"ignored", ack=True, declined=True)
+    assert msgpack.unpackb(response_body(ack, with_results=False)) == {"From": "a", "Payload": None, "Type": "ack"}
+    assert msgpack.unpackb(response_body(ack, with_results=True))["Declined"] is True

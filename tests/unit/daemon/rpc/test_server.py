@@ -311,7 +311,8 @@ async def test_clients_on_tcp_must_know_the_key_and_local_ones_need_none(tmp_pat
         caller = await Caller(await trio.open_tcp_stream(*address)).hello()
         assert (await caller.ask("members"))["Error"] == "Authentication required"
         assert (await caller.ask("auth", {"AuthKey": "secret"}))["Error"] == ""
-        assert (await caller.ask("members"))["Error"] == ""
+        daemon.server.close_clients_that_lost_permissions()
+        assert (await caller.ask("monitor", {"LogLevel": "ERR"}))["Error"] == ""  # Only an admin may do this.
         assert (await (await daemon.caller()).ask("members"))["Error"] == ""
     listener.close()
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from msgpack import packb
 
-from gossipd.core.commands import ForceLeave, SetTags
+from gossipd.core.commands import ForceLeave, Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.core.serf.coordinates import Coordinate
 from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
@@ -415,3 +416,79 @@ def test_since_is_the_time_of_the_latest_change(since, changed):
     client = Client(FakeBackend([a_member("alpha", 11, since=since, changed=changed)]), view="gossipd")
     _, body = client.ask({"Command": "members-filtered", "Seq": 1}, {})
     assert body["Members"][0]["Since"] == client.backend.wall(20.0)
+
+
+def test_previous_has_only_what_the_event_has_changed_and_a_forgotten_member_has_no_state():
+    client = Client(view="gossipd")
+    client.ask({"Command": "stream", "Seq": 5}, {"Type": "*"})
+    moved = a_member("gamma", 13, previous={"address": ("fd00::1", 80), "tags": {"role": "db"}})
+    client.session.on_event(MemberEvent("member-update", [moved]), now=2.0)
+    [record] = client.read()[1]["Members"]
+    assert record["Previous"] == {"Address": "[fd00::1]:80", "Status": None, "Tags": {"role": "db"}}
+    assert record["State"] == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "command", "outcome", "more"),
+    [
+        ("forget", {"Node": "x"}, Forget("x"), ForgetOutcome(["c"], ["u"], ["s"]), {}),
+        (
+            "forget-many",
+            {"Nodes": ["x", "a"]},
+            ForgetMany(["x", "a"]),
+            ForgetManyOutcome(["a"], ["c"], ["u"], ["s"]),
+            {"Alive": ["a"]},
+        ),
+    ],
+)
+def test_forgetting_is_answered_with_the_members_by_result_and_with_empty_lists_if_it_is_refused(
+    name, body, command, outcome, more
+):
+    client = Client(view="gossipd")
+    client.backend.results[type(command)] = outcome, ""
+    expected = {"Confirmed": ["c"], "Silent": ["s"], "Unconfirmed": ["u"], **more}
+    assert client.ask({"Command": name, "Seq": 1}, body) == [ok(1), expected]
+    assert client.backend.commands == [command]
+    client.backend.refuse = "no"
+    assert client.ask({"Command": name, "Seq": 2}, body) == [{"Error": "no", "Seq": 2}, dict.fromkeys(expected, [])]
+
+
+def test_the_invitation_commands_pass_on_their_fields_and_reply_with_the_result():
+    client = Client(view="gossipd")
+    invitations = client.backend.invitations
+    for command, body, expected in (
+        ("invite", [{"Uses": 300, "Ttl": 86400, "Address": "gw:80"}], invitations.made | {"Uses": 300}),
+        ("accept", [{"Line": "gw/code"}], invitations.accepted),
+        ("invitations", [], {"Invitations": [invitations.made]}),
+        ("revoke", [{"Id": 3}], {"Revoked": 1}),
+        ("revoke", [{"Id": 300}], {"Revoked": 0}),
+    ):
+        assert client.ask({"Command": command, "Seq": 1}, *body) == [ok(1), expected]
+    assert invitations.asked == [(300, 86400, "gw:80"), ("gw/code",)]
+
+
+def test_each_reading_command_replies_with_its_own_part_of_the_daemons_state():
+    client = Client(view="gossipd")
+    backend = client.backend
+    backend.set, backend.failure_ages = [{"Key": "node.name"}], {"beta": 5.0}
+    backend.coordinates["beta"] = Coordinate((1.0,), 2.0, 3.0, 4.0)
+    coordinate = {"Coord": {"Adjustment": 3.0, "Error": 2.0, "Height": 4.0, "Vec": [1.0]}, "Ok": True}
+    for command, body, expected in (
+        ("settings", [], {"Settings": [{"Key": "node.name"}]}),
+        ("failure-ages", [], {"Ages": {"beta": 5.0}}),
+        ("health", [], backend.health_body()),
+        ("get-coordinate", [{"Node": "beta"}], coordinate),
+    ):
+        assert client.ask({"Command": command, "Seq": 1}, *body) == [ok(1), expected]
+
+
+@pytest.mark.parametrize("chosen", ["replay", "own_client", "confirm"])
+def test_each_option_of_a_join_reaches_the_backend(chosen):
+    def join(addresses, replay, done, own_client, confirm):
+        done(len(addresses), repr({"replay": replay, "own_client": own_client, "confirm": confirm}))
+
+    options = {name: name == chosen for name in ("replay", "own_client", "confirm")}
+    client = Client(view="gossipd" if options["own_client"] else "")
+    client.backend.join = join
+    body = {"Existing": ["a", "b"], "Replay": options["replay"], "Confirm": options["confirm"]}
+    assert client.ask({"Command": "join", "Seq": 1}, body) == [{"Error": repr(options), "Seq": 1}, {"Num": 2}]
