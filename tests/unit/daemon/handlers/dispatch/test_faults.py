@@ -109,7 +109,8 @@ async def test_failures_end_when_the_handler_has_not_run_for_long_or_is_removed_
 
 
 @pytest.mark.parametrize(
-    ("script", "is_trouble"), [(Script(status=1), False), (Script(status=127), True), (Script(duration_s=61), True)]
+    ("script", "is_trouble"),
+    [(Script(status=1), False), (Script(status=126), True), (Script(status=127), True), (Script(duration_s=61), True)],
 )
 @in_virtual_time
 async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is_trouble):
@@ -366,3 +367,48 @@ async def test_a_service_that_does_not_reply_is_a_trouble_and_is_asked_again_onl
         assert not await after(engine, 20)
         count = len(connections)
         assert not await after(engine, 1000) and len(connections) == count
+
+
+@in_virtual_time
+async def test_work_may_wait_for_twice_the_longest_success_of_a_script():
+    _, _, faults = following(ON_USER)
+    for status, duration_s in ((0, 50.0), (0, 10.0), (1, 500.0)):
+        faults.note_result(ON_USER, user("a"), ProcessResult(status, b"", duration_s, False))
+    assert [faults.patience_s(ON_USER, at_least_s) for at_least_s in (30, 101)] == [100, 101]
+
+
+@in_virtual_time
+async def test_every_kind_of_trouble_ends_with_the_removal_of_its_handler():
+    engine, launcher, faults = following(ON_USER)
+    launcher.error = "there is no user ann"
+    faults.verify_can_run(ON_USER)
+    faults.note_dropped_event(ON_USER)
+    for event in (user("a"), user("a"), MemberEvent(MEMBERS, [])):
+        faults.note_result(ON_USER, event, exited(1))
+    assert len(reasons(engine)) == 4
+    faults.replace([])
+    faults.note_error(ON_USER, MemberEvent(MEMBERS, []), HandlerError("lost"))
+    assert reasons(engine) == []
+
+
+@pytest.mark.parametrize("script", [Script(1e5), Script(output=KEEPS_FAILED_MEMBERS.encode())], ids=["hangs", "keeps"])
+@in_virtual_time
+async def test_the_troubles_of_a_file_end_as_soon_as_its_handler_is_removed(script):
+    engine = an_engine()
+    async with running(
+        engine, members_handler("secret", timeout_s=1e6), launcher=FakeLauncher(secret=script)
+    ) as dispatcher:
+        await trio.sleep(0.5)
+        assert await after(engine, WAIT_MAX_S, JOIN)
+        dispatcher.replace([])
+        assert reasons(engine) == []
+
+
+@in_virtual_time
+async def test_a_member_that_is_leaving_is_not_a_failed_member_in_the_file():
+    engine, launcher = an_engine(), FakeLauncher()
+    members = [build_member("a", b"aaaa"), build_member("b", b"bbbb", status="leaving")]
+    engine.node.members = lambda: members
+    async with running(engine, members_handler(), launcher=launcher):
+        assert not await after(engine, 2)
+    assert len(launcher.runs) == 1

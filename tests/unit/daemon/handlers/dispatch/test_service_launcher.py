@@ -215,3 +215,25 @@ async def test_signers_that_the_service_cannot_use_fail_the_check_until_a_signed
         launcher.validate(SIGNED)
     assert await run(RESULT) == RESULT
     launcher.validate(SIGNED)
+
+
+@in_virtual_time
+async def test_a_signed_run_that_cannot_reach_the_service_marks_it_unavailable(listener):
+    launcher = ServiceLauncher(listener.getsockname(), "")
+    listener.close()
+    with pytest.raises(ServiceUnreachable):
+        await launcher.start_signed(SIGNED, {}, b"", b"t", Claim(b"s", "ann", "", {}))
+    assert "Connection refused" in advice_text(launcher.unavailable_reason())
+
+
+@in_virtual_time
+async def test_a_service_that_closes_before_the_end_of_a_request_may_still_give_its_reason(listener):
+    async def refuse() -> None:
+        await trio.sleep(1)
+        await reply_after(0, listener, HandlerError("too large"))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(refuse)
+        finish = await ServiceLauncher(listener.getsockname(), "").start(table("x"), {}, bytes(2_000_000))
+    with pytest.raises(HandlerError, match="^too large$"):
+        await finish(100, lambda: None)

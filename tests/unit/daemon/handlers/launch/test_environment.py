@@ -10,6 +10,8 @@ from gossipd.core.swim.table import Member
 from gossipd.daemon.handlers.launch.environment import (
     REASONS_MAX,
     event_variables,
+    has_safe_name,
+    inheritable_variables,
     scripts_by_filter,
     standard_input,
     variable_name,
@@ -184,3 +186,25 @@ def test_members_are_read_as_lines_of_name_address_role_and_tags(listed, line):
 def test_the_environment_holds_no_nul():
     expected = event_variables(UserEvent("a\0b", b"", 1, False), "bea", {"t\0": "\0x"})
     assert (expected[b"SERF_USER_EVENT"], expected[b"SERF_TAG_T_"]) == (b"ab", b"x")
+
+
+def test_a_script_inherits_no_variable_that_is_meant_for_the_process_that_starts_it():
+    private = b"""
+        INVOCATION_ID NOTIFY_SOCKET JOURNAL_STREAM LOG_NAMESPACE CREDENTIALS_DIRECTORY MAINPID MANAGERPID MANAGERPIDFDID
+        SYSTEMD_EXEC_PID LISTEN_FDS WATCHDOG_USEC MEMORY_PRESSURE_WATCH GOSSIPD_HANDLERS GOSSIPD_SIGNER
+    """.split()
+    inherited = dict.fromkeys([b"PATH", b"LISTENER", b"MAINPID_FILE", b"APP_NOTIFY_SOCKET"], b"1")
+    assert inheritable_variables(dict.fromkeys(private, b"1") | inherited) == inherited
+
+
+def test_only_control_characters_shell_operators_and_slashes_make_a_name_unsafe():
+    unsafe = {chr(code) for code in range(256) if not has_safe_name(member(f"a{chr(code)}b"))}
+    assert unsafe == {*map(chr, range(32)), *"\x7f;&|<>()$`\\/"}
+
+
+@pytest.mark.parametrize("kind", ["member-failed", "member-leave", "member-update", "member-reap", "member-join"])
+def test_every_member_event_but_a_join_has_the_reasons_of_its_members_if_there_are_any(kind):
+    members = [a_member("ann", 1, reason="silent"), a_member("bea", 2, reason="stopped")]
+    reasons = event_variables(MemberEvent(kind, members), "me", {}).get(b"GOSSIPD_REASON")
+    assert reasons == (None if kind == "member-join" else b"ann: silent; bea: stopped")
+    assert b"GOSSIPD_REASON" not in event_variables(MemberEvent(kind, [member()]), "me", {})

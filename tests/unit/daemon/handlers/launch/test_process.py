@@ -269,7 +269,8 @@ async def test_a_program_named_by_its_path_reports_the_signal_that_killed_it(tmp
 
 @pytest.mark.parametrize(
     ("status", "timed_out", "succeeded", "description"),
-    [(0, False, True, "status=0"), (0, True, False, "status=0"), (-9, False, False, "signal=SIGKILL")],
+    [(0, False, True, "status=0"), (0, True, False, "status=0"), (-9, False, False, "signal=SIGKILL")]
+    + [(-40, False, False, "signal=40")],
 )
 def test_only_status_0_within_the_timeout_is_a_success(status, timed_out, succeeded, description):
     result = ProcessResult(status, b"", 1.0, timed_out)
@@ -280,3 +281,8 @@ def test_a_cut_keeps_the_end_of_the_output_and_counts_what_it_leaves_out():
     result = ProcessResult(3, b"abcde", 1.0, False, left_out=10)
     assert result.cut_to(2) == ProcessResult(3, b"de", 1.0, False, left_out=13)
     assert result.cut_to(5) == result.cut_to(6) == result
+
+
+@in_real_time
+async def test_a_script_does_not_inherit_that_python_ignores_the_signal_for_a_file_that_is_too_large():
+    assert (await run("ulimit -c 0; kill -XFSZ $$; echo survived")).describe() == "signal=SIGXFSZ"

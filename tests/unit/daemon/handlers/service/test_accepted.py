@@ -46,7 +46,7 @@ def test_the_record_is_private_even_if_it_replaces_a_public_one(tmp_path, paths)
     assert record.stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.parametrize("text", ["[", "[{}]", "[1]", '[{"filters": [], "colour": 1}]'])
+@pytest.mark.parametrize("text", ["[", "[{}]", "[1]", '["node_name"]', '[{"filters": [], "colour": 1}]'])
 def test_a_damaged_record_is_logged_but_a_missing_one_is_not(tmp_path, paths, caplog, text):
     AcceptedHandlers(paths, str(tmp_path / "record"))
     assert caplog.messages == []
@@ -133,3 +133,26 @@ def test_one_file_that_the_daemon_may_not_read_keeps_the_accepted_handler_in_for
     (tmp_path / "b.toml").touch(0o600)
     monkeypatch.setattr(User, "may_read", lambda user, file: bool(file.st_mode & 0o004))
     assert handlers.find(REQUEST, os.getuid()).timeout_s == 5
+
+
+@pytest.mark.parametrize(
+    ("text", "counts"),
+    [
+        (b'\t"signers"\t= "/keys"', True),
+        (b"'signers'='/k\xffys'", True),
+        (b"handler = [{signers = '/keys'}]", True),
+        (b"handler = [{run = 'x', signers = '/keys'}]", True),
+        (b'signers = """/keys"""', True),
+        (b'signers = ""', False),
+        (b"signers = ''", False),
+        (b"# signers = '/keys'", False),
+        (b"cosigners = '/keys'", False),
+    ],
+)
+def test_signers_in_an_invalid_file_count_however_they_are_written_unless_they_are_empty(tmp_path, paths, text, counts):
+    (tmp_path / "a.toml").write_text(ON_QUERY)
+    handlers = AcceptedHandlers(paths, str(tmp_path / "record"))
+    handlers.accept()
+    (tmp_path / "a.toml").write_bytes(b"[\n" + text)
+    with pytest.raises(CannotVerify) if counts else nullcontext():
+        assert handlers.find(QUERY, os.getuid()).script == "x"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 import trio
+from msgpack import unpackb
 from trio.testing import MemoryReceiveStream
 
 from gossipd.core.wire.codec import pack
@@ -11,7 +12,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTE
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
 from gossipd.daemon.handlers.service.protocol import RUN, decode_reply, decode_request, decode_tokens, receive_message
-from gossipd.daemon.handlers.signatures.claim import CannotVerify
+from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from tests.support.virtual import in_virtual_time
 
 
@@ -71,7 +72,7 @@ def test_a_list_of_tokens_loses_the_entries_that_are_not_tokens():
     assert decode_tokens(pack({"Tokens": [b"a", 1, b"b"]})) == [b"a", b"b"]
 
 
-@pytest.mark.parametrize("decode", [decode_request, decode_reply, decode_tokens])
+@pytest.mark.parametrize("decode", [decode_request, decode_reply, decode_tokens, protocol.decode_signers_errors])
 def test_a_malformed_message_is_a_handler_error(decode):
     with pytest.raises(HandlerError, match="^malformed"):
         decode(b"\xc1")
@@ -92,3 +93,50 @@ async def test_a_message_that_is_cut_off_or_reset_is_empty():
 
     for stream in (holding(b"\0\0"), holding(b"\0\0\0\3ab"), MemoryReceiveStream(reset)):
         assert await receive_message(stream, 3) == b""
+
+
+def test_a_signed_request_has_the_keys_that_other_versions_expect_and_survives_decoding():
+    claim = Claim(b"sig", "ann", "prod", {"role": "web"})
+    request = protocol.Request("x", "u", {}, b"in", b"t", output_max=9, signers="/keys", claim=claim)
+    assert decode_request(request.encode()[4:]) == request
+    assert unpackb(request.encode()[4:]) == {
+        "Run": "\0",
+        "User": "u",
+        "Variables": {},
+        "Input": "in",
+        "Token": "t",
+        "Kind": "run",
+        "OutputMax": 9,
+        "SignedRun": "x",
+        "Signers": "/keys",
+        "Signature": "sig",
+        "Node": "ann",
+        "Cluster": "prod",
+        "Tags": {"role": "web"},
+    }
+
+
+def test_the_kinds_of_requests_keep_the_names_that_other_versions_expect():
+    kinds = protocol.TOKENS, protocol.RESULT, protocol.REPORTED, protocol.ACCEPT, protocol.SIGNERS_ERRORS
+    assert kinds == ("tokens", "result", "reported", "accept", "problems")
+
+
+@pytest.mark.parametrize(
+    ("error", "keys"),
+    [
+        (HandlerError("why"), {}),
+        (protocol.ServiceStopped(), {"Stopped": True}),
+        (Refused("why"), {"Refused": "why", "CannotVerify": False}),
+        (CannotVerify("why"), {"Refused": "why", "CannotVerify": True}),
+    ],
+)
+def test_each_kind_of_error_reaches_the_daemon_as_that_kind(error, keys):
+    body = protocol.encode_reply(error)[4:]
+    assert unpackb(body) == {"Error": str(error), "Verifies": True, **keys}
+    with pytest.raises(HandlerError) as caught:
+        decode_reply(body, is_signed=True)
+    assert (caught.type, str(caught.value)) == (type(error), str(error))
+
+
+def test_the_longest_refusal_fits_into_a_reply():
+    assert len(protocol.encode_reply(Refused("\N{GRINNING FACE}" * 100_000))) <= protocol.REPLY_BYTES_MAX

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import pwd
@@ -14,6 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -943,3 +945,67 @@ def test_the_log_has_the_last_hundred_lines_of_output_and_says_if_there_were_mor
     result = ProcessResult(0, "\n".join(printed).encode(), 1.0, False, left_out)
     note = ["(only the end of the output is shown)"] if is_cut else []
     assert service.last_lines(result) == note + printed[-100:]
+
+
+@in_virtual_time
+async def test_the_log_of_the_service_has_slow_scripts_and_how_each_one_ended(tmp_path, caplog, launcher):
+    caplog.set_level(logging.INFO)
+    launcher.scripts["hung"] = Script(100, output=b"\xff\n")
+    async with serving(tmp_path, table("hung", queue="q"), table("next", queue="q")) as path:
+        for stream in [await send(path, Request(script, "", ON_USER)) for script in ("hung", "next")]:
+            await result_from(stream)
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
+        ("INFO", "handler holds up others script='hung' waiting='next'"),
+        ("INFO", f"handler close to its timeout script='hung' event=user user={OWN}"),
+        ("WARNING", f"handler timed out script='hung' event=user user={OWN} signal=SIGTERM after_s=60.000"),
+        ("INFO", "| \\xff"),
+        ("INFO", f"handler done script='next' event=user user={OWN} status=0 after_s=1.000"),
+    ]
+
+
+@in_virtual_time
+async def test_the_scripts_for_one_member_keep_their_order_in_the_service(tmp_path, launcher):
+    runs = ("slow", b"ann\t\n"), ("a", b"ann\t\n"), ("b", b"bea\t\n")
+    async with serving(tmp_path, *(table(script) for script, _ in runs)) as path:
+        requests = [Request(script, "", {b"SERF_EVENT": b"member-join"}, stdin) for script, stdin in runs]
+        for stream in [await send(path, request) for request in requests]:
+            await result_from(stream)
+    assert launcher.timeline() == [("slow", 0, 3), ("b", 0, 1), ("a", 3, 4)]
+
+
+@pytest.mark.parametrize(("number", "is_error"), [(errno.EMFILE, True), (errno.EAGAIN, False)])
+@in_virtual_time
+async def test_a_request_that_cannot_be_accepted_is_served_later(
+    tmp_path, monkeypatch, caplog, launcher, number, is_error
+):
+    def fail_once(sock: socket.socket) -> None:
+        monkeypatch.setattr(socket.socket, "accept", accept)
+        raise OSError(number, "")
+
+    accept = socket.socket.accept
+    monkeypatch.setattr(socket.socket, "accept", fail_once)
+    async with serving(tmp_path, table("x")) as path:
+        assert (await result_from(await send(path, Request("x")))).succeeded
+    assert launcher.starts() == [service.ACCEPT_PAUSE_S if is_error else 0]
+    assert logged(caplog) == [f"cannot accept requests error='[Errno {number}] '"] * is_error
+
+
+@pytest.mark.parametrize("has_manager", [False, True])
+@in_virtual_time
+async def test_a_service_that_outlives_its_socket_names_an_orphan_as_its_main_process(
+    tmp_path, monkeypatch, launcher, has_manager
+):
+    async def run_process(argv: list[str], capture_stdout: bool) -> SimpleNamespace:
+        return SimpleNamespace(stdout=b"4711\n" if capture_stdout else None)
+
+    async def daemon(path: str) -> None:
+        stream = await send(path, Request("slow"))
+        os.unlink(path)
+        await result_from(stream)
+
+    main_pids: list[int] = []
+    monkeypatch.setattr(
+        service, "Notifier", lambda: SimpleNamespace(has_manager=has_manager, set_main_pid=main_pids.append)
+    )
+    monkeypatch.setattr(trio, "run_process", run_process)
+    assert (await time_of_exit(tmp_path, daemon), main_pids) == (3, [4711] * has_manager)

@@ -186,3 +186,18 @@ def test_only_a_line_that_has_no_other_key_may_be_a_damaged_copy_of_a_missing_on
     file = read_signers(str(tmp_path / "keys"))
     assert file.explain_absence(b64decode(a_key("bob").line.split()[1])).endswith(f"is not in {file.path}{ending}")
     assert "signed with a certificate" in file.explain_absence(b"\0\0\0\x20ssh-ed25519-cert-v01@openssh.com")
+
+
+@pytest.mark.parametrize("curve", [b"nistp256", b"nistp384", b"nistp521"])
+def test_a_key_on_each_nist_curve_counts_unless_one_of_its_fields_is_empty(tmp_path, curve):
+    def names(point: bytes) -> list[str]:
+        fields = (b"ecdsa-sha2-" + curve, curve, point)
+        key = b"".join(len(field).to_bytes(4, "big") + field for field in fields)
+        return parse(tmp_path, b"%b %b alice" % (fields[0], b64encode(key)))[0]
+
+    assert (names(b"point"), names(b"")) == (["alice"], [])
+
+
+@pytest.mark.parametrize("key_type", ["ssh-rsa", "ecdsa-sha2-nistp256", "sk-ssh-ed25519@openssh.com"])
+def test_options_are_recognised_before_each_family_of_keys(tmp_path, key_type):
+    assert parse(tmp_path, f"restrict\t{key_type} AAAAB3Nz") == ([], {1: "has options or other text before the key"})

@@ -97,3 +97,12 @@ def test_a_directory_that_is_not_writable_is_a_broken_setup(used, monkeypatch):
     monkeypatch.setattr(os, "access", lambda path, mode: not mode & os.W_OK)
     with pytest.raises(CannotVerify, match="the directory is not writable"):
         used.verify_storage()
+
+
+def test_the_record_is_private_and_reaches_back_exactly_one_day(used, tmp_path):
+    used.use(b"line", NOW, HANDLER)
+    [entry] = (tmp_path / "signatures").iterdir()
+    assert [path.stat().st_mode & 0o777 for path in (entry.parent, entry)] == [0o700, 0o600]
+    used.use(b"a day older", NOW - 24 * 3600, HANDLER)
+    with pytest.raises(Refused, match="more than a day newer"):
+        used.use(b"older still", NOW - 24 * 3600 - 1, HANDLER)

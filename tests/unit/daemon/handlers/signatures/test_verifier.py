@@ -5,10 +5,12 @@ from __future__ import annotations
 from base64 import b64encode
 
 import pytest
+import trio
 
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from gossipd.daemon.handlers.signatures.verifier import ARMORED_BYTES_MAX, Verifier
-from tests.support.virtual import in_virtual_time
+from tests.support.virtual import in_real_time, in_virtual_time
+from tests.unit.daemon.handlers.signing import a_key
 from tests.unit.daemon.handlers.support import table
 
 
@@ -43,3 +45,27 @@ def test_only_a_verifier_that_trusts_only_root_refuses_the_files_of_another_user
     assert len(Verifier(trusts_only_root=False).verify_setup(str(machine.signers)).signers) == 1
     with pytest.raises(CannotVerify, match=reason):
         Verifier(trusts_only_root=True).verify_setup(str(machine.signers))
+
+
+@pytest.mark.parametrize(("ltime", "passed_ltime"), [(b"17", b"17"), (b"1x", b"0")])
+@in_real_time
+async def test_an_admitted_query_keeps_the_variables_of_a_query_and_gains_its_signer(machine, ltime, passed_ltime):
+    kept = {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"exec", b"SERF_SELF_ROLE": b"web", b"GOSSIPCTL_RPC": b"/rpc"}
+    given = kept | {b"SERF_QUERY_LTIME": ltime, b"SERF_EVENTS": b"other"}
+    handler, claim = table("x", signers=str(machine.signers)), Claim(a_key().sign(b""), "ann", "", {})
+    assert await Verifier(trusts_only_root=True).admit(handler, given, b"", claim) == kept | {
+        b"SERF_QUERY_LTIME": passed_ltime,
+        b"SERF_SELF_NAME": b"ann",
+        b"GOSSIPD_SIGNER": b"alice",
+    }
+
+
+@in_real_time
+async def test_an_ssh_keygen_that_cannot_start_is_a_fault_of_this_machine(machine, monkeypatch):
+    async def run_process(*arguments, **options):
+        raise OSError(12, "Cannot allocate memory")
+
+    monkeypatch.setattr(trio, "run_process", run_process)
+    handler, claim = table("x", signers=str(machine.signers)), Claim(a_key().sign(b""), "ann", "", {})
+    with pytest.raises(CannotVerify, match="cannot run ssh-keygen: Cannot allocate memory"):
+        await Verifier(trusts_only_root=True).admit(handler, {}, b"", claim)
