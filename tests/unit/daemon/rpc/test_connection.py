@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgpack import packb
 
-from gossipd.core.events import UserEvent
+from gossipd.core.events import QueryEvent, UserEvent
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import Permission
-from gossipd.daemon.rpc import connection
+from gossipd.daemon.rpc import connection, streams
 from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, Budget
 from gossipd.daemon.rpc.connection import INPUT_BYTES_HIGH, LARGE_BUFFER_BYTES, UNAUTHENTICATED_BYTES_MAX, BufferedBytes
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
@@ -215,4 +215,13 @@ def test_a_bug_in_the_reply_to_a_slow_command_is_reported_and_closes_the_connect
     client = Client(FakeBackend(slow=True), guard=Guard(errors.append))
     client.send({"Command": "reload", "Seq": 1})
     client.backend.finish({"Changes": object()})
+    assert (client.session.closed, [*map(type, errors)]) == (True, [TypeError])
+
+
+def test_a_bug_in_matching_a_query_closes_the_connection_which_then_does_not_respond(monkeypatch):
+    errors: list[BaseException] = []
+    client = Client(guard=Guard(errors.append))
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    monkeypatch.setattr(streams, "matches_event", None)
+    assert client.session.may_respond(QueryEvent(1, "load", None, 1, "beta", 9.0)) is False
     assert (client.session.closed, [*map(type, errors)]) == (True, [TypeError])

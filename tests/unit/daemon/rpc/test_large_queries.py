@@ -107,6 +107,7 @@ def test_an_unsupported_member_has_failed_for_clients_that_do_not_know_that_key(
     for record in records:
         earlier.take({key: value for key, value in record.items() if key != "Unsupported"})
     assert (current.unsupported, current.failed, earlier.failed) == (["old"], [], ["old"])
+    assert b"cannot receive a signed or large query" in records[1]["Payload"]
 
 
 def test_outputs_are_replied_in_pairs():

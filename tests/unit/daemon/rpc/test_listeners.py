@@ -263,3 +263,18 @@ def test_serfs_agent_may_bind_a_wildcard_without_a_key_and_the_default_port_is_s
     monkeypatch.setattr(socket.socket, "bind", bind)
     with pytest.raises(GossipdError, match=r"\('0.0.0.0', 7373\) is taken"):
         bind_rpc_tcp("0.0.0.0", "", needs_key=False)
+
+
+def test_a_kept_socket_whose_backlog_is_full_is_reused_without_blocking(tmp_path, monkeypatch):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    monkeypatch.setattr(listeners, "BACKLOG", 0)
+    path = str(tmp_path / "rpc.sock")
+    with socket.socket(socket.AF_UNIX) as kept, socket.socket(socket.AF_UNIX) as waiting:
+        kept.bind(path)
+        kept.listen(0)
+        waiting.connect(path)
+        monkeypatch.setattr(systemd, "_take_inherited_sockets", lambda: {"rpc": kept})
+        listener = bind_rpc_unix(path, store=systemd.SocketStore(systemd.Notifier()))
+        assert listener.sock is kept
+        os.unlink(path)
+        listener.close()

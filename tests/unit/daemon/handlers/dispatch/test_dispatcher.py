@@ -622,3 +622,14 @@ async def test_a_stop_leaves_no_process_of_a_hung_script(monkeypatch, tmp_path, 
         pids = [int(pid) for line in await lines(out, 1) for pid in line.split()]
     await until(lambda: not any(alive(pid) for pid in pids))
     assert logged(caplog) == [] and engine.counters == {"handler runs": 1}
+
+
+@in_virtual_time
+async def test_a_script_runs_even_if_the_core_rejects_the_reports_about_it():
+    def reject(command: Command, id: int) -> list[Any]:
+        raise CommandError("the query has ended")
+
+    engine, launcher = an_engine(reject), FakeLauncher()
+    async with running(engine, "x", launcher=launcher):
+        emit(engine, replace(query(1), token=b"t"))
+    assert (engine.counters, launcher.discarded) == ({"handler runs": 1}, [b"t"])

@@ -237,3 +237,25 @@ async def test_a_service_that_closes_before_the_end_of_a_request_may_still_give_
         finish = await ServiceLauncher(listener.getsockname(), "").start(table("x"), {}, bytes(2_000_000))
     with pytest.raises(HandlerError, match="^too large$"):
         await finish(100, lambda: None)
+
+
+@in_virtual_time
+async def test_a_service_that_does_not_reply_about_its_signers_is_unavailable_and_keeps_their_error(monkeypatch):
+    serve(monkeypatch, {(protocol.ACCEPT, b""): protocol.encode_signers_errors({"/keys": "has no usable key"})})
+    launcher = ServiceLauncher("/", "")
+    await launcher.accept_settings()
+    with trio.move_on_after(SIGNERS_RETRY_S + ACCEPT_TIMEOUT_S + 1):
+        await launcher.watch_availability()
+    assert launcher.unavailable_reason() == NO_REPLY
+    with pytest.raises(HandlerError, match="^has no usable key$"):
+        launcher.validate(SIGNED)
+
+
+@in_virtual_time
+async def test_an_overdue_run_is_followed_by_a_request_that_runs_nothing(listener):
+    finish = await ServiceLauncher(listener.getsockname(), "").start(table("x"), {}, b"")
+    with trio.move_on_after(100 + OVERDUE_S + 1):
+        await finish(100, lambda: None)
+    with listener.accept()[0] as first, listener.accept()[0] as second:
+        kinds = [protocol.decode_request(each.recv(4096)[4:]).kind for each in (first, second)]
+    assert kinds == [protocol.RUN, protocol.TOKENS]

@@ -1,11 +1,14 @@
-"""When the local launcher loads the verifier. The tests of signatures cover its use."""
+"""What the local launcher refuses, and when it loads the verifier. The tests of signatures cover its use."""
 
 from __future__ import annotations
+
+from contextlib import nullcontext
 
 import pytest
 
 from gossipd.daemon.handlers.launch import local_launcher
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.handlers.support import table
@@ -33,3 +36,20 @@ async def test_settings_without_signers_load_no_verifier(monkeypatch):
     launcher = LocalLauncher()
     launcher.validate(table("x"))
     await launcher.accept_settings()
+
+
+@in_virtual_time
+async def test_a_variable_that_no_environment_can_hold_is_an_error_of_that_run():
+    with pytest.raises(HandlerError, match="null byte"):
+        await LocalLauncher().start(table("true"), {b"SERF_EVENT": b"a\0b"}, b"")
+
+
+@pytest.mark.parametrize("for_service", [False, True])
+@in_virtual_time
+async def test_only_the_handler_service_distrusts_signers_that_another_user_owns(machine, monkeypatch, for_service):
+    monkeypatch.setattr(local_launcher, "in_thread", call_without_thread)
+    machine.not_roots.add(machine.signers)
+    launcher = LocalLauncher(for_service=True) if for_service else LocalLauncher()
+    await launcher.load_verifier()
+    with pytest.raises(HandlerError, match="users other than root") if for_service else nullcontext():
+        launcher.validate(table("x", signers=str(machine.signers)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import functools
 import os
 import signal
@@ -286,3 +287,40 @@ def test_a_cut_keeps_the_end_of_the_output_and_counts_what_it_leaves_out():
 @in_real_time
 async def test_a_script_does_not_inherit_that_python_ignores_the_signal_for_a_file_that_is_too_large():
     assert (await run("ulimit -c 0; kill -XFSZ $$; echo survived")).describe() == "signal=SIGXFSZ"
+
+
+@in_real_time
+async def test_a_script_gets_its_input_even_if_its_pipe_may_not_grow(monkeypatch):
+    def refuse(*arguments: object) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(fcntl, "fcntl", refuse)
+    assert int((await run("wc -c", bytes(100_000))).output) == 100_000
+
+
+@in_real_time
+async def test_a_cancelled_script_is_killed_and_collected_before_the_cancellation_goes_on():
+    child = ScriptProcess("trap '' TERM; exec sleep 30", ENVIRONMENT, b"")
+    with trio.CancelScope() as scope, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(process, "TERM_GRACE_S", 0.0)
+        patch.setattr(process, "KILL_GRACE_S", TIMEOUT_S)
+        scope.cancel()
+        await child.finish(TIMEOUT_S, lambda: None)
+    assert scope.cancelled_caught and not os.path.exists(f"/proc/{child.pid}")
+
+
+@in_real_time
+async def test_a_script_that_may_not_be_signalled_is_abandoned_and_counts_as_killed(monkeypatch):
+    def refuse(group: int, number: int) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(os, "killpg", refuse)
+    monkeypatch.setattr(process, "TERM_GRACE_S", 0.0)
+    monkeypatch.setattr(process, "KILL_GRACE_S", 0.0)
+    child = ScriptProcess("exec sleep 30", ENVIRONMENT, b"")
+    try:
+        result = await child.finish(0.0, lambda: None)
+    finally:
+        os.kill(child.pid, signal.SIGKILL)
+        os.waitpid(child.pid, 0)
+    assert (result.status, result.timed_out) == (-signal.SIGKILL, True)

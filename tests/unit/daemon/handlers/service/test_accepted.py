@@ -156,3 +156,14 @@ def test_signers_in_an_invalid_file_count_however_they_are_written_unless_they_a
     (tmp_path / "a.toml").write_bytes(b"[\n" + text)
     with pytest.raises(CannotVerify) if counts else nullcontext():
         assert handlers.find(QUERY, os.getuid()).script == "x"
+
+
+def test_settings_that_cannot_be_read_hide_no_signers_in_later_files(tmp_path, paths):
+    (tmp_path / "a.toml").write_text(ON_QUERY)
+    AcceptedHandlers(paths, str(tmp_path / "record")).accept()
+    handlers = AcceptedHandlers([str(tmp_path / "missing"), *paths], str(tmp_path / "record"))
+    (tmp_path / "a.toml").write_text(ON_QUERY, encoding="utf-16")
+    assert handlers.find(QUERY, os.getuid()).script == "x"
+    (tmp_path / "b.toml").write_text(SIGNED_Y + "[")
+    with pytest.raises(CannotVerify, match="may require a signature"):
+        handlers.find(QUERY, os.getuid())

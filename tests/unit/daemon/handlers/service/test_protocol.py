@@ -140,3 +140,12 @@ def test_each_kind_of_error_reaches_the_daemon_as_that_kind(error, keys):
 
 def test_the_longest_refusal_fits_into_a_reply():
     assert len(protocol.encode_reply(Refused("\N{GRINNING FACE}" * 100_000))) <= protocol.REPLY_BYTES_MAX
+
+
+def test_a_request_may_have_a_variable_for_every_tag_but_not_any_number():
+    def request(count: int) -> bytes:
+        return pack({"Variables": {b"SERF_TAG_%d" % number: b"" for number in range(count)}})
+
+    assert len(decode_request(request(1000)).variables) == 1000
+    with pytest.raises(HandlerError, match="^malformed request"):
+        decode_request(request(2100))

@@ -1009,3 +1009,41 @@ async def test_a_service_that_outlives_its_socket_names_an_orphan_as_its_main_pr
     )
     monkeypatch.setattr(trio, "run_process", run_process)
     assert (await time_of_exit(tmp_path, daemon), main_pids) == (3, [4711] * has_manager)
+
+
+@in_virtual_time
+async def test_the_record_of_accepted_handlers_is_named_after_the_socket(tmp_path):
+    with listener(tmp_path / "handlers.sock") as sock:
+        stream = await send(sock.getsockname(), Request(kind=protocol.ACCEPT))
+        with trio.move_on_after(1):
+            await HandlerService(sock, []).run()
+        assert await reply_from(stream) and not sock.getblocking()
+    assert (tmp_path / "handlers.accepted").read_text() == "[]"
+
+
+@pytest.mark.parametrize(
+    ("stdin", "paths", "status"),
+    [("listening", ["a"], 0), ("listening", [], 2), ("socket", ["a"], 2), ("closed", ["a"], 2)],
+)
+def test_the_program_serves_only_with_settings_and_a_listening_socket(
+    tmp_path, monkeypatch, capsys, stdin, paths, status
+):
+    async def serve(sock: socket.socket, paths: list[str]) -> None:
+        served.append((sock.getsockname(), paths))
+
+    def dup(descriptor: int) -> int:
+        assert descriptor == 0
+        if stdin == "closed":
+            raise OSError(errno.EBADF, "")
+        return (listener(tmp_path / "sock") if stdin == "listening" else socket.socket(socket.AF_UNIX)).detach()
+
+    served: list[tuple[str, list[str]]] = []
+    monkeypatch.setattr(service, "serve", serve)
+    monkeypatch.setattr(service, "os", SimpleNamespace(dup=dup))
+    # The program's log, signals and garbage collector would affect the tests that follow.
+    monkeypatch.setattr(service.logs, "set_up", lambda *arguments: None)
+    monkeypatch.setattr(service, "signal", SimpleNamespace(signal=lambda *arguments: None, SIGCHLD=0, SIG_DFL=0))
+    monkeypatch.setattr(service, "gc", SimpleNamespace(freeze=lambda: None, enable=lambda: None))
+    assert service.main(paths) == status
+    assert served == ([] if status else [(str(tmp_path / "sock"), paths)])
+    assert ("systemctl start gossipd-handlers.socket" in capsys.readouterr().err) == bool(status)

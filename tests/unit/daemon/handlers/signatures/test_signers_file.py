@@ -50,6 +50,7 @@ def test_keys_count_however_the_file_is_laid_out(tmp_path, layout, blank):
         ("ssh-ed25519 {data}AAAA", "damaged"),
         ("ssh-ed25519 AAAAAWEAAAABYg==", "damaged"),  # This has two fields, but the first is not its type.
         ("ssh-ed25519 {data}é", "damaged"),
+        ("ssh-ed25519 {data}!", "damaged"),
         ("ssh-ed25519", "incomplete"),
         ("{data}", "not a public SSH key"),
         ("PuTTY-User-Key-File-3: ssh-ed25519", "private key"),

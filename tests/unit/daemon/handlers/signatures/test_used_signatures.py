@@ -93,8 +93,9 @@ def test_the_directory_above_the_state_directory_may_refuse_a_flush_but_not_fail
     assert not any(os.path.exists(f"/proc/self/fd/{descriptor}") for descriptor in descriptors)
 
 
-def test_a_directory_that_is_not_writable_is_a_broken_setup(used, monkeypatch):
-    monkeypatch.setattr(os, "access", lambda path, mode: not mode & os.W_OK)
+@pytest.mark.parametrize("denied", [os.R_OK, os.W_OK, os.X_OK])
+def test_a_directory_that_is_not_writable_is_a_broken_setup(used, monkeypatch, denied):
+    monkeypatch.setattr(os, "access", lambda path, mode: not mode & denied)
     with pytest.raises(CannotVerify, match="the directory is not writable"):
         used.verify_storage()
 
@@ -106,3 +107,15 @@ def test_the_record_is_private_and_reaches_back_exactly_one_day(used, tmp_path):
     used.use(b"a day older", NOW - 24 * 3600, HANDLER)
     with pytest.raises(Refused, match="more than a day newer"):
         used.use(b"older still", NOW - 24 * 3600 - 1, HANDLER)
+
+
+def test_an_old_entry_that_cannot_be_removed_refuses_nothing_and_goes_with_the_next_use(used, monkeypatch):
+    def unlink(path):
+        raise PermissionError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "unlink", unlink)
+        used.use(b"old", NOW - 1, HANDLER)
+        used.use(b"new", NOW + KEPT_S, HANDLER)
+    used.use(b"late", NOW, HANDLER)
+    assert sorted(int(name.partition("-")[0]) for name in os.listdir(used.directory)) == [NOW, NOW + KEPT_S]
