@@ -351,3 +351,22 @@ async def test_a_lone_node_recognises_addresses_that_a_peer_lists_in_sixteen_byt
             entry = PushPullEntry(name, bytes(10) + b"\xff\xff" + pack_ip(host), 7946, b"", 1, ALIVE, b"")
             machine.listener(Contact(OTHER, (PEER, 40000), dialled=False, entries=[entry]))
             assert (machine.moves, machine.commands) == ([OTHER], [])
+
+
+@in_virtual_time
+async def test_the_pause_doubles_after_a_usable_address_but_no_other_outcome_causes_one(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        began, machine.reached_by = trio.current_time(), "incoming udp"
+        machine.listener(Contact("198.51.100.1", (PEER, 7946), dialled=True, entries=[]))
+        for _ in range(12):
+            await trio.sleep(1)
+            machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+    assert [at - began - 1 for at, _ in machine.commands] == pytest.approx([0, GRACE_S, 3 * GRACE_S, 7 * GRACE_S])
+
+
+@pytest.mark.parametrize("local_host", ["", CHOSEN])
+@in_virtual_time
+async def test_a_contact_that_shows_no_other_address_does_not_displace_a_doubt(monkeypatch, local_host):
+    async with Machine(monkeypatch).running() as machine:
+        machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
+        assert await machine.is_dialled(at=local_host) == [OTHER]

@@ -103,3 +103,18 @@ def test_only_a_bridge_has_ports_and_its_free_slots_are_skipped(monkeypatch, dri
 def test_each_family_with_a_default_route_has_one_source(monkeypatch, ipv6, sources):
     monkeypatch.setattr(interfaces, "route_source", lambda host: ipv6 if ":" in host else "10.0.0.5")
     assert interfaces.default_route_sources() == sources
+
+
+def test_a_process_that_may_open_an_ipv6_socket_has_ipv6(monkeypatch):
+    open_socket = socket.socket
+    monkeypatch.setattr(
+        socket, "socket", lambda family, kind: open_socket({socket.AF_INET6: socket.AF_INET}[family], kind)
+    )
+    assert interfaces.has_ipv6()
+
+
+def test_an_interface_whose_name_is_not_text_does_not_hide_the_default_route(monkeypatch, tmp_path):
+    rows = b"\xff0 0 0 0 0 0 0 00FFFFFF 0 0 0\neth0 0 0 0 0 0 0 00000000 0 0 0\n"
+    (tmp_path / "route").write_bytes(ROUTE_HEADER.encode() + rows)
+    monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
+    assert interfaces.default_route_interface() == "eth0"

@@ -476,3 +476,8 @@ def test_the_scope_of_a_link_local_address_reaches_the_kernel_in_its_own_field(m
     need(has_ipv6(), "IPv6 sockets: no IPv6 here")
     monkeypatch.setattr(socket.socket, "bind", bind)
     assert [net.is_address_missing(f"fe80::1%{scope}") for scope in (3, 4)] == [False, True]
+
+
+def test_a_listener_works_on_a_system_that_cannot_defer_connections(monkeypatch):
+    monkeypatch.setattr(socket, "TCP_DEFER_ACCEPT", 9999)  # The kernel knows no such option.
+    assert net.bind_tcp(LOOPBACK).address[0] == "127.0.0.1"

@@ -279,6 +279,12 @@ async def test_each_change_of_state_is_logged_once(caplog):
         (WEB, "192.0.2.1", 0, ["journalctl -eu gossipd"]),
         (Service("web", 80, run="check"), "192.0.2.1", 0, ["journalctl -eu gossipd"]),
         (NGINX, "10.0.0.1", 0, ["journalctl -eu nginx"]),
+        (
+            Service("web", 80, unit=r"a\b"),
+            "10.0.0.1",
+            0,
+            [r"systemctl status 'a\b'", r"systemctl enable --now 'gossipd-drain@a\b'"],
+        ),
         (Service("web", 80, unit="a"), "10.0.0.1", 0, ["systemctl status a", "systemctl enable --now gossipd-drain@a"]),
     ],
 )
@@ -407,3 +413,18 @@ def test_a_drain_instance_may_be_enabled_in_any_of_systemds_directories(monkeypa
         patch.setattr(os.path, "isdir", lambda path: False)
         found = [(units.is_drain_enabled(unit), units.runs_without_drain(unit)) for unit in ("db", "web")]
     assert found == [(True, True), (False, False)]
+
+
+@in_virtual_time
+async def test_a_service_that_has_passed_is_no_longer_taken_to_be_starting():
+    async with a_machine(Service("web", 80, http="/", interval_s=10.0)) as machine:
+        machine.status = 503
+        await trio.sleep(25.0)
+    assert [round(at, 3) for at in machine.checks] == [0, 10, 10.1, 20]
+
+
+def test_a_snapshot_that_has_vanished_since_it_was_read_resumes_no_state(tmp_path, monkeypatch):
+    monkeypatch.setattr(supervisor, "CREATED_AT_BOOT", str(tmp_path / "container"))
+    restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
+    tags = initial_managed_tags(Config(services=(WEB,)), "me", restored, str(tmp_path / "gone"))
+    assert tags == {"service:web": "80:down:starting"}

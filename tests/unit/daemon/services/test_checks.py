@@ -219,3 +219,12 @@ async def test_a_command_that_cannot_be_started_or_gets_no_reply_says_nothing_ab
 
     with trio.fail_after(service.timeout_s + RESULT_GRACE_S + 0.1), pytest.raises(CannotCheck, match="does not reply"):
         await check_command(service, "10.0.0.2", "me", Stuck())
+
+
+@in_virtual_time
+async def test_a_server_may_respond_and_close_without_reading_the_request():
+    class Hasty(Server):
+        async def send_all(self, data):
+            raise trio.BrokenResourceError
+
+    assert (await check_port(WEB, "10.0.0.2", Hasty(b"HTTP/1.1 503 Busy\r\n").connect)).reason == "http-503"

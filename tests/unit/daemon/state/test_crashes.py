@@ -12,6 +12,7 @@ from gossipd.daemon.health.faults import QUIET_MIN_S, RECURRENCE_WINDOW_S, RECUR
 from gossipd.daemon.state import crashes
 from gossipd.daemon.state.crashes import SUFFIX, CrashRecord
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
+from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.handlers.support import an_engine
 
@@ -72,7 +73,7 @@ async def test_a_damaged_record_is_no_crash_loop(tmp_path, text):
 
 @in_virtual_time
 async def test_a_record_that_cannot_be_written_is_ignored(tmp_path):
-    assert [await run_daemon(tmp_path / "missing", 2) for _ in range(3)] == [0] * 3
+    assert [await run_daemon(tmp_path / "missing", 2, orderly=orderly) for orderly in (False, False, True)] == [0] * 3
 
 
 @in_virtual_time
@@ -86,3 +87,30 @@ async def test_the_private_record_keeps_the_latest_restarts_in_order_and_each_is
     path.write_text(json.dumps(earlier))
     await run_daemon(tmp_path, 1)
     assert json.loads(path.read_text()) == [*sorted(earlier)[1:], 2.0]
+
+
+@pytest.mark.parametrize(("disk_s", "left"), [(DISK_WAIT_S / 2, []), (1000, ["snapshot.running"])])
+@in_virtual_time
+async def test_a_stop_waits_only_briefly_for_the_removal_of_the_record(tmp_path, monkeypatch, disk_s, left):
+    async def slowly(work, *arguments):
+        await trio.sleep(disk_s)
+        return work(*arguments)
+
+    (tmp_path / "snapshot.running").write_text("[]")
+    monkeypatch.setattr(crashes, "in_thread", slowly)
+    await run_daemon(tmp_path, 1, orderly=True)
+    assert (trio.current_time(), [path.name for path in tmp_path.iterdir()]) == (1 + min(disk_s, DISK_WAIT_S), left)
+
+
+@in_virtual_time
+async def test_a_write_that_runs_after_an_orderly_end_leaves_no_record(tmp_path, monkeypatch):
+    async def hang_first(work, *arguments):
+        monkeypatch.setattr(crashes, "in_thread", call_without_thread)
+        abandoned.append(lambda: work(*arguments))
+        await trio.sleep_forever()
+
+    abandoned = []
+    monkeypatch.setattr(crashes, "in_thread", hang_first)
+    await run_daemon(tmp_path, 1, orderly=True)
+    abandoned.pop()()
+    assert not [*tmp_path.iterdir()]

@@ -381,3 +381,16 @@ def test_a_directory_that_cannot_be_synced_does_not_fail_the_replacement(tmp_pat
     monkeypatch.setattr(files.os, "fsync", fsync)
     replace_file(str(tmp_path / "f"), b"text", 0o600)
     assert (tmp_path / "f").read_bytes() == b"text" and tmp_path.name not in open_in(tmp_path.parent)
+
+
+def test_a_replacement_that_cannot_create_its_temporary_file_fails_with_that_error(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="Read-only"):
+        patch.setattr(files.os, "open", raising(OSError(errno.EROFS, "Read-only file system")))
+        replace_file(str(tmp_path / "f"), b"text", 0o600)
+
+
+def test_a_lock_is_respected_even_if_its_holder_cannot_be_looked_up(tmp_path, monkeypatch):
+    file = a_file(tmp_path)
+    monkeypatch.setattr(files, "open", raising(FileNotFoundError()), raising=False)
+    with pytest.raises(GossipdError, match="f: in use by another process$"):
+        list(LockedFile(file.path).read())

@@ -475,3 +475,14 @@ async def test_a_change_whose_write_meets_a_bug_is_rejected(tmp_path, monkeypatc
     monkeypatch.setattr(Engine, "guard", Guard(bugs.append))
     assert await failure_of(keyring_writer(f"{tmp_path}/k"), [None]) == f"cannot write {tmp_path}/k: internal error"
     assert [*map(type, bugs)] == [TypeError]
+
+
+@in_virtual_time
+async def test_a_writer_that_cannot_start_a_thread_rejects_the_change_and_keeps_running(monkeypatch, tmp_path):
+    async def no_thread(*arguments: object) -> None:
+        raise OSError("no thread")
+
+    monkeypatch.setattr("gossipd.daemon.state.store.in_thread", no_thread)
+    async with changing(keyring_writer(f"{tmp_path}/k"), [A]) as failures:
+        await trio.sleep(2 * RETRY_S)
+    assert failures == [f"cannot write {tmp_path}/k: no thread"]

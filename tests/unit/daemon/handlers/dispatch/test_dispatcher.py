@@ -23,6 +23,7 @@ from gossipd.daemon.handlers.launch.log_text import SCRIPT_CHARACTERS_MAX, abbre
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service.protocol import ServiceStopped
 from gossipd.errors import CommandError
+from tests.support.fakenode import FakeNode
 from tests.support.members import build_member
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.handlers.support import (
@@ -633,3 +634,13 @@ async def test_a_script_runs_even_if_the_core_rejects_the_reports_about_it():
     async with running(engine, "x", launcher=launcher):
         emit(engine, replace(query(1), token=b"t"))
     assert (engine.counters, launcher.discarded) == ({"handler runs": 1}, [b"t"])
+
+
+@in_virtual_time
+async def test_the_core_learns_for_which_queries_a_script_will_report(monkeypatch):
+    checks = []
+    monkeypatch.setattr(
+        FakeNode, "set_responder_check", lambda node, may_respond, runs_scripts: checks.append(runs_scripts)
+    )
+    async with running(an_engine(), "query:load=x", launcher=FakeLauncher()):
+        assert [checks[0](query(1, name)) for name in ("load", "other")] == [True, False]
