@@ -47,3 +47,14 @@ def test_a_full_slot_refuses_further_messages():
     buffer = DedupBuffer(LamportClock())
     assert all(buffer.add(8, 1, key) for key in range(MESSAGES_IN_SLOT_MAX))
     assert not buffer.add(8, 1, -1) and buffer.add(8, 2, -1)
+
+
+def test_a_buffer_accepts_as_many_past_times_as_it_has_slots():
+    buffer = DedupBuffer(LamportClock())
+    assert [buffer.add(4, ltime, "a") for ltime in (9, 6, 5)] == [True, True, False]
+
+
+def test_after_a_restart_the_times_in_the_snapshot_are_outdated():
+    for restored, accepted in ((0, [0, 1, 2, 3]), (1, [2, 3]), (2, [3])):
+        buffer = DedupBuffer(LamportClock(restored))
+        assert [ltime for ltime in range(4) if buffer.add(8, ltime, "a")] == accepted

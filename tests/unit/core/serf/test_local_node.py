@@ -17,6 +17,7 @@ from gossipd.core.serf.messages import (
     encode_leave,
     encode_user_event,
 )
+from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import LEFT
 from gossipd.errors import CommandError, ConfigError
@@ -450,3 +451,39 @@ def test_a_broadcast_that_was_sent_does_not_time_out_later():
     bench.run_command(SetTags({"v": "2"}))
     bench.run_until(bench.now + 2 * bench.config.broadcast_timeout_s)
     assert [reply.error for reply in bench.replies()] == [""]
+
+
+def test_the_statistics_tell_the_clocks_and_the_kinds_of_departures_apart():
+    bench = with_peer(restored=RestoredState(clock=10, event_clock=20, query_clock=30))
+    bench.member_goes_down("peer")
+    bench.run_command(ForceLeave("peer"))
+    stats = bench.serf.stats()
+    keys = ("failed", "left", "member_time", "event_time", "query_time")
+    assert [stats[key] for key in keys] == ["0", "1", "12", "21", "31"]
+
+
+def test_a_join_logs_only_the_first_five_failed_addresses():
+    bench = SerfBench()
+    bench.run_command(Join([SEED]))
+    failures = [JoinFailure((host, 1), ExchangeFailure.other("no")) for host in "abcdef"]
+    bench.memberlist.joins[0][1](1, failures, bench.now, bench.out)
+    shown = "; ".join(f"Failed to join {host}: no" for host in "abcde")
+    assert bench.take_effects(Notice) == [Notice(WARNING, f"joined, but some addresses failed count=6 error={shown!r}")]
+
+
+def test_the_intents_say_whether_the_member_is_pruned_or_will_return():
+    bench = with_peer()
+    bench.run_command(ForceLeave("gone", prune=True))
+    bench.run_command(Leave(returns=True))
+    assert sorted(map(decode, bench.drain_broadcasts()), key=lambda intent: intent.ltime) == [
+        LeaveIntent(1, "gone", prune=True),
+        LeaveIntent(2, "me", returns=True),
+    ]
+
+
+def test_a_member_that_is_leaving_can_be_pruned():
+    bench = with_peer()
+    bench.receive_message(encode_leave(LeaveIntent(3, "peer")))
+    bench.run_command(ForceLeave("peer", prune=True), 5)
+    bench.run_until(bench.now + 6.0)
+    assert bench.replies() == [Reply(5)] and bench.member("peer") is None

@@ -15,8 +15,6 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.address_change import (
     FORMER_MAX,
     PINGS,
-    RECLAIMS_BURST,
-    RECLAIMS_PER_S,
     RENAMED_PAUSE_S,
     SILENCE_VALID_S,
     SYNC_ROUNDS,
@@ -24,7 +22,7 @@ from gossipd.core.serf.members.address_change import (
 from gossipd.core.serf.messages import LeaveIntent, QueryMessage, decode
 from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.table import ALIVE
+from gossipd.core.swim.table import ALIVE, SUSPECT
 from gossipd.core.wire.messages import Alive, PushPull, PushPullEntry
 from tests.support.fakenode import a_swim_config
 from tests.support.serf import FakeMemberlist, SerfBench
@@ -196,11 +194,11 @@ def test_a_node_that_moves_while_alone_replaces_its_queued_alive_message() -> No
 
 
 def test_members_that_invent_old_records_do_not_make_it_leave_all_the_time(bench: MovedNode) -> None:
-    started = bench.now
-    while bench.now < started + 100.0:
+    handovers = []
+    for elapsed_s in range(0, 36, 3):
         bench.reported(FORMER)
-        bench.run_until(bench.now + 0.5)
-    assert bench.count_leaves() <= RECLAIMS_BURST + 100.0 * RECLAIMS_PER_S
+        handovers += [elapsed_s for _, text in bench.timeline(3.0) if text == "left"]
+    assert handovers[:5] == [0, 3, 6, 12, 21] and len(handovers) == 6  # Three at once, and then one in ten seconds.
 
 
 def test_only_the_last_addresses_are_remembered(bench: MovedNode) -> None:
@@ -235,7 +233,8 @@ def test_an_old_name_leaves_unless_another_machine_has_it_now(host, leaving):
     old.move(bytes([127, 0, 47, host]), 7946)
     bench.member_joins("a")
     bench.run_until(bench.now + RENAMED_PAUSE_S)
-    assert [one.node for one in map(decode, bench.drain_broadcasts()) if isinstance(one, LeaveIntent)] == leaving
+    intents = [one for one in map(decode, bench.drain_broadcasts()) if isinstance(one, LeaveIntent)]
+    assert intents == [LeaveIntent(1, name) for name in leaving]
 
 
 @pytest.mark.parametrize("is_leaving", [False, True])
@@ -266,3 +265,41 @@ def test_the_search_for_old_records_ends_after_a_few_rounds(bench: MovedNode) ->
     peer = bench.member_joins("peer")
     bench.run_until(bench.now + 100.0)
     assert [addresses for addresses, _ in bench.memberlist.joins] == [[peer.address]] * SYNC_ROUNDS
+
+
+@pytest.mark.parametrize("acks", [(False, False, False), (True, False, False), (False, False, True)], ids=str)
+def test_after_a_restart_an_old_record_counts_only_when_all_pings_have_gone_unanswered(monkeypatch, acks):
+    pings = []
+    monkeypatch.setattr(FakeMemberlist, "ping", lambda self, name, to, done, now, out: pings.append((name, to, done)))
+    bench = MovedNode()
+    assert bench.reported(FORMER)
+    for (name, to, done), acked in zip(pings, acks, strict=True):
+        assert (name, to, bench.memberlist.own) == ("me", (FORMER, 7946), [])
+        done(acked, bench.now, bench.out)
+    assert bench.timeline(2.0) == ([] if any(acks) else handover(FORMER, OURS))
+
+
+@pytest.mark.parametrize(("after_s", "leaves"), [(4.9, 1), (5.0, 0)])
+def test_an_address_that_it_has_just_given_up_among_members_needs_no_ping(after_s: float, leaves: int) -> None:
+    bench = MovedNode()  # Every ping is acknowledged.
+    bench.member_joins("peer")
+    bench.serf.move_to(pack_ip(OURS), 7000, bench.now, bench.out)
+    assert bench.memberlist.own == [Alive(0, "me", pack_ip(OURS), 7946, bench.serf.node_meta(), VERSIONS)]
+    bench.timeline(after_s)
+    bench.reported(OURS)
+    assert (bench.memberlist.local.address, bench.count_leaves()) == ((OURS, 7000), leaves)
+
+
+def test_an_address_that_it_has_had_twice_is_remembered_from_the_second_time(bench: MovedNode) -> None:
+    for number in (0, 1, 0, *range(2, 18)):
+        bench.serf.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
+    is_own = bench.serf.address_change.is_own_address
+    assert [number for number in range(18) if not is_own((f"10.0.1.{number}", 7946))] == [1]
+
+
+def test_a_round_of_the_search_for_old_records_asks_sixteen_live_members(bench: MovedNode) -> None:
+    suspect, *others = (bench.member_joins(f"n{number}") for number in range(18))
+    suspect.set_state(SUSPECT, bench.now, "")
+    bench.run_until(bench.now + 20.0)
+    asked = [set(addresses) for addresses, _ in bench.memberlist.joins]
+    assert list(map(len, asked)) == [16, 16, 16] and set.union(*asked) <= {member.address for member in others}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import pytest
 
 from gossipd.core.commands import Leave
-from gossipd.core.effects import ERROR, WARNING, NameLost, Notice
+from gossipd.core.effects import ERROR, INFO, WARNING, NameLost, Notice
 from gossipd.core.serf.members.name_conflict import (
     CHALLENGE_COPIES,
     CHALLENGES_BURST,
@@ -104,10 +106,12 @@ def test_a_loser_that_stays_has_its_name_again_when_the_conflicting_node_is_gone
     bench = SerfBench()
     claim_name(bench)
     votes(bench, HIGHER)
-    bench.run_until(bench.now + 121.0)
-    assert (
-        bench.serf.name_conflict.lost_reason == "" and "the other node is gone" in bench.take_effects(Notice)[-1].text
-    )
+    bench.run_until(bench.now + 119.0)
+    assert bench.serf.name_conflict.lost_reason != ""
+    bench.out.clear()
+    bench.run_until(bench.now + 1.0)
+    assert bench.serf.name_conflict.lost_reason == ""
+    assert bench.out == [Notice(INFO, "name conflict resolved: the other node is gone")]
 
 
 def test_unreadable_responses_are_no_votes():
@@ -339,3 +343,50 @@ def test_a_vote_for_another_port_on_the_same_host_counts_against_this_node():
     claim_name(bench, OURS)
     votes(bench, OURS)
     assert len(bench.take_effects(NameLost)) == 1
+
+
+@pytest.mark.parametrize("name", ["me", "a"])
+def test_a_claim_with_an_unusable_address_starts_no_vote_and_names_no_host(name):
+    bench = SerfBench()
+    bench.member_joins("a")
+    claim_name(bench, b"abc", name)
+    assert bench.drain_broadcasts() == [] and bench.serf.name_conflict.conflicting_hosts(bench.now) == {}
+    logged = Notice(INFO, "name conflict name='a' known=127.0.47.2:7946 other=an unusable address")
+    assert bench.take_effects(Notice) == ([logged] if name == "a" else [])
+
+
+def test_the_contender_is_pinged_under_the_disputed_name_and_two_acks_start_one_vote():
+    bench, pings = SerfBench(), []
+    bench.memberlist.ping = lambda name, to, done, now, out: pings.append((name, to, done))
+    for _ in range(5):
+        claim_name(bench)
+        bench.run_until(bench.now + 0.5)
+    assert [ping[:2] for ping in pings] == [("me", ("127.0.48.1", 7946))] * 2
+    for _, _, done in pings:
+        done(True, bench.now, bench.out)
+    bench.run_until(bench.now + 2.5)
+    claim_name(bench)
+    assert len(bench.drain_broadcasts()) == 1 and len(pings) == 2
+    assert bench.serf.name_conflict.conflicting_hosts(bench.now) == {"127.0.48.1": ("me", 100.0)}
+
+
+def test_a_winner_logs_the_tally_and_spaces_the_copies_of_its_challenge():
+    bench, sent_at = SerfBench(), []
+    bench.memberlist.send_own_alive = lambda to, out: sent_at.append(bench.now)
+    claim_name(bench)
+    votes(bench, OURS, OURS, HIGHER)
+    bench.run_until(bench.now + 600.0)
+    assert bench.take_effects(Notice)[1:] == [Notice(INFO, "name conflict won: 2 of 3 votes")]
+    assert sent_at == pytest.approx([103.2 + 2.5 * copy for copy in range(8)]) and bench.serf.next_deadline() == inf
+
+
+def test_after_an_empty_vote_the_other_node_gets_time_to_stop_before_the_next_one():
+    bench = SerfBench()
+    claim_name(bench, LOWER)
+    votes(bench)
+    started = []
+    for _ in range(3):
+        claim_name(bench, LOWER)
+        started.append(len(bench.drain_broadcasts()))
+        bench.run_until(bench.now + 1.0)
+    assert started == [0, 0, 1]

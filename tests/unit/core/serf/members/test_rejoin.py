@@ -457,3 +457,72 @@ def test_a_member_of_the_snapshot_that_is_reported_as_failed_has_not_been_met():
     bench = make_bench()
     bench.serf.missed_departures.report(bench.now, bench.out)
     assert bench.status("a") == "failed" and not bench.serf.rejoiner.has_met_member
+
+
+@pytest.mark.parametrize(("pause_max_s", "longest_s"), [(30.0, 30.0), (3600.0, 256.0)])
+def test_the_pause_doubles_ten_times_at_most_and_varies_by_a_fifth(pause_max_s, longest_s):
+    bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=pause_max_s)
+    bench.member_joins("a")
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    factors = []
+    for failures in range(1, 61):
+        fail_next_attempt(bench, seed)
+        factors.append((bench.serf.rejoiner.next_attempt_at(seed) - bench.now) / min(0.25 * 2**failures, longest_s))
+    assert 0.8 <= min(factors) < 0.85 and 1.15 < max(factors) <= 1.2
+
+
+def test_the_pings_are_a_second_apart_give_or_take_a_fifth_and_end_with_a_leave():
+    bench, pinged_at = make_bench(), []
+    bench.memberlist.ping_and_join = lambda addresses, done, now, out: pinged_at.append(now)
+    bench.run_until(bench.now + 60.0)
+    bench.run_command(Leave())
+    bench.run_until(bench.now + 5.0)
+    pauses = [later - earlier for earlier, later in pairwise(pinged_at)]
+    assert 0.8 <= min(pauses) < 0.85 and 1.15 < max(pauses) <= 1.2 and pinged_at[-1] <= 160.0
+
+
+@pytest.mark.parametrize(("leaves", "pings"), [(False, 1), (True, 0)])
+def test_the_first_ping_follows_the_failure_of_the_last_peer_after_a_short_pause(leaves, pings):
+    bench = SerfBench()
+    bench.member_joins("a")
+    if leaves:
+        bench.receive_message(encode_leave(LeaveIntent(3, "a")))
+    bench.member_goes_down("a")
+    bench.run_until(bench.now + 1.24)
+    assert bench.memberlist.pinged == []
+    bench.run_until(bench.now + 0.02)
+    assert len(bench.memberlist.pinged) == pings
+
+
+def test_a_member_that_leaves_makes_a_translated_address_vacant_too():
+    bench, seed = SerfBench(), AddressSource("joined seed=x")
+    bench.member_joins("a")
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.run_until(bench.now)
+    finish_join(bench, 1)
+    bench.receive_message(encode_leave(LeaveIntent(3, "a")))
+    assert bench.serf.rejoiner.searched_addresses() == {}
+    bench.member_goes_down("a")
+    assert bench.serf.rejoiner.searched_addresses() == {B: None}
+
+
+def test_a_node_whose_peers_are_all_leaving_shares_the_search_with_none_of_them():
+    bench = make_bench(reconnect_interval_s=1.0)
+    bench.now += SHARED_AFTER_S
+    for number in range(30):
+        bench.member_joins(f"n{number}")
+        bench.receive_message(encode_leave(LeaveIntent(3, f"n{number}")))
+    assert len(attempts_within(bench, 10.0)) >= 9
+
+
+def test_the_attempts_that_a_node_leaves_to_others_lengthen_its_pauses_too():
+    bench = make_bench()
+    bench.now += SHARED_AFTER_S
+    for number in range(60):
+        bench.member_joins(f"n{number}")
+    finish_join(bench)
+    attempts_within(bench, 60.0)
+    started = bench.now
+    for _ in range(4):
+        bench.run_until(bench.serf.next_deadline())
+    assert bench.now - started > 15.0

@@ -319,7 +319,7 @@ def test_a_member_that_left_is_not_tried_again():
 
 def test_coming_back_soon_after_a_failure_counts_as_a_flap():
     bench = SerfBench()
-    for pause in (59.0, 61.0):
+    for pause in (59.0, 60.0):
         bench.member_joins("a")
         bench.member_goes_down("a")
         bench.now += pause
@@ -701,3 +701,87 @@ def test_times_that_are_not_broadcast_cannot_move_a_clock_ahead_step_by_step():
     assert not clock.accepts_direct(2 + LEAD_MAX)
     clock.note_broadcast(2)
     assert clock.accepts_direct(2 + LEAD_MAX)
+
+
+def test_a_leave_message_without_an_intent_does_not_change_a_member_that_has_failed():
+    bench = SerfBench()
+    record = bench.member_joins("a")
+    bench.member_goes_down("a")
+    version = bench.serf.roster.version
+    record.set_state(MemberState.LEFT, bench.now, "left")
+    bench.serf.on_leave(record, bench.now, bench.out)
+    assert (bench.status("a"), bench.serf.roster.version) == ("failed", version)
+
+
+@pytest.mark.parametrize("stays", [False, True])
+def test_a_member_that_is_no_longer_leaving_is_not_reviewed(stays):
+    bench = SerfBench(reap_interval_s=3600.0)
+    bench.member_joins("a")
+    bench.receive_message(leave(3, "a"))
+    if stays:
+        bench.receive_message(join(4, "a"))
+    else:
+        bench.member_goes_down("a")
+    bench.drain_broadcasts()
+    version = bench.serf.roster.version
+    bench.run_until(bench.now + 100.0)
+    assert (bench.serf.roster.version, bench.serf.next_deadline()) == (version, inf if stays else 3700.0)
+
+
+def test_users_who_saw_a_member_fail_see_it_reaped_even_if_a_new_record_came_and_went_in_between():
+    bench = SerfBench(member_period_s=3.0)
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.run_until(bench.now + 31.0)
+    bench.memberlist.members.prune(bench.now, 30.0)
+    bench.member_joins("starts a burst")
+    bench.take_summaries()
+    bench.member_joins("a")
+    bench.member_goes_down("a")
+    bench.receive_message(leave(5, "a", prune=True))
+    bench.run_until(bench.now + 1.0)
+    assert bench.take_summaries() == ["member-reap:a/left"]
+
+
+@pytest.mark.parametrize(("ltime", "refutations"), [(5, []), (6, [join(7, "me")]), (8, [join(9, "me")])])
+def test_a_leave_intent_about_this_node_is_refuted_unless_it_is_older_than_the_last_refutation(ltime, refutations):
+    bench = SerfBench()
+    bench.receive_message(leave(5, "me"))
+    assert bench.drain_broadcasts() == [join(6, "me")]
+    assert not bench.receive_message(leave(ltime, "me"))
+    assert (bench.drain_broadcasts(), bench.status("me")) == (refutations, "alive")
+
+
+def test_a_promise_to_return_outlasts_a_later_intent_without_it():
+    bench = SerfBench()
+    for name in "ab":
+        bench.member_joins(name)
+    for intent in (encode_leave(LeaveIntent(5, "a", returns=True)), leave(6, "a"), leave(7, "b")):
+        bench.receive_message(intent)
+    assert bench.serf.roster.returning == {"a"}
+
+
+def test_only_alive_members_stay_when_the_departed_are_removed():
+    bench = SerfBench()
+    for name in ("alive", "leaving", "left", "failed"):
+        bench.member_joins(name)
+    for name in ("leaving", "left"):
+        bench.receive_message(leave(3, name))
+    for name in ("left", "failed"):
+        bench.member_goes_down(name)
+    roster = bench.serf.roster
+    assert list(filter(roster.is_active, [*roster.table, "unknown"])) == ["me", "alive", "leaving"]
+    roster.remove_departed(bench.now, bench.out)
+    assert list(roster.table) == ["me", "alive"]
+
+
+def test_members_that_saw_the_same_failure_start_to_reconnect_at_different_times():
+    deadlines = set()
+    for seed in range(1, 4):
+        bench = SerfBench(seed, reap_interval_s=3600.0)
+        for name in "ab":
+            bench.member_joins(name)
+        bench.member_goes_down("a")
+        bench.serf.advance(bench.now + 0.25, bench.out)  # The rejoiner finds nothing to search for.
+        deadlines.add(bench.serf.next_deadline())
+    assert len(deadlines) == 3 and max(deadlines) < bench.now + bench.config.reconnect_interval_s
