@@ -550,3 +550,29 @@ def test_the_check_of_a_far_incarnation_has_a_random_delay_that_repeated_claims_
     bench.states.members.prune(10.0, 0.0)
     bench.run(11.0)
     assert bench.out == [], "a member that has been forgotten is not asked"
+
+
+def test_a_leave_message_is_sent_to_the_member_twice_and_counts_after_half_a_probe_timeout() -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "bea"))
+    progress = []
+    for now in (10.124, 10.125, 10.249, 10.25):
+        bench.run(now)
+        progress.append((len(bench.sent(Dead, bench.bea.address)), bench.bea.state))
+    assert progress == [(1, ALIVE), (2, ALIVE), (2, ALIVE), (2, LEFT)]
+
+
+def test_only_the_latest_silent_new_members_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossipd.core.swim.claim_verification.UNANSWERED_MAX", 2)
+    bench = quiet_bench()
+    for number, name in enumerate(("bea", "cal", "bea", "dan")):
+        receive_alive(bench, alive(name), 10.0 * number)
+        bench.run(10.0 * number + 5.0)
+    assert list(bench.memberlist.claim_verifier.unanswered) == ["bea", "dan"]
+
+
+def test_a_far_incarnation_starts_no_probe_of_a_member_that_is_suspect_already() -> None:
+    bench = ClaimBench()
+    bench.bea.set_state(SUSPECT, 5.0, "")
+    bench.receive(Dead(5000, "bea", "cal"))
+    assert (bench.bea.state, bench.packets()) == (SUSPECT, [])

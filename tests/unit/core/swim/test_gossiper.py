@@ -604,3 +604,37 @@ def test_the_next_push_pull_follows_the_end_of_this_one_or_its_timeout_and_a_fai
     bench.memberlist.exchanges.on_finished(bench.out.pop().id, *result, 61.0, bench.out)
     assert bench.gossiper.next_deadline() == 91.0
     assert bench.out == ([Notice(INFO, "push/pull failed with='bea' why='refused'")] if failed else [])
+
+
+@pytest.mark.parametrize(("others", "skipped"), [(8, 0), (9, 4), (10, 5), (14, 6)])
+def test_the_latest_peers_are_skipped_unless_the_cluster_is_small(others: int, skipped: int) -> None:
+    bench = gossip_only(eager=False, gossip_nodes=1)
+    bench.add(*MANY[:others])
+    for number in range(80):
+        bench.memberlist.queue_user(bench.users, b"%d" % number, 10.0 + number)
+        bench.gossiper.advance(10.5 + number, bench.out)
+    peers = [effect.to for effect in bench.out if isinstance(effect, SendDatagram)]
+    gaps = [peers[at + 1 :].index(peer) for at, peer in enumerate(peers) if peer in peers[at + 1 :]]
+    assert (len(peers), min(gaps)) == (80, skipped)
+
+
+def test_rounds_are_an_interval_apart_and_a_burst_keeps_its_distance_from_one() -> None:
+    bench = gossip_only()
+    bench.add(*MANY)
+    bench.users.add(b"\x08slow", 10.0, eager=False)
+    first_round = bench.gossiper.next_deadline()
+    bench.gossiper.advance(first_round, bench.out)
+    assert len(bench.packets()) == 3 and bench.gossiper.next_deadline() == pytest.approx(first_round + 0.2)
+    bench.memberlist.queue_user(bench.users, b"eager", first_round)
+    bench.gossiper.advance(first_round, bench.out)
+    assert len(bench.packets()) == 3 and bench.gossiper.next_deadline() == first_round + bench.config.eager_gather_s
+
+
+@pytest.mark.parametrize(("interval_s", "deadline"), [(5.0, 66.0), (600.0, 90.0), (0.0, float("inf"))])
+def test_a_new_push_pull_interval_only_brings_the_next_one_forward_or_cancels_it(interval_s, deadline) -> None:
+    bench = Bench(probe_interval_s=0, push_pull_interval_s=30.0)
+    bench.clear_broadcasts()
+    bench.gossiper.advance(60.0, bench.out)
+    bench.config.push_pull_interval_s = interval_s
+    bench.gossiper.reschedule(61.0)
+    assert bench.gossiper.next_deadline() == deadline

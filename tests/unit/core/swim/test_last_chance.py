@@ -116,3 +116,29 @@ def test_an_unhealthy_node_does_not_act_on_a_suspicion_that_no_other_confirms(ac
     bench.states.health = 0
     bench.run(MAX_S + 1.0 + MIN_S)
     assert bea.state == DEAD
+
+
+@pytest.mark.parametrize(("probe_timeout_s", "pings"), [(0.5, 4), (2.0, 2)])
+def test_each_ping_of_a_last_chance_carries_the_suspicion_and_gets_an_interval_or_a_timeout(probe_timeout_s, pings):
+    bench, bea = suspected_by("cal", "dan", "eve")
+    bench.config.probe_timeout_s = probe_timeout_s
+    bench.clear_broadcasts()
+    bench.run(2 * MIN_S)
+    assert bench.sent(Suspect, bea.address) == [Suspect(1, "bea", "me")] * pings
+
+
+def test_the_pings_of_a_last_chance_end_with_it_although_the_member_has_time_to_restart():
+    bench, bea = suspected_by("cal", "dan", "eve")
+    bench.run(MIN_S + 0.5)
+    bea.back_by = 60.0
+    bench.states.on_suspect(Suspect(1, "bea", "cal", ("cal", "dan", "eve", "me")), NON_MEMBER, MIN_S + 0.5, bench.out)
+    bench.run(20.0)
+    assert bea.state == SUSPECT and len(bench.sent(Ping, bea.address)) == 4
+
+
+def test_a_ping_of_a_last_chance_that_a_flood_displaces_is_not_repeated(monkeypatch):
+    monkeypatch.setattr("gossipd.core.swim.pings.PINGS_MAX", 1)
+    bench, bea = suspected_by("cal", "dan", "eve")
+    bench.run(MIN_S + 0.5)
+    bench.memberlist.ping("x", NON_MEMBER, lambda acked, now, out: None, MIN_S + 0.5, bench.out)
+    assert len(bench.sent(Ping, bea.address)) == 1

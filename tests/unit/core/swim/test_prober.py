@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from gossipd.core.addresses import Address
@@ -644,15 +646,20 @@ def test_gossip_that_cannot_leave_to_a_helper_does_not_miscount_replies(replied_
 # verifying
 
 
-def test_all_nodes_agree_on_the_two_that_verify_a_suspicion() -> None:
-    everybody = [f"n{i}" for i in range(12)]
-    verifiers = []
-    for name in everybody[1:]:
-        bench = Bench(name=name, addr=bytes([10, 1, 1, 1]))
-        bench.add(*[n for n in everybody if n != name])
-        bench.states.on_suspect(Suspect(1, "n0", "n5"), NON_MEMBER, 0.0, bench.out)
-        verifiers += [name for _ in bench.sent(Ping)]
-    assert len(verifiers) == len(set(verifiers)) == 2
+@pytest.mark.parametrize(
+    ("suspect", "incarnation", "suspicion_mult", "expected"),
+    [("a", 1, 4, "de"), ("a", 3, 4, "bf"), ("b", 1, 4, "ae"), ("a", 1, 2, "e"), ("a", 1, 6, "bdef")],
+)
+def test_all_nodes_agree_on_the_few_that_verify_a_suspicion(suspect, incarnation, suspicion_mult, expected) -> None:
+    """The choice must stay the same across versions, because the nodes of a cluster make it independently."""
+    everybody = "abcdefgh"
+    verifiers = ""
+    for name in everybody.replace(suspect, ""):
+        bench = Bench(name=name, addr=bytes([10, 1, 1, 1]), suspicion_mult=suspicion_mult)
+        bench.add(*everybody.replace(name, ""))
+        bench.states.on_suspect(Suspect(incarnation, suspect, "h"), NON_MEMBER, 0.0, bench.out)
+        verifiers += name * len(bench.sent(Ping))
+    assert verifiers == expected
 
 
 def test_neither_the_accuser_nor_a_suspect_takes_the_place_of_a_verifier() -> None:
@@ -676,9 +683,9 @@ def test_a_nack_that_the_network_doubles_counts_once() -> None:
 
 
 def test_probes_outside_the_schedule_are_limited_and_never_doubled() -> None:
-    bench = Bench()
+    bench, bea, _, _ = probing()  # The scheduled probe does not count towards the limit.
     members = bench.add(*[f"n{number}" for number in range(VERIFICATIONS_MAX + 1)])
-    for member in (members[0], *members):
+    for member in (bea, members[0], *members):
         bench.prober.verify(member, 0.0, bench.out)
     assert [ping.node for ping in bench.sent(Ping)] == [member.name for member in members[:VERIFICATIONS_MAX]]
 
@@ -761,3 +768,41 @@ def test_only_a_permission_error_blames_the_local_firewall(error: str, result: P
     bench.prober.on_send_failed(bea.address, error, sent, bench.out)
     advance_to(bench, sent + 1.0)
     assert results_of(bench, "bea") == [result]
+
+
+def test_a_relayed_ack_reports_no_round_trip_even_within_the_probe_timeout() -> None:
+    bench, bea, ping, sent = probing("cal")
+    bench.delegate.pings.clear()
+    bench.prober.on_send_failed(bea.address, "EPERM", sent, bench.out)
+    bench.prober.on_ack(Ack(ping.seq), bench.member("cal").address, sent + 0.01, bench.out)
+    assert results_of(bench, "bea") == [ProbeResult.RELAYED] and bench.delegate.pings == []
+
+
+def test_a_sequence_number_that_is_in_use_is_not_drawn_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = Bench()
+    bea, cal = bench.add("bea", "cal")
+    draws = iter([7, 7, 8, 8, 7, 9])
+    monkeypatch.setattr(Random, "getrandbits", lambda self, bits: next(draws) << bits - 4)
+    bench.prober.verify(bea, 0.0, bench.out)
+    indirect(bench, bea)
+    bench.prober.verify(cal, 1.0, bench.out)
+    assert [ping.seq for ping in bench.sent(Ping)] == [0x70000000, 0x80000000, 0x90000000]
+
+
+def test_a_helper_sends_its_nack_after_four_fifths_of_the_timeout_to_the_port_that_the_request_names() -> None:
+    bench = Bench(probe_interval_s=0)
+    (bea,) = bench.add("bea")
+    request = IndirectPing(9, bea.addr, bea.port, "bea", True, bytes(15) + b"\x01", 7000, "cal")
+    bench.prober.on_indirect_ping(request, ("::1", 40000), 1.0, bench.out)
+    assert bench.prober.next_deadline() == 1.4
+    advance_to(bench, 1.4)
+    assert bench.packets()[1:] == [(("::1", 7000), Nack(9))]
+
+
+@pytest.mark.parametrize(("interval_s", "next_tick"), [(0.25, 10.25), (5.0, 11.0)])
+def test_a_new_probe_interval_only_brings_the_next_probe_forward(interval_s: float, next_tick: float) -> None:
+    bench = Bench()
+    bench.prober.advance(10.0, bench.out)
+    bench.config.probe_interval_s = interval_s
+    bench.prober.reschedule(10.0)
+    assert bench.prober.next_deadline() == next_tick
