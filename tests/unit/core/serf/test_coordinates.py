@@ -209,3 +209,16 @@ def test_any_payload_is_a_believable_coordinate_or_a_wire_error(payload):
         assert decode_coordinate(b"\x01" + payload).is_finite()
     except WireError:
         pass
+
+
+def test_the_round_trip_is_the_median_of_the_last_three_also_at_the_limits():
+    own, medians = Coordinates("me", Random(1)), []
+    for rtt_s in (0.0, 10.0, 0.5, 0.25, 0.125):
+        own.on_ack("a", encode_coordinate(ORIGIN), rtt_s)
+        medians.append(own.rtt_s("a"))
+    assert medians == [0.0, 10.0, 0.5, 0.5, 0.25]
+
+
+@pytest.mark.parametrize("height", [1e10, float("inf"), float("nan")])
+def test_a_distance_beyond_the_longest_duration_of_go_is_that_duration(height):
+    assert distance_ns(ORIGIN, Coordinate(height=height)) == (1 << 63) - 1

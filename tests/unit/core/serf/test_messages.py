@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from gossipd.core.commands import ScriptResult
 from gossipd.core.serf import messages as m
+from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.swim.table import Status
 from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE, GARBAGE, TOO_LARGE
 from gossipd.errors import WireError
@@ -225,6 +226,11 @@ INVALID = {
     "fractional timeout": (m.decode, build(m.QUERY, Timeout=1.5), BAD_FIELD),
     "filters in a map": (m.decode, build(m.QUERY, Filters={"a": "b"}), BAD_FIELD),
     "a number as filter": (m.decode, build(m.QUERY, Filters=[1]), BAD_FIELD),
+    "port of 2**16": (m.decode, build(m.QUERY, Port=1 << 16), BAD_FIELD),
+    "relay factor of 256": (m.decode, build(m.QUERY, RelayFactor=256), BAD_FIELD),
+    "body without results": (m.decode, build(m.QUERY, Body=reference_to(b"body")), BAD_FIELD),
+    "relay to port 2**16": (m.decode, build(m.RELAY, DestAddr={"Port": 1 << 16}), BAD_FIELD),
+    "vote for port 2**16": (m.decode_conflict_response, build(m.CONFLICT_RESPONSE, Port=1 << 16), BAD_FIELD),
     "state of another type": (m.decode_push_pull, build(m.JOIN), BAD_TYPE),
     "negative status time": (m.decode_push_pull, build(m.PUSH_PULL, StatusLTimes={"a": -1}), BAD_FIELD),
     "fractional status time": (m.decode_push_pull, build(m.PUSH_PULL, StatusLTimes={"a": 1.5}), BAD_FIELD),
@@ -247,6 +253,10 @@ def test_messages_at_the_limits_are_accepted():
     for timeout_ns in (-(1 << 63), (1 << 63) - 1):
         query = m.decode(build(m.QUERY, Timeout=timeout_ns, Filters=[None]))
         assert (query.timeout_ns, query.filters) == (timeout_ns, [b""])
+    query = m.decode(build(m.QUERY, Port=65535, Filters=["f"] * 256))
+    assert (query.port, query.timeout_ns, query.filters) == (65535, 0, [b"f"] * 256)
+    with pytest.raises(WireError):
+        m.decode(build(m.QUERY, Filters=["f"] * 257))
 
 
 @pytest.mark.parametrize(("sent_s", "read_s"), [(2.5, 2.5), (-1.0, 0.0), (1e9, 0.0), (float("nan"), 0.0)])
@@ -302,3 +312,44 @@ _KEY = st.sampled_from(
 @given(st.integers(0, 10), st.dictionaries(_KEY, _VALUE))
 def test_any_values_in_known_fields_give_a_message_or_a_wire_error(kind, fields):
     test_any_bytes_give_a_message_or_a_wire_error.hypothesis.inner_test(msgpack.packb(fields, use_bin_type=False))
+
+
+def test_gossipds_extensions_have_the_keys_that_other_versions_read():
+    reference = reference_to(b"body")
+    query = m.QueryMessage(1, 2, b"addr", 3, "a", "exec", None, 4, None, 5, 6, True, reference, 7, 8, "roll", b"names")
+    response = m.QueryResponse(1, 2, "a", 0, None, True, True, ScriptResult(3, 0.5, True, 1 << 40, reference))
+    leave = m.LeaveIntent(1, "a", returns=True)
+    query_fields = {"LTime": 1, "ID": 2, "Addr": b"addr", "Port": 3, "SourceNode": "a", "Timeout": 4, "Flags": 5}
+    query_fields |= {"RelayFactor": 6, "Results": True, "Body": reference, "BodyName": "exec", "BodySpread": 7}
+    result_fields = {"ScriptStatus": 3, "ScriptS": 0.5, "ScriptTimedOut": True, "ScriptLeftOut": 1 << 40}
+    written = [
+        build(m.QUERY, **query_fields, AgeMs=8, Rolling="roll", Forget=b"names"),
+        build(
+            m.QUERY_RESPONSE,
+            LTime=1,
+            ID=2,
+            From="a",
+            NoAnswer=True,
+            Running=True,
+            ScriptOutput=reference,
+            **result_fields,
+        ),
+        build(m.LEAVE, LTime=1, Node="a", Returns=True),
+    ]
+    ours = [m.encode_query(query), m.encode_response(response), m.encode_leave(leave)]
+    assert list(map(m.decode, written)) == list(map(m.decode, ours)) == [query, response, leave]
+    assert m.decode_body(msgpack.packb({"Payload": b"p", "Signature": b"s"})) == (b"p", b"s")
+
+
+def test_times_take_63_bits_wherever_they_appear():
+    last = (1 << 63) - 1
+    state = m.PushPullState(last, {"a": last, "b": 0}, [], last, last, [m.EventSlot(last, [("deploy", b"")])])
+    assert m.decode_push_pull(m.encode_push_pull(state)) == state
+    assert m.decode(m.encode_join(m.JoinIntent(last, "a"))).ltime == last
+
+
+def test_a_vote_with_many_tags_and_a_listing_with_many_keys_are_read():
+    member = build_member("a", bytes(4), {f"{number:02}": "" for number in range(100)}, port=65535)
+    assert m.decode_conflict_response(m.encode_conflict_response(member)) == (bytes(4), 65535)
+    listing = m.KeyResponse(True, keys=["k"] * 1024)
+    assert m.decode_key_response(m.encode_key_response(listing)) == listing

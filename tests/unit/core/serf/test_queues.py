@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.commands import SendEvent
-from gossipd.core.effects import Notice
+from gossipd.core.commands import SendEvent, StartQuery
+from gossipd.core.effects import WARNING, Notice
 from gossipd.core.serf.lamport import LEAD_MAX
 from gossipd.core.serf.messages import (
     JoinIntent,
@@ -107,9 +107,23 @@ def test_the_sender_of_a_duplicate_is_noted_as_needing_no_copy(message):
 def test_with_a_least_depth_the_limit_follows_the_size_of_the_cluster():
     config = SerfBench(queue_depth_min=4).config
     assert (config.queue_depth_limit(1), config.queue_depth_limit(100)) == (4, 200)
+    assert [SerfBench(queue_depth_min=least).config.queue_depth_limit(100) for least in (0, 1)] == [4096, 200]
 
 
 def test_an_idle_node_never_wakes():
     bench = SerfBench()
     bench.member_joins("a")
     assert bench.serf.next_deadline() == float("inf")
+
+
+def test_the_statistics_and_the_warnings_name_each_queue():
+    bench = SerfBench(queue_depth_warning=2)
+    bench.receive_message(encode_join(JoinIntent(1, "a")))
+    for command in 2 * [SendEvent("deploy")] + 3 * [StartQuery("load")]:
+        bench.run_command(command)
+    assert [bench.serf.stats()[f"{kind}_queue"] for kind in ("intent", "event", "query")] == ["1", "2", "3"]
+    bench.run_until(bench.now + 30.0)
+    assert bench.take_effects(Notice) == [
+        Notice(WARNING, "Event queue depth: 2"),
+        Notice(WARNING, "Query queue depth: 3"),
+    ]

@@ -250,3 +250,25 @@ def test_the_observer_learns_of_peers_lists_and_of_suspicions_except_about_ignor
         bench.serf.on_unrefuted(member, 42.0)
     bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, {"x": 1}, [], 1, 1)), False, bench.now, bench.out)
     assert (observer.since, observer.peer_list) == ({"a": 42.0}, ["x"])
+
+
+@pytest.mark.parametrize("setting", ["reap_interval_s", "reconnect_interval_s", "queue_check_interval_s"])
+def test_a_shorter_interval_brings_its_running_timer_forward_and_a_longer_one_does_not_put_it_off(setting):
+    bench = SerfBench(reap_interval_s=1e6, reconnect_interval_s=1e6, queue_check_interval_s=1e6, queue_depth_warning=1)
+    for name in "ab":
+        bench.member_joins(name)
+    bench.member_goes_down("a")
+    bench.receive_message(encode_join(JoinIntent(5, "b")))
+    bench.run_until(bench.now + 1.0)
+    for interval_s in (7.0, 9.0):
+        setattr(bench.config, setting, interval_s)
+        bench.serf.reschedule(bench.now)
+        assert bench.serf.next_deadline() == bench.now + 7.0
+
+
+def test_a_flush_delivers_the_held_user_events_too():
+    bench = SerfBench(user_period_s=3.0, user_first_at_once=False)
+    bench.receive_message(encode_user_event(UserEventMessage(1, "deploy", None, True)))
+    assert bench.events() == []
+    bench.serf.flush(bench.out)
+    assert bench.take_summaries() == ["user:deploy:@1 cc=true"]

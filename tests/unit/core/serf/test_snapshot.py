@@ -165,8 +165,12 @@ def test_a_cleared_state_keeps_only_the_names_of_the_node_and_the_cluster():
         (RestoredState(), False),
         (RestoredState(node="old"), False),
         (RestoredState(failed={"a": "10.0.0.1:7946"}, node="old"), True),
+        (RestoredState({"a": "10.0.0.1:7946"}, node="me"), False),
+        (RestoredState({"me": "10.0.0.1:7946"}, node=""), True),
+        (RestoredState({"me": "10.0.0.1:7946"}), False),
+        (RestoredState({"a": "10.0.0.1:7946"}, {"me": "10.0.0.2:7946"}), True),
     ],
-    ids=["empty", "no members", "failed members"],
+    ids=["empty", "no members", "failed members", "own", "unknown owner", "Serf's own", "Serf's foreign"],
 )
 def test_only_a_snapshot_with_members_can_be_the_history_of_another_node(restored, is_foreign):
     assert restored.is_from_other_node("me") is is_foreign
@@ -375,3 +379,35 @@ def test_a_node_that_moves_to_another_cluster_does_not_join_the_members_of_the_o
     assert [effect.to for effect in out if isinstance(effect, OpenExchange)] == ([("10.0.0.1", 7946)] if joins else [])
     assert (int(node.stats()["event_time"]) == 9) is joins
     assert any("shop" in effect.text for effect in out if isinstance(effect, Notice)) is not joins
+
+
+def test_gossipds_own_lines_are_written_as_they_are_read_also_for_names_with_spaces():
+    text = (
+        b"# node: my node\n# cluster: my shop\n# invited\nalive: a b [2001:db8::1]:1\n# failed: c d 10.0.0.1:2\n"
+        b"# tags: a b ff\n# stopped: c d 80\nevent-clock: 2\nquery-clock: 3\nclock: 18446744073709551615\n"
+    )
+    restored = replay(text)
+    assert (restored.node, restored.tags, restored.stopped) == ("my node", {"a b": b"\xff"}, {"c d": b"\x80"})
+    assert restored.peers("me") == {"a b": ("2001:db8::1", 1), "c d": ("10.0.0.1", 2)}
+    assert (restored.address_of("a b"), restored.address_of("c d")) == (("2001:db8::1", 1), None)
+    assert Snapshot(restored, "my shop").serializer()() == text
+
+
+@pytest.mark.parametrize("line", [b"# tags: a xy", b"# tags: a f", b"# tags: a \xff\xff", b"# tags: later ff"])
+def test_metadata_that_is_invalid_or_precedes_its_member_is_skipped(line):
+    restored = replay(b"alive: a 10.0.0.1:1\n" + line + b"\nalive: later 10.0.0.2:1\n")
+    assert restored == RestoredState({"a": "10.0.0.1:1", "later": "10.0.0.2:1"})
+
+
+def test_only_clocks_that_no_cluster_can_have_reached_are_reset():
+    restored = RestoredState(clock=1 << 62, event_clock=(1 << 62) + 1, query_clock=5)
+    assert restored.with_plausible_clocks() == RestoredState(clock=1 << 62, query_clock=5)
+
+
+def test_a_pinned_member_that_is_back_is_written_with_its_new_address_and_tags_as_of_the_call():
+    snapshot = Snapshot(RestoredState())
+    snapshot.pin("a", ("10.0.0.9", 1), b"old")
+    snapshot.record_member(MEMBER_JOIN, "a", HERE, b"new")
+    serialize = snapshot.serializer()
+    snapshot.record_member(MEMBER_FAILED, "b", HERE)
+    assert replay(serialize()) == RestoredState({"a": "10.0.0.1:7946"}, tags={"a": b"new"})

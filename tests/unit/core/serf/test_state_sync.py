@@ -9,6 +9,7 @@ from gossipd.core.commands import Leave
 from gossipd.core.effects import INFO, Notice
 from gossipd.core.serf.lamport import LEAD_MAX
 from gossipd.core.serf.messages import PushPullState, encode_push_pull
+from gossipd.core.swim.table import SUSPECT
 from tests.support.serf import SerfBench
 
 FAR_AHEAD = PushPullState(1, {}, [], LEAD_MAX + 3, 1)
@@ -67,3 +68,20 @@ def test_the_status_time_of_a_member_that_a_peer_lists_as_left_is_no_join_intent
     bench.member_joins("a")
     merge(bench, PushPullState(1, {"a": 7}, ["a"], 1, 1))
     assert (bench.status("a"), bench.ltime("a")) == ("alive", 0)
+
+
+def test_among_members_on_one_host_the_sender_is_dialled_back_at_most_every_ten_seconds():
+    bench = SerfBench(now=0.0)
+    for port in range(7000, 7008):
+        bench.member_joins(f"n{port}").move(bytes([127, 0, 47, 2]), port)
+    bench.member("n7003").set_state(SUSPECT, 0.0, "")
+    for now, port in ((0.0, 7001), (9.9, 7002), (10.0, 7003)):
+        bench.run_until(now)
+        merge(bench, FAR_AHEAD, dialled_by=("127.0.47.2", port))
+    assert [addresses for addresses, _ in bench.memberlist.joins] == [[("127.0.47.2", 7001)], [("127.0.47.2", 7003)]]
+
+
+def test_each_clock_goes_out_in_its_own_field():
+    bench = SerfBench()
+    merge(bench, PushPullState(5, {}, [], 7, 9), dialled_by=("127.0.47.2", 50000))
+    assert bench.serf.local_state(False) == encode_push_pull(PushPullState(5, {"me": 0}, [], 7, 9))

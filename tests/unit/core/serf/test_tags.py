@@ -42,3 +42,12 @@ def test_names_and_values_that_are_no_utf_8_come_back_unchanged():
 
 def test_a_peers_map_with_keys_that_are_no_text_yields_the_rest():
     assert dict(decode_tags(b"\xff\x83\x01\xa1a\xa4role\xa3web\xc0\xa1b")) == {"role": "web"}
+
+
+def test_the_map_of_tags_replaces_the_bare_role_from_protocol_3_on():
+    assert [encode_tags({"dc": "x"}, protocol) for protocol in (2, 3)] == [b"", b"\xff\x81\xa2dc\xa1x"]
+
+
+@pytest.mark.parametrize("meta", [b"\xff", b"\xff\x81\xa1a", b"\xff\x81\xa1a\x01"])
+def test_an_invalid_map_gives_no_tags(meta):
+    assert decode_tags(meta) == {}

@@ -465,3 +465,18 @@ def test_nested_arrays_in_a_peers_history_are_refused_before_they_are_built():
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 6 * len(slots)
+
+
+def test_an_event_from_a_push_pull_is_never_coalesced_and_an_own_one_is_if_it_says_so():
+    bench = SerfBench(user_period_s=3.0)
+    assert merges(bench, 1, 2, 3) == [1, 2, 3]
+    bench.run_command(SendEvent("deploy", coalesce=True))
+    assert bench.drain_broadcasts() == [event(4, coalesce=True)] and held(bench) == ["deploy:@4 cc=true"]
+
+
+def test_a_join_with_a_peer_that_is_behind_does_not_make_old_events_new_again():
+    bench = SerfBench()
+    bench.run_command(Join([SOURCE]))
+    for state in (ANSWER, encode_push_pull(PushPullState(1, {}, [], 3, 1))):
+        bench.serf.merge_remote_state(state, True, bench.now, bench.out)
+    assert [bench.receive_message(event(ltime)) for ltime in (7, 8)] == [False, True]

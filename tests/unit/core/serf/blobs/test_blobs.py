@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
+
 import pytest
 
 from gossipd.core.effects import OpenExchange
@@ -9,6 +11,7 @@ from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.serf.blobs import blobs
 from gossipd.core.serf.blobs.blobs import GONE, FetchFailure, is_fetch, requested_bytes
 from gossipd.core.serf.blobs.references import reference_to
+from gossipd.core.swim.table import SUSPECT
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Err, User
 from gossipd.core.wire.stream import encode_user
@@ -114,3 +117,13 @@ def test_no_connection_is_made_to_this_node_or_a_member_that_is_not_alive_or_for
     keep(bench, b"blob")
     assert fetch(bench, "me") == fetch(bench, "bea") == fetch(bench, "cal") == [b"blob"]
     assert bench.fetches() == []
+
+
+def test_a_reference_is_the_size_in_four_big_endian_bytes_and_the_sha_256():
+    assert reference_to(bytes(258)) == b"\x00\x00\x01\x02" + sha256(bytes(258)).digest()
+
+
+def test_a_suspect_member_is_still_asked():
+    bench = FetchBench()
+    bench.member("bea").set_state(SUSPECT, bench.now, "")
+    assert fetch(bench, "bea") == [] and [exchange.to for exchange in bench.fetches()] == [BEA]

@@ -17,7 +17,7 @@ from gossipd.core.serf.messages import (
     encode_query,
 )
 from gossipd.core.serf.queries import answers, responder
-from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, SPREAD_MAX_S, spread_s
+from gossipd.core.serf.queries.answers import KEPT_MAX, KEPT_S, REPEATS_BURST, spread_s
 from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminder_for
 from gossipd.core.serf.queries.responder import SAMPLES_BURST
@@ -70,7 +70,7 @@ def delays(bench: SerfBench, count: int = 40, **fields: object) -> list[float]:
         (1000, {"flags": 0}, 0.09),
         (1000, {"name": "_serf_ping"}, 0.09),
         (1000, {"relay_factor": 2}, 0.59),
-        (10_000, {"relay_factor": 255}, SPREAD_MAX_S),
+        (10_000, {"relay_factor": 255}, 5.0),
     ],
 )
 def test_the_spread_follows_the_number_of_packets(recipients, fields, expected_s):
@@ -373,3 +373,20 @@ def test_a_result_that_was_reported_after_a_restart_is_repeated():
     after.run_command(Report(before.events()[0].token, RESULT.result, b"out"))
     receive(after, COPY)
     assert sent(after) == [RESULT, RESULT] and after.events() == []
+
+
+@pytest.mark.parametrize(("last_byte", "burst", "per_s"), [(0, 200, 200), (99, 49, 10)], ids=["member", "stranger"])
+def test_the_limits_on_repeats_recover_at_their_rates(last_byte, burst, per_s):
+    bench = crowd(1)
+    receive(bench, addr=bytes([127, 1, 0, last_byte]))
+    bench.out.clear()
+    for count in (burst, per_s // 2):
+        for _ in range(count + 2):
+            receive(bench, COPY)
+        assert len(bench.take_datagrams()) == count
+        bench.now += 0.5
+
+
+def test_a_token_has_neither_the_content_nor_the_filters_nor_the_age_of_its_query():
+    query = replace(QUERY, filters=encode_filters(["me"], {}), body=b"reference", age_ms=5)
+    assert responder.report_token(query) == encode_query(replace(QUERY, payload=None))

@@ -343,3 +343,18 @@ def test_a_key_of_invalid_size_is_sent_and_each_node_responds_with_serfs_error(a
     outcome = bench.replies()[0].result
     assert outcome.messages == ({"me": complaint} if complaint else {})
     assert keys(bench) == [ONE]
+
+
+def test_a_key_command_goes_out_with_its_relay_factor_and_counts_only_members_that_are_up():
+    bench = node(ONE)
+    bench.member_goes_down("bea")
+    bench.run_command(ChangeKeys("install", bytes(24), relay_factor=2), 5)
+    query = decode(bench.drain_broadcasts()[0])
+    assert (query.name, query.payload, query.relay_factor) == ("_serf_install-key", encode_key_request(bytes(24)), 2)
+    bench.run_until(bench.now)
+    assert bench.replies() == [Reply(5, KeyOutcome(1, 1, done=["me"]))]
+
+
+def test_two_keyrings_are_the_same_whichever_key_is_primary():
+    has_exactly = node(ONE, TWO).serf.keys.has_exactly
+    assert [has_exactly(ring) for ring in ([TWO, ONE], [ONE], [ONE, TWO, SHORT])] == [True, False, False]

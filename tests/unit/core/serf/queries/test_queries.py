@@ -476,6 +476,11 @@ def test_relaying_is_limited_in_rate():
         for _ in range(5000):
             bench.receive_message(relay)
     assert len(bench.out) == 2000
+    bench.now += 0.25
+    with pytest.raises(WireError, match="relay refused"):
+        for _ in range(5000):
+            bench.receive_message(relay)
+    assert len(bench.out) == 2125
 
 
 # asking
@@ -783,3 +788,10 @@ def test_a_body_cannot_carry_an_internal_query_past_serfs_agents():
     bench = with_peers("bea")
     bench.receive_message(query_of(bench, "bea", name="_serf_list-keys", flags=ACK_FLAG, results=True, body=BODY))
     assert bench.take_datagrams() == [] and bench.events() == []
+
+
+def test_a_member_that_is_leaving_is_not_asked_to_relay():
+    bench = with_peers("bea", "cal")
+    bench.receive_message(encode_leave(LeaveIntent(5, "cal")))
+    bench.receive_message(query_of(bench, "bea", relay_factor=2, flags=ACK_FLAG))
+    assert [to[0] for to, _ in bench.take_datagrams()] == ["127.0.47.2", "127.0.47.2"]

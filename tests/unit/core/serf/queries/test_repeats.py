@@ -12,13 +12,13 @@ from gossipd.core.effects import PartialResult, Reply
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
+    QueryMessage,
 )
 from gossipd.core.serf.queries import sender
 from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.core.serf.queries.repeats import (
     BATCH_PAUSE_S,
     BATCH_SIZE,
-    COPY_MAX_S,
     PATIENCE_MAX_S,
     QUICK_REQUESTS,
     QUIET_S,
@@ -191,7 +191,7 @@ def test_a_member_without_a_response_is_asked_rarely_while_the_script_of_another
     assert not asking.bench.replies() and 5 < asked < 30
 
 
-@pytest.mark.parametrize(("timeout_s", "copies_s"), [(2.0, 1.5), (600.0, COPY_MAX_S)])
+@pytest.mark.parametrize(("timeout_s", "copies_s"), [(2.0, 1.5), (600.0, 30.0)])
 def test_a_query_is_not_copied_late(timeout_s, copies_s):
     requests = Asking(timeout_s=timeout_s).requests(timeout_s)
     assert [request.name == "load" for _, _, request in requests] == [at <= copies_s for at, _, _ in requests]
@@ -278,3 +278,20 @@ def test_a_slice_of_tag_filters_ends_early_if_they_take_much_work(monkeypatch):
     assert len(running.unfiltered) == 20
     asking.requests(1.0)
     assert asking.bench.replies()[0].result.silent == ["n1"]
+
+
+def test_a_silent_member_gets_eight_quick_requests_and_then_ones_with_pauses_that_double_up_to_a_minute():
+    requests = Asking(timeout_s=600.0).requests(200.0)
+    pauses = [later - earlier for earlier, later in pairwise([0.0, *(at for at, _, _ in requests)])]
+    assert pauses == pytest.approx([0.6, *7 * [0.2], 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2, 60.0])
+
+
+def test_the_requests_of_a_short_query_begin_after_a_quarter_of_its_time_and_are_closer():
+    assert [at for at, _, _ in Asking(timeout_s=1.6).requests(0.55)] == pytest.approx([0.4, 0.5])
+
+
+def test_the_id_of_a_reminder_is_that_of_its_query_with_the_highest_bit_set():
+    query = replace(Asking().query, id=0x7FFFFFFE)
+    assert reminder_for(query) == QueryMessage(
+        1, 0xFFFFFFFE, query.addr, 7946, "me", "", None, 0, [b"\x00\x90"], NO_BROADCAST_FLAG
+    )

@@ -160,3 +160,14 @@ def test_a_split_query_runs_here_only_if_it_names_this_node_and_its_broadcast_ru
     assert asking.bench.take_summaries() == events and asking.bench.serf.clocks.query.time == 2
     other = crowd(1, name="n1")
     assert other.receive_message(encode_query(asking.query)) and other.out == []
+
+
+def test_a_resumed_query_waits_16_seconds_for_a_first_report():
+    asking = Asking(nodes=["n0"], early=True, results=True, resumes=(4, 7))
+    assert not has_ended_by(asking, 15.9) and has_ended_by(asking, 16.0)
+
+
+def test_a_query_that_is_not_early_lasts_until_its_deadline_although_all_have_responded():
+    asking = Asking(nodes=["n0"])
+    asking.answer(**RESPONSE)
+    assert not has_ended_by(asking, 9.9) and has_ended_by(asking, 10.0)
