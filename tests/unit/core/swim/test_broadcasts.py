@@ -123,3 +123,20 @@ def test_an_urgent_broadcast_overtakes_only_those_that_are_overdue() -> None:
     queue.add(b"delayed", 1.0, not_before=5.0, urgent=True)
     queue.add(b"own", 2.0, urgent=True)
     assert [[entry.message for entry in queue.take_eager(2.0, 1)] for _ in range(3)] == [[b"own"], [b"other"], []]
+
+
+def test_pruning_drops_waiting_broadcasts_first_and_then_the_eager_ones_that_are_due_first() -> None:
+    queue, dropped = BroadcastQueue(lambda: 4, DELAYS_S), []
+    for now, message in enumerate((b"sent once", b"eager 1", b"eager 2", b"old", b"new", b"longer")):
+        queue.add(message, now, eager=b"eager" in message, on_done=lambda _, message=message: dropped.append(message))
+        if not now:
+            queue.select(0, 100, now)
+    assert [queue.prune(keep, 9.0) for keep in (7, 1)] == [0, 5]
+    assert dropped == [b"sent once", b"old", b"new", b"longer", b"eager 1"]
+
+
+def test_the_overhead_of_each_broadcast_counts_towards_the_budget_of_a_burst() -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    for message in (b"aa", b"bb", b"cc"):
+        queue.add(message, 0.0)
+    assert [entry.message for entry in queue.take_eager(0.0, 11, overhead=2)] == [b"aa", b"bb"]

@@ -7,8 +7,8 @@ from math import inf
 import pytest
 
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
-from gossipd.core.swim.table import ALIVE, DEAD
-from gossipd.core.wire.messages import Ack, Dead, Ping, PushPull, User
+from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
+from gossipd.core.wire.messages import Ack, Dead, Nack, Ping, PushPull, User
 from tests.support.swim import NON_MEMBER, Bench, alive
 
 ADDRESSES = [(f"192.0.2.{number}", 7946) for number in range(1, 6)]
@@ -104,3 +104,35 @@ def test_only_a_successful_join_schedules_a_second_sync(reply, window_s, second_
     failure = None if reply else ExchangeFailure(FailureKind.REFUSED)
     bench.memberlist.exchanges.on_finished(bench.exchanges("sync")[0].id, reply, failure, 1.0, bench.out)
     assert bench.gossiper.next_deadline() == second_sync
+
+
+def test_an_announcement_goes_directly_to_64_members_at_most_and_suspects_are_among_them() -> None:
+    bench = quiet_bench()
+    for member in bench.add(*(f"n{number}" for number in range(66))):
+        member.set_state(SUSPECT, 0.0, "")
+    bench.memberlist.announce(1.0, bench.out)
+    assert len({to for to, _ in bench.packets()}) == len(bench.out) == 64
+
+
+def test_a_ping_names_its_target_unless_any_node_at_the_address_will_do() -> None:
+    bench, results = quiet_bench(), []
+    bench.memberlist.ping("bea", ADDRESSES[0], lambda acked, now, out: results.append((acked, now)), 1.0, bench.out)
+    bench.memberlist.ping_and_join(ADDRESSES[1:2], lambda *_: None, 1.0, bench.out)
+    bench.run(2.0)
+    assert [(to, ping.node) for to, ping in bench.packets()] == [(ADDRESSES[0], "bea"), (ADDRESSES[1], "")]
+    assert results == [(False, 1.5)]
+
+
+def test_packets_carry_the_new_name_of_a_renamed_cluster() -> None:
+    bench = quiet_bench(cluster="shop")
+    bench.memberlist.rename_cluster("bakery")
+    bench.memberlist.send_user(NON_MEMBER, b"x", bench.out)
+    assert [message for _, message in bench.packets()] == [Nack(0, cluster="bakery"), User(b"x")]
+    assert bench.config.cluster == "bakery"
+
+
+def test_a_user_message_that_a_command_waits_for_overtakes_those_that_are_overdue() -> None:
+    bench = quiet_bench()
+    bench.memberlist.queue_user(bench.users, b"earlier", 1.0)
+    bench.memberlist.queue_user(bench.users, b"awaited", 2.0, on_done=lambda now: None)
+    assert [entry.message for entry in bench.users.take_eager(2.0, budget=1)] == [b"\x08awaited"]

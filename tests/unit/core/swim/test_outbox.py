@@ -94,3 +94,14 @@ def test_a_packet_has_a_checksum_if_its_recipient_is_known_to_understand_it(
     outbox.send_alone([part(4)], NON_MEMBER, None, bench.out)
     outbox.send(part(4), NON_MEMBER, 0.0, bench.out)
     assert [packet.data[0] == HAS_CRC for packet in bench.out] == checksums
+
+
+def test_piggybacked_broadcasts_go_newest_first_and_not_to_their_source_and_hints_can_be_withdrawn() -> None:
+    bench = Bench()
+    bench.clear_broadcasts()
+    for hints in (HINTS.hints, b""):
+        bench.memberlist.outbox.set_hints(hints)
+    for number, reached in ((1, []), (2, [NON_MEMBER]), (3, [])):
+        bench.users.add(part(4, number), 0.0, reached=reached, eager=False)
+    bench.memberlist.outbox.send(part(4), NON_MEMBER, 1.0, bench.out)
+    assert [message for _, message in bench.packets()] == [User(b"\x00"), User(b"\x03"), User(b"\x01")]

@@ -43,6 +43,7 @@ LETTERS = {
         ("rtr", None),  # Blocked UDP is never a cause of death.
         ("u", None),
         ("..s", Cause.OVERLOADED),
+        ("nl", Cause.OVERLOADED),
         ("l.n", None),  # The member was slow once, and now its machine is down.
         ("nnn", None),  # Its machine or its network is down.
         ("nk", Cause.KEY_MISMATCH),

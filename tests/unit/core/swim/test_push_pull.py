@@ -107,6 +107,7 @@ def test_a_bug_in_a_merge_ends_the_push_pull_and_is_reported() -> None:
 def test_a_fetched_entry_counts_only_if_the_member_lists_itself_as_alive(state: int, incarnation: int) -> None:
     bench = SyncBench("bea")
     bench.push_pulls.fetch_own_entry(bench.member("bea").address, 1.0, bench.out)
+    assert not bench.last_request().join
     bench.finish(bench.exchanges("sync")[0], PushPull(False, [entry("bea", state, incarnation=2)]))
     assert bench.member("bea").incarnation == incarnation
 
@@ -303,3 +304,17 @@ def test_the_partner_is_neither_this_node_nor_a_suspect() -> None:
     bench = SyncBench("bea")
     bench.member("bea").set_state(SUSPECT, 0.0, "")
     assert random_partner(bench.states) is None
+
+
+@pytest.mark.parametrize("join", [False, True])
+def test_a_reply_is_part_of_a_join_only_if_its_request_is(join: bool) -> None:
+    bench = SyncBench()
+    expected = bench.push_pulls.local_state(join)
+    assert bench.push_pulls.respond(PushPull(join, [entry("bea")]), NON_MEMBER, 1.0, bench.out) == expected
+
+
+def test_a_death_in_a_peers_list_becomes_this_nodes_own_suspicion() -> None:
+    bench = SyncBench("bea")
+    bench.pull(PushPull(False, [entry("bea", DEAD, incarnation=3)]), 1.0)
+    assert (bench.member("bea").incarnation, bench.member("bea").reason) == (3, "in a peer's list")
+    assert list(bench.states.suspicions["bea"].accusers) == ["me"]

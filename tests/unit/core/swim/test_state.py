@@ -421,3 +421,21 @@ def test_a_reason_is_cut_after_a_word_only_if_it_is_too_long(length: int, rest: 
     bench.states.on_suspect(Suspect(1, "bea", witness, (witness,)), NON_MEMBER, 1.0, bench.out)
     bench.states.advance(2.0, bench.out)
     assert bea.reason == "declared dead by me: port refused, seen by" + rest.format(witness)
+
+
+@pytest.mark.parametrize(
+    ("state", "reclaim_s", "may"),
+    [(LEFT, 0.0, True), (DEAD, 0.0, False), (DEAD, 9.0, True), (DEAD, 10.0, False), (SUSPECT, 9.0, False)],
+)
+def test_a_name_is_free_once_its_member_has_left_or_has_been_dead_for_long_enough(state, reclaim_s, may) -> None:
+    bench = Bench(dead_node_reclaim_s=reclaim_s)
+    (bea,) = bench.add("bea")
+    bea.set_state(state, 5.0, "")
+    assert bench.states.may_take_over_name(bea, 15.0) is may
+
+
+def test_the_name_of_a_member_that_is_listed_at_this_nodes_address_is_free_but_this_nodes_own_is_not() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bea.move(bench.config.addr, bench.config.port)
+    assert [bench.states.may_take_over_name(bench.member(name), 1.0) for name in ("bea", "me")] == [True, False]

@@ -119,3 +119,19 @@ def test_a_change_of_status_records_its_time() -> None:
     member = add(table_of(), "a", ALIVE)
     member.set_status(Status.LEAVING, 5.0)
     assert (member.status, member.since, member.changed) == (Status.LEAVING, 5.0, 0.0)
+
+
+def test_both_forms_of_an_ipv4_address_are_the_same_place() -> None:
+    plain, mapped = bytes([192, 0, 2, 1]), bytes(10) + b"\xff\xff" + bytes([192, 0, 2, 1])
+    for ours, theirs in ((plain, mapped), (mapped, plain)):
+        member = Member("a", ours, 1, b"", VERSIONS, 0.0)
+        assert [member.is_at(*place) for place in ((theirs, 1), (theirs, 2), (bytes(4), 1))] == [True, False, False]
+
+
+def test_the_order_of_probes_is_random_from_the_start_and_new_in_each_round() -> None:
+    table = table_of(**dict.fromkeys("abcdefgh", ALIVE))
+    orders = {tuple(table.probe_order)}
+    for _ in range(2):
+        table.shuffle()
+        orders.add(tuple(table.probe_order))
+    assert len(orders | {tuple(table)}) == 4 and table.up == list(table)
