@@ -293,6 +293,7 @@ def add_events(coalescer: UserCoalescer, text: str) -> list[int]:
         ({}, "a@1 a@5 a@3!", [1, 3], [5]),
         ({}, "a@1 a@5 a@5!", [1, 5], [5]),
         ({}, "a@1 b@2 c@3 c@4 c@5 b@6", [1, 2, 3, 4, 5], [6]),
+        ({}, "a@1 b@2 a@3 b@4 a@5", [1, 2], [4, 5]),
         ({"first_at_once": False}, "a@1 b@2!", [2], [1]),
     ],
     ids=str,
@@ -315,3 +316,15 @@ def test_each_period_of_a_burst_of_user_events_starts_afresh():
     assert add_events(coalescer, "a@2") == [] and timers.deadline(Timer.USER_FLUSH) == 6.0
     coalescer.end_period(6.0, out)
     assert [emit.event.ltime for emit in out] == [6, 2]
+
+
+def test_failures_come_before_leaves_whichever_member_changed_first():
+    bench = Bench()
+    bench.add_change(MEMBER_JOIN, "a", "b")
+    bench.coalescer.flush(bench.out)
+    bench.take_summaries()
+    bench.add_change(MEMBER_LEAVE, "a")
+    bench.add_change(MEMBER_FAILED, "b")
+    bench.add_change(MEMBER_LEAVE, "b")
+    bench.coalescer.flush(bench.out)
+    assert bench.take_summaries_in_order() == [(MEMBER_FAILED, ["b"]), (MEMBER_LEAVE, ["a", "b"])]

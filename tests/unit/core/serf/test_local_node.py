@@ -168,7 +168,7 @@ def test_leaving_alone_takes_only_the_pause():
     bench = SerfBench()
     bench.run_command(Leave(), 3)
     bench.run_until(bench.now + 1.0)
-    assert bench.serf.local_node.left and bench.drain_broadcasts() == []
+    assert bench.serf.local_node.left and bench.drain_broadcasts() == [] and bench.take_effects(Notice) == []
 
 
 def test_a_second_leave_is_refused_under_way_and_succeeds_afterwards():
@@ -487,3 +487,12 @@ def test_a_member_that_is_leaving_can_be_pruned():
     bench.run_command(ForceLeave("peer", prune=True), 5)
     bench.run_until(bench.now + 6.0)
     assert bench.replies() == [Reply(5)] and bench.member("peer") is None
+
+
+def test_the_intent_that_follows_a_join_is_not_urgent_but_a_refutation_is():
+    bench, delays_s = SerfBench(), []
+    bench.memberlist.queue_user = lambda *_, delay_s, **options: delays_s.append(delay_s)
+    bench.run_command(Join([SEED]))
+    bench.memberlist.joins[0][1](1, [], bench.now, bench.out)
+    bench.receive_message(encode_leave(LeaveIntent(5, "me")))
+    assert delays_s == [0.25, 0.0]

@@ -402,6 +402,7 @@ def test_metadata_that_is_invalid_or_precedes_its_member_is_skipped(line):
 def test_only_clocks_that_no_cluster_can_have_reached_are_reset():
     restored = RestoredState(clock=1 << 62, event_clock=(1 << 62) + 1, query_clock=5)
     assert restored.with_plausible_clocks() == RestoredState(clock=1 << 62, query_clock=5)
+    assert RestoredState(clock=1 << 63, query_clock=1 << 63).with_plausible_clocks() == RestoredState()
 
 
 def test_a_pinned_member_that_is_back_is_written_with_its_new_address_and_tags_as_of_the_call():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from gossipd.core.addresses import pack_ip, unpack_ip
@@ -576,3 +578,12 @@ def test_a_far_incarnation_starts_no_probe_of_a_member_that_is_suspect_already()
     bench.bea.set_state(SUSPECT, 5.0, "")
     bench.receive(Dead(5000, "bea", "cal"))
     assert (bench.bea.state, bench.packets()) == (SUSPECT, [])
+
+
+def test_the_checks_of_a_larger_cluster_are_spread_over_a_longer_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    small, large = ClaimBench(), ClaimBench()
+    large.add(*"defghi")
+    monkeypatch.setattr(Random, "random", lambda self: 0.5)
+    for bench in (small, large):
+        bench.receive(alive("bea", 5000), 0.0)
+    assert large.claim_verifier.next_deadline() == pytest.approx(3 * small.claim_verifier.next_deadline())

@@ -638,3 +638,20 @@ def test_a_new_push_pull_interval_only_brings_the_next_one_forward_or_cancels_it
     bench.config.push_pull_interval_s = interval_s
     bench.gossiper.reschedule(61.0)
     assert bench.gossiper.next_deadline() == deadline
+
+
+def test_the_first_round_probe_and_push_pull_are_at_a_random_part_of_their_intervals(monkeypatch) -> None:
+    monkeypatch.setattr(Random, "random", lambda self: 0.25)
+    bench = Bench(gossip_interval_s=0.5, probe_interval_s=8.0, push_pull_interval_s=40.0)
+    bench.clear_broadcasts()
+    gossiper = bench.gossiper
+    assert (gossiper.round_after(0.0), bench.prober.next_deadline(), gossiper.next_deadline()) == (0.125, 2.0, 50.0)
+
+
+def test_waiting_messages_fill_the_packets_of_a_burst() -> None:
+    bench = gossip_only(gossip_nodes=0)
+    bench.add("bea")
+    bench.users.add(b"\x08waiting", 10.0, eager=False)
+    bench.memberlist.queue_user(bench.users, b"eager", 10.0)
+    bench.gossiper.advance(10.0, bench.out)
+    assert len(bench.out) == 1 and bench.sent(User) == [User(b"eager"), User(b"waiting")]

@@ -105,3 +105,14 @@ def test_piggybacked_broadcasts_go_newest_first_and_not_to_their_source_and_hint
         bench.users.add(part(4, number), 0.0, reached=reached, eager=False)
     bench.memberlist.outbox.send(part(4), NON_MEMBER, 1.0, bench.out)
     assert [message for _, message in bench.packets()] == [User(b"\x00"), User(b"\x03"), User(b"\x01")]
+
+
+@pytest.mark.parametrize(("excess", "parts"), [(0, 4), (1, 3)])
+def test_every_piggybacked_broadcast_takes_room_from_those_of_later_queues(excess: int, parts: int) -> None:
+    bench = Bench(packet_bytes=500)
+    (bea,) = bench.add("bea")
+    for number in (1, 2):
+        bench.states.queue.add(part(100, number), 0.0, eager=False)
+    bench.users.add(part(100 + excess, 3), 0.0, eager=False)
+    bench.memberlist.outbox.send_many([[part(200 - COMPOUND_BYTES)]], bea, bench.out, fill_at=1.0)
+    assert part_counts(bench) == [parts]

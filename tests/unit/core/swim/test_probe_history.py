@@ -161,3 +161,8 @@ def test_the_last_probe_shows_whether_a_member_refuses_only_udp(probes: str, ref
     for letter in probes:
         history.add("bea", LETTERS[letter], 1.0)
     assert history.refuses_only_udp("bea") is refuses
+
+
+def test_a_new_process_has_neither_stalled_nor_been_pinged() -> None:
+    history = ProbeHistory()
+    assert not history.has_just_stalled(0.0) and not history.is_stalling(0.0) and history.last_ping_received < 0.0

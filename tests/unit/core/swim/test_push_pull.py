@@ -318,3 +318,10 @@ def test_a_death_in_a_peers_list_becomes_this_nodes_own_suspicion() -> None:
     bench.pull(PushPull(False, [entry("bea", DEAD, incarnation=3)]), 1.0)
     assert (bench.member("bea").incarnation, bench.member("bea").reason) == (3, "in a peer's list")
     assert list(bench.states.suspicions["bea"].accusers) == ["me"]
+
+
+def test_a_dialled_peer_is_recognized_by_an_ipv6_address_too() -> None:
+    bench = SyncBench("bea")
+    bench.push_pulls.start(("2001:db8::1", 7946), True, lambda *_: None, 1.0, bench.out)
+    bench.finish(bench.exchanges("sync")[0], PushPull(True, [entry("cal", addr=pack_ip("2001:db8::1"))]))
+    assert names(bench.states.members) == ["bea", "cal", "me"]

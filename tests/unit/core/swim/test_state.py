@@ -439,3 +439,15 @@ def test_the_name_of_a_member_that_is_listed_at_this_nodes_address_is_free_but_t
     (bea,) = bench.add("bea")
     bea.move(bench.config.addr, bench.config.port)
     assert [bench.states.may_take_over_name(bench.member(name), 1.0) for name in ("bea", "me")] == [True, False]
+
+
+@pytest.mark.parametrize(("witnesses", "acked"), [(WITNESSES, True), (WITNESSES[:2], False)], ids=["stale", "too few"])
+def test_a_repeated_suspicion_whose_witnesses_do_not_count_is_not_passed_on(witnesses, acked: bool) -> None:
+    bench = Bench(verify_suspicions=False)
+    bea, *_ = bench.add("bea", *WITNESSES)
+    bench.states.on_suspect(Suspect(1, "bea", "cal"), NON_MEMBER, 1.0, bench.out)
+    if acked:
+        bench.states.on_ack(bea)
+    bench.clear_broadcasts()
+    bench.states.on_suspect(Suspect(1, "bea", "cal", witnesses), NON_MEMBER, 1.1, bench.out)
+    assert len(bench.states.queue) == 0

@@ -135,3 +135,7 @@ def test_the_order_of_probes_is_random_from_the_start_and_new_in_each_round() ->
         table.shuffle()
         orders.add(tuple(table.probe_order))
     assert len(orders | {tuple(table)}) == 4 and table.up == list(table)
+
+
+def test_a_small_table_offers_the_latest_deaths_too() -> None:
+    assert names(table_of(a=ALIVE, old=DEAD, new=DEAD).pick(3, lambda member: True)) == ["a", "new"]

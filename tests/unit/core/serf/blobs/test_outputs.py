@@ -87,3 +87,15 @@ def test_the_wait_for_room_counts_towards_the_30_seconds_of_a_request():
         bench.finish(fetch, RESET)
     assert bench.replies()[2:] == [Reply(5, 4 * [(None, "the daemon is busy with the outputs of other queries")])]
     assert bench.fetches() == []
+
+
+def test_any_number_of_waiting_requests_can_fail_at_once():
+    bench = FetchBench()
+    for id in range(2):
+        bench.run_command(outputs(*32 * [1]), id)
+    for id in range(2, 400):
+        bench.run_command(outputs(1), id)
+    bench.member_goes_down("bea")
+    for fetch in bench.fetches()[:32]:
+        bench.finish(fetch, RESET)
+    assert [reply.id for reply in bench.replies()] == [0, *range(2, 400)]

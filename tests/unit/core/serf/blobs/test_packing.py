@@ -92,3 +92,7 @@ def test_the_spread_is_the_time_to_serve_the_other_recipients_but_at_most_half_t
 ):
     request = StartQuery("q", bytes(150_000), signature=bytes(50_000), timeout_s=timeout_s)
     assert body_spread_ms(request, recipients) == expected_ms
+
+
+def test_a_query_with_a_body_leaves_room_for_the_longest_spread():
+    assert pack(StartQuery("q", signature=b"s", results=True)).query.body_spread_ms == 0xFFFFFFFF

@@ -444,7 +444,8 @@ def test_only_a_first_contact_sends_an_intent_and_skips_earlier_events(has_met_m
     if has_met_member:
         bench.member_joins("a")
         bench.events()
-    bench.serf.rejoiner.replay = wants_replay
+    if wants_replay:
+        bench.serf.rejoiner.replay = True
     bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [B], bench.now, bench.out)
     bench.run_until(bench.now)
     state = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("deploy", None)])])

@@ -390,3 +390,17 @@ def test_the_limits_on_repeats_recover_at_their_rates(last_byte, burst, per_s):
 def test_a_token_has_neither_the_content_nor_the_filters_nor_the_age_of_its_query():
     query = replace(QUERY, filters=encode_filters(["me"], {}), body=b"reference", age_ms=5)
     assert responder.report_token(query) == encode_query(replace(QUERY, payload=None))
+
+
+def test_a_response_is_repeated_before_the_result_even_if_it_came_later():
+    bench = crowd(1)
+    receive(bench)
+    bench.run_command(Report(bench.events()[0].token, RESULT.result, b"out"))
+    bench.run_command(Respond(1, b"client"))
+    sent(bench)
+    receive(bench, COPY)
+    assert [answer.payload for answer in sent(bench)] == [b"client", b"out"]
+
+
+def test_an_answer_is_held_for_half_of_the_remaining_time_at_most():
+    assert 0.0003 < max(delays(crowd(60), timeout_ns=10**6)) <= 0.0005

@@ -63,8 +63,8 @@ def test_filters_at_the_limits_are_applied():
     assert Filters(encode_filters([], {"t": "[" + "x" * 1022 + "]"})).match("a", {"t": "x"})
 
 
-@pytest.mark.parametrize("encoded", [b"\x02" + pack({"Expr": "", "Tag": "role"}), NODES + pack(["a", 1])])
-def test_a_filter_of_an_unknown_type_or_with_a_name_that_is_no_string_passes_nobody(encoded):
+@pytest.mark.parametrize("encoded", [b"\x02" + pack({"Expr": "", "Tag": "role"}), NODES + pack(["a", 1]), b"\x01\xc1"])
+def test_a_filter_that_is_of_an_unknown_type_or_malformed_passes_nobody(encoded):
     filters = Filters([encoded])
     assert filters.uncertain and not filters.match("a", {})
 
@@ -78,3 +78,7 @@ def test_a_node_must_be_in_all_lists_of_names_so_the_shortest_bounds_the_recipie
 @given(st.lists(st.binary(max_size=40), max_size=4))
 def test_no_filter_raises(filters):
     Filters(filters).match("a", {"role": "web"})
+
+
+def test_the_order_in_which_tags_were_given_does_not_show():
+    assert encode_filters([], {"b": "2", "a": "1"}) == encode_filters([], {"a": "1", "b": "2"})

@@ -295,3 +295,11 @@ def test_the_id_of_a_reminder_is_that_of_its_query_with_the_highest_bit_set():
     assert reminder_for(query) == QueryMessage(
         1, 0xFFFFFFFE, query.addr, 7946, "me", "", None, 0, [b"\x00\x90"], NO_BROADCAST_FLAG
     )
+
+
+def test_the_requests_of_a_short_query_begin_at_half_of_its_time_although_members_still_answer():
+    asking = Asking(3, timeout_s=1.6)
+    for name, answered_s in (("n0", 0.3), ("n1", 0.6)):
+        assert asking.requests(answered_s) == []
+        asking.answer(name, 0)
+    assert [at for at, _, _ in asking.requests(0.85)] == pytest.approx([0.8])

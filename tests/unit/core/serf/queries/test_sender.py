@@ -92,7 +92,9 @@ def test_each_kind_of_answer_is_reported_once_and_only_a_final_one_ends_the_wait
     asking = Asking(nodes=["n0"], early=True, **{"results": True, **fields})
     for answer in sent:
         asking.answer(**answer)
-    assert [kinds(answer) for answer in answers(asking)] == reported
+    assert [(kinds(answer), answer.ltime, answer.id) for answer in answers(asking)] == [
+        (kind, 1, asking.query.id) for kind in reported
+    ]
     assert has_ended_by(asking, 0.0) is ends
 
 
