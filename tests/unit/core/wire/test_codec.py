@@ -11,8 +11,8 @@ from hypothesis import given
 from gossipd.config.schema import CLUSTER_NAME_BYTES_MAX
 from gossipd.core.wire import codec
 from gossipd.core.wire.codec import decode, encode
-from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping, Suspect
-from gossipd.core.wire.reasons import BAD_FIELD, GARBAGE, TOO_DEEP, TOO_LARGE, TRUNCATED
+from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
+from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE, GARBAGE, TOO_DEEP, TOO_LARGE, TRUNCATED
 from gossipd.errors import WireError
 from tests.unit.core.wire.samples import an_alive, datagram_messages
 
@@ -322,3 +322,91 @@ def test_a_struct_of_very_many_fields_is_refused_at_its_header():
     assert caught.value.reason == TOO_LARGE
     with pytest.raises(WireError):
         codec.split_list(b"\xdc\x00\x03\x01\x01\x01", 2)
+
+
+@pytest.mark.parametrize(("data", "reason"), [(b"", TRUNCATED), (b"\x06\x80", BAD_TYPE), (b"\x63\x80", BAD_TYPE)])
+def test_a_message_needs_the_type_byte_of_a_packet_message(data, reason):
+    assert refusal(data) == reason
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        Ping(1, "t", source_port=65536),
+        Ping(1, "n" * 513),
+        Ping(1, "t", source_node="n" * 513),
+        IndirectPing(1, b"", 65536, "t"),
+        IndirectPing(1, b"", 1, "n" * 513),
+        Dead(1, "t", "n" * 513),
+        Dead(2**32, "t", "me"),
+        an_alive(port=65536),
+        an_alive(incarnation=2**32),
+    ],
+)
+def test_a_field_just_beyond_its_range_drops_the_message(message):
+    assert refusal(encode(message)) == BAD_FIELD
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        Ping(2**32 - 1, "n" * 512, b"addr", 65535, "m" * 512, b"\xff" * 600),
+        Ack(1, b"p" * 600, "c" * 64, b"\xff" * 600),
+        Nack(1, hints=b"\xff" * 600),
+        Suspect(2**32 - 1, "t", "me", ("n" * 512,)),
+        Err("e" * 600),
+    ],
+)
+def test_the_largest_values_are_read_whole(message):
+    assert decode(encode(message)) == message
+
+
+def test_an_empty_check_or_hint_is_not_written_and_an_unusable_one_is_ignored():
+    assert b"Check" not in encode(Ack(1)) and b"Hints" not in encode(Nack(1))
+    for code, message in enumerate([Ping(1, ""), IndirectPing(1, b"", 0, ""), Ack(1)]):
+        assert decode(bytes([code]) + codec.pack({"SeqNo": 1, "Check": 5})) == message
+    assert decode(b"\x0b" + codec.pack({"SeqNo": 1, "Hints": 5, "Refused": 1})) == Nack(1)
+
+
+def test_a_reason_that_is_cut_inside_a_character_ends_with_a_replacement():
+    assert decode(encode(Dead(1, "t", "me", "w" * 255 + "é"))).why == "w" * 255 + "\ufffd"
+
+
+def test_a_map_of_scalars_has_placeholders_for_other_values():
+    values = codec.unpack_scalar_map(codec.pack({"a": 1, "b": [1], "c": "x"}), 3)
+    assert (list(values), values[b"a"], values[b"c"]) == ([b"a", b"b", b"c"], 1, b"x")
+    with pytest.raises(WireError, match=BAD_FIELD):
+        codec.take_list(values, b"b")
+    assert codec.unpack_scalar_map(b"\xc0", 0) == {}
+
+
+@pytest.mark.parametrize("read", [codec.split_map, codec.unpack_scalar_map])
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [("81 01 01", GARBAGE), ("91 01", GARBAGE), ("82 a161 01 a162 02", TOO_LARGE), ("81 a161", TRUNCATED)],
+)
+def test_a_map_must_be_complete_and_have_a_limited_number_of_string_keys(read, body, reason):
+    with pytest.raises(WireError) as caught:
+        read(bytes.fromhex(body), items_max=1)
+    assert caught.value.reason == reason
+
+
+@pytest.mark.parametrize(
+    ("take", "largest", "too_large"),
+    [
+        (codec.take_list, [1] * 64, [1] * 65),
+        (codec.take_map, {b"%d" % n: n for n in range(32)}, {b"%d" % n: n for n in range(33)}),
+        (codec.take_map, {b"a": 1}, {b"a": 1, 2: 1}),
+    ],
+)
+def test_a_field_may_hold_64_values_with_string_keys(take, largest, too_large):
+    fields = codec.unpack_map(codec.pack({"a": too_large, "b": largest}))
+    assert take(fields, b"b") == largest
+    with pytest.raises(WireError, match=BAD_FIELD):
+        take(fields, b"a")
+
+
+def test_a_struct_may_have_1024_fields():
+    fields = {b"%d" % number: None for number in range(1024)}
+    assert decode(b"\0" + codec.pack(fields)) == Ping(0, "")
+    assert refusal(b"\0" + codec.pack(fields | {b"x": None})) == TOO_LARGE

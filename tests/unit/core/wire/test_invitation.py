@@ -234,3 +234,14 @@ def test_a_cluster_name_that_could_forge_snapshot_lines_is_refused(name):
     response = inviter.grant(inviter.read(invitee.request), InvitationGrant(name, "web1", []))
     with pytest.raises(WireError):
         invitee.read(response)
+
+
+def test_the_longest_names_and_1024_keys_of_any_size_are_transferred():
+    invitee, inviter = Invitee(SECRET, "n" * 512, "c" * 64, entropy()), an_inviter()
+    request = inviter.read(invitee.request)
+    grant = InvitationGrant("c" * 64, "m" * 512, [bytes(32), bytes(24), *[bytes(16)] * 1022])
+    assert (request.name, request.cluster) == ("n" * 512, "c" * 64)
+    assert invitee.read(inviter.grant(request, grant)) == grant
+    for too_large in (("c" * 65, "m", []), ("c", "m" * 513, []), ("c", "m", [bytes(16)] * 1025)):
+        with pytest.raises(WireError):
+            invitee.read(inviter.grant(request, InvitationGrant(*too_large)))

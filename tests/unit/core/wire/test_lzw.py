@@ -72,3 +72,23 @@ def test_the_data_may_end_where_the_codes_grow_wider_or_the_table_is_full(codes)
     # No pair of bytes occurs twice, so each byte takes one code.
     plain = bytes(index * step % 256 for step in range(1, 32, 2) for index in range(256))[:codes]
     assert decompress(compress(plain), codes) == plain
+
+
+def stream_of(*codes: int) -> bytes:
+    """Return these codes with 9 bits each."""
+    return sum(code << 9 * place for place, code in enumerate(codes)).to_bytes((9 * len(codes) + 7) // 8, "little")
+
+
+def test_a_clear_code_discards_the_table():
+    assert decompress(stream_of(256, 97, 98, 256, 99, 100, 258, 257), 100) == b"abcdcd"
+    with pytest.raises(WireError, match=BAD_LZW):
+        decompress(stream_of(256, 97, 98, 256, 258, 257), 100)
+
+
+def test_a_full_table_keeps_its_last_entry_if_the_encoder_does_not_clear_it():
+    literals = bytes(number % 251 for number in range(4000))
+    bits = size = 0
+    for count, code in enumerate([*literals, 4095, 257]):
+        bits |= code << size
+        size += min(12, (257 + count).bit_length())
+    assert decompress(bits.to_bytes(size // 8 + 1, "little"), 5000) == literals + literals[3837:3839]

@@ -21,6 +21,7 @@ from gossipd.core.wire.packet import (
 )
 from gossipd.core.wire.reasons import (
     BAD_ALGORITHM,
+    BAD_CRC,
     DECRYPT_FAILED,
     TOO_DEEP,
     TOO_LARGE,
@@ -225,3 +226,42 @@ def test_the_plaintext_flag_describes_the_latest_packet():
     assert receiver.plaintext
     receiver.open(envelope(KEY).seal(PING, crc=False))
     assert not receiver.plaintext
+
+
+@pytest.mark.parametrize(
+    ("datagram", "reason"),
+    [
+        (b"", TRUNCATED),
+        (b"\x0c\0\0\0\0", TRUNCATED),
+        (b"\x0c\0\0\0\0\x08", BAD_CRC),
+        (b"\x07\x02\0\x01\0", TRUNCATED),
+        (b"\xf4\x04blue" + PING, WRONG_LABEL),
+    ],
+)
+def test_a_packet_with_a_broken_outer_layer_is_refused(datagram, reason):
+    assert refusal(envelope(), datagram) == reason
+
+
+@pytest.mark.parametrize("parts", [[], [b""], [b"", PING, b"", b"\x08"], [PING] * 255], ids=len)
+def test_a_received_compound_may_have_no_parts_empty_parts_or_255_parts(parts):
+    assert opened(raw_compound(*parts)) == [part for part in parts if part]
+
+
+def test_a_packet_may_have_1024_parts_including_its_inner_compounds():
+    full = raw_compound(*[b"\x08"] * 255)
+    assert len(opened(raw_compound(*[full] * 4))) == 1020
+    messages, errors = envelope().open(raw_compound(*[full] * 4, b"\x08"))
+    assert (len(messages), [error.reason for error in errors]) == (3 * 255 + 1, [TOO_LARGE])
+
+
+def test_a_packet_may_have_four_layers_and_expand_to_256_kib():
+    assert opened(nested(4, raw_compound)) == [PING]
+    assert refusal(envelope(), nested(5, wrap_compressed)) == TOO_DEEP
+    largest = bytes(256 * 1024)
+    assert opened(wrap_compressed(largest)) == [largest]
+    assert refusal(envelope(), wrap_compressed(largest + b"\0")) == TOO_LARGE
+
+
+def test_a_compress_message_may_come_as_an_array():
+    fields = codec.unpack_map(wrap_compressed(PING)[1:])
+    assert opened(b"\x09" + codec.pack([0, fields[b"Buf"]])) == [PING]

@@ -95,3 +95,27 @@ def test_padding_that_is_longer_than_the_plaintext_is_refused():
     assert keyring.decrypt(box_with_padding(16), b"") == b""
     with pytest.raises(WireError, match="bad padding"):
         keyring.decrypt(box_with_padding(17), b"")
+
+
+@pytest.mark.parametrize(
+    ("box", "detail"),
+    [
+        (b"", "nothing there"),
+        (b"\2" + bytes(50), "encryption version 2"),
+        (b"\1", "only 1 bytes"),
+        (b"\1" + bytes(27), "only 28 bytes"),
+        (b"\1" + bytes(28), "no installed key fits"),
+        (b"\0" + bytes(43), "only 44 bytes"),
+        (b"\0" + bytes(44), "no installed key fits"),
+    ],
+)
+def test_a_box_needs_a_known_version_and_room_for_its_nonce_tag_and_padding(box, detail):
+    with pytest.raises(WireError) as caught:
+        Keyring([A]).decrypt(box, b"")
+    assert (caught.value.reason, caught.value.detail) == (DECRYPT_FAILED, detail)
+
+
+def test_changing_the_list_of_keys_does_not_change_the_keyring():
+    ring = Keyring([A])
+    ring.keys.append(B)
+    assert ring.keys == [A]

@@ -383,3 +383,60 @@ def test_a_push_pull_carries_its_cluster_and_its_sender():
 def test_one_message_is_compressed_on_request_unless_it_is_too_long(size, compressed):
     sealed = seal_stream(envelope(compress=False), bytes(size), dialled=False, compress=True)
     assert (len(sealed) < size) == compressed
+
+
+def test_the_reply_to_a_fetch_is_an_error_or_a_user_message_of_about_the_expected_size():
+    def read(data):
+        return read_stream(StreamDecoder(envelope(), dialled=True, user_bytes=100), data)
+
+    largest = 100 + 16 * 1024 - len(stream.encode_user(bytes(1000))) + 1000
+    assert read(codec.encode(Err("gone"))) == Err("gone")
+    with pytest.raises(WireError, match=BAD_TYPE):
+        read(codec.encode(Ack(1)))
+    for wrap in (bytes, wrap_compressed):
+        assert read(wrap(stream.encode_user(bytes(largest)))) == User(bytes(largest))
+        with pytest.raises(WireError, match=TOO_LARGE):
+            read(wrap(stream.encode_user(bytes(largest + 1))))
+
+
+def test_a_closed_decoder_holds_nothing_and_ignores_further_input():
+    decoder = StreamDecoder(envelope(), dialled=False)
+    read_stream(decoder, header(UserStateLen=200) + bytes(100))
+    assert decoder.held_bytes == 100
+    decoder.close()
+    assert (read_stream(decoder, bytes(100)), decoder.held_bytes) == (None, 0)
+
+
+def test_decoded_entries_count_as_held_memory_and_bytes_after_the_message_do_not():
+    entry = stream.encode_entry(an_entry())
+    decoder = StreamDecoder(envelope(), dialled=False)
+    read_stream(decoder, header(Nodes=3) + 2 * entry + entry[:5])
+    assert decoder.held_bytes == 2 * (len(entry) + 300) + 5
+    decoder = StreamDecoder(envelope(), dialled=False)
+    assert (read_stream(decoder, wrap_compressed(PING_BYTES + b"junk")), decoder.held_bytes) == (PING, 0)
+
+
+def test_headers_may_announce_20_mib_and_262144_members():
+    limit = 20 * 1024 * 1024
+    assert received(b"\x0a" + limit.to_bytes(4, "big"), envelope(KEY)) is None
+    assert received(b"\x08" + codec.pack([limit])) is None
+    assert received(header(Nodes=262144, UserStateLen=limit)) is None
+    closes(refusal(b"\x08" + codec.pack([limit + 1])), TOO_LARGE)
+    closes(refusal(header(Nodes=262145)), TOO_LARGE)
+
+
+def test_an_entry_is_written_with_nil_for_empty_bytes_and_its_incarnation_has_32_bits():
+    fields = codec.unpack_map(stream.encode_entry(an_entry(addr=b"", meta=b"", vsn=b"")))
+    assert [key for key, value in fields.items() if value is None] == [b"Addr", b"Meta", b"Vsn"]
+    closes(refusal(encode_push_pull(True, [an_entry(incarnation=2**32)], b"")), BAD_FIELD)
+
+
+def test_a_long_sender_is_cut_and_unusable_extensions_of_a_push_pull_are_ignored():
+    assert received(header(From="n" * 513)).sender == "n" * 512
+    assert received(header(From=5, Cluster=5, NamedOnly=1)) == PushPull(True)
+
+
+def test_a_stream_that_a_key_decrypts_is_not_kept_for_the_invitations():
+    receiver = envelope(KEY)
+    receiver.invitations = ["an invitation"]
+    answers(refusal(seal_stream(receiver, b"\x09\x05", dialled=True), receiver), GARBAGE)
