@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.dns.messages import ANSWERS, PTR, RESPONSE, TXT, A, Question, Reader, RecordBody, Writer
+from gossipd.core.dns.messages import ANSWERS, PTR, RESPONSE, SRV, TXT, A, Question, Reader, RecordBody, Writer
 from gossipd.errors import WireError
 from tests.support.name_server import parse
 
@@ -45,3 +45,26 @@ def test_what_is_written_is_read_again():
 def test_a_pointer_must_lead_to_an_earlier_name(name):
     with pytest.raises(WireError, match="invalid pointer"):
         Reader(bytes(12) + name + b"\0\1\0\1").question()
+
+
+def test_the_target_of_an_srv_record_is_written_in_full_and_that_of_a_ptr_record_is_compressed():
+    writer, name = Writer(), (b"a", b"example")
+    writer.add_record(ANSWERS, name, RecordBody(SRV, bytes(6), name))
+    writer.add_record(ANSWERS, name, RecordBody(PTR, b"", name))
+    in_full, pointer = b"\1a\7example\0", b"\xc0\x0c"
+    srv = in_full + bytes.fromhex("0021 0001 00000000 0011") + bytes(6) + in_full
+    assert writer.finish(1, RESPONSE)[12:] == srv + pointer + bytes.fromhex("000c 0001 00000000 0002") + pointer
+
+
+def test_a_record_whose_data_is_cut_off_is_refused():
+    writer = Writer()
+    writer.add_record(ANSWERS, (), ADDRESS)
+    with pytest.raises(WireError, match="truncated"):
+        Reader(writer.finish(1, RESPONSE)[:-1]).record()
+
+
+def test_a_message_may_have_4096_labels():
+    reader = Reader(bytes(12) + 64 * (64 * b"\1a" + b"\0\0\1\0\1") + b"\1a\0\0\1\0\1")
+    assert {reader.question().name for _ in range(64)} == {64 * (b"a",)}
+    with pytest.raises(WireError, match="too many labels"):
+        reader.question()

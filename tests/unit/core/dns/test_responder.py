@@ -16,8 +16,6 @@ from gossipd.core.dns.responder import (
     LOOPBACK_BYTES_MAX,
     NETWORK_BYTES_MAX,
     PLAIN_BYTES_MAX,
-    QUERY_BYTES_MAX,
-    QUERY_RECORDS_MAX,
     respond,
 )
 from tests.support.name_server import WEB, look_up, parse, providers, query, summary, zones_of
@@ -63,12 +61,13 @@ def test_edns_options_are_ignored_and_the_do_bit_is_echoed(want_dnssec):
     options = [dns.edns.GenericOption(10, bytes(8)), dns.edns.GenericOption(65001, b"")]
     response = look_up(THREE, use_edns=0, ednsflags=0x0040, options=options, want_dnssec=want_dnssec)
     assert len(response.answer) == 3
-    assert (response.edns, response.payload, list(response.options)) == (0, NETWORK_BYTES_MAX, [])
+    assert (response.edns, response.payload, list(response.options)) == (0, 1232, [])
     assert response.ednsflags == (dns.flags.DO if want_dnssec else 0)
 
 
-def test_a_later_version_of_edns_gets_badvers():
-    response = parse(over_udp(header(1, 0, 0, 1) + QUESTION + opt(version=1)))
+@pytest.mark.parametrize(("version", "options"), [(1, b""), (128, b"another format")])
+def test_a_later_version_of_edns_gets_badvers(version, options):
+    response = parse(over_udp(header(1, 0, 0, 1) + QUESTION + opt(options, version=version)))
     assert (summary(response), response.edns) == (("BADVERS",), 0)
 
 
@@ -101,6 +100,8 @@ def with_records(count):
 MALFORMED = {
     "no question": header(0, 0, 0, 0),
     "two questions": header(2, 0, 0, 0) + 2 * QUESTION,
+    "a second question that is missing": header(2, 0, 0, 0) + QUESTION,
+    "a question that is not counted": header(0, 0, 0, 0) + QUESTION,
     "cut name": query()[:20],
     "cut class": query()[:-1],
     "trailing garbage": query() + b"\0",
@@ -114,8 +115,8 @@ MALFORMED = {
     "OPT with a name": header(1, 0, 0, 1) + QUESTION + opt(name=b"\xc0\x0c"),
     "OPT as an authority": header(1, 0, 1, 0) + QUESTION + opt(),
     "cut option": header(1, 0, 0, 1) + QUESTION + opt(b"\0\x0a\0\x08abc"),
-    "too many records": with_records(QUERY_RECORDS_MAX + 1),
-    "too long": padded(QUERY_BYTES_MAX + 1),
+    "too many records": with_records(5),
+    "too long": padded(4097),
 }
 
 
@@ -127,7 +128,7 @@ def test_a_malformed_query_gets_formerr_and_no_more_bytes_than_it_had(case):
 
 
 def test_a_query_at_the_limits_is_answered():
-    for data in (padded(QUERY_BYTES_MAX), with_records(QUERY_RECORDS_MAX)):
+    for data in (padded(4096), with_records(4)):
         assert len(parse(over_udp(data)).answer) == 3
 
 
@@ -143,7 +144,7 @@ def test_the_longest_negative_answer_needs_no_truncation():
 @pytest.mark.parametrize(
     ("requested", "server_max", "expected"),
     [
-        (None, LOOPBACK_BYTES_MAX, PLAIN_BYTES_MAX),
+        (None, LOOPBACK_BYTES_MAX, 512),
         (100, NETWORK_BYTES_MAX, PLAIN_BYTES_MAX),
         (700, NETWORK_BYTES_MAX, 700),
         (8192, NETWORK_BYTES_MAX, NETWORK_BYTES_MAX),
@@ -161,7 +162,7 @@ def test_udp_carries_as_many_whole_records_as_fit_and_says_that_it_is_truncated(
 
 def test_the_largest_response_fits_into_a_datagram():
     data = over_udp(query(use_edns=0, payload=65535), MANY, LOOPBACK_BYTES_MAX)
-    assert LOOPBACK_BYTES_MAX - 16 < len(data) <= LOOPBACK_BYTES_MAX
+    assert 65507 - 16 < len(data) <= LOOPBACK_BYTES_MAX == 65507
 
 
 def test_only_missing_answers_count_as_truncation():
@@ -184,3 +185,13 @@ def test_tcp_carries_a_sample_of_what_does_not_fit_into_any_message():
     data = respond(query(), MANY, Random(1), None)
     assert MESSAGE_BYTES_MAX - 16 < len(data) <= MESSAGE_BYTES_MAX
     assert not parse(data).flags & dns.flags.TC
+
+
+def test_a_response_with_edns_may_fill_the_requested_size_exactly():
+    zones = zones_of(*providers(40))
+    size = len(over_udp(query(use_edns=0, payload=1232), zones))
+    responses = [parse(over_udp(query(use_edns=0, payload=payload), zones)) for payload in (size, size - 1)]
+    assert [(len(one.answer), dns.flags.TC in one.flags, one.edns) for one in responses] == [
+        (40, False, 0),
+        (39, True, 0),
+    ]

@@ -66,6 +66,8 @@ def test_a_service_without_an_instance_that_is_up(web, status, expected):
         ("near.web.service.internal", "A", UNKNOWN),
         ("_web.service.internal", "SRV", UNKNOWN),
         ("web._tcp.service.internal", "SRV", UNKNOWN),
+        ("xweb._tcp.service.internal", "SRV", UNKNOWN),
+        ("_udp.service.internal", "SRV", EMPTY),
         ("_web._sctp.service.internal", "SRV", UNKNOWN),
         ("\\255.service.internal", "A", UNKNOWN),
         ("node.internal", "NS", EMPTY),
@@ -183,3 +185,20 @@ def test_a_service_is_not_answered_while_most_of_its_instances_are_awaited():
     members = [provider("a", "10.0.0.1")]
     assert answer(members, uncertain=True, awaited=["web", "db", "db"]) == ("NOERROR", "10.0.0.1")
     assert answer(members, uncertain=True, awaited=["web", "web"]) == UNCERTAIN
+
+
+@pytest.mark.parametrize(("first", "second"), [("failed", "failed"), ("alive", "leaving")])
+def test_members_share_a_name_unless_only_some_of_them_have_failed(first, second):
+    members = [provider("web1", "10.0.0.1", status=first), provider("WEB1", "10.0.0.2", status=second)]
+    assert answer(members, "web1.node.internal") == ("NOERROR", "10.0.0.1", "10.0.0.2")
+
+
+def test_every_suffix_of_a_host_name_exists():
+    members = [provider("web-1.eu.example", "10.0.0.1")]
+    names = ("web-1.eu.example", "eu.example", "example", "eu")
+    assert [answer(members, f"{name}.node.internal") for name in names] == [
+        ("NOERROR", "10.0.0.1"),
+        EMPTY,
+        EMPTY,
+        UNKNOWN,
+    ]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from gossipd.core.mdns import discovery
 from gossipd.core.mdns.discovery import PeersFound, SendQuery, SendResponse
 from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
-from gossipd.core.mdns.service import HOST_ADDRESSES_MAX, SERVICES, ServiceRecords, service_name
+from gossipd.core.mdns.service import SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
 from tests.unit.core.mdns.fakes import (
     ETH0,
@@ -290,7 +290,7 @@ def test_the_addresses_of_one_host_in_a_packet_are_limited():
     servers = [Record((b"n%d" % port, *NAME), SRV, 120, there, port) for port in range(1, 101)]
     addresses = [Record(there, A, 120, host=f"192.0.2.{number}") for number in range(2, 102)]
     host.receive(packet(*servers, *addresses))
-    assert len(host.found) == 100 * HOST_ADDRESSES_MAX
+    assert len(host.found) == 100 * 8
 
 
 @pytest.mark.parametrize(("name", "found"), [("other", [("192.0.2.9", OWN[1])]), ("", [])])
@@ -314,7 +314,7 @@ def test_a_truncated_packet_is_counted_only_if_it_concerns_the_cluster():
     host.receive(announcement_of(cluster="other")[:-1])
     assert host.counters.total() == 0
     host.receive(announcement_of()[:-1])
-    assert host.counters.total() == 1
+    assert host.counters == {"bad mdns packet": 1}
 
 
 def test_a_node_does_not_discover_itself():
@@ -459,3 +459,42 @@ def test_no_packet_raises_or_yields_an_address_that_is_not_unicast(data, changes
     host.run(1.0)
     for peer in host.machine.peers.current(1.0):
         assert peer.address[1] > 0 and 0 < int(peer.address[0].split(".")[0]) < 224
+
+
+def test_a_new_link_restarts_the_backoff_of_the_queries():
+    host = Host()
+    host.run(100.0)
+    host.machine.set_links([ETH1], 100.0)
+    assert len(queries_in(host.run(104.0))) == 3
+
+
+def test_queries_continue_a_minute_after_an_exception():
+    host = Host()
+    host.members = None
+    with pytest.raises(TypeError):
+        host.run(1.0)
+    host.members = 0, 0
+    host.run(60.5)
+    assert host.when(SendQuery) == [pytest.approx(60.07, abs=0.05)]
+
+
+def test_after_a_change_of_address_the_node_keeps_its_name_and_cluster():
+    host = Host()
+    host.machine.move(("192.0.2.77", 7000), 0.0, [])
+    (announcement,) = host.run(0.0)
+    assert announcement.data == ServiceRecords("app", "ann", ("192.0.2.77", 7000)).announcement()
+
+
+def test_the_limits_on_packets_and_unicast_responses_recover_at_their_rates():
+    host = Host()
+    for now, responses, dropped in ((0.0, 100, 10), (1.0, 20, 10 + 210)):
+        assert sum(len(host.receive(SERF_ASKS, SERF_PORT, at=now)) for _ in range(310)) == responses
+        assert host.counters == {"mdns packet dropped": dropped}
+
+
+def test_only_a_ptr_record_is_a_known_answer_and_a_legacy_response_repeats_only_the_first_question():
+    host = Host()
+    questions = [Question(NAME, PTR), Question(SERVICES, PTR)]
+    known = Record(NAME, SRV, 120, target=host.machine.service.instance)
+    (response,) = responses_in(host.receive(encode(Packet(questions=questions, records=[known])), SERF_PORT))
+    assert (response.response, response.questions) == (True, questions[:1])

@@ -19,3 +19,8 @@ def test_a_link_has_the_addresses_of_each_of_its_subnets():
     link = Link("lo", False, (ip_network("127.0.0.0/8"), ip_network("192.0.2.0/24")))
     assert link.loopback
     assert [link.has(host) for host in ("127.0.0.2", "192.0.2.9", "198.51.100.9")] == [True, True, False]
+
+
+def test_the_first_and_the_last_unicast_network_are_usable():
+    link = Link("eth0", False, ())
+    assert link.may_have("1.0.0.1") and link.may_have("223.255.255.254")

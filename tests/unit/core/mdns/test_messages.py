@@ -151,3 +151,17 @@ def test_any_bytes_are_a_packet_or_a_wire_error(rest, flags, counts):
     except WireError:
         return
     assert len(packet.questions) + len(packet.records) <= sum(counts)
+
+
+def test_a_packet_may_have_9000_bytes_and_256_entries():
+    def query(count, size):
+        return (HEADER[:4] + count.to_bytes(2, "big") + HEADER[6:] + count * b"\0\0\x0c\0\x01").ljust(size, b"\0")
+
+    assert decode(query(256, 9000)).questions == 256 * [Question((), PTR)]
+    for data in (query(257, 9000), query(256, 9001)):
+        with pytest.raises(WireError, match="bad mdns packet"):
+            decode(data)
+
+
+def test_a_question_of_another_class_is_omitted():
+    assert decode(QUERY[:-2] + b"\0\x03").questions == []

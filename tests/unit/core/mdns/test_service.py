@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gossipd.core.mdns.messages import AAAA, ANY, PTR, SRV, TXT, A, Packet, Question, decode, encode
@@ -95,3 +97,31 @@ def test_packets_of_other_services_are_filtered_without_decoding():
     assert SERVICE.may_concern(ServiceRecords("app", "bob", ("192.0.2.2", 7946)).announcement())
     assert not SERVICE.may_concern(ServiceRecords("application", "bob", ("192.0.2.2", 7946)).announcement())
     assert not SERVICE.may_concern(b"\x08_printer\x04_tcp\x05local\0")
+
+
+@pytest.mark.parametrize(
+    ("changes", "names"),
+    [({}, ["ann"]), ({"ttl": 1}, []), ({"type": SRV}, []), ({"name": service_name("other")}, [])],
+)
+def test_only_a_ptr_record_of_the_service_without_a_ttl_withdraws_a_node(changes, names):
+    record = replace(SERVICE.ptr_record, **{"ttl": 0} | changes)
+    assert list(SERVICE.withdrawn(Packet(records=[record]))) == names
+
+
+def test_only_srv_and_address_records_announce_a_member():
+    others = [replace(SERVICE.txt_record, name=SERVICE.host), replace(SERVICE.srv_record, type=PTR)]
+    announced = SERVICE.announced(Packet(records=[*others, *SERVICE.records]))
+    assert list(announced) == [("ann", "192.0.2.1", SERVICE.srv_record)]
+
+
+def test_a_name_is_shortened_only_if_it_exceeds_a_label():
+    fitting, longer = (ServiceRecords("app", "x" * size, ("192.0.2.1", 7946)).instance[0] for size in (63, 64))
+    assert (fitting, longer[:55], len(longer)) == (b"x" * 63, b"x" * 54 + b"-", 63)
+
+
+def test_a_cluster_with_capitals_and_dots_is_listed_and_recognizes_its_packets():
+    service = ServiceRecords("App.EU", "ann", ("192.0.2.1", 7946))
+    (record,) = service.answer(Question((b"_services", b"_dns-sd", b"_udp", b"local"), PTR))
+    assert (record.name, record.target, record.ttl) == (SERVICES, (b"_serf_App", b"EU", b"_tcp", b"local"), 120)
+    assert service.may_concern(encode(Packet(questions=[Question(service.name, PTR)])))
+    assert answers(service_name("App.eu"), PTR, service) == []

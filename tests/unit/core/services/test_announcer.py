@@ -171,3 +171,38 @@ def test_a_node_that_leaves_announces_no_further_state():
     bench.run_command(Leave())
     bench.serf.local_node.set_service_states({"service:web": "80:down:refused"}, bench.now, bench.out)
     assert bench.tags("me") == UP
+
+
+def test_a_drained_service_is_announced_as_starting_at_once_and_again_a_second_later():
+    bench = Bench(1000, busy_until=5.5)
+    bench.announcer.reset("web", 5.0)
+    bench.run()
+    assert (bench.sent, bench.repeats) == ([(5.0, UP | {"service:web": "80:down:starting"})], [6.0])
+
+
+def test_a_return_is_announced_and_planned_stops_do_not_delay_it():
+    bench = Bench(0)
+    for now in (0.0, 10.0):
+        bench.announcer.record("web", "stopped", now)
+        bench.announcer.record_planned_stop("web", now)
+        bench.run()
+        bench.announcer.record("web", "", now + 5)
+        bench.run()
+    down = UP | {"service:web": "80:down:stopped"}
+    assert bench.sent == [(0.0, down), (5.0, UP), (10.0, down), (15.0, UP)]
+
+
+def test_a_state_that_the_adopted_tags_already_have_is_not_announced_again():
+    bench = Bench(3)
+    bench.announcer.replace({"service:new": "81:down:refused"})
+    bench.announcer.record("new", "refused", 0.0)
+    assert bench.announcer.next_deadline() == inf
+
+
+def test_the_delay_and_the_pause_between_attempts_have_upper_limits(monkeypatch):
+    monkeypatch.setattr(Random, "uniform", lambda self, low, high: high)
+    for members, busy_until, sent_at in ((500, 0.0, 0.5), (5000, 0.0, 1.0), (5000, 5.1, 9.0)):
+        bench = Bench(members, busy_until=busy_until)
+        bench.announcer.record("web", "refused", 0.0)
+        bench.run()
+        assert [at for at, _ in bench.sent] == [sent_at]

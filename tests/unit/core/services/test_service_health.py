@@ -131,3 +131,21 @@ def test_an_unconfirmed_failure_does_not_hold_down_a_service_that_has_flapped():
     health.record("timeout", 30.0)
     health.record("", 30.1)
     assert (health.reason, health.recheck_at) == ("", inf)
+
+
+def test_a_failure_within_two_minutes_of_the_return_counts_as_flapping():
+    for calm_s, hold_s in ((119.5, 2), (120.0, 0)):
+        health = ServiceHealth("")
+        fail_and_recover(health, 0.0)
+        assert fail_and_recover(health, 1.0 + calm_s) == hold_s
+
+
+def test_a_failure_is_checked_again_after_a_tenth_of_a_second_and_its_reason_may_change_after_ten():
+    health = ServiceHealth("")
+    health.record("timeout", 0.0)
+    assert health.recheck_at == 0.1
+    reasons = []
+    for reason, now in (("timeout", 1.0), ("refused", 10.9), ("refused", 11.0)):
+        health.record(reason, now)
+        reasons.append(health.reason)
+    assert reasons == ["timeout", "timeout", "refused"]

@@ -83,3 +83,24 @@ def test_a_trouble_and_a_summary_date_from_their_earliest_instance():
     members = [build_member(str(n), bytes([10, 1, 0, n]), one) for n, one in enumerate(tags)]
     found = service_troubles(catalog_of(*members), "m1", {}, lambda one: float(one.member.name), sees_cluster=True)
     assert [trouble.since for trouble in found] == [2.0 * n for n in range(30)]
+
+
+def test_this_machine_is_grouped_with_the_others_unless_it_can_explain_why_it_is_down():
+    assert [names for _, names, *_ in troubles(member(1, DOWN), member(2, DOWN))] == [("m1", "m2")]
+    explanations = {"web": Explanation("no socket", advise("start it"))}
+    assert troubles(member(1, DRAINED), member(2, DRAINED), explanations=explanations) == [
+        ("drained", ("m1", "m2"), "web is drained", "on m1, run: gossipctl undrain web")
+    ]
+
+
+def test_a_machine_that_is_drained_as_a_whole_is_undrained_as_a_whole():
+    drained = build_member("m1", bytes([10, 1, 0, 1]), {"service:web": DRAINED, "drain": "yes"})
+    assert troubles(drained) == [("drained", ("m1",), "web is drained", "run: gossipctl undrain")]
+
+
+def test_each_cause_has_its_own_summary_in_the_order_of_importance():
+    assert [(one.cause, one.reason, one.advice) for one in troubles_of_many(30, 2, 1)[29:]] == [
+        ("outage", "further services have no instance that is up: out9", "run: gossipctl services"),
+        ("service", "further instances are down: down0, down1", "run: gossipctl services"),
+        ("drained", "further instances are drained: drained0", "run: gossipctl services"),
+    ]
