@@ -21,6 +21,7 @@ from gossipd.core.diagnosis.paths.path import Trial
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.serf.members.departures import Departure, Stage
 from gossipd.core.swim.probe_history import ProbeResult
+from gossipd.core.swim.table import Status
 from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import Ack, Err, Nack, Ping, PushPull, Suspect
 from gossipd.core.wire.reasons import CLOSED, DECRYPT_FAILED, NO_KEY, RESET, WRONG_LABEL
@@ -540,3 +541,26 @@ def test_a_new_node_stops_asking_for_pings_once_one_has_arrived():
     rig.add("ann")
     rig.tick_for(3)
     assert set(rig.sent("ann", "request")) == {0.0}
+
+
+def test_regaining_the_same_address_discards_no_observation():
+    rig = Rig("ann")
+    path = rig.find("ann", "tcp", "tcp")
+    rig.node.move(pack_ip(OWN[0]), OWN[1], START)
+    assert rig.node.is_confirmed and rig.tester.paths == {"ann": path}
+
+
+def test_a_silent_member_is_hinted_at_before_its_test_has_ended():
+    rig = Rig("ann", "bea")
+    rig.peers["ann"].udp = False
+    rig.end_probe("ann", ProbeResult.RELAYED)
+    rig.tick_for(12)
+    assert rig.path("ann").finding is None and hints_sent(rig) == {("ann", None)}
+
+
+def test_a_member_that_is_leaving_is_not_tested_but_one_that_has_failed_is():
+    rig = Rig("ann", "bea", "cal")
+    rig.find("ann")
+    rig.member("ann").status = Status.LEAVING
+    rig.fail("bea")
+    assert targets(rig) == ["bea", "cal"]

@@ -154,3 +154,40 @@ def test_only_so_many_nodes_without_an_ack_are_remembered():
     for step in range(1, 10):
         bench.prober.advance(0.5 * step, bench.out)
     assert len(bench.memberlist.claim_verifier.unanswered) == UNANSWERED_MAX
+
+
+@pytest.mark.parametrize("flag", ["calls_back", "is_behind", "is_stalling"])
+def test_each_flag_of_a_report_travels_on_its_own(flag):
+    report = PathReport(**{flag: True})
+    assert messages.decode_report(messages.encode_report(report)) == report
+
+
+def test_the_keys_of_requests_reports_and_hints_are_those_that_other_versions_read():
+    report = PathReport("a", "b", 1.5, True, False, True, (FAILING,), (Hint("cal", None, age_s=2.9),), "10.0.0.3")
+    assert messages.encode_report(report, b"pad") == pack(
+        {
+            "Behind": False,
+            "CallsBack": True,
+            "ListedAt": "b",
+            "Namesake": bytes([10, 0, 0, 3]),
+            "Padding": b"pad",
+            "PingedAgoMs": 1500,
+            "SeenFrom": "a",
+            "Stalling": True,
+            "Troubles": ["bea", "handler", "it fails", 5, 0],
+            "Unreached": ["cal", "", "", 0, 2],
+        }
+    )
+    assert messages.encode_request(Request(True, b"pad")) == pack({"CallBack": True, "Padding": b"pad"})
+    longest = Hint("n" * 512, None, "r" * 200, 2**31)
+    data = messages.encode_hints([longest._replace(reason="r" * 201, lasted_s=2**32)])
+    assert data == pack({"Hints": [longest.name, "", longest.reason, 2**31, 0]})
+    assert messages.decode_hints(data) == [longest]
+
+
+@pytest.mark.parametrize("field", ["seen_from", "listed_at"])
+def test_an_address_in_a_report_has_at_most_80_bytes(field):
+    longest = PathReport(**{field: "x" * 80})
+    assert messages.decode_report(messages.encode_report(longest)) == longest
+    with pytest.raises(WireError):
+        messages.decode_report(messages.encode_report(PathReport(**{field: "x" * 81})))

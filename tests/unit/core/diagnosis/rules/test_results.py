@@ -417,3 +417,27 @@ def test_a_result_dates_from_the_first_failed_trial_and_can_follow_several_names
 
 def test_a_running_member_whose_messages_are_rejected_is_blamed_for_that():
     assert explain_running((HOST, 7946), Sign(1.0, "10.7.7.7", DECRYPT_FAILED)).cause == "key"
+
+
+@pytest.mark.parametrize(
+    ("test", "observed", "text"),
+    [
+        ("listed", {}, "no report yet"),
+        ("listed", {"report": LISTS, "listings": acked(10)}, f"lists this node at {OWN_TEXT}"),
+        ("listed", {"padded": acked(10)}, "Serf and earlier versions of gossipd do not support this test"),
+        ("incoming udp", {}, "no ping from it yet"),
+        ("incoming udp", {"incoming_udp": acked(10)}, f"its pings arrive at {OWN_TEXT}"),
+        ("incoming udp", {"report": MOVED}, "it lists this node at another address"),
+        ("incoming tcp", {}, "no connection from it yet"),
+        ("incoming tcp", {"incoming_tcp": acked(10)}, f"its connections arrive at {OWN_TEXT}"),
+        ("incoming tcp", {"connections": acked(10)}, "Serf and earlier versions of gossipd do not support this test"),
+    ],
+)
+def test_a_test_that_has_not_failed_says_what_it_has_observed(test, observed, text):
+    assert judged(test, **observed).observed.singular == text
+
+
+def test_a_connection_that_fails_with_an_error_of_the_system_is_blocked_and_not_unserved():
+    failure = ExchangeFailure(FailureKind.CONNECT_ERROR, "no route to host")
+    result = judged("tcp", pings=RUNNING, connections=broken(failure, 10, 11, 12))
+    assert (result.outcome, result.symptom) == (FAILED, None)

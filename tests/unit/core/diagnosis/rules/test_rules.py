@@ -399,3 +399,68 @@ def test_the_reason_agrees_with_the_number_of_members():
     (one,), (two,) = troubles(missing={"cal": 1.0}), troubles(missing={"cal": 1.0, "dan": 1.0})
     assert (one.reason, two.reason) == ("failed long ago and has not returned", "failed long ago and have not returned")
     assert one.plural_reason == two.reason and two.advice_member == "cal"
+
+
+@pytest.mark.parametrize(
+    ("evidence", "reason", "line"),
+    [
+        ({"stalls": [NOW], "stall_s": 5.25}, "gossipd was stalled for 5.2 s", "uptime; top"),
+        ({"isolated_since": 990.0, "up": ["ann", "bea"]}, "no member responds", "ip addr; ip route; nft list ruleset"),
+        (uncontrolled("down"), "no member responds", "ip addr; ip route; nft list ruleset"),
+        (
+            {"is_confirmed": False},
+            "starting: no member has confirmed yet that it lists and reaches this node",
+            "gossipctl status --wait 30s",
+        ),
+        (
+            FLAPS,
+            "has stopped responding 3 times in the last few minutes",
+            "gossipctl status; journalctl -eu gossipd; ip -s link",
+        ),
+        (
+            {"outages": {"me": [970.0, 980.0, 990.0]}},
+            "has lost contact with all members 3 times",
+            "ip -s link; journalctl -ek",
+        ),
+        (
+            CLONE,
+            f"another machine uses this name: {OTHER_HOST}",
+            "hostnamectl set-hostname NAME; systemctl restart gossipd",
+        ),
+        (
+            {"up": ["eve"], "failed": [member("dora", SILENT)]},
+            "its address now belongs to eve",
+            "gossipctl forget dora",
+        ),
+        (
+            {"key_mismatches": {OTHER_HOST: 990.0}},
+            "encryption key is missing or does not match this node's",
+            "gossipctl invite",
+        ),
+        ({"failed": [member("cal", "gossipd there was stopped")]}, "gossipd was stopped", "systemctl start gossipd"),
+        (
+            {"failed": [member("cal", "port refused")]},
+            "gossipd is not running",
+            "journalctl -eu gossipd; systemctl start gossipd",
+        ),
+        (
+            {"failed": [member("cal", "gossipd there responds late or not at all, but its machine does")]},
+            "gossipd responds late or not at all, although its machine is reachable",
+            "uptime; systemctl status gossipd",
+        ),
+    ],
+)
+def test_each_trouble_has_its_reason_and_the_command_that_helps(evidence, reason, line):
+    (trouble,) = troubles(**evidence)
+    assert (trouble.reason, [part.text for part in trouble.advice_parts if part.is_command]) == (reason, [line])
+
+
+def test_a_failed_member_whose_address_this_node_has_taken_over_was_renamed():
+    former = member("dora", SILENT)
+    former.move(pack_ip(HOSTS["me"]), 7946)
+    assert [trouble.reason for trouble in troubles(failed=[former])] == ["its address now belongs to me"]
+
+
+def test_reported_troubles_with_different_reasons_stay_apart():
+    reported = [Trouble(TroubleCause.DISK, (name,), 5.0, why) for name, why in (("ann", "full"), ("bea", "slow"))]
+    assert causes(reported=reported) == [("disk", "ann"), ("disk", "bea")]

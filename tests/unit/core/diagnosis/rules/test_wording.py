@@ -79,3 +79,38 @@ def test_the_advice_for_a_pair_quotes_both_names():
 )
 def test_the_advice_about_a_member_has_the_command_that_fits_the_cause(cause, commands):
     assert [part.text for part in wording.about_member(path.Test.PING, cause, None) if part.is_command] == commands
+
+
+@pytest.mark.parametrize(
+    ("cause", "for_member", "for_this_machine"),
+    [
+        ("advertise", "on {name}, set network.advertise", "also forward port {own_port}"),
+        ("loss", "check the link of {name}", "ip -s link; ping -c 100 {host}"),
+        ("own firewall", "allow outgoing UDP to port {port}", "allow outgoing UDP to port {port}"),
+        ("packet size", "correct the MTU on the way", "ip link; tracepath {host}"),
+        ("rejected", "the same network.cluster", "the same network.cluster"),
+        ("slow", "check the load on {name}", "check the load on this machine"),
+        (
+            "udp here",
+            "port {port} in the firewalls of {name} and of this machine",
+            "port {own_port} in both directions",
+        ),
+    ],
+)
+def test_advice_names_the_end_of_the_path_that_is_at_fault(cause, for_member, for_this_machine):
+    for about, expected in ((wording.about_member, for_member), (wording.about_this_machine, for_this_machine)):
+        assert any(expected in part.text for part in about(path.Test.PING, TroubleCause(cause), None))
+
+
+@pytest.mark.parametrize(
+    ("cause", "line"),
+    [
+        ("disk", "df -h; gossipctl status"),
+        ("flapping", "journalctl -eu gossipd"),
+        ("handler", "gossipctl status; journalctl -e -u gossipd -u gossipd-handlers"),
+        ("restart", "systemctl restart gossipd"),
+        ("name", "gossipctl status"),
+    ],
+)
+def test_a_trouble_that_a_member_reports_is_examined_on_that_member(cause, line):
+    assert wording.about_shared_trouble(TroubleCause(cause)) == advise("on {name}, run:", command(line))
