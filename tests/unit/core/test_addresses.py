@@ -45,5 +45,5 @@ def test_raw_bytes_of_another_length_are_a_wire_error(length):
 
 
 def test_only_numeric_loopback_addresses_and_localhost_are_loopback():
-    hosts = ["localhost", "::1", "127.3.0.1", "127.example.org", "10.0.0.127", "::"]
+    hosts = ["localhost", "::1", "127.3.0.1", "127.example.org", "10.0.0.127", "::", "127.0.0.\u0661", "1270.0.0.1"]
     assert list(filter(is_loopback, hosts)) == hosts[:3]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.event_filters import FILTERS_MAX, matches_event, parse_filter, parse_filters
+from gossipd.core.event_filters import FILTERS_MAX, matches_event, matches_kind_and_name, parse_filter, parse_filters
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.errors import CommandError
 
@@ -54,3 +54,16 @@ def test_a_stream_cannot_ask_for_the_kind_that_only_handlers_have():
     assert parse_filter("members") == ("members", "")
     with pytest.raises(CommandError, match="^Invalid event filter$"):
         parse_filters("user,members")
+
+
+def test_the_wildcard_matches_neither_checks_nor_member_lists():
+    kinds = ["member-update", "member-reap", "check", "members"]
+    assert [kind for kind in kinds if matches_kind_and_name(parse_filters("*"), kind, "")] == kinds[:2]
+
+
+def test_a_name_may_contain_colons():
+    assert parse_filters("user:a:b,member-update,member-reap") == {
+        ("user", "a:b"),
+        ("member-update", ""),
+        ("member-reap", ""),
+    }

@@ -42,3 +42,43 @@ def test_a_peers_error_reveals_a_key_mismatch_and_is_cut():
 def test_errors_are_listed_in_serfs_format():
     assert serf_error_list(["a"]) == "1 error occurred:\n\t* a\n\n"
     assert serf_error_list(["a", "b"]) == "2 errors occurred:\n\t* a\n\t* b\n\n"
+
+
+def test_only_a_connection_that_gets_no_reaction_at_all_is_silence():
+    silent = ["timeout", "connect: no route to host", "connect: host is unreachable"]
+    others = ["refused", "no response", "closed", "connect: network is unreachable", "no route to host"]
+    assert [text for text in silent + others if ExchangeFailure.parse(text).is_silence] == silent
+
+
+@pytest.mark.parametrize(
+    ("text", "failure"),
+    [
+        ("connect", ExchangeFailure(FailureKind.OTHER, "connect")),
+        ("connect: a: b", ExchangeFailure(FailureKind.CONNECT_ERROR, "a: b")),
+        ("refused twice", ExchangeFailure(FailureKind.OTHER, "refused twice")),
+        ("wrong label: x", ExchangeFailure(FailureKind.BAD_REPLY, "x", "wrong label")),
+        ("has no key", ExchangeFailure(FailureKind.OTHER, "has no key")),
+    ],
+)
+def test_only_the_start_of_a_string_decides_its_kind(text, failure):
+    assert ExchangeFailure.parse(text) == failure
+
+
+@pytest.mark.parametrize(
+    ("failure", "text"),
+    [
+        (ExchangeFailure(FailureKind.NO_ACK), "Failed to join ::1: no response"),
+        (ExchangeFailure(FailureKind.ONLY_THIS_NODE), "the address leads back to this node"),
+        (
+            ExchangeFailure.parse("no key"),
+            "Failed to join ::1: Remote state is encrypted and encryption is not configured",
+        ),
+        (
+            ExchangeFailure.parse("plaintext refused"),
+            "Failed to join ::1: Encryption is configured but remote state is not encrypted",
+        ),
+        (ExchangeFailure.remote_error("x" * 201), "Failed to join ::1: remote error: " + "x" * 200),
+    ],
+)
+def test_the_other_failures_of_a_join_have_their_sentences(failure, text):
+    assert JoinFailure(PEER, failure).serf_text == text

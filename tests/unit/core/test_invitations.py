@@ -8,14 +8,12 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import Address
-from gossipd.core.effects import Effect, Notice, OpenExchange, Rejected
+from gossipd.core.effects import INFO, WARNING, Effect, Notice, OpenExchange, Rejected
 from gossipd.core.invitations import (
     INVITATIONS_MAX,
-    KEY_CHANGE_GRACE_S,
     REMEMBERED_S,
     SAME_NAME_S,
     TTL_MAX_S,
-    USES_MAX,
     Invitation,
 )
 from gossipd.core.node import Node, NodeConfig
@@ -235,7 +233,7 @@ def test_an_ended_invitation_is_remembered_for_an_hour():
     inviter = InvitingNode(KEY)
     invitation, second = inviter.invite(), inviter.invite(1, 7200)
     inviter.node.invitations.revoke(second.id, inviter.now)
-    inviter.now += REMEMBERED_S - 1
+    inviter.now += 3599
     assert "revoked" in str(inviter.present(an_invitee(second)))
     inviter.now += 1
     assert error_of(inviter.reply_to(an_invitee(second).request)) == NOT_OPENED
@@ -246,7 +244,7 @@ def test_an_ended_invitation_is_remembered_for_an_hour():
     )
 
 
-@pytest.mark.parametrize("uses, ttl_s", [(0, 600), (USES_MAX + 1, 600), (1, 0), (1, TTL_MAX_S + 1)])
+@pytest.mark.parametrize("uses, ttl_s", [(0, 600), (1001, 600), (1, 0.9), (1, 86401)])
 def test_uses_and_time_have_limits(uses, ttl_s):
     with pytest.raises(CommandError, match="an invitation"):
         InvitingNode(KEY).invite(uses, ttl_s)
@@ -392,7 +390,9 @@ def test_a_key_change_ends_invitations_but_a_recent_invitee_gets_the_new_keys():
     assert inviter.node.invitations.all_open(inviter.now) == []
     refusal = "the keys of the cluster have changed since: this needs a new invitation"
     assert inviter.present(an_invitee(invitation, "web4")) == refusal
-    inviter.now += KEY_CHANGE_GRACE_S
+    inviter.now += 29.5
+    assert isinstance(inviter.present(web2), InvitationGrant)
+    inviter.now += 0.5
     assert inviter.present(web2) == refusal, "the old key may have been stolen"
 
 
@@ -463,8 +463,8 @@ def test_an_invitee_is_reported_as_about_to_join_only_shortly_after_its_admissio
     invitee = an_invitee(inviter.invite())
     assert invitations.recent_invitee(inviter.now) == ""
     inviter.present(invitee)
-    assert invitations.recent_invitee(inviter.now + SAME_NAME_S - 1) == "web2"
-    assert invitations.recent_invitee(inviter.now + SAME_NAME_S) == ""
+    assert invitations.recent_invitee(inviter.now + 9.9) == "web2"
+    assert invitations.recent_invitee(inviter.now + 10) == ""
 
 
 def test_a_used_invitation_ages_while_the_machine_is_suspended():
@@ -493,3 +493,40 @@ def test_the_oldest_ended_invitation_is_dropped_to_make_room():
     inviter.invite()
     assert error_of(inviter.reply_to(an_invitee(oldest).request)) == NOT_OPENED
     assert inviter.present(an_invitee(newest)) == "this invitation was revoked"
+
+
+def test_an_invitation_may_admit_a_thousand_machines_for_a_day():
+    invitation = InvitingNode(KEY).invite(1000, 86400)
+    assert (invitation.uses_max, invitation.expires) == (1000, 100.0 + 86400)
+
+
+def test_an_admission_reserves_only_its_own_name_and_may_be_repeated_from_another_host():
+    inviter = InvitingNode(KEY)
+    invitation = inviter.invite(2)
+    web2, web3 = an_invitee(invitation), an_invitee(invitation, "web3")
+    for invitee, host in ((web2, "10.0.0.6"), (web3, "10.0.0.7"), (web2, "10.0.0.8")):
+        assert inviter.present(invitee, (host, 1)) == InvitationGrant("shop", "web1", [KEY])
+    inviter.present(an_invitee(invitation, "web4"))
+    assert inviter.node.invitations.admissions == 2
+    assert [effect.level for effect in inviter.effects if isinstance(effect, Notice)] == [INFO, INFO, WARNING]
+
+
+def test_turning_encryption_on_ends_the_invitations_made_without_a_key():
+    inviter = InvitingNode()
+    inviter.invite()
+    inviter.node.keyring.add(KEY)
+    assert inviter.node.invitations.all_open(inviter.now) == []
+
+
+def test_a_suspension_of_at_least_a_second_ages_open_invitations_and_recent_admissions():
+    inviter, suspended_s = InvitingNode(KEY), 0.0
+    invitations = inviter.node.invitations
+    invitations._suspended_s = lambda: suspended_s
+    invitation = inviter.invite(2, ttl_s=600)
+    inviter.present(an_invitee(invitation))
+    suspended_s = 0.9
+    assert invitations.all_open(699.5) == [invitation]
+    suspended_s = 1.0
+    assert invitations.all_open(699.5) == []
+    suspended_s = 10.0
+    assert invitations.recent_invitee(inviter.now) == ""

@@ -19,8 +19,6 @@ from gossipd.core.events import (
 from gossipd.core.node import Node
 from gossipd.core.once import (
     EXPIRY_STEP_S,
-    HELD_BYTES_MAX,
-    HELD_MAX,
     HOLD_S,
     JOINING_MAX_S,
     DecidedEvent,
@@ -83,7 +81,7 @@ def held_for(runner: str) -> tuple[OnceDecision, str]:
     return OnceDecision.HOLD, runner
 
 
-@pytest.mark.parametrize(("payload_bytes", "kept"), [(0, HELD_MAX), (8192, HELD_BYTES_MAX // 8192)])
+@pytest.mark.parametrize(("payload_bytes", "kept"), [(0, 2048), (8192, 256)])
 def test_the_oldest_held_events_make_room_and_the_others_are_taken_over_in_order(payload_bytes, kept):
     standby = Standby("a")
     decisions = [standby.send(ltime, bytes(payload_bytes)) for ltime in range(kept + 5)]
@@ -346,3 +344,45 @@ def test_what_happens_after_the_first_list_is_not_skipped():
     assert standby.decide(MemberEvent(MEMBER_FAILED, [standby.fail("b")])) == held_for("a")
     for name in "bc":
         assert standby.decide(MemberEvent(MEMBER_JOIN, [standby.join(name, NOW)])) == held_for("a")
+
+
+def test_an_event_is_held_and_a_cluster_is_awaited_for_half_a_minute():
+    for standby, deadline, next_deadline in ((Standby("a"), NOW + 30, NOW + 31), (Standby(), 30, inf)):
+        standby.decide()
+        assert standby.once.next_deadline() == deadline
+        standby.decide(now=NOW + 0.5)
+        standby.once.advance(deadline)
+        assert standby.once.next_deadline() == next_deadline
+
+
+def test_a_name_that_is_no_longer_followed_loses_its_events():
+    standby = Standby("a")
+    standby.decide()
+    standby.once.set_names(["other"])
+    standby.once.set_names(["alert"])
+    standby.fail("a")
+    assert standby.once.advance(NOW) == []
+
+
+def test_a_member_that_has_failed_before_a_name_is_followed_is_no_candidate():
+    standby = Standby("a", "b")
+    standby.once.set_names([])
+    standby.fail("a")
+    standby.once.set_names(["alert"])
+    assert (standby.once.first("alert"), standby.decide(now=0.0)) == ("b", held_for("b"))
+
+
+def test_the_members_of_one_event_are_grouped_by_their_runners():
+    standby = Standby("a", "b", "c")
+    a, b, c = map(standby.node.member, "abc")
+    assert standby.once.on_event("alert", MemberEvent(MEMBER_JOIN, [b, a, c]), NOW) == [
+        DecidedEvent("alert", MemberEvent(MEMBER_JOIN, [b, c]), OnceDecision.HOLD, "a"),
+        DecidedEvent("alert", MemberEvent(MEMBER_JOIN, [a]), OnceDecision.HOLD, "b"),
+    ]
+
+
+def test_a_node_that_stops_first_takes_over_from_a_runner_that_has_failed():
+    standby = Standby("a")
+    standby.decide()
+    standby.fail("a")
+    assert outcomes(standby.once.stop(NOW)) == [(OnceDecision.TAKE_OVER, "a")]

@@ -52,3 +52,21 @@ def test_overspent_tokens_must_be_refilled_first():
     bucket.spend(5)
     assert not bucket.take(3.5)
     assert bucket.take(4.0)
+
+
+def test_by_default_the_pause_between_log_lines_grows_from_a_minute_to_an_hour():
+    backoff = LogBackoff()
+    minutes = [second / 60 for second in range(0, 11_000, 10) if backoff.is_due(second)]
+    assert minutes == [0, 1, 3, 7, 15, 31, 63, 123, 183]
+
+
+def test_a_timer_that_is_set_again_goes_behind_those_with_the_same_deadline():
+    timers = TimerQueue[str]()
+    for key in "aba":
+        timers.set(key, 1.0)
+    assert "a" in timers and pop_all(timers, 1.0) == ["b", "a"]
+
+
+def test_an_earlier_time_takes_no_tokens_from_a_bucket():
+    bucket = TokenBucket(per_s=1.0, burst=2.0)
+    assert [bucket.take(now) for now in (10.0, 5.0, 5.0)] == [True, True, False]
