@@ -564,3 +564,35 @@ def test_a_member_that_is_leaving_is_not_tested_but_one_that_has_failed_is():
     rig.member("ann").status = Status.LEAVING
     rig.fail("bea")
     assert targets(rig) == ["bea", "cal"]
+
+
+def test_a_node_that_is_not_reached_tests_itself_every_32_probe_intervals_and_at_once_after_a_move():
+    rig, starts = Rig("ann", probe_interval_s=0.25, probe_timeout_s=0.1), []
+    rig.diagnosis._background.test_this_node = lambda now: starts.append(now - START)
+    rig.diagnosis.is_confirmed = rig.peers["ann"].pings_back = False
+    rig.tick_for(9)
+    rig.diagnosis.on_moved()
+    rig.tick_for(4)
+    assert starts == [0, 8, 12]
+
+
+def test_the_member_whose_probe_has_failed_last_is_tested_first():
+    rig = Rig("ann", "bea")
+    for name in ("ann", "bea"):
+        rig.history.add(name, ProbeResult.LATE, START)
+    assert targets(rig) == ["bea", "ann"]
+
+
+@pytest.mark.parametrize(("source", "is_trouble"), [(ELSEWHERE, False), (ANN, True)])
+def test_only_a_wrong_label_from_the_same_host_explains_a_key_mismatch_and_only_for_a_minute(source, is_trouble):
+    rig = Rig("ann")
+    rig.diagnosis.on_packet_rejected(source, WRONG_LABEL, START)
+    foreign = {ELSEWHERE[0]: (START, False)}
+    assert [bool(rig.node.troubles(foreign, START + age_s)) for age_s in (60, 60.1)] == [is_trouble, True]
+
+
+def test_a_member_whose_address_leads_to_this_node_loses_its_name_to_a_claim_from_elsewhere():
+    rig = Rig("ann")
+    rig.node.set_listening_check(lambda address: address in (OWN, ANN))
+    rig.add("ann", ELSEWHERE, incarnation=2)
+    assert rig.member("ann").address == ELSEWHERE

@@ -139,7 +139,7 @@ def test_paths_and_awaited_acks_are_limited():
     tester = Tester(bench.memberlist, Signs(bench.states), Random(1), lambda name, report, now: None)
     for number in range(PATHS_MAX + 1):
         path = tester.path(f"n{number}", NON_MEMBER, float(number))
-    assert len(tester.paths) == PATHS_MAX and "n0" not in tester.paths
+    assert len(tester.paths) == PATHS_MAX == 64 and "n0" not in tester.paths
     for _ in range(AWAITED_MAX + 1):
         tester.ping(path, 100.0, bench.out)
     first, second, *_ = bench.sent(Ping, NON_MEMBER)

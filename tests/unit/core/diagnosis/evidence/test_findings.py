@@ -442,3 +442,27 @@ def test_having_run_while_listed_as_failed_does_not_replace_a_specific_cause():
     bench.findings.note_probe_from_failed("ann", START - 1)
     bench.find("ann", cause="key")
     assert bench.current() == {"ann": "key"}
+
+
+def test_a_pair_is_left_out_if_either_member_has_never_passed_the_ping():
+    bench = reporting(MISSES_ANN)
+    bench.path("ann").passed_at.clear()
+    assert bench.findings.between_others(START) == []
+
+
+@pytest.mark.parametrize("cause", ["key", "rejected", "udp here"])
+def test_a_pair_keeps_a_cause_that_concerns_the_path_between_them(cause):
+    (trouble,) = reporting(Hint("ann", TroubleCause(cause))).findings.between_others(START)
+    assert trouble.cause == cause
+
+
+@pytest.mark.parametrize("has_control", [False, True])
+def test_failed_members_and_newcomers_have_a_control_once_another_member_acknowledges(has_control):
+    bench = Bench()
+    bench.fail("ann")
+    bench.refuse(ELSEWHERE)
+    bench.hear("ann", ANN)
+    bench.hear("new", ELSEWHERE)
+    if has_control:
+        bench.findings.note_timely_ack("bea", bench.now)
+    assert [one.has_control for one in (bench.only(), *bench.findings.newcomers(bench.now))] == [has_control] * 2

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.diagnosis.paths.messages import Hint, decode_hints
+from gossipd.core.diagnosis.paths.messages import Hint, decode_hints, encode_hints
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.unit.core.diagnosis.rig import Rig
 
@@ -117,3 +117,18 @@ def test_a_trouble_that_its_member_states_again_keeps_its_start():
     hints.replace_troubles("ann", [FULL], 100.0)
     hints.replace_troubles("ann", [FULL], 110.0)
     assert hints.troubles_of_others()[0].since == 80.0
+
+
+def test_neither_the_end_of_a_trouble_nor_a_request_to_be_spared_makes_a_member_worth_testing():
+    hints = Rig("ann", "bea").hints
+    hints.on_received([Hint("ann", DISK), Hint("bea", TroubleCause.OWN_OVERLOAD), Hint("bea", None, "odd")], 100.0)
+    assert (hints.names(), shown(hints)) == (["bea"], [])
+
+
+@pytest.mark.parametrize(("size", "count"), [(400, 2), (401, 1)])
+def test_a_second_hint_may_fill_400_bytes(size, count):
+    first, second = Hint("ann", DISK, "x" * 200), Hint("ann", HANDLER, "y" * 100)
+    second = second._replace(reason="y" * (100 + size - len(encode_hints([first, second]))))
+    hints = Rig("ann").hints
+    hints.replace_troubles("ann", [first, second], 100.0)
+    assert len(decode_hints(hints.encode_sample(100.0))) == count

@@ -9,6 +9,7 @@ import pytest
 from gossipd.core.diagnosis.paths.background import BackgroundTests
 from gossipd.core.diagnosis.paths.messages import Hint, PathReport
 from gossipd.core.diagnosis.paths.path import Trial
+from gossipd.core.wire.messages import Suspect
 from gossipd.model.troubles import TroubleCause
 from tests.unit.core.diagnosis.rig import OWN, REFUSED, START, Rig
 
@@ -300,3 +301,28 @@ def test_a_finding_of_another_test_calls_for_controls_again():
     bench.peers["a"].vanish()
     bench.tick_for(80)
     assert bench.path("a").finding.test == "ping" and bench.tested() == ["a", "e", "g"]
+
+
+def test_the_pauses_before_a_scan_of_the_ring_and_before_a_repeat_grow_with_the_probe_interval():
+    bench = Bench(probe_interval_s=2.0)
+    bench.find("a", "tcp", "tcp")
+    bench.tick()
+    bench.fail("e")
+    bench.tick_for(15)
+    assert (len(bench.watched()), bench.trials) == (3, [])
+    bench.tick_for(2)
+    assert (len(bench.watched()), bench.sent("a")) == (4, [16])
+
+
+def test_a_suspect_member_is_neither_watched_nor_tested_further():
+    bench = started()
+    bench.memberlist.states.on_suspect(Suspect(1, "a", "b"), None, START, [])
+    bench.tick()
+    assert (bench.watched(), bench.trials, bench.background.is_busy) == (WATCHED[1:], [], False)
+
+
+def test_the_longest_pause_before_a_repeat_grows_with_the_probe_interval():
+    bench = started({"large": False}, probe_interval_s=2.0)
+    bench.tick_for(260)
+    *_, earlier, later = bench.sent("a", "padded")
+    assert later - earlier == 64

@@ -38,3 +38,8 @@ def test_an_unasked_response_passes_the_waiting_trials_but_is_not_a_trial_that_w
 def test_a_path_keeps_a_limited_number_of_trials():
     path = Path("ann", ELSEWHERE, 0.0)
     assert (path.pings.all.maxlen, path.padded.all.maxlen, path.round_trips.maxlen) == (600, 12, 12)
+
+
+def test_the_last_pass_is_the_latest_of_several():
+    latest = Trial(2, 3)
+    assert trials_of(Trial(1, 2), latest, Trial(3)).last_pass() is latest

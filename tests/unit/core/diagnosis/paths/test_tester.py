@@ -11,7 +11,7 @@ from gossipd.core.diagnosis.paths.path import Outcome, Result, Test
 from gossipd.core.diagnosis.paths.tester import until_first_failure
 from gossipd.core.failures import FailureKind
 from gossipd.core.wire.codec import decode
-from gossipd.core.wire.messages import Ack, Err, Ping
+from gossipd.core.wire.messages import Ack, Err, Ping, Suspect
 from gossipd.model.troubles import Reason, TroubleCause
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN_TEXT, REFUSED, START, Rig, failed
 
@@ -191,3 +191,22 @@ def test_results_end_with_the_first_failure():
             return failed(test) if test is Test.DELAY else result(test, "OPEN")
 
     assert [one.test for one in until_first_failure(Judge())] == ["ping", "loss", "delay"]
+
+
+def test_a_suspect_member_is_neither_a_helper_nor_a_control_of_a_round():
+    rig, out = Rig("ann", "bea", "cal"), []
+    rig.memberlist.states.on_suspect(Suspect(1, "cal", "bea"), None, START, [])
+    rig.tester.ping_through_helpers(rig.path("ann"), 9, START, out)
+    assert [effect.to for effect in out] == [rig.peers["bea"].address]
+    assert list(rig.round("ann")) == ["ann", "bea"]
+
+
+def test_a_request_for_a_ping_has_the_address_of_the_member_that_is_to_be_pinged():
+    rig, out = Rig("ann", "bea"), []
+    rig.tester.ping_through_helpers(rig.path("ann"), 1, START, out)
+    rig.tester.request_ping(rig.path("ann"), START, out)
+    requests = [decode(rig.envelope.open(effect.data)[0][0]) for effect in out]
+    assert [(one.node, one.target, one.port, one.source_node) for one in requests] == [
+        ("ann", bytes([10, 0, 0, 1]), 7946, ""),
+        ("me", bytes([10, 0, 0, 100]), 7946, "me"),
+    ]

@@ -464,3 +464,8 @@ def test_a_failed_member_whose_address_this_node_has_taken_over_was_renamed():
 def test_reported_troubles_with_different_reasons_stay_apart():
     reported = [Trouble(TroubleCause.DISK, (name,), 5.0, why) for name, why in (("ann", "full"), ("bea", "slow"))]
     assert causes(reported=reported) == [("disk", "ann"), ("disk", "bea")]
+
+
+def test_members_with_specific_causes_are_listed_in_the_order_of_their_failures():
+    failed = [member("bea", "port refused", 902.0), member("cal", "port refused", 901.0)]
+    assert causes(failed=failed) == [("crash", "cal"), ("crash", "bea")]
