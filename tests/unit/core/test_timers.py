@@ -70,3 +70,13 @@ def test_a_timer_that_is_set_again_goes_behind_those_with_the_same_deadline():
 def test_an_earlier_time_takes_no_tokens_from_a_bucket():
     bucket = TokenBucket(per_s=1.0, burst=2.0)
     assert [bucket.take(now) for now in (10.0, 5.0, 5.0)] == [True, True, False]
+
+
+def test_timers_keep_their_order_when_the_heap_is_rebuilt():
+    for replacements in range(STALE_ENTRIES_MAX, STALE_ENTRIES_MAX + 10):
+        timers = TimerQueue[str]()
+        timers.set("late", 3.0)
+        timers.set("early", 1.0)
+        for _ in range(replacements):
+            timers.set("middle", 2.0)
+        assert pop_all(timers, 3.0) == ["early", "middle", "late"]

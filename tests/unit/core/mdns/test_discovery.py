@@ -498,3 +498,26 @@ def test_only_a_ptr_record_is_a_known_answer_and_a_legacy_response_repeats_only_
     known = Record(NAME, SRV, 120, target=host.machine.service.instance)
     (response,) = responses_in(host.receive(encode(Packet(questions=questions, records=[known])), SERF_PORT))
     assert (response.response, response.questions) == (True, questions[:1])
+
+
+def test_delayed_responses_and_goodbyes_are_marked_as_responses():
+    host = Host()
+    host.run(10.0)
+    host.receive(SERF_ASKS, BOTH)
+    host.machine.goodbye(11.0, actions := host.run(11.0))
+    assert [one.response for one in responses_in(actions)] == [True, True]
+
+
+def test_the_first_query_on_demand_is_sent_at_once_and_the_echo_of_an_announcement_is_ignored():
+    host, out = Host(), []
+    host.machine.query_now(0.0, out)
+    assert len(queries_in(out)) == 1
+    assert host.receive(host.machine.service.announcement(), (OWN[0], 5353)) == []
+
+
+def test_the_pause_between_queries_differs_from_node_to_node():
+    hosts = [Host(seed=seed) for seed in (1, 2)]
+    for host in hosts:
+        host.run(1.5)
+    one, other = (second - first for first, second in (host.when(SendQuery) for host in hosts))
+    assert one != pytest.approx(other)

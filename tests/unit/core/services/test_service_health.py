@@ -149,3 +149,11 @@ def test_a_failure_is_checked_again_after_a_tenth_of_a_second_and_its_reason_may
         health.record(reason, now)
         reasons.append(health.reason)
     assert reasons == ["timeout", "timeout", "refused"]
+
+
+def test_the_first_failure_after_the_start_is_not_flapping_and_an_adopted_reason_may_change_at_once():
+    health = ServiceHealth("refused")
+    health.record("timeout", 0.0)
+    assert health.reason == "timeout"
+    health.record("", 1.0)
+    assert fail_and_recover(health, 2.0) == 0

@@ -76,6 +76,7 @@ def test_a_summary_appears_only_beyond_the_limit():
     assert len(troubles_of_many(TROUBLES_MAX)) == TROUBLES_MAX == 32
     summary = troubles_of_many(TROUBLES_MAX + 1)[-1]
     assert summary.reason == "further services have no instance that is up: out6, out7, out8 and 1 more"
+    assert summary.members == ("n6", "n7", "n8", "n9")
 
 
 def test_a_trouble_and_a_summary_date_from_their_earliest_instance():
@@ -104,3 +105,8 @@ def test_each_cause_has_its_own_summary_in_the_order_of_importance():
         ("service", "further instances are down: down0, down1", "run: gossipctl services"),
         ("drained", "further instances are drained: drained0", "run: gossipctl services"),
     ]
+
+
+def test_a_members_name_is_quoted_in_the_advice():
+    ((*_, advice),) = troubles(build_member("a b", bytes([10, 1, 0, 2]), {"service:web": DOWN}))
+    assert advice == "on 'a b', run: gossipctl status"

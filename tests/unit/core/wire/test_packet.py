@@ -222,6 +222,7 @@ def test_a_bomb_of_compressions_costs_little_memory():
 
 def test_the_plaintext_flag_describes_the_latest_packet():
     receiver = envelope(KEY, verify_incoming=False)
+    assert not receiver.plaintext
     receiver.open(PING)
     assert receiver.plaintext
     receiver.open(envelope(KEY).seal(PING, crc=False))
