@@ -6,48 +6,16 @@ import logging
 import os
 import re
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from gossipd.serfcli.agent import syslog
-from gossipd.serfcli.agent.console import Console
 from gossipd.serfcli.agent.syslog import SerfSyslogHandler
 from gossipd.serfcli.output import CommandFailed
 
-STAMP = re.compile(r"\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ")
 agent = logging.getLogger("gossipd.agent")
-
-
-@pytest.fixture
-def logger() -> Iterator[logging.Logger]:
-    logger = logging.getLogger("gossipd")
-    before = logger.handlers[:], logger.level, logger.propagate
-    logger.setLevel(logging.DEBUG)
-    logger.propagate = False
-    logger.handlers[:] = []
-    yield logger
-    logger.handlers[:], level, logger.propagate = before
-    logger.setLevel(level)
-
-
-@pytest.fixture
-def console(logger: logging.Logger) -> Iterator[tuple[Console, Callable[[], list[str]]]]:
-    read_end, write_end = os.pipe()
-    os.set_blocking(read_end, False)
-    handler = Console(write_end)
-    logger.addHandler(handler)
-
-    def written() -> list[str]:
-        try:
-            return STAMP.sub("", os.read(read_end, 65536).decode()).split("\n")[:-1]
-        except BlockingIOError:
-            return []
-
-    yield handler, written
-    os.close(read_end)
-    os.close(write_end)
 
 
 def test_log_lines_are_held_back_but_messages_are_not(console):
@@ -58,6 +26,13 @@ def test_log_lines_are_held_back_but_messages_are_not(console):
     handler.show_log()
     agent.info("two")
     assert written() == ["    [INFO] agent: one", "    [INFO] agent: two"]
+
+
+def test_an_empty_line_has_no_prefix(console):
+    handler, written = console
+    handler.print_message("")
+    handler.print_detail("")
+    assert written() == ["", ""]
 
 
 def test_only_a_limited_number_of_log_lines_is_held_back(console, monkeypatch):
@@ -90,6 +65,7 @@ def devlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.s
         ("LOCAL7", logging.WARNING, 188),
         ("daemon", logging.INFO, 29),
         ("KERN", logging.DEBUG, 6),
+        ("FTP", logging.CRITICAL, 90),
     ],
 )
 def test_syslog_gets_datagrams_without_time_and_level(logger, devlog, facility, level, priority):
@@ -112,6 +88,8 @@ def test_logging_does_not_fail_when_syslog_stops(logger, devlog):
 def test_an_unknown_facility_or_a_missing_syslog_is_an_error(monkeypatch, tmp_path):
     with pytest.raises(CommandFailed, match="invalid syslog facility: BOGUS"):
         SerfSyslogHandler("BOGUS")
+    with pytest.raises(CommandFailed, match="invalid syslog facility: local8"):
+        SerfSyslogHandler("local8")
     monkeypatch.setattr(syslog, "SOCKETS", (str(tmp_path / "no"),))
     with pytest.raises(CommandFailed, match="Unix syslog delivery error"):
         SerfSyslogHandler("LOCAL0")

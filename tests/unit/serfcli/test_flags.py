@@ -27,6 +27,9 @@ KINDS = {"text": TEXT, "on": BOOLEAN, "list": LIST, "more": f"{LIST}:list", "who
         (["-", "-on"], {}, ["-", "-on"]),
         (["", "-on"], {}, ["", "-on"]),
         (["-whole=-10"], {"whole": -10}, []),
+        (["-whole=+7"], {"whole": 7}, []),
+        (["-whole=9223372036854775807"], {"whole": (1 << 63) - 1}, []),
+        (["-time=0"], {"time": 0.0}, []),
         (["-time=1m30s"], {"time": 90.0}, []),
     ],
 )
@@ -67,3 +70,8 @@ def test_a_pair_is_split_at_its_first_equals_sign():
 def test_other_pairs_are_refused(text):
     with pytest.raises(CommandFailed, match=f"^Error: Invalid tag: '{text}'$"):
         Flags({"tag": [text]}, []).get_tags("tag")
+
+
+def test_a_boolean_has_gos_six_spellings_of_each_value():
+    words = "1 t T true TRUE True 0 f F false FALSE False".split()
+    assert [parse_flags(KINDS, [f"-on={word}"]).given["on"] for word in words] == [True] * 6 + [False] * 6

@@ -163,3 +163,22 @@ def test_the_last_syslog_facility_wins(tmp_path):
     first = a_file(tmp_path / "a", syslog_facility="LOCAL3", enable_syslog=True)
     agent = read_agent_settings([first, a_file(tmp_path / "b", syslog_facility="LOCAL4")])
     assert (agent.syslog_facility, agent.config.notices) == ("LOCAL4", ())
+
+
+def test_the_flags_for_discovery_and_retries():
+    settings = config("-iface=eth0", "-mdns-iface=eth1", "-mdns-disable-ipv4", "-retry-max=4", "-retry-interval=9s")
+    assert (settings.network.interface, settings.discovery.interfaces) == ("eth0", ("eth1",))
+    assert (settings.discovery.ipv4, settings.discovery.ipv6) == (False, True)
+    assert (settings.join.retry_max, settings.join.retry_interval_s) == (4, 9.0)
+    discovery = config("-mdns-disable-ipv6").discovery
+    assert (discovery.ipv4, discovery.ipv6) == (True, False)
+
+
+def test_the_tags_file_is_read_and_the_keyring_file_must_have_a_key(tmp_path):
+    (tmp_path / "tags").write_text('{"a": "1"}')
+    assert config(f"-tags-file={tmp_path}/tags").serf_config().tags == {"a": "1"}
+    keyring = tmp_path / "keyring"
+    keyring.write_text(json.dumps([KEY]))
+    assert config(f"-keyring-file={keyring}").encryption.keyring_file == str(keyring)
+    keyring.write_text("[]")
+    assert error_for(f"-keyring-file={keyring}") == f"{keyring}: expected a list of at least one key"
