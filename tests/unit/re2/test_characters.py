@@ -1,11 +1,16 @@
-"""Unicode classes and case folding. Serf 0.8.2, built with Go 1.19, gave the expected values."""
+"""Character classes and case folding. Serf 0.8.2, built with Go 1.19, gave the values in MATCHES."""
 
 from __future__ import annotations
+
+import json
+import string
+from hashlib import sha256
 
 import pytest
 
 from gossipd.re2.machine import Regex
 from gossipd.re2.parser import RegexError
+from gossipd.re2.unicode_tables import CATEGORIES, FOLDS, SCRIPTS
 
 MATCHES = [
     # An expression, characters that it matches, and characters that it does not match.
@@ -57,3 +62,41 @@ def test_a_class_has_the_characters_that_it_has_in_go(pattern, matching, others)
 def test_a_name_that_go_does_not_know_is_refused(name):
     with pytest.raises(RegexError, match="unknown character class"):
         Regex(rf"\p{{{name}}}")
+
+
+def test_the_tables_are_those_that_make_tables_generates():
+    """Unicode 13 never changes, so neither does this digest. If the test fails, generate the tables again."""
+    words = {name: table.split() for name, table in {**CATEGORIES, **SCRIPTS, "folds": FOLDS}.items()}
+    assert sha256(json.dumps(words, sort_keys=True).encode()).hexdigest()[:16] == "2dbcace2969ca111"
+
+
+ASCII = "".join(map(chr, range(128)))
+ALNUM = string.ascii_letters + string.digits
+
+
+@pytest.mark.parametrize(
+    ("pattern", "characters"),
+    {
+        "[[:alnum:]]": ALNUM,
+        "[[:alpha:]]": string.ascii_letters,
+        "[[:ascii:]]": ASCII,
+        "[[:blank:]]": " \t",
+        "[[:cntrl:]]": ASCII[:32] + "\x7f",
+        "[[:digit:]]": string.digits,
+        "[[:graph:]]": ALNUM + string.punctuation,
+        "[[:lower:]]": string.ascii_lowercase,
+        "[[:print:]]": ALNUM + string.punctuation + " ",
+        "[[:punct:]]": string.punctuation,
+        "[[:space:]]": string.whitespace,
+        "[[:upper:]]": string.ascii_uppercase,
+        "[[:word:]]": ALNUM + "_",
+        "[[:xdigit:]]": string.hexdigits,
+        r"\d": string.digits,
+        r"\s": " \t\n\f\r",
+        r"\w": ALNUM + "_",
+        r"\b": ALNUM + "_",
+    }.items(),
+    ids=lambda text: ascii(text[:12]),
+)
+def test_an_ascii_class_has_exactly_its_characters(pattern, characters):
+    assert set(filter(Regex(pattern).search, ASCII + "\x80é٣")) == set(characters)

@@ -163,6 +163,10 @@ def test_any_text_is_an_expression_or_a_regex_error(pattern, text):
         r"\p{Nope}",
         r"\pX",
         "(?P<>a)",
+        "(?P<a",
+        "[[:^^alpha:]]",
+        "\udfff",
+        "\ud800",
         "(?z)a",
         "(?",
         "(?i",
@@ -221,6 +225,19 @@ def test_what_go_refuses_is_refused(pattern):
         ("(?m)^b$", "a\nb\nc", True),
         ("(?m)^b", "ab", False),
         ("(?m)a$", "ab", False),
+        (r"^\a\f\n\r\t\v$", "\a\f\n\r\t\v", True),
+        (r"^\x{10FFFF}\xaB\70$", "\U0010ffff\xab8", True),
+        (r"a\Bb", "ab", True),
+        (r"a\B-", "a-", False),
+        (r"(?m)\Ab", "a\nb", False),
+        (r"(?m)a\z", "a\nb", False),
+        ("(?U)^a+$", "aa", True),
+        ("(?s)(?-s:.)", "\n", False),
+        ("(?m)(?-m:^b)", "a\nb", False),
+        ("(?P<a_1>b)", "b", True),
+        ("^a{1,3}$", "aaa", True),
+        ("^a{1,3}$", "aaaa", False),
+        (r"^\x{fffd}{2}$", "\udfff\ud800", True),
     ],
 )
 def test_one_expression_at_a_time(pattern, text, expected):
@@ -321,3 +338,15 @@ def test_cached_transitions_cost_no_work():
         if i % 1000 == 0:
             assert expression.search(f"web-{i}")
     assert all(expression.search(f"db-{i % 97}") for i in range(30_000))
+
+
+def test_the_limits_on_length_size_and_work_are_inclusive():
+    assert Regex("[" + "a" * 4094 + "]").search("a") and Regex("abc", size_max=4).search("abc")
+    with pytest.raises(RegexError, match="longer than 4096"):
+        Regex("[" + "a" * 4095 + "]")
+    with pytest.raises(RegexError, match="too large"):
+        Regex("abc", size_max=3)
+    work = Work(5)
+    work.spend(5)
+    with pytest.raises(RegexError, match="too much work"):
+        work.spend(1)
