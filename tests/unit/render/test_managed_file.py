@@ -240,3 +240,41 @@ def test_a_failure_to_overwrite_in_place_restores_the_previous_text(tmp_path, mo
         with pytest.raises(OSError):
             file.update(b"a longer text")
         assert (tmp_path / "file").read_text() == "old"
+
+
+def test_a_missing_directory_and_a_path_that_is_no_file_are_rejected(tmp_path, warnings):
+    with pytest.raises(Rejected, match="there is no directory"), lock_directory(f"{tmp_path}/no", warnings.append):
+        pass
+    with pytest.raises(Rejected, match="not a regular file"):
+        ManagedFile(str(tmp_path), "", "", warnings.append)
+
+
+def test_a_failed_reload_is_repeated_with_the_previous_text_and_an_unchanged_text_causes_none(tmp_path, warnings):
+    (tmp_path / "file").write_text("old")
+    reload = f"cat {tmp_path}/file >>{tmp_path}/loaded; false"
+    with ManagedFile(f"{tmp_path}/file", "", reload, warnings.append) as file:
+        assert file.update(b"old") is False
+        with pytest.raises(ClientError):
+            file.update(b"new,")
+    assert contents(tmp_path) == {"file": "old", "loaded": "new,old"}
+
+
+def test_a_copy_that_cannot_be_written_completely_is_removed(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fsync", failing_with(errno.ENOSPC))
+    with pytest.raises(OSError):
+        replace_state_file(f"{tmp_path}/state", b"new")
+    assert contents(tmp_path) == {}
+
+
+def test_the_permissions_of_a_symbolic_link_are_those_of_its_target(tmp_path):
+    (tmp_path / "file").touch()
+    (tmp_path / "file").chmod(0o640)
+    (tmp_path / "link").symlink_to("file")
+    assert FilePermissions.of(f"{tmp_path}/link").mode == 0o640
+
+
+def test_the_acl_is_applied_after_the_other_attributes(tmp_path, attributes):
+    with open(tmp_path / "file", "w") as file:
+        wanted = {"system.posix_acl_access": b"acl", "user.note": b"new"}
+        FilePermissions.of(file.name)._replace(attributes=wanted).apply(file.fileno())
+    assert list(attributes(file.name)) == ["user.note", "system.posix_acl_access"]

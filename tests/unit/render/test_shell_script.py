@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from gossipd.render.shell_script import NESTING_MAX, UNKNOWN_DIRECTORY, RenderCommand, render_commands
+from gossipd.render.shell_script import NESTING_MAX, UNKNOWN_DIRECTORY, RenderCommand, needs_expansion, render_commands
 
 RENDER = "gossipctl render a b"
 
@@ -16,6 +16,11 @@ RENDER = "gossipctl render a b"
     [
         (f"result=`{RENDER}`", "/etc"),
         (f"nothing=$(); {RENDER}", "/etc"),
+        *((f"{word} cd sub; {RENDER}", "/etc/sub") for word in "if then else elif while until do { !".split()),
+        *((f"/bin/{program} {RENDER}; {RENDER}", "/etc") for program in "printf logger chroot docker podman".split()),
+        (f"cd -P sub; {RENDER}", "/etc/sub"),
+        (f"su --command '{RENDER}'", "/etc"),
+        (f"cat <<-END\n{RENDER}\n\tEND\n{RENDER} 2>|log", "/etc"),
         (f"cd -; {RENDER}", UNKNOWN_DIRECTORY),
         (f"cd; {RENDER}", UNKNOWN_DIRECTORY),
         (f"(cd sub; true; {RENDER})", "/etc/sub"),
@@ -37,3 +42,8 @@ def test_scripts_inside_scripts_are_followed_to_a_limited_depth(innermost):
         found.append(len(list(render_commands(script, "/"))))
         script = f"sh -c {shlex.quote(script)}"
     assert found == [1] * NESTING_MAX + [0]
+
+
+def test_variables_substitutions_patterns_and_home_directories_need_expansion():
+    expanded = ["$a", "`a`", "a*", "a?", "~a", "/etc/~"]
+    assert list(filter(needs_expansion, [*expanded, "a~", "a-b.j2"])) == expanded

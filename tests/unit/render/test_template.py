@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import string
 from pathlib import Path
 
 import pytest
 
 from gossipd.render.managed_file import Rejected
-from gossipd.render.template import NEEDS_SERVICE, Reference, Template, TemplateBug
+from gossipd.render.template import NEEDS_SERVICE, PLAIN_WORD, Reference, Template, TemplateBug
 
 MEMBER = {"name": "web1", "tags": {"role": "web", "items": "3"}, "coordinate": {"height": 1}}
 
@@ -33,6 +34,13 @@ def render(expression: str) -> str:
         ("m.tags.keys is defined", "False"),
         ("m.tags.get('rack', m.tags.get('role')).upper()", "WEB"),
         ("nothing | default('x')", "x"),
+        ("nothing | d(nothing is undefined)", "True"),
+        ("m.tags['items'] ~ m.get('name')", "3web1"),
+        ("(m.tags.rack | length, m.tags.rack | list, not m.tags.rack) == (0, [], true)", "True"),
+        ("m.tags.rack == m.tags.row and m.tags.rack != '' and m.tags.rack < 'a'", "True"),
+        ("m.tags.rack | int(7)", "7"),
+        ("m.tags.rack | float(1.5)", "1.5"),
+        ("'a b' | safe", "a b"),
         ("m.tags.rack < '' or m.tags.rack > ''", "False"),
         ("[{'k': 'a'}, {'k': 'A'}] | groupby('k', none) | length", "2"),
         ("[{'k': 'a'}, {'k': 'A'}] | groupby('k', none, false) | length", "1"),
@@ -53,6 +61,10 @@ def test_an_expression_has_its_value(expression, text):
         ("[1][nothing] is defined", TemplateBug, "'nothing' is undefined"),
         ("m.tags.rack", Rejected, 'web1 has no tag "rack"'),
         ("{'db': 1}[m.tags.role]", Rejected, "'dict object' has no attribute 'web'"),
+        ("m.get('role', 1)", TemplateBug, "there is no field 'role'; for a tag, write tags.role"),
+        ("m.tags.rack == nothing", TemplateBug, "'nothing' is undefined"),
+        ("not nothing", TemplateBug, "'nothing' is undefined"),
+        ("nothing.upper()", TemplateBug, "'nothing' is undefined"),
         ("members[1]", Rejected, "list object has no element 1"),
         ("{}.pop(m.name)", Rejected, "no key 'web1'"),
         ("m.name.index('x')", Rejected, "substring not found"),
@@ -88,3 +100,32 @@ def test_the_first_line_that_reads_the_service_of_a_member_is_found():
         "{{ m.service.state }}{% endfor %}",
     ]
     assert template("\n".join(lines)).line_with_service("t.j2") == 3
+
+
+def test_a_plain_word_has_only_ascii_characters_that_need_no_quoting():
+    assert "".join(filter(PLAIN_WORD.fullmatch, string.punctuation + string.whitespace + "éa1")) == "+,-./:=@[]_~a1"
+    with pytest.raises(Rejected, match="is not one plain word"):
+        render("'a b'")
+
+
+def test_lines_with_only_a_block_vanish_and_a_byte_order_mark_too_but_the_last_newline_stays():
+    assert template("\ufeff  {% if true %}\na\n  {% endif %}\nb\n").render([]) == "a\nb\n"
+
+
+def test_an_error_in_an_included_file_names_that_file():
+    Path("part").write_text("\n\n{{ nothing }}")
+    with pytest.raises(TemplateBug, match=r"part: 'nothing' is undefined \(line 3\)$"):
+        template("{% include 'part' %}").render([])
+    Path("part").write_text("\n{{ }")
+    with pytest.raises(TemplateBug, match="part:2: "):
+        template("{% include 'part' %}").render([])
+
+
+def test_a_parent_and_a_tuple_of_choices_are_references_too():
+    references = template("{% extends 'a' %}{% include ('b', 1) %}").compile("t.j2")
+    assert references == [Reference("a", 1, False), Reference("b", 1, True)]
+
+
+def test_members_are_recognized_behind_filters_that_only_select_or_order_them():
+    loop = "members | reverse | selectattr('name') | rejectattr('name') | unique | list"
+    assert template(f"{{% for m in {loop} %}}{{{{ m.service }}}}{{% endfor %}}").line_with_service("t.j2") == 1

@@ -8,6 +8,7 @@ import tomllib
 
 import pytest
 
+from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.shell_script import NESTING_MAX, render_commands
 from gossipd.render.validation import FILES_MAX, validate_templates
 from tests.support.paths import ROOT
@@ -137,3 +138,39 @@ def test_the_option_for_a_service_must_be_valid_and_present_if_the_template_need
     findings = validate_templates(f"gossipctl render {options} t.j2 out", str(tmp_path))
     assert findings.compiled == [f"{tmp_path}/t.j2"] and findings.errors == findings.skipped == []
     assert [warning in found for found in findings.warnings] == ([True] if warning else [])
+
+
+def test_a_symbolic_link_to_a_template_is_followed_and_a_dangling_one_is_a_warning(tmp_path):
+    (tmp_path / "real").write_text('{% include "/part" %}')
+    (tmp_path / "part").write_text("")
+    (tmp_path / "t.j2").symlink_to("real")
+    findings = validate_templates("gossipctl render t.j2 out", str(tmp_path))
+    assert (findings.compiled, findings.warnings) == ([f"{tmp_path}/t.j2", f"{tmp_path}/part"], [])
+    (tmp_path / "real").unlink()
+    findings = validate_templates("echo t.j2; gossipctl render t.j2 out", str(tmp_path))
+    assert (findings.warnings, findings.skipped) == ([f"template {tmp_path}/t.j2: No such file or directory"], [])
+
+
+def test_an_included_file_that_the_script_names_may_be_missing_and_an_impossible_name_is_a_warning(tmp_path):
+    (tmp_path / "t.j2").write_text('{% include "sub/made" %}{% include "a\\x00" %}')
+    findings = validate_templates("touch made; gossipctl render t.j2 out", str(tmp_path))
+    assert findings.skipped == [f"template {tmp_path}/sub/made, because the script seems to create it"]
+    assert findings.warnings == [f"{tmp_path}/t.j2:1: {tmp_path}/a\0: embedded null byte"]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "has_metadata", "command"),
+    [
+        ("base", False, "apt install python3-jinja2"),
+        ("venv", False, "TMP/venv/bin/pip install jinja2"),
+        ("venv", True, "pipx inject venv jinja2"),
+        ("pipx/venvs/gossipd", False, "pipx inject gossipd jinja2"),
+    ],
+)
+def test_the_command_that_installs_jinja2_suits_this_python(tmp_path, monkeypatch, prefix, has_metadata, command):
+    if has_metadata:
+        (tmp_path / prefix).mkdir()
+        (tmp_path / prefix / "pipx_metadata.json").touch()
+    monkeypatch.setattr(sys, "base_prefix", f"{tmp_path}/base")
+    monkeypatch.setattr(sys, "prefix", f"{tmp_path}/{prefix}")
+    assert jinja2_install_command() == command.replace("TMP", str(tmp_path))
