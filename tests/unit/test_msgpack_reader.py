@@ -144,3 +144,13 @@ def test_arrays_may_be_nested_eight_deep():
     assert next(unpacker) == [[[[[[[[1]]]]]]]]
     with pytest.raises(Malformed, match="nested too deeply"):
         next(unpacker)
+
+
+@pytest.mark.parametrize("single_floats", [False, True])
+def test_the_first_and_last_value_of_each_format_are_read(single_floats):
+    edges = [sign * (1 << bits) + step for bits in (5, 7, 8, 15, 16, 31, 32) for sign in (1, -1) for step in (-1, 0)]
+    values = [0, -1, *edges, -1 << 63, (1 << 64) - 1, 1.5, None, True, False, "", b"", [], {}, [0] * 15, [0] * 16]
+    values += [dict.fromkeys(map(str, range(size)), 1) for size in (15, 16)]
+    unpacker = Unpacker(bytes.decode)
+    unpacker.feed(b"".join(msgpack.packb(value, use_single_float=single_floats) for value in values))
+    assert list(map(repr, unpacker)) == list(map(repr, values))

@@ -93,3 +93,23 @@ def test_only_an_own_directory_that_others_cannot_write_to_is_private(tmp_path):
     assert not paths.is_private(str(tmp_path / "missing"))
     (tmp_path / "file").touch(mode=0o600)
     assert not paths.is_private(str(tmp_path / "file"))
+
+
+def test_neither_another_users_directory_nor_an_unrelated_one_is_used(shared, monkeypatch):
+    (shared / "a-private-one").mkdir(mode=0o700)
+    assert paths.user_runtime_dir() == f"{shared}/gossipd-{os.getuid()}"
+    other_uid = os.getuid() + 1
+    monkeypatch.setattr(os, "getuid", lambda: other_uid)
+    assert not paths.is_private(str(shared / "a-private-one"))
+
+
+def test_a_directory_that_only_others_can_write_to_is_not_private_but_a_readable_one_is(tmp_path):
+    tmp_path.chmod(0o702)
+    assert not paths.is_private(str(tmp_path))
+    tmp_path.chmod(0o755)
+    assert paths.is_private(str(tmp_path))
+
+
+def test_a_shared_directory_that_cannot_be_listed_gives_the_usual_name(shared):
+    shared.rmdir()
+    assert paths.user_runtime_dir() == f"{shared}/gossipd-{os.getuid()}"

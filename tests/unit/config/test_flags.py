@@ -48,3 +48,22 @@ def test_the_version_is_printed(capsys):
 @pytest.mark.parametrize("flag", FLAGS)
 def test_every_flag_is_a_setting(flag):
     assert FLAGS[flag].key in SETTINGS[FLAGS[flag].section]
+
+
+@pytest.mark.parametrize(
+    ("flag", "value", "section", "key"),
+    [
+        ("--bind", "192.0.2.1", "network", "bind"),
+        ("--advertise", ":7980", "network", "advertise"),
+        ("--profile", "wan", "network", "profile"),
+        ("--discover", "app", "discovery", "cluster"),
+        ("--rpc-socket", "/a", "rpc", "socket"),
+        ("--rpc-addr", "127.0.0.1:1", "rpc", "tcp"),
+        ("--snapshot", "/b", "snapshot", "path"),
+        ("--label", "blue", "encryption", "label"),
+        ("--log-format", "json", "log", "format"),
+    ],
+)
+def test_a_flag_sets_its_setting_and_is_named_as_its_origin(flag, value, section, key):
+    result = config(flag, value)
+    assert (result.value(section, key), result.origin(section, key)) == (value, flag)

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.loader import ERRORS_MAX, config_files, find_line, load, merge
+from gossipd.config.loader import ERRORS_MAX, config_files, find_line, handlers_in, load, merge
 from gossipd.config.schema import SECTIONS, SETTINGS, Config
 from gossipd.config.source import ConfigSource
 from gossipd.core.serf.config import SerfConfig
@@ -265,6 +265,8 @@ def test_what_editors_and_packages_leave_in_a_directory_is_not_read(tmp_path):
         ("[b.x]\ny = 1\n", "b", "x", 1),
         ("[ b ]\nx.y = 1\n", "b", "x", 2),
         ("[b.x]\n", "b", "", 1),
+        ("[b]\nxy = 1\nx\n  'x' = 2\n", "b", "x", 4),
+        ('[b]\nrun = """\nx=1\n"""\nx = 2\n', "b", "x", 5),
         ("b = { x = 1 }\n", "b", "x", 0),
         ("[b]\nrun = '''\nx=1\n[c]\n'''\nx = 2\n", "b", "x", 6),
         ('[b]\nrun = """x"""\nx = 2\n', "b", "x", 3),
@@ -363,3 +365,35 @@ def test_discovery_uses_the_gossip_interface_unless_it_has_its_own(interface, ch
 
 def test_the_line_of_a_repeated_table_is_found_among_other_tables():
     assert find_line('[node]\n[[handler]]\nrun = "a"\n[[handler]]\nrun = "b"', "handler", "run", 2) == 5
+
+
+def test_every_key_of_a_handler_and_a_service_reaches_its_field(tmp_path):
+    (tmp_path / "a.toml").write_text(
+        """
+        handler = [
+          { on = ["members"], run = "a", user = "u", queue = "q", timeout = 3, interval = 4, once = "o" },
+          { on = ["query"], run = "b", signers = "/s", unsafe_names = true },
+        ]
+        service = [
+          { name = "db", port = 1, run = "c", user = "v", unit = "pg.service", interval = 5 },
+          { name = "web", port = 2, http = "/h" },
+        ]
+        """
+    )
+    config = load([str(tmp_path)])
+    (first, second), (db, web) = config.handlers, config.services
+    assert (first.user, first.queue, first.timeout_s, first.interval_s, first.once) == ("u", "q", 3.0, 4.0, "o")
+    assert (second.signers, second.unsafe_names) == ("/s", True)
+    assert (db.user, db.unit, db.interval_s, web.http) == ("v", "pg", 5.0, "/h")
+    assert [handler.script for handler in handlers_in(str(tmp_path / "a.toml"))] == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("kind", ["*", "query", "isolated", "reconnected"])
+def test_once_is_refused_for_events_that_not_all_members_get_alike(kind):
+    (line,) = errors({"handler": [{"run": "x", "once": "a", "on": ["user", kind]}]})
+    assert line.startswith("handler.once: ")
+
+
+def test_a_directory_without_settings_files_causes_a_warning(tmp_path):
+    (notice,) = load([str(tmp_path)]).notices
+    assert notice.startswith(f"{tmp_path}: contains no settings files")

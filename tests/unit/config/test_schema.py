@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.config.flags import parse
 from gossipd.config.loader import load, merge
-from gossipd.config.schema import Config
+from gossipd.config.schema import SETTINGS, Config
 from gossipd.config.source import ConfigSource
 
 
@@ -43,3 +43,30 @@ def test_the_origin_of_a_setting_is_its_file_and_line_or_its_flag(tmp_path):
     assert config.origin("join", "seeds") == "--join"
     assert config.origin("rpc", "tcp") == ""  # This is Serf's default, which no file sets.
     assert config.origin("log", "format") == ""
+
+
+def test_a_core_setting_sets_the_field_of_its_name_unless_it_is_listed_here():
+    fields = {key: setting.target for table in SETTINGS.values() for key, setting in table.items() if setting.target}
+    assert {key: field for key, field in fields.items() if field.partition(".")[2] not in (key, f"{key}_s")} == {
+        "packet_size": "swim.packet_bytes",
+        "compression": "swim.compress",
+        "flush_interval": "serf.snapshot_flush_s",
+        "recovery_interval": "serf.snapshot_recovery_s",
+        "coalesce_period": "serf.member_period_s",
+        "quiescent_period": "serf.member_quiescent_s",
+        "user_coalesce_period": "serf.user_period_s",
+        "user_quiescent_period": "serf.user_quiescent_s",
+        "max_queue_depth": "serf.queue_depth_max",
+        "min_queue_depth": "serf.queue_depth_min",
+        "user_event_size_limit": "serf.user_event_bytes",
+        "query_size_limit": "serf.query_bytes",
+        "query_response_size_limit": "serf.query_response_bytes",
+        "validate_node_names": "serf.validate_names",
+    }
+
+
+def test_a_change_counts_if_either_side_sets_it_but_not_if_it_only_follows_from_the_profile():
+    old = config_of(node={"name": "a"}, log={"level": "info"})
+    new = config_of(network={"profile": "wan"})
+    assert old.changed_settings(new) == [("node", "name"), ("network", "profile")]
+    assert old.where("rpc", "tcp") == "rpc.tcp"

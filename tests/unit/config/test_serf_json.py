@@ -383,3 +383,13 @@ def test_the_tags_file_beside_our_settings_is_not_taken_for_serfs_settings(tmp_p
 
 def test_the_last_role_wins(read):
     assert read({"role": "db"}, {"role": "web"}).serf_config().tags == {"role": "web"}
+
+
+def test_each_of_serfs_limits_and_intervals_reaches_its_own_setting(read):
+    given = {"reconnect_interval": "1ms", "tombstone_timeout": "2ms", "user_event_size_limit": 600.5}
+    assert read(given).core == {
+        "serf.reconnect_interval_s": 0.01,
+        "serf.tombstone_timeout_s": 0.01,
+        "serf.user_event_bytes": 600,
+    }
+    assert read({"mdns": {"disable_ipv6": True}}).discovery.ipv6 is False

@@ -62,3 +62,11 @@ def test_the_node_gets_the_tags_from_the_file(tmp_path):
     (tmp_path / "tags").write_text('{"a": "1"}')
     config = replace(Config(), node=NodeSection(tags_file=str(tmp_path / "tags")))
     assert restore_tags(config).serf_config().tags == {"a": "1"}
+
+
+def test_the_tags_file_is_sorted_and_is_the_origin_of_its_tags(tmp_path):
+    path = tmp_path / "tags"
+    path.write_text(tags_text({"b": "1", "a": "2"}))
+    assert path.read_text() == '{\n  "a": "2",\n  "b": "1"\n}'
+    config = restore_tags(replace(Config(), node=NodeSection(tags_file=str(path))))
+    assert config.origin("node", "tags") == str(path)

@@ -7,12 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.config.schema import SETTINGS
+from gossipd.config.schema import HANDLER_SETTINGS, SERVICE_SETTINGS, SETTINGS
 from gossipd.config.value_types import (
     AddressText,
     Boolean,
     Choice,
     Durations,
+    Filters,
     Integer,
     Key,
     ListOf,
@@ -21,9 +22,12 @@ from gossipd.config.value_types import (
     SeedText,
     Tags,
     Text,
+    got_suffix,
+    parse_seed_lines,
     quote,
     read_duration,
     show_duration,
+    split_comma_separated_tags,
 )
 
 ADDRESSES = ListOf(AddressText(required=True), "a list of addresses")
@@ -41,6 +45,8 @@ ALL = [(f"{section}.{key}", setting) for section, settings in SETTINGS.items() f
         ("0s", 0),
         ("10us", 1e-5),
         ("10µs", 1e-5),
+        ("10\u03bcs", 1e-5),
+        ("-0", 0),
         ("3ns", 3e-9),
         (".5s", 0.5),
         ("1.s", 1),
@@ -73,6 +79,8 @@ def test_a_duration_is_gos_syntax_or_a_number_of_seconds(text, seconds):
         math.nan,
         math.inf,
         1e30,
+        -1e30,
+        "2562048h",
         "99999999999999h",
     ],
 )
@@ -96,6 +104,7 @@ def test_a_duration_reads_back_as_it_is_shown(seconds):
         (0, "0s"),
         (90, "90s"),
         (0.003, "3ms"),
+        (1, "1s"),
     ],
 )
 def test_durations_are_shown_as_people_write_them(seconds, text):
@@ -311,3 +320,89 @@ def test_a_choice_accepts_its_synonyms_in_any_case():
 )
 def test_a_type_states_only_the_limits_that_it_has(value_type, expected, limits):
     assert (value_type.expected.partition(' "')[0], value_type.limits) == (expected, limits)
+
+
+TABLES = {**SETTINGS, "handler": HANDLER_SETTINGS, "service": SERVICE_SETTINGS}
+
+
+def type_of(name):
+    section, _, key = name.partition(".")
+    return TABLES[section][key].value_type
+
+
+def accepts(value_type, value):
+    try:
+        value_type.read(value)
+    except ValueError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("name", "length"),
+    [
+        ("node.name", 255),
+        ("network.interface", 15),
+        ("network.cluster", 64),
+        ("encryption.label", 255),
+        ("dns.domain", 63),
+        ("service.unit", 200),
+        ("service.http", 1024),
+    ],
+)
+def test_a_text_setting_accepts_its_longest_value_and_no_longer_one(name, length):
+    start = "/" if name == "service.http" else "x"
+    assert [accepts(type_of(name), start.ljust(size, "x")) for size in (length, length + 1)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("name", "valid", "invalid"),
+    [
+        ("network.bind", ["::"], [""]),
+        ("network.interface", ["", "10.1.2.3/8", "2001:db8:1234:5678::/64"], ["a b", 5]),
+        ("network.cluster", ["", "é"], ["a b"]),
+        ("dns.domain", ["A-1.b."], ["", "-a", "a-", "a..b", "\u212a"]),
+        ("rpc.tcp", ["", "h:1"], ["h"]),
+        ("handler.run", ["a\nb"], ["", " \n", "a\0"]),
+        ("handler.user", ["", "ann"], ["a b"]),
+        ("handler.queue", ["", "q"], ["a b"]),
+        ("handler.signers", ["", "/a b"], ["a", "/a\x1f"]),
+        ("handler.once", ["", "a-1"], ["A", "a-", "a" * 100]),
+        ("handler.on", [["*"], ["user:a,b"]], [[], "user", [1], ["user: a"]]),
+        ("service.name", ["0"], ["", "A", "a" * 100]),
+        ("service.http", ["", "/!~"], ["a", "/a b", "/é"]),
+        ("service.run", ["", " a "], [" "]),
+        ("service.unit", ["", "a@b.service", "a.timers"], ["-a", "é", "a@", "a@.service", "a.socket", "a.scope"]),
+    ],
+)
+def test_a_setting_accepts_only_values_of_its_form(name, valid, invalid):
+    assert [value for value in valid + invalid if accepts(type_of(name), value)] == valid
+
+
+def test_serfs_log_levels_are_synonyms():
+    assert [type_of("log.level").read(word) for word in ("trace", "warn", "err")] == ["debug", "warning", "error"]
+
+
+def test_a_key_has_one_of_the_three_lengths_of_aes():
+    assert [size for size in range(1, 66) if accepts(Key(), Key().show(bytes(size)).strip('"'))] == [16, 24, 32]
+
+
+def test_a_list_of_seeds_splits_addresses_but_not_files_or_commands():
+    assert SeedList().read(["a, b # c", "file:/d e", "exec:/f g,h"]) == ("a", "b", "file:/d e", "exec:/f g,h")
+    assert parse_seed_lines("a,b\n# c\n d") == [(1, "a"), (1, "b"), (3, "d")]
+
+
+def test_tags_that_were_joined_by_commas_are_recognized():
+    assert split_comma_separated_tags("a", "1,2 , b.c-d=x=y") == {"a": "1,2", "b.c-d": "x=y"}
+    assert split_comma_separated_tags("a", "1,2") == {}
+
+
+def test_filters_and_durations_are_shown_as_they_are_written():
+    assert Filters().show(Filters().read(["user:a", "query"])) == '["user:a", "query"]'
+    assert Durations().show((0.0, 0.01)) == '["0s", "10ms"]'
+
+
+def test_a_rejected_value_is_quoted_only_if_it_is_short():
+    short = [True, "Ab", 1.5, (1 << 64) - 1, "x" * 58]
+    assert [got_suffix(value) for value in short] == [", not true", *(f", not {value!r}" for value in short[1:])]
+    assert [got_suffix(value) for value in (1 << 64, "x" * 59, ["a"])] == ["", "", ""]
