@@ -67,3 +67,7 @@ def test_every_flag_is_a_setting(flag):
 def test_a_flag_sets_its_setting_and_is_named_as_its_origin(flag, value, section, key):
     result = config(flag, value)
     assert (result.value(section, key), result.origin(section, key)) == (value, flag)
+
+
+def test_check_takes_no_value():
+    assert (parse(["--check"]).check_only, parse([]).check_only) == (True, False)

@@ -397,3 +397,17 @@ def test_once_is_refused_for_events_that_not_all_members_get_alike(kind):
 def test_a_directory_without_settings_files_causes_a_warning(tmp_path):
     (notice,) = load([str(tmp_path)]).notices
     assert notice.startswith(f"{tmp_path}: contains no settings files")
+
+
+def test_the_files_of_a_directory_are_read_in_the_order_of_their_names(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.listdir", lambda path: ["a.toml", "9.toml", "B.toml", "10.toml"])
+    assert config_files(str(tmp_path)) == [f"{tmp_path}/{name}.toml" for name in ("10", "9", "B", "a")]
+
+
+def test_a_file_is_serfs_if_its_name_ends_in_json_in_any_case(tmp_path):
+    (tmp_path / "A.JSON").write_text("null")
+    assert load([str(tmp_path / "A.JSON")]).rpc.tcp == "127.0.0.1:7373"
+
+
+def test_the_line_of_an_indented_table_is_found():
+    assert find_line("  [b]\n  x = 1\n", "b", "x") == 2

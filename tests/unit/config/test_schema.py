@@ -70,3 +70,8 @@ def test_a_change_counts_if_either_side_sets_it_but_not_if_it_only_follows_from_
     new = config_of(network={"profile": "wan"})
     assert old.changed_settings(new) == [("node", "name"), ("network", "profile")]
     assert old.where("rpc", "tcp") == "rpc.tcp"
+
+
+def test_the_swim_layer_gets_the_keyring():
+    keys = (bytes(16), bytes(32))
+    assert Config().swim_config("a", bytes(4), 1, 2, keys).keys == keys

@@ -393,3 +393,7 @@ def test_each_of_serfs_limits_and_intervals_reaches_its_own_setting(read):
         "serf.user_event_bytes": 600,
     }
     assert read({"mdns": {"disable_ipv6": True}}).discovery.ipv6 is False
+
+
+def test_the_full_name_of_one_of_our_settings_gets_serfs_key_as_a_suggestion(error_lines):
+    assert error_lines({"join.seeds": []})[0].endswith("join.seeds: unknown key; did you mean start_join?")
