@@ -56,6 +56,10 @@ TIMES_ALONE_TELL = [
     ("abcde", "0 failed a, 14 failed b, 28 failed c", "bcde cde bcde"),
     ("abcde", "0 failed ab, 60 left cd", "cde e"),
     ("ab", "0 failed a, 60 left b", "b -"),
+    ("abcd", "0 leaving cd, 1 failed ab", "abcd cd"),
+    ("abcd", "0 left d, 1 failed ab", "abc abc"),
+    ("abcd", "0 failed ab, 15 left d", "cd abc"),
+    ("abcd", "0 failed ab, 15.1 left d", "cd c"),
     ("abc", "0 failed ab, 60 failed c", "abc abc"),
     ("abc", "0 failed ab, 60 alive a", "abc ac"),
     ("abc", "0 failed a, 30 failed b, 40 restart", "bc c c"),
@@ -86,6 +90,12 @@ def test_a_failed_member_at_the_address_of_a_live_one_is_out_and_does_not_count(
     a, b, c, other = Member("a", "1", "failed"), Member("b", "2", "failed"), Member("c", "3"), Member("other", "1")
     assert serving_members([a, b, c], [a, b, c], {}, 1.0)[0] == [a, b, c]
     assert serving_members([a, b, c], [a, b, c, other], {}, 1.0)[0] == [c]
+
+
+@pytest.mark.parametrize(("status", "stays"), [("leaving", False), ("failed", True), ("left", True)])
+def test_only_a_running_member_displaces_a_failed_one(status, stays):
+    failed = Member("a", "1", "failed")
+    assert serving_members([failed], [failed, Member("other", "1", status)], {}, 1.0)[0] == [failed] * stays
 
 
 def test_with_serfs_agent_a_member_has_failed_when_that_is_first_seen():
@@ -125,7 +135,7 @@ def test_a_member_that_failed_before_the_start_stays_only_if_it_is_in_the_file_a
 
 def test_a_failure_time_that_drifts_slightly_is_still_the_same_failure():
     before = {"a": Failure(failed_at=1000.0, out_since=1000.0)}
-    for since, expected in ((1000.5, []), (2000.0, ["a"])):
+    for since, expected in ((999.0, []), (1001.0, []), (998.9, ["a"]), (1001.1, ["a"]), (2000.0, ["a"])):
         members = [Member("a", "a", "failed", since)]
         chosen, _ = serving_members(members, members, before, 2000.0)
         assert [member.name for member in chosen] == expected

@@ -16,6 +16,7 @@ from gossipd.model.ranges import (
     fold,
     fold_within,
     name_order,
+    names_for,
 )
 
 # ClusterShell's `nodeset -f` prints the same for these names.
@@ -61,6 +62,22 @@ def test_only_ascii_digits_of_a_usable_length_are_numbers():
 
 def test_expanding_keeps_the_written_order_and_takes_steps():
     assert expand("web[5,1-5/2],db1,web1[0-1]") == ["web5", "web1", "web3", "db1", "web10", "web11"]
+
+
+def test_spaces_around_a_span_are_ignored_and_its_ends_may_be_equal():
+    assert expand("web[ 3-3 , 08-12/4]") == ["web3", "web08", "web12"]
+
+
+@pytest.mark.parametrize(
+    ("word", "names"),
+    [("a,b", ["a", "b"]), ("a[1-2]", ["a1", "a2"]), ("a[1]", ["a[1]"]), ("a\\\\", ["a\\"]), ("", [""])],
+)
+def test_a_word_is_expanded_unless_it_is_plain_or_the_name_of_a_member(word, names):
+    assert names_for(word, known={"a[1]"}) == names
+
+
+def test_larger_ranges_come_first_and_numbered_names_before_others_with_the_same_start():
+    assert fold(["web-a", "web1", "r1n9", "r2n1", "r2n2"]) == "r2n[1-2],r1n9,web1,web-a"
 
 
 def test_names_are_ordered_by_their_numbers():
@@ -139,9 +156,14 @@ def test_ten_thousand_irregular_names_need_no_quadratic_time():
         ("n[1,3,5,7]", 8, [("n[1,3,5]", 3), ("n7", 1)]),
         ("n[1,3,5,7]", 7, [("n[1,3]", 2), ("n[5,7]", 2)]),
         ("n[1-2]", 5, [("n1", 1), ("n2", 1)]),
+        ("r[1-2]n[1,3,5]", 12, [("r[1-2]n[1,3]", 4), ("r[1-2]n5", 2)]),
         ("n12345-[1,3]", 8, [("n12345-1", 1), ("n12345-3", 1)]),
         ("longname[1,3]", 7, [("longname[1,3]", 2)]),
     ],
 )
 def test_a_range_is_divided_to_fit_a_width(text, width, ranges):
     assert fold_within(expand(text), width) == ranges
+
+
+def test_the_caller_measures_the_width():
+    assert fold_within(expand("n[1,3,5,7]"), 18, lambda text: 2 * len(text)) == [("n[1,3,5]", 3), ("n7", 1)]

@@ -90,13 +90,27 @@ def test_members_picked_by_chance_rarely_share_a_tag(count, size):
 def test_nothing_is_said_without_members_to_compare_with_or_about_managed_tags():
     assert find_shared_tags([{"rack": "r7"}] * 3, []) == []
     assert find_shared_tags([{"rack": "r7"}], [{"rack": "r1"}] * 9) == []
-    assert find_shared_tags([{"drain": "yes", "service:web": "80:drained", "once:a": "yes"}] * 3, [{}] * 9) == []
+    assert (
+        find_shared_tags(
+            [{"drain": "yes", "drain:web": "yes", "service:web": "80:drained", "once:a": "yes"}] * 3, [{}] * 9
+        )
+        == []
+    )
 
 
 def test_the_number_of_tags_is_limited_and_their_text_is_printable():
     found = find_shared_tags([{f"key{number}": "\x1b[2J" for number in range(30)}] * 3, [{}] * 9)
     assert len(found) == SHARED_TAGS_MAX
     assert found[0].describe(3).startswith("all have key0=\\x1b[2J;")
+
+
+def test_a_key_that_only_resembles_a_managed_one_is_named():
+    assert find_shared_tags([{"drainage": "bad"}] * 3, [{}] * 9) == [SharedTag("drainage", "bad", 3, 0)]
+
+
+def test_several_values_are_named_in_natural_order():
+    found = find_shared_tags([{"rack": "r10"}, {"rack": "r9"}] * 2, [{}] * 2)
+    assert [tag.value for tag in found] == ["r9", "r10"]
 
 
 @pytest.mark.parametrize(

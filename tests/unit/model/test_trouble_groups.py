@@ -207,6 +207,15 @@ def test_only_other_live_members_count_against_a_shared_tag(cluster):
     assert [(tag.value, tag.affected, tag.others) for tag in groups(cluster)[0].shared_tags] == [("r7", 23, 1)]
 
 
+@pytest.mark.parametrize("status", ["leaving", "left"])
+def test_a_member_that_leaves_counts_neither_as_live_nor_as_failed(cluster, status):
+    cluster.fail("crash", dict.fromkeys(range(175, 199), 2 * HOUR))
+    cluster.members[host(199)].status = status
+    (group,) = groups(cluster)
+    assert [(tag.value, tag.affected, tag.others) for tag in group.shared_tags] == [("r7", 24, 0)]
+    assert forgetting(cluster) == ["if they are gone for good, run: gossipctl forget --failed-for 2h"]
+
+
 def test_troubles_of_an_earlier_daemon_are_combined_as_far_as_their_causes_and_reasons_allow(cluster):
     cluster.fail("crash", dict.fromkeys(RACK, 9))
     cluster.add("service", [host(1)], 8, "web is down", services=["web"])
@@ -220,6 +229,12 @@ def test_the_advice_of_a_group_is_that_of_the_latest_trouble_with_the_most_commo
     cluster.fail("crash", {0: 20, 1: 18, 2: 19})
     cluster.add("crash", [host(9)], 10, "gossipd was stopped", advise("start it"))
     assert advice_of(groups(cluster)[0]) == [f"for example, on {host(1)}, run: systemctl start gossipd"]
+
+
+def test_advice_that_differs_between_the_members_is_marked_as_an_example(cluster):
+    cluster.add("tcp", ["a"], 20, advice=advise("open port 1"))
+    cluster.add("tcp", ["b"], 10, advice=advise("open port 2"))
+    assert advice_of(groups(cluster)[0]) == ["for example, open port 2"]
 
 
 @pytest.mark.parametrize(("example", "expected"), [("a", "for example, look"), ("", "look")])

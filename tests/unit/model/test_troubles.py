@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from gossipd.model.troubles import CAUSES, CauseTraits, Reason, TroubleCause, first_few, traits_of
+from tests.support.paths import ROOT
 
 CUTS_OFF = {"advertise", "isolated", "own firewall", "own key", "rejected", "unlisted", "unreachable"}
 LOGGED_ELSEWHERE = {
@@ -26,11 +29,22 @@ def test_every_cause_has_a_row_and_an_unknown_one_is_an_ordinary_trouble():
     assert traits_of("gremlins") == traits_of("disk") == CauseTraits()
 
 
+def test_the_causes_are_those_that_the_documentation_promises():
+    (row,) = re.findall(r"^\| `cause` \| string \| (`address`.*)", (ROOT / "docs/json.md").read_text(), re.M)
+    assert re.findall("`(.*?)`", row) == list(TroubleCause)
+
+
 @pytest.mark.parametrize(
     ("trait", "causes"),
     [
         ("is_harmless", {"drained", "restart", "stranger"}),
         ("cuts_off", CUTS_OFF),
+        ("is_searching", {"seeds", "starting"}),
+        (
+            "common_reason",
+            {"advertise", "crash", "down", "flapping", "loss", "name", "outage", "overload", "packet size", "renamed"}
+            | {"service", "slow", "split", "tcp", "unreachable"},
+        ),
         ("hides_cluster", CUTS_OFF | {"seeds", "starting"}),
         ("prevents_joining", CUTS_OFF | {"address", "key"}),
         ("concerns_service", {"check", "drained", "outage", "service"}),
@@ -51,6 +65,8 @@ def test_both_forms_of_a_reason_are_filled_in_and_extended():
     reason = Reason("is at {where}", "are at {where}").format(where="{x}") + Reason("!")
     assert (reason.for_count(1), reason.for_count(2)) == ("is at {x}!", "are at {x}!")
     assert Reason("lost").format().for_several == "lost"
+    assert Reason("often ") + Reason("fails", "fail") == Reason("often fails", "often fail")
+    assert reason.for_count(0) == reason.singular
 
 
 def test_only_the_first_few_names_are_listed():

@@ -35,6 +35,8 @@ def used(*members):
         ([(DRAINED,), (DRAINED,)], []),
         ([(UP, "leaving"), (UP, "left"), (DOWN,)], [3]),
         ([(UP, "failed"), (UP,)], [2]),
+        ([(UP,), (DOWN, "left"), (DOWN, "leaving")], [1]),
+        ([(UP, "failed"), (UP, "failed"), (UP, "left"), (DOWN,)], [1, 2, 4]),
         ([(UP, "failed"), (DOWN,)], [2]),
         ([(UP, "failed"), (DRAINED,)], [1]),
         ([(UP, "failed")], [1]),
@@ -96,3 +98,22 @@ def test_one_instance_is_enough_to_list_a_service_and_one_failure_to_doubt_it():
     assert (catalog.names(), catalog.names_not_all_up()) == (["web"], [])
     assert catalog.instances("web") is catalog.instances("web")
     assert catalog_of(member(1, UP, "failed"), member(2, UP)).names_not_all_up() == ["web"]
+
+
+@pytest.mark.parametrize(("value", "doubted"), [(UP, []), (DOWN, ["web"]), (DRAINED, ["web"])])
+def test_a_service_is_doubted_if_an_instance_is_down_or_drained(value, doubted):
+    assert catalog_of(member(1, UP), member(2, value)).names_not_all_up() == doubted
+
+
+@pytest.mark.parametrize("status", ["leaving", "left"])
+def test_the_tag_of_a_member_that_leaves_is_known_but_makes_no_instance(status):
+    catalog = catalog_of(member(1, UP, status))
+    assert (catalog.is_empty, "web" in catalog, "db" in catalog) == (False, True, False)
+    assert (catalog.names(), catalog.instances("web"), catalog_of(member(1, "")).is_empty) == ([], [], True)
+
+
+@pytest.mark.parametrize(("status", "expected"), [("leaving", []), ("left", [1]), ("failed", [1])])
+def test_only_a_running_member_takes_the_address_of_a_failed_one(status, expected):
+    successor = member(1, "", status)
+    successor.name = "new"
+    assert used(member(1, UP, "failed"), successor) == expected

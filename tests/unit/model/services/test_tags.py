@@ -10,6 +10,7 @@ from gossipd.model.services.tags import (
     NAME_LENGTH_MAX,
     announcements,
     describe_reason,
+    longest_tags,
     published_tags,
     with_states_from,
 )
@@ -21,6 +22,8 @@ from gossipd.model.services.tags import (
         ("8080", (8080, "up", "")),
         ("65535:down:http-503", (65535, "down", "http-503")),
         ("1:down", (1, "down", "")),
+        ("80::later", (80, "up", "")),
+        ("80:drained:why", (80, "drained", "")),
         ("80:drained", (80, "drained", "")),
         ("80:warning:disk:later:fields", (80, "down", "disk")),
         ("80:down:far too long", (80, "down", "far too ")),
@@ -87,3 +90,19 @@ def test_an_invalid_tag_does_not_hide_the_services_after_it():
 @pytest.mark.parametrize("reason", ["exit-x", "http-x", "code-7"])
 def test_a_reason_that_only_resembles_a_status_stands_for_itself(reason):
     assert describe_reason(reason) == reason
+
+
+def test_a_name_may_have_any_letter_digit_or_inner_hyphen():
+    names = ["abcdefghijklm-nopqrstuvwxyz", "0123456789", "a"]
+    assert [one.service for one in announcements({f"service:{name}": "80" for name in names})] == names
+
+
+def test_managed_tags_win_and_only_they_reserve_room_for_a_reason():
+    tags, managed = {"service:db": "5432", "service:web": "1"}, {"service:web": "80"}
+    assert published_tags(tags, managed) == {"service:db": "5432", "service:web": "80"}
+    assert longest_tags(tags, managed) == {"service:db": "5432", "service:web": "80:down:xxxxxxxx"}
+
+
+@pytest.mark.parametrize("reason", ["starting", "stopped", "refused", "timeout", "network", "not-http", "flapping"])
+def test_each_reason_that_members_announce_has_a_description(reason):
+    assert describe_reason(reason) != reason
