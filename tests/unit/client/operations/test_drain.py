@@ -109,6 +109,16 @@ def test_a_drain_reports_the_services_that_are_up_nowhere_else(connect, backend,
     assert stages[1].fallbacks == fallbacks
 
 
+def test_the_fallbacks_of_a_service_are_its_own_instances_that_are_used(connect, backend, tags):
+    backend.member_list[1:] = [
+        a_member("beta", 12, tags={"service:web": "80:down:refused"}),
+        a_member("gamma", 13, "failed", tags={"service:api": "9000"}),
+    ]
+    stages = []
+    drain(connect, [], 0.0, stages.append)
+    assert stages[1].fallbacks == {"api": ["gamma"], "web": ["beta"]}
+
+
 def test_the_drained_node_is_no_fallback_even_if_the_member_list_still_shows_it_as_up():
     def member(name, value):
         return SimpleNamespace(name=name, host="192.0.2.1", status="alive", tags={"service:web": value})
@@ -217,6 +227,23 @@ def test_a_node_whose_peers_have_left_is_alone_and_has_no_doubt(connect, backend
     assert (result.is_alone, result.doubt) == (True, None)
 
 
+@pytest.mark.parametrize("status", ["failed", "leaving"])
+def test_a_peer_that_is_neither_alive_nor_has_left_is_a_doubt(connect, backend, tags, status):
+    backend.member_list[1] = a_member("beta", 12, status)
+    result = drain(connect, [], 0.0)
+    assert (result.is_alone, result.doubt) == (False, Doubt(DoubtCause.NONE_ALIVE))
+
+
+@pytest.mark.parametrize(
+    ("responding", "doubt"), [(["gamma"], None), ([], Doubt(DoubtCause.PING_UNANSWERED, ["beta", "gamma"]))]
+)
+def test_one_response_to_the_ping_is_enough(connect, backend, tags, monkeypatch, responding, doubt):
+    monkeypatch.setattr("gossipd.client.operations.drain.sample", lambda names, count: names[::-1])
+    backend.member_list.append(a_member("gamma", 13))
+    backend.parts = [QueryAnswer(name, ack=True) for name in ("alpha", *responding)]
+    assert drain(connect, [], 0.0).doubt == doubt
+
+
 @both
 def test_the_daemon_may_restart_for_up_to_ten_seconds(connect, tags, clock, operation):
     def restart_for(seconds):
@@ -259,6 +286,19 @@ def test_undrain_waits_no_longer_than_it_may(connect, backend, tags, clock):
     change(backend, {"drain:web": "yes", "service:web": "8080:down:refused"})
     assert states(undrain(connect, [], 0.5)) == {"api": "up", "web": "down"}
     assert clock.now == pytest.approx(0.5)
+
+
+def test_undrain_does_not_wait_for_a_service_that_is_drained_again(connect, backend, tags, clock):
+    change(backend, {"drain:web": "yes", "service:web": "8080:down:refused"})
+    clock.on_sleep = lambda: change(backend, {"drain:web": "yes"})
+    assert (states(undrain(connect, ["web"], 1.0)), clock.now) == ({"web": "drained"}, 0.2)
+
+
+def test_a_service_that_is_down_counts_neither_as_drained_nor_as_still_drained(connect, backend):
+    backend.tags = {"service:web": "80:down:refused"}
+    with connect() as client:
+        assert client.undrain() == ["web"]
+        assert "does not announce web as drained" in str(raised_by(ClientError, client.drain))
 
 
 def test_one_service_of_a_drained_machine_cannot_be_undrained(connect, backend, tags):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from threading import Event
 
@@ -102,6 +103,13 @@ def test_the_ages_of_an_earlier_daemon_come_from_its_members_and_troubles(connec
     assert read_view(partial(connect, own_view=False)).failed_s == {"web1": None}
 
 
+@pytest.mark.parametrize("status", ["leaving", "left"])
+def test_only_failed_members_of_an_earlier_daemon_have_an_age(connect, backend, monkeypatch, status):
+    monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    backend.member_list[1] = a_member("beta", 12, status)
+    assert read_view(connect).failed_s.keys() == {"web1", "old"}
+
+
 # --- selecting ---
 
 
@@ -167,6 +175,15 @@ def test_a_lone_node_without_failures_selects_nothing():
     assert select_by_age(a_view({}, {}), 0.0) == Selection([], True)
 
 
+def test_a_member_that_is_leaving_shows_that_this_node_is_not_cut_off():
+    assert select_by_age(a_view({"beta": "leaving"}, {"web1": HOUR_S}), 0.0) == Selection(["web1"], True)
+
+
+def test_a_selection_remembers_that_the_daemon_is_an_earlier_one():
+    view = replace(VIEW, forgets_many=False)
+    assert select_by_name(view, ["old"]) == select_by_age(view, 3 * HOUR_S) == Selection(["old"], False)
+
+
 # --- forgetting ---
 
 
@@ -209,6 +226,13 @@ def test_batches_are_limited_in_names_and_in_bytes(connect, backend, count, leng
     names = [str(number).zfill(length) for number in range(count)]
     assert forget_members(connect, Selection(names, True)).forgotten == set(names)
     assert [len(command.names) for command in backend.commands] == sizes
+
+
+def test_the_size_of_a_batch_counts_bytes_and_may_reach_the_limit(connect, backend, monkeypatch):
+    monkeypatch.setattr(forget, "BATCH_BYTES_MAX", 4)
+    backend.results[ForgetMany] = ForgetManyOutcome(), ""
+    forget_members(connect, Selection(list("\u00e4\u00f6\u00fcabc"), True))
+    assert ["".join(command.names) for command in backend.commands] == ["\u00e4\u00f6", "\u00fcab", "c"]
 
 
 def test_each_node_counts_by_its_worst_response():

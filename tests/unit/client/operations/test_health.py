@@ -93,6 +93,8 @@ def test_services_and_troubles_are_counted_even_if_the_daemon_has_summarized_the
         ("starting", ["a"], False, False),
         ("unlisted", [], False, True),
         ("unlisted", ["a"], False, False),
+        ("seeds", [], False, False),
+        ("key", [], False, False),
     ],
 )
 def test_only_a_trouble_of_this_machine_shows_that_it_is_starting_or_cut_off(cause, members, starting, cut_off):
@@ -151,6 +153,17 @@ def test_the_last_report_is_returned_when_the_time_is_up(daemon):
     assert (report.members_needed, daemon.now) == (2, pytest.approx(0.5))
 
 
+def test_the_wait_goes_on_until_tests_have_finished(daemon):
+    daemon.test_error = TimedOut("no reply")
+    daemon.changes[1] = {"test_error": None}
+    assert daemon.wait(timeout_s=1, wait_s=30).is_well and daemon.tested_at == pytest.approx([0, 1.2])
+
+
+def test_the_member_list_does_not_get_the_extra_time_of_the_tests(daemon):
+    daemon.wait(members_min=1, test_extra_s=3)
+    assert daemon.timeout_s == 10
+
+
 def test_only_live_members_count_towards_the_required_number(daemon):
     daemon.changes[4.9] = {"alive": 9}
     assert daemon.wait(wait_s=30, members_min=4).members_needed == 0 and daemon.now == pytest.approx(5)
@@ -183,6 +196,18 @@ def test_an_error_is_final_without_a_wait_or_if_it_will_not_go_away(daemon, erro
     assert (raised.value.error, raised.value.last_report, daemon.now) == (error, None, 0)
 
 
+@pytest.mark.parametrize(("error", "is_absent"), [(ABSENT, True), (ConnectionLost(), False), (TimedOut(), False)])
+def test_only_a_daemon_that_cannot_be_reached_is_absent(error, is_absent):
+    assert HealthUnknown(error, None).is_daemon_absent == is_absent
+
+
+def test_a_daemon_that_stops_during_the_tests_leaves_an_untested_report(daemon):
+    daemon.test_error = ConnectionLost("gone")
+    with pytest.raises(HealthUnknown, match="gone") as raised:
+        daemon.wait()
+    assert raised.value.last_report.is_tested is False
+
+
 def test_a_daemon_that_does_not_return_leaves_its_last_report(daemon):
     daemon.troubles = [CRASHED]
     daemon.changes[1] = {"connect_error": ABSENT}
@@ -201,3 +226,9 @@ def test_a_report_does_without_members_that_cannot_be_fetched(daemon):
     daemon.connect_error = ABSENT
     report = a_report(CRASHED, CRASHED)
     assert with_members(report, daemon.connect, 10) is report
+
+
+@pytest.mark.parametrize(("members", "fetched"), [(["a", "b"], 4), ([], 0)])
+def test_it_is_the_members_of_the_troubles_that_count_even_of_harmless_ones(daemon, members, fetched):
+    report = a_report(trouble_record("drained", members), STARTING)
+    assert len(with_members(report, daemon.connect, 10).members) == fetched

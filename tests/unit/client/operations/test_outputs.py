@@ -285,6 +285,28 @@ def test_a_fetch_outlasts_a_restart_of_the_daemon_and_its_search_for_the_members
     assert caller.reasons() == {"a": None}
 
 
+@pytest.mark.parametrize(("restarts", "pauses"), [(False, []), (True, [0.1] + [0.5] * 10)])
+def test_a_failed_fetch_is_repeated_only_for_five_seconds_after_a_restart(caller, cluster, clock, restarts, pauses):
+    def fetch(name):
+        if restarts and not clock:
+            raise ConnectionError
+        return "that member is not alive"
+
+    cluster.on_fetch = fetch
+    cluster.add("a", long_text("a"))
+    assert (caller.reasons(), clock) == ({"a": "that member is not alive"}, pauses)
+
+
+def test_a_thread_of_the_fetcher_leaves_the_signals_to_the_main_thread(caller, cluster):
+    masks = []
+    caller.receive = lambda arrival: masks.append(signal.pthread_sigmask(signal.SIG_BLOCK, ()))
+    cluster.add("a", long_text("a"))
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    caller.run()
+    assert masks[-1] == before | {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM}
+    assert signal.pthread_sigmask(signal.SIG_BLOCK, ()) == before
+
+
 def test_a_daemon_that_does_not_come_back_ends_the_fetch(caller, cluster, clock):
     def fetch(name):
         os.unlink(cluster.path)

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.client.blocking import ConnectionLost, Member, Query, TimedOut
+from gossipd.client.blocking import ClientError, ConnectionLost, Member, Query, TimedOut
 from gossipd.client.operations import query_sender, targets
+from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.rolling import Plan
 from gossipd.client.operations.targets import Targets, UnknownTargets
@@ -36,6 +37,13 @@ def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
 @pytest.mark.parametrize(("expression", "alive"), [("we", []), ("", ["lb"]), ("db|web", ["web1", "web2", "web3"])])
 def test_an_expression_matches_a_whole_value_and_a_missing_tag_is_empty(cluster, expression, alive):
     assert Targets(cluster.connect(), [], {"role": expression}).alive == alive
+
+
+@pytest.mark.parametrize(("status", "is_alive"), [("suspect", True), ("leaving", False), ("left", False)])
+def test_a_suspect_is_a_live_target_but_a_member_that_leaves_is_not(cluster, status, is_alive):
+    cluster.machines["web2"].listed_status = status
+    found = Targets(cluster.connect(), ["web2"], {})
+    assert (found.alive, found.not_alive) == ((["web2"], []) if is_alive else ([], ["web2"]))
 
 
 @pytest.mark.parametrize(
@@ -114,6 +122,84 @@ def test_the_invoking_user_includes_the_caller_of_sudo(monkeypatch, sudo_user, u
     assert query_sender.invoking_user() == user
 
 
+def test_a_user_without_a_name_is_known_by_number(monkeypatch):
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    monkeypatch.setattr("os.getuid", lambda: 4711)
+    monkeypatch.delenv("SUDO_USER", raising=False)
+    assert query_sender.invoking_user() == "uid 4711"
+
+
+def reply_with(monkeypatch, *records):
+    """Make each query consist of `records`. Return the list to which the options of each are appended."""
+    sent = []
+
+    def query(client, name, payload, **options):
+        sent.append(options)
+        return Query(record for record in records)
+
+    monkeypatch.setattr(ClusterClient, "query", query)
+    return sent
+
+
+def test_each_batch_has_the_options_of_the_request_and_a_label(caller, monkeypatch):
+    monkeypatch.setattr(query_sender, "invoking_user", lambda: "alice")
+    sent = reply_with(monkeypatch)
+    caller.run(tags=WEB_SERVERS)
+    caller.run(Plan(2), tags=WEB_SERVERS, ack=False, relay_factor=2, timeout_s=9)
+    assert [list(options.pop("nodes")) for options in sent] == [[], ["web1", "web2"]]
+    common = {"results": True, "signature": b""}
+    assert sent == [
+        common | {"tags": WEB_SERVERS, "ack": True, "relay_factor": 0, "timeout_s": 0, "label": "alice"},
+        common | {"tags": {}, "ack": False, "relay_factor": 2, "timeout_s": 9, "label": "alice, batch 1 of 2"},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("silent", "expression", "no_ack"),
+    [(["new"], "web", ["new"]), ([], "web", []), (None, "web", ["web1", "web2", "web3"]), (None, "(", None)],
+)
+def test_the_silent_members_are_those_that_the_daemon_names_or_else_the_known_targets(
+    caller, monkeypatch, silent, expression, no_ack
+):
+    reply_with(monkeypatch, {"Type": "done", "Silent": silent})
+    assert caller.run(tags={"role": expression}).no_ack == no_ack
+
+
+@pytest.mark.parametrize(
+    ("records", "group"),
+    [
+        ([{"Type": "ack"}], "unknown"),
+        ([{"Type": "response"}], "answered"),
+        ([{"Type": "running"}], "no_result"),
+        ([{"Type": "result", "Status": 0}], "done"),
+        ([{"Type": "result", "Status": 1}], "failed"),
+        ([{"Type": "response"}, {"Type": "running"}], "no_result"),
+        ([{"Type": "response"}, {"Type": "result", "Status": 0}], "answered"),
+        ([{"Type": "response"}, {"Type": "result", "Status": 1}], "failed"),
+        ([{"Type": "ack", "Declined": True}, {"Type": "response"}], "answered"),
+    ],
+)
+def test_any_sign_of_life_puts_a_member_into_exactly_one_group(caller, cluster, monkeypatch, records, group):
+    cluster.machines["web1"].listed_status = "failed"
+    reply_with(monkeypatch, *(record | {"From": "web1"} for record in records))
+    assert groups(caller.run(nodes=["web1"])) == {group: ["web1"]}
+
+
+def test_a_rolling_run_does_not_miss_a_member_that_left_long_ago():
+    members = [Member({"Name": status, "Status": status, "Since": 0.0}) for status in ("failed", "left")]
+    summary = QuerySummary()
+    summary.add_not_alive(Targets(SimpleNamespace(members=lambda unlisted: members), [], {}), is_rolling=True)
+    assert groups(summary) == {"not_alive": ["failed", "left"], "missed": ["failed"]}
+
+
+def test_a_sender_closes_the_connection_that_it_replaces_and_its_last_one(caller, cluster):
+    with QuerySender(cluster.connect, Request("deploy"), caller) as sender:
+        clients = [sender.client, sender.reconnect(1.0, lambda client: client)]
+    for client in clients:
+        with pytest.raises(ConnectionLost):
+            client.stats()
+
+
 def test_silent_members_add_up_over_the_batches_and_are_unsuccessful():
     summary = QuerySummary()
     summary.add(Query(iter(())), expected=None)
@@ -155,6 +241,7 @@ def test_a_query_is_resumed_for_the_rest_of_its_time(caller, cluster, monkeypatc
     assert (summary.acked, groups(summary)) == (["web1"], {"done": ["web1"], "no_ack": ["web2", "web3"]})
     assert (summary.interruption, timeouts) == (None, [pytest.approx(left_s)])
     assert caller.arrivals["web1"].after_ms == 5000
+    assert caller.sender.query.done == ["web1"]
 
 
 @pytest.mark.parametrize(("timeout_s", "waited_s", "is_interrupted"), [(0, 30, True), (60, 30, True), (9, 9, False)])
@@ -179,10 +266,26 @@ def test_a_query_that_cannot_be_identified_is_not_resumed(caller, cluster, monke
         caller.run()
 
 
-def test_a_batch_that_may_have_been_sent_does_not_count_as_not_asked(caller, cluster, monkeypatch):
-    cluster.script = lambda name: lose_the_daemon(monkeypatch, cluster, {"Type": "ack", "From": "web2"}, down_s=1)
+@pytest.mark.parametrize("error", [ConnectionLost, TimedOut])
+def test_a_batch_that_may_have_been_sent_does_not_count_as_not_asked(caller, cluster, monkeypatch, error):
+    cluster.script = lambda name: lose_the_daemon(monkeypatch, cluster, {"Type": "ack", "From": "web2"}, 1, error)
     summary = caller.run(Plan(1), tags=WEB_SERVERS)
     assert groups(summary) == {"done": ["web1"], "no_ack": ["web2"], "not_asked": ["web3"]}
+
+
+@pytest.mark.parametrize(
+    ("error", "rest"),
+    [(KeyboardInterrupt, {"no_ack": ["web2"], "not_asked": ["web3"]}), (ClientError, {"not_asked": ["web2", "web3"]})],
+)
+def test_an_interrupted_request_may_have_been_sent_but_a_rejected_one_has_not(
+    caller, cluster, monkeypatch, error, rest
+):
+    def query(*arguments, **options):
+        raise error
+
+    cluster.script = lambda name: monkeypatch.setattr(ClusterClient, "query", query)
+    summary = caller.run(Plan(1), tags=WEB_SERVERS)
+    assert (groups(summary), type(summary.interruption)) == ({"done": ["web1"], **rest}, error)
 
 
 def test_a_rolling_run_is_announced_again_before_its_query_is_resumed(caller, cluster, monkeypatch):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.client.blocking import ClientError
+from gossipd.client.blocking import ClientError, TimedOut
 from gossipd.client.operations.reconnection import reconnect
 from tests.support.virtual_cluster import ClusterClient, virtual_cluster
 
@@ -25,3 +25,23 @@ def test_a_request_that_the_daemon_rejects_is_not_repeated(monkeypatch):
     with pytest.raises(ClientError):
         reconnect(cluster.connect, 1.0, lambda client: client.outputs([]))
     assert cluster.now == 0
+
+
+def test_a_request_is_repeated_if_the_daemon_drops_the_new_connection(monkeypatch):
+    def request(client):
+        if cluster.now == 0:
+            cluster.restart_daemon(after_s=0, down_s=0)
+            cluster.sleep(0)
+        return client.stats()
+
+    cluster = virtual_cluster(monkeypatch)
+    client, stats = reconnect(cluster.connect, 1.0, request)
+    assert (client.stats(), cluster.now) == (stats, 0.1)
+
+
+def test_a_request_that_has_timed_out_is_not_repeated(monkeypatch):
+    def request(client):
+        raise TimedOut
+
+    with pytest.raises(TimedOut):
+        reconnect(virtual_cluster(monkeypatch).connect, 1.0, request)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from gossipd.client.blocking import ConnectionLost
@@ -16,12 +18,12 @@ from gossipd.client.operations.query_progress import (
     ServicesIgnored,
     Unready,
 )
-from gossipd.client.operations.readiness import SETTLE_S
+from gossipd.client.operations.readiness import SETTLE_S, UP_EXPRESSION
 from gossipd.client.operations.rolling import Plan
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import encode_filters
-from gossipd.model.services.tags import Announcement, ServiceState
+from gossipd.model.services.tags import Announcement, ServiceState, announcements
 from tests.support.virtual_cluster import ClusterClient, virtual_cluster
 from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups
 
@@ -284,6 +286,25 @@ def test_services_that_were_not_up_before_do_not_count_but_are_reported(roll, ca
     cluster.add("web2", {"role": "web", WEB: "80", "service:db": "5432:down:refused", "service:new": "1:down:starting"})
     assert groups(roll(wait_s=60)) == SUCCESS and cluster.sent[0].at == SETTLE_S
     assert caller.reported(ServicesIgnored) == [ServicesIgnored({"db": ["web2"], "new": ["web2"]})]
+
+
+@pytest.mark.parametrize("value", ["80:drained", "80:down:refused"])
+def test_only_a_service_that_has_not_been_checked_yet_delays_the_start(roll, caller, cluster, value):
+    cluster.add("web2", {"role": "web", WEB: value})
+    assert groups(roll(wait_s=1)) == SUCCESS and cluster.sent[0].at == 0
+    assert caller.reported(ServicesIgnored) == [ServicesIgnored({"web": ["web2"]})]
+
+
+def test_the_run_starts_as_soon_as_the_first_checks_have_ended(roll, cluster):
+    cluster.add("web2", {"role": "web", WEB: "80:down:starting"})
+    cluster.set_tag("web2", WEB, "80", after_s=1)
+    assert groups(roll(wait_s=1)) == SUCCESS and cluster.sent[0].at == 1.25
+
+
+@pytest.mark.parametrize("value", ["8090", "80:", "80::", "80::later", "80:down", "80:drained", "80:new:x", ""])
+def test_a_ping_selects_exactly_the_values_that_mean_up(value):
+    is_up = [service.state for service in announcements({WEB: value})] == [ServiceState.UP]
+    assert bool(re.fullmatch(UP_EXPRESSION, value)) == is_up
 
 
 @pytest.mark.parametrize(("name", "state"), [("web1", "80:down:starting"), ("web2", "80:down:refused")])

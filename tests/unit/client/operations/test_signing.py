@@ -284,6 +284,14 @@ def test_ssh_keygen_must_succeed_and_sign(caller, monkeypatch, home, script, has
     assert raised.value.needs_terminal == needs_terminal
 
 
+def test_the_complaints_about_a_key_in_the_agent_name_that_key(caller, monkeypatch, home):
+    fake_ssh_keygen(monkeypatch, home, 'printf "cannot use $7\\r\\n\\nrefused\\n" >&2')
+    monkeypatch.setattr(signing, "select_key", lambda path, report: SigningKey("my key", b"ssh-ed25519 AAAA"))
+    with pytest.raises(KeygenFailed, match="with my key: cannot use my key; refused$") as raised:
+        caller.run(is_signed=True)
+    assert raised.value.key_file == ""
+
+
 @pytest.mark.parametrize(("has_terminal", "askpass"), [(True, "never"), (False, "unset")])
 def test_ssh_keygen_prompts_on_the_terminal_and_avoids_a_dead_agent(caller, monkeypatch, has_terminal, askpass):
     def refuse(words, env, **files):
@@ -316,6 +324,38 @@ def test_a_key_file_with_an_unusual_name_is_used_only_without_a_usual_one(home):
     assert key_for().name == str(home / "id_ed25519")
     (home / "id_ed25519").unlink()
     assert key_for().name == str(home / "id_b")
+
+
+def test_the_usual_key_files_have_an_order_and_may_be_symbolic_links(home, keys):
+    names = ["id_ed25519", "id_ecdsa", "id_rsa", "id_ed25519_sk", "id_ecdsa_sk", "id_b", "id_c"]
+    (home / "id_a").mkdir()
+    for name in names[1:]:
+        (home / name).symlink_to(keys / "one")
+    for name in names:
+        assert key_for().name == str(home / name)
+        (home / name).unlink()
+    shutil.rmtree(home)
+    with pytest.raises(NoKey):
+        key_for()
+
+
+@pytest.mark.parametrize("kind", [b"ssh-rsa", b"ecdsa-sha2-nistp256", b"sk-ssh-ed25519@openssh.com"])
+def test_the_agent_supplies_its_first_key_or_the_named_one_whatever_its_comment(home, monkeypatch, kind):
+    lines = [kind + b" AAAA first", kind + b" BBBB in the agent"]
+    monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
+    monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, 0, b"\n".join(lines)))
+    (home / "key.pub").write_bytes(b"\n " + kind + b" BBBB in the file\n")
+    assert (key_for().public, key_for(home / "key.pub")) == (lines[0], SigningKey(str(home / "key.pub"), lines[1]))
+
+
+def test_without_an_agent_a_public_key_stands_for_the_private_one_beside_it(keys):
+    assert key_for(keys / "one.pub") == SigningKey(str(keys / "one"), may_use_agent=False)
+
+
+def test_ssh_keygen_may_still_use_the_agent_if_ssh_add_is_missing(home, monkeypatch):
+    monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
+    monkeypatch.setenv("PATH", str(home))
+    assert key_for() == SigningKey(str(home / "id_ed25519"), may_use_agent=True)
 
 
 @pytest.mark.parametrize(
