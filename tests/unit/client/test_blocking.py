@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 import threading
 from math import inf
@@ -63,6 +64,7 @@ def test_a_wrong_filter_is_an_error_at_once(daemon):
         (b"\x7f\x00\x00\x01", "127.0.0.1"),
         (bytes(10) + b"\xff\xff\x7f\x00\x00\x01", "127.0.0.1"),
         (bytes(15) + b"\x01", "::1"),
+        (b"\x20\x01" + bytes(8) + b"\xff\xff\x7f\x00\x00\x01", "2001::ffff:7f00:1"),
         (b"19", "?3139"),
         (None, "?"),
         ("\x7f\x00\x00\x01", "127.0.0.1"),
@@ -203,6 +205,55 @@ def test_a_timeout_names_the_limit_of_its_call(tmp_path, monkeypatch):
     stall(monkeypatch, [0, 0])
     with pytest.raises(TimedOut, match="within 75 s"):
         Client(str(tmp_path / "s")).forget("a")
+
+
+def failing_with(number):
+    def fail(*arguments):
+        raise OSError(number, "it broke")
+
+    return fail
+
+
+@pytest.mark.parametrize("number", [errno.EPIPE, errno.ECONNRESET])
+def test_a_reply_is_read_although_the_daemon_has_closed_the_connection_during_the_request(
+    tmp_path, monkeypatch, number
+):
+    stall(monkeypatch, [0, 0]).sendall = failing_with(number)
+    assert Client(str(tmp_path / "s")).leave() is None
+
+
+@pytest.mark.parametrize(
+    ("operation", "number", "text"),
+    [
+        ("sendall", errno.EIO, "it broke"),
+        ("recv", errno.EIO, "it broke"),
+        ("recv", errno.ECONNRESET, "the daemon closed the connection"),
+    ],
+)
+def test_an_error_of_the_socket_is_a_lost_connection(tmp_path, monkeypatch, operation, number, text):
+    setattr(stall(monkeypatch, [0, 0, 0]), operation, failing_with(number))
+    with pytest.raises(ConnectionLost, match=f"/s: {text}$"):
+        Client(str(tmp_path / "s")).leave()
+
+
+def test_each_address_of_a_host_is_tried_until_one_accepts(monkeypatch):
+    with socket.socket() as refusing, socket.create_server(("127.0.0.1", 0)) as server:
+        refusing.bind(("127.0.0.1", 0))
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", one.getsockname()) for one in (refusing, server)]
+        hosts = {(b"xn--bcher-kva.example", 7373): found}
+        monkeypatch.setattr(blocking.socket, "getaddrinfo", lambda host, port, *_: hosts.get((host, port), []))
+        Client("b\u00fccher.example:7373").close()
+        server.settimeout(20.0)
+        server.accept()[0].close()
+
+
+def test_a_name_cannot_be_resolved_without_a_thread(monkeypatch):
+    def refuse(*arguments):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(blocking, "start_new_thread", refuse)
+    with pytest.raises(Unreachable, match="can't start new thread"):
+        Client("localhost:7373")
 
 
 def test_slow_name_resolution_raises_timed_out(monkeypatch):

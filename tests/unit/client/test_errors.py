@@ -87,6 +87,21 @@ def test_the_code_of_a_resolver_error_is_not_an_errno():
     assert connect_failed("db1:7373", socket.gaierror(socket.EAI_NONAME, "unknown name")).errno is None
 
 
+def test_of_several_attempts_to_connect_the_last_one_gives_the_errno():
+    error = OSError("all attempts failed")
+    error.__cause__ = ExceptionGroup("", [OSError(errno.ENETUNREACH, "first"), OSError(errno.ECONNREFUSED, "last")])
+    assert connect_failed("db1:7373", error).errno == errno.ECONNREFUSED
+
+
+def test_a_path_that_cannot_be_encoded_has_no_errno(greet, tmp_path):
+    path = str(tmp_path / "\ud800")
+    assert unreachable(greet, path) == (path, None)
+
+
+def test_a_failed_join_has_all_of_its_reasons_in_one_line():
+    assert str(JoinFailed("2 errors occurred:\n\t* a: EOF\n\t* b: refused\n")) == "a: EOF; b: refused"
+
+
 def test_a_timeout_has_the_address(greet, tmp_path):
     path = str(tmp_path / "rpc.sock")
     with socket.socket(socket.AF_UNIX) as silent:

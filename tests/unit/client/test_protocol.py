@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+from operator import methodcaller as call
+
 import pytest
 
 from gossipd.client.calls import Calls, ClientError, greetings
 from gossipd.client.msgpack import pack
-from gossipd.client.records import Outcome
+from gossipd.client.records import Answer, Event, Outcome
 from gossipd.client.session import Records, Session
 from gossipd.re2.machine import Regex
 from gossipd.re2.parser import RegexError
@@ -20,6 +23,76 @@ class Echo(Calls):
 
     def _start_query(self, body, timeout_s):
         return body
+
+
+class Commands(Calls):
+    """A client whose calls return their command and the body of their request."""
+
+    def _ask(self, command, body, read):
+        return command, body
+
+    _subscribe = _ask
+
+
+class Answered(Calls):
+    """A client whose calls all get the same reply, or the same single record."""
+
+    def __init__(self, **reply):
+        self._reply = reply
+
+    def _ask(self, command, body, read):
+        return read(self._reply)
+
+    _subscribe = _ask
+
+
+@pytest.mark.parametrize(
+    ("make", "command", "body"),
+    [
+        (call("join", ["a"], replay=True), "join", {"Existing": ["a"], "Replay": True}),
+        (call("leave"), "leave", None),
+        (call("force_leave", "a"), "force-leave", {"Node": "a", "Prune": False}),
+        (call("force_leave", "a", prune=True), "force-leave", {"Node": "a", "Prune": True}),
+        (call("change_tags"), "tags", {"Tags": {}, "DeleteTags": []}),
+        (call("services", "web"), "members-filtered", {"Tags": {}, "Status": "", "Name": ""}),
+        (call("reload"), "reload", None),
+        (call("settings"), "settings", None),
+        (call("check"), "check", {"Names": []}),
+        (call("check", "web1"), "check", {"Names": ["web1"]}),
+        (call("check", ("a", "b")), "check", {"Names": ["a", "b"]}),
+        (call("discovered"), "discovered", {"Ask": False}),
+        (call("discovered", ask=True), "discovered", {"Ask": True}),
+        (call("send_event", "e"), "event", {"Name": "e", "Payload": None, "Coalesce": True}),
+        (call("respond", Event({"ID": 1, "Query": 9})), "respond", {"ID": 1, "Payload": None}),
+        (call("answer_query", 9, b"x"), "respond", {"ID": 0, "Payload": b"x", "Query": 9}),
+        (call("invite"), "invite", {"Uses": 1, "Ttl": 600, "Address": ""}),
+        (call("invite", uses=2, ttl_s=3, address="a"), "invite", {"Uses": 2, "Ttl": 3, "Address": "a"}),
+        (call("revoke"), "revoke", {"Id": 0}),
+        (call("revoke", 7), "revoke", {"Id": 7}),
+        (call("accept", "line"), "accept", {"Line": "line"}),
+        (call("events"), "stream", {"Type": "*", "Watch": False}),
+        (call("events", "user", "query", watch=True), "stream", {"Type": "user,query", "Watch": True}),
+        (call("logs"), "monitor", {"LogLevel": "info"}),
+        (call("outputs", [Answer({"From": "a", "Reference": "r"})]), "outputs", {"Nodes": ["a"], "References": ["r"]}),
+        (call("announce_rolling_run", "deploy"), "rolling", {"Name": "deploy", "Label": ""}),
+        (call("announce_rolling_run", "deploy", "alice"), "rolling", {"Name": "deploy", "Label": "alice"}),
+    ],
+)
+def test_each_call_sends_its_command_with_its_arguments_or_their_defaults(make, command, body):
+    assert make(Commands()) == (command, body)
+
+
+def test_members_are_sorted_by_name_and_nil_is_empty():
+    members = [{"Name": "b", "Port": 1}, {"Name": "a", "Port": 2}]
+    assert [member.name for member in Answered(Members=members).members()] == ["a", "b"]
+    assert (Answered(Members=None).members(), Answered(Log=None).logs()) == ([], "")
+
+
+@pytest.mark.parametrize(("names", "listed"), [((), "api db web"), (("web", "none", "db", "web"), "db web")])
+def test_the_named_services_are_listed_once_and_in_order(names, listed):
+    tags = {"service:web": "80", "service:db": "5432", "service:api": "9000"}
+    client = Answered(Members=[{"Name": "a", "Status": "alive", "Tags": tags}])
+    assert [instance.name for instance in client.services(*names)] == listed.split()
 
 
 @pytest.mark.parametrize("error", ["Authentication required", "Unsupported command", "Permission denied: no"])
@@ -131,3 +204,36 @@ def test_an_ignored_stream_drops_its_queued_records_and_all_later_ones():
     records.ignore()
     records.take({"Name": "after"})
     assert list(records.waiting) == []
+
+
+@pytest.mark.parametrize("parse", [lambda: int("x"), lambda: len(1), lambda: {}["Num"], lambda: "".get, lambda: [][0]])
+def test_a_reply_of_any_wrong_shape_is_a_client_error(parse):
+    with pytest.raises(ClientError, match="^test: unexpected reply"):
+        Session("test").read(parse)
+
+
+def test_only_the_last_record_of_a_query_ends_its_stream():
+    session, records, header = Session("test"), Records(), pack({"Seq": 1})
+    session.request("query", {}, has_body=False, records=records)
+    sent = [{"Type": kind} for kind in ("ack", "response", "running", "result", "done")]
+    session.feed(header + b"".join(header + pack(record) for record in sent))
+    assert (records.seq, list(records.waiting)) == (1, sent)
+    with pytest.raises(ClientError, match="unexpected reply"):
+        session.feed(header)
+
+
+def test_an_empty_body_is_sent():
+    data, _ = Session("test").request("stream", {}, has_body=False, records=None)
+    assert data == pack({"Command": "stream", "Seq": 1}) + pack({})
+
+
+@pytest.mark.parametrize("has_package", [False, True])
+def test_long_replies_are_read_with_or_without_the_msgpack_package(monkeypatch, has_package):
+    if not has_package:
+        monkeypatch.setitem(sys.modules, "msgpack", None)
+    session, body = Session("test"), {"Name": "\udcff" * 20_000, 1: b"\xff"}
+    _, reply = session.request("stats", None, has_body=True, records=None)
+    data = pack({"Seq": 1}) + pack(body)
+    session.feed(data[:100])
+    session.feed(data[100:])
+    assert reply.body == body

@@ -6,6 +6,7 @@ import pytest
 
 from gossipd.client import serf_errors
 from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, Unsupported, no_body, result
+from gossipd.client.serf_errors import JoinFailure
 from gossipd.core.serf.local_node import TAGS_NOT_SENT, still_alive_error
 
 
@@ -29,3 +30,29 @@ def test_the_refusals_to_forget_a_member_are_told_apart():
     alive, unknown = ClientError(still_alive_error("it's")), ClientError("no member is named 'x is alive'")
     assert serf_errors.is_member_alive(alive, "it's") and not serf_errors.is_member_unknown(alive)
     assert serf_errors.is_member_unknown(unknown) and not serf_errors.is_member_alive(unknown, "x")
+
+
+@pytest.mark.parametrize(
+    ("text", "failure"),
+    [
+        ("a: Remote state is encrypted and encryption is not configured", JoinFailure.ONLY_REMOTE_ENCRYPTED),
+        ("a: Encryption is configured but remote state is not encrypted", JoinFailure.ONLY_LOCAL_ENCRYPTED),
+        ("a: EOF; b: No installed keys could decrypt the message", JoinFailure.KEY_MISMATCH),
+        ("a: EOF", JoinFailure.CONNECTION_CLOSED),
+        ("a: read: connection reset by peer", JoinFailure.CONNECTION_CLOSED),
+        ("EOF.example: connection refused", None),
+    ],
+)
+def test_a_failed_join_is_classified_by_its_most_telling_reason(text, failure):
+    assert serf_errors.classify_join_failure(ClientError(text)) is failure
+
+
+@pytest.mark.parametrize(
+    ("recognizes", "text"),
+    [
+        (serf_errors.is_invalid_event_filter, "Invalid event filter"),
+        (serf_errors.is_query_unknown_to_serf, "No pending queries matching ID"),
+    ],
+)
+def test_only_the_exact_text_of_serf_is_recognized(recognizes, text):
+    assert (recognizes(ClientError(text)), recognizes(ClientError(f"{text}: too late"))) == (True, False)

@@ -12,13 +12,14 @@ import trio
 import trio.testing
 
 import gossipd.client.blocking
+from gossipd.client.calls import Calls
 from gossipd.client.msgpack import NOTHING, Reader, pack
 from gossipd.client.records import Query as BlockingQuery
 from gossipd.client.trio import Client, ClientError, ConnectionLost, Query, Stream, TimedOut, Unreachable
-from gossipd.core.commands import Respond, SendEvent
+from gossipd.core.commands import QueryAnswer, QueryOutcome, Respond, SendEvent, StartQuery
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
-from tests.unit.ctl.daemon import running_fake_daemon
+from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
 OK = {"Error": "", "Seq": 1}
@@ -98,6 +99,46 @@ def test_one_connection_serves_call_after_call(daemon):
         ]
 
     run(main)()
+
+
+def test_each_call_is_the_one_of_the_same_name():
+    names = [name for name in vars(Calls) if not name.startswith("_")]
+    assert [getattr(Client, name).__name__ for name in names] == names
+
+
+def test_services_are_drained_and_undrained_and_a_refusal_is_a_client_error(daemon):
+    tags = keep_tags(daemon.backend, {"service:web": "80"})
+
+    async def main():
+        async with Client(daemon.path) as client:
+            assert (await client.drain("web"), tags.get("drain:web")) == (["web"], "yes")
+            assert (await client.undrain(), tags.get("drain:web")) == (["web"], None)
+            with pytest.raises(ClientError, match="^this node has no service named 'db'$"):
+                await client.drain("db")
+
+    run(main)()
+
+
+def test_a_query_yields_each_answer_once_and_stays_ended(daemon):
+    daemon.backend.parts = [QueryAnswer("alpha", ack=True), QueryAnswer("alpha", ack=True), QueryAnswer("beta", b"1")]
+    daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], ["beta"], ["gamma"]), ""
+
+    async def main():
+        async with Client(daemon.path) as client:
+            query = await client.query("load")
+            assert [[answer.node async for answer in query] for _ in range(2)] == [["alpha", "beta"], []]
+            assert (query.over, query.silent) == (True, ["gamma"])
+
+    run(main)()
+
+
+@pytest.mark.parametrize("own_view", [False, True])
+def test_the_fields_of_gossipd_are_sent_only_with_its_own_view(daemon, own_view):
+    async def main():
+        async with Client(daemon.path, own_view=own_view) as client:
+            return await client.members()
+
+    assert (run(main)()[0].incarnation is not None) == own_view
 
 
 def test_events_are_iterated_until_the_connection_ends(daemon):
