@@ -449,6 +449,23 @@ def test_a_silent_daemon_raises_timed_out(tmp_path):
         run(main)(path)
 
 
+def test_a_daemon_that_hangs_up_without_reading_raises_connection_lost(tmp_path):
+    async def enter():
+        with pytest.raises(ConnectionLost, match="the daemon closed the connection"):
+            async with Client(path):
+                raise AssertionError("entered")
+
+    async def main(listener):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(enter)
+            await trio.testing.wait_all_tasks_blocked()
+            listener.accept()[0].close()
+
+    path = str(tmp_path / "s")
+    with socket.create_server(path, family=socket.AF_UNIX) as listener:
+        run(main)(listener)
+
+
 def test_closing_wakes_the_waiting_tasks(tmp_path):
     async def main(path):
         async with Client(path) as client, trio.open_nursery() as nursery:

@@ -48,6 +48,8 @@ def files(names: str, story: str, runs: bool = True) -> list[str]:
 
 TIMES_ALONE_TELL = [
     ("abc", "0 failed a, 30 failed b", "bc c"),
+    ("abc", "0 failed b, 30 failed a", "ac c"),
+    ("abcd", "0 failed bc, 60 left a", "ad d"),
     ("abc", "0 failed a, 15 failed b, 9999 tick", "bc abc abc"),
     ("abc", "0 failed a, 15.1 failed b", "bc c"),
     ("abcd", "0 failed ab", "cd"),

@@ -102,6 +102,7 @@ def test_the_number_of_tags_is_limited_and_their_text_is_printable():
     found = find_shared_tags([{f"key{number}": "\x1b[2J" for number in range(30)}] * 3, [{}] * 9)
     assert len(found) == SHARED_TAGS_MAX
     assert found[0].describe(3).startswith("all have key0=\\x1b[2J;")
+    assert SharedTag("rack", "r7", 3, 0, ("\x1b[2J",)).describe(3).isprintable()
 
 
 def test_a_key_that_only_resembles_a_managed_one_is_named():

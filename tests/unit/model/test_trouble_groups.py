@@ -182,6 +182,13 @@ def test_a_service_is_one_group_and_its_instances_are_compared_only_with_each_ot
     assert (web.reason, web.shared_tags[0].services) == ("web is down", ("web",))
 
 
+def test_the_services_that_the_affected_members_share_are_sorted(cluster):
+    for number in (0, 1, 25):
+        cluster.members[host(number)].tags |= {"service:web": "80", "service:db": "5432"}
+    cluster.add("service", [host(0), host(1)], services=["web"])
+    assert groups(cluster)[0].shared_tags == [("rack", "r0", 2, 0, ("db", "web"))]
+
+
 def test_the_summary_of_further_services_is_not_combined_with_the_first_of_them(cluster):
     cluster.add("outage", ["a"], 9, "web is down", services=["web"])
     cluster.add("outage", ["a"], 9, "further services are down", services=["web", "db"])

@@ -310,6 +310,15 @@ def test_one_service_of_a_drained_machine_cannot_be_undrained(connect, backend, 
     assert tags == SERVICES | {"drain": "yes", "drain:web": "yes"}
 
 
+def test_services_and_drains_are_reported_in_alphabetical_order(connect, backend):
+    names = list("fedcba")
+    keep_tags(backend, {f"service:{name}": "80" for name in names} | {"drain:z": "yes", "drain:y": "yes"})
+    with connect() as client:
+        assert client.drain(*names) == client.drain() == sorted(names)
+    assert raised_by(StillDrained, undrain, connect, names, 0.0).names == sorted(names)
+    assert undrain(connect, [], 0.0).obsolete == ["y", "z"]
+
+
 @pytest.mark.parametrize(
     ("key", "names", "obsolete"), [("drain:old", ["old"], ["old"]), ("drain:old", [], ["old"]), ("drain", [], [])]
 )

@@ -148,6 +148,7 @@ def test_a_failure_of_unknown_age_is_not_selected():
     view = a_view({"beta": "alive"}, {"web1": 1.0, "old": None})
     assert select_by_age(view, 0.0) == Selection(["web1"], True, undated=["old"])
     assert select_by_age(view, 0.0, ["web1"]) == Selection(["web1"], True)
+    assert select_by_age(a_view({}, dict.fromkeys("fedcba")), 0.0).undated == list("abcdef")
 
 
 def test_a_serf_agent_cannot_select_by_age():

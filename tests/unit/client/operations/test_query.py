@@ -34,6 +34,13 @@ def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
     assert found.member_names == {"lb", "web1", "web2", "web3"}
 
 
+def test_unknown_and_excluded_names_are_sorted(cluster):
+    for name in "abcdef":
+        cluster.add(name, {})
+    found = Targets(cluster.connect(), list("zyxwvufedcba"), WEB_SERVERS)
+    assert (found.unknown_names, found.filtered_out) == (list("uvwxyz"), list("abcdef"))
+
+
 @pytest.mark.parametrize(("expression", "alive"), [("we", []), ("", ["lb"]), ("db|web", ["web1", "web2", "web3"])])
 def test_an_expression_matches_a_whole_value_and_a_missing_tag_is_empty(cluster, expression, alive):
     assert Targets(cluster.connect(), [], {"role": expression}).alive == alive

@@ -156,6 +156,12 @@ def test_a_daemon_that_stays_away_after_a_pause_interrupts_the_run(roll, cluster
     assert (summary.not_asked, type(summary.interruption)) == (["web2", "web3"], ConnectionLost)
 
 
+def test_a_daemon_that_stays_away_does_not_prolong_the_pause(roll, cluster):
+    cluster.restart_daemon(after_s=3, down_s=9999)
+    roll(pause_s=5)
+    assert cluster.now == pytest.approx(5 + 30, abs=1.5)
+
+
 def test_without_a_daemon_no_member_is_back(roll, cluster):
     cluster.restart_daemon(after_s=3, down_s=9999)
     error = f"the daemon at {ClusterClient.address} has stopped responding"
@@ -240,6 +246,15 @@ def test_a_service_that_breaks_after_the_script_has_returned_stops_the_run(roll,
     not_back = [Unready("web1", Obstacle.SERVICES_NOT_UP, not_up=(("web", announced),))]
     assert groups(summary) == {"done": ["web1"], "not_asked": ["web2", "web3"], "not_back": not_back}
     assert summary.is_wait_over and caller.reported(Polled)[-1].unready == not_back
+
+
+def test_services_are_pinged_and_reported_in_alphabetical_order(caller, cluster):
+    keys = [f"service:{name}" for name in "abcdef"]
+    cluster.add("web1", dict.fromkeys(reversed(keys), "80"))
+    cluster.after(1, cluster.machines["web1"].listed_tags.clear)
+    (member,) = caller.run(Plan(1, wait_s=0), nodes=["web1"]).not_back
+    assert [list(tags) for _, tags in cluster.pings] == [[], keys[:4], keys[4:]]
+    assert member.not_up == tuple((name, None) for name in "abcdef")
 
 
 @pytest.mark.parametrize("change", ["crash", "service"])

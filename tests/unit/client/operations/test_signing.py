@@ -293,13 +293,17 @@ def test_the_complaints_about_a_key_in_the_agent_name_that_key(caller, monkeypat
 
 
 @pytest.mark.parametrize(("has_terminal", "askpass"), [(True, "never"), (False, "unset")])
-def test_ssh_keygen_prompts_on_the_terminal_and_avoids_a_dead_agent(caller, monkeypatch, has_terminal, askpass):
+def test_ssh_keygen_prompts_on_the_terminal_and_avoids_a_dead_agent(caller, monkeypatch, home, has_terminal, askpass):
+    def open_file(path, *arguments, original=os.open, **options):
+        terminal = os.devnull if has_terminal else home / "missing"
+        return original(terminal if path == "/dev/tty" else path, *arguments, **options)
+
     def refuse(words, env, **files):
         raise OSError(0, " ".join(env.get(name, "unset") for name in ("SSH_ASKPASS_REQUIRE", "SSH_AUTH_SOCK")))
 
     monkeypatch.setattr(subprocess, "Popen", refuse)
     monkeypatch.setenv("SSH_AUTH_SOCK", "")
-    monkeypatch.setattr(signing, "_has_terminal", lambda: has_terminal)
+    monkeypatch.setattr(os, "open", open_file)
     with pytest.raises(SigningError, match=f"^ssh-keygen: {askpass} unset$"):
         caller.run(is_signed=True)
 
