@@ -231,7 +231,7 @@ def test_an_empty_body_is_sent():
 def test_long_replies_are_read_with_or_without_the_msgpack_package(monkeypatch, has_package):
     if not has_package:
         monkeypatch.setitem(sys.modules, "msgpack", None)
-    session, body = Session("test"), {"Name": "\udcff" * 20_000, 1: b"\xff"}
+    session, body = Session("test"), {"Name": "\udcff" * 20_000, "Members": [None] * 9000, 1: b"\xff"}
     _, reply = session.request("stats", None, has_body=True, records=None)
     data = pack({"Seq": 1}) + pack(body)
     session.feed(data[:100])
