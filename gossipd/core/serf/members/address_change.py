@@ -97,7 +97,7 @@ class AddressChange:
         # seconds. It is -inf if the address has not been pinged.
         self._former: dict[Address, float] = {} if snapshot_address is None else {snapshot_address: -inf}
         self._pinging: set[Address] = set()
-        self._pending_record: Alive | None = None  # An old record that waits for the result of the pings.
+        self._pending_records: dict[Address, Alive] = {}  # Old records that wait for the pings to their address.
         self._next_handover = 0.0  # The earliest time for the next handover, in monotonic seconds.
         self._sync_rounds_left = 0
         self._reclaim_limit = TokenBucket(RECLAIMS_PER_S, RECLAIMS_BURST)
@@ -172,7 +172,7 @@ class AddressChange:
         if address == self._memberlist.local.address or now < self._former[address] + SILENCE_VALID_S:
             self._reclaim_name(record, now, out)
         else:
-            self._pending_record = record
+            self._pending_records[address] = record
             self._ping_former_address(address, now, out)
         return True
 
@@ -203,9 +203,8 @@ class AddressChange:
             self._memberlist.ping(self._memberlist.local.name, address, on_ping_done, now, out)
 
     def _finish_pings(self, address: Address, now: float, out: list[Effect]) -> None:
-        """Note that no namesake runs at `address` if it is still a former one, and act on the pending old record."""
-        record = self._pending_record
-        self._pending_record = None
+        """Note that no namesake runs at `address` if it is still a former one, and act on its pending old record."""
+        record = self._pending_records.pop(address, None)
         if address in self._former:
             self._former[address] = now
             if record is not None:

@@ -303,3 +303,22 @@ def test_a_round_of_the_search_for_old_records_asks_sixteen_live_members(bench: 
     bench.run_until(bench.now + 20.0)
     asked = [set(addresses) for addresses, _ in bench.memberlist.joins]
     assert list(map(len, asked)) == [16, 16, 16] and set.union(*asked) <= {member.address for member in others}
+
+
+def test_an_old_record_waits_for_the_pings_to_its_own_address(monkeypatch):
+    pings = []
+    monkeypatch.setattr(FakeMemberlist, "ping", lambda self, name, to, done, now, out: pings.append((to[0], done)))
+    node = MovedNode()
+    node.serf.move_to(bytes([10, 0, 1, 1]), 7946, node.now, node.out)
+    node.memberlist.own.clear()
+    node.reported(OURS)
+
+    def time_out(is_of_snapshot):
+        for host, done in pings:
+            if (host == FORMER) is is_of_snapshot:
+                done(False, node.now, node.out)
+
+    time_out(is_of_snapshot=True)
+    assert node.memberlist.own == []
+    time_out(is_of_snapshot=False)
+    assert node.memberlist.own != []
