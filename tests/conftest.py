@@ -6,6 +6,8 @@ import gc
 import signal
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
+from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from itertools import groupby
 from typing import Any
@@ -14,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import require
+from tests.support.paths import ROOT
 from tests.support.require import MARK
 from tests.support.time_limit import pytest_timeout_cancel_timer, pytest_timeout_set_timer
 
@@ -72,12 +75,25 @@ def _positions(items: list[Any], step: int) -> list[tuple[int, Any]]:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_collection() -> Iterator[None]:
+def pytest_collection(session: Any) -> Iterator[None]:
     """Keep the garbage collector from examining all modules and collected tests again and again."""
     gc.disable()
+    if hasattr(session.config, "workerinput") and session.config.args == session.config.getini("testpaths"):
+        _compile_share(session.config.workerinput)
     yield
     gc.freeze()
     gc.enable()
+
+
+def _compile_share(worker: dict[str, Any]) -> None:
+    """Import this worker's share of the unit tests. The other workers then find their bytecode in the cache.
+
+    In a fresh checkout, all workers would otherwise compile all files, in the same order and at the same time.
+    """
+    number = int(worker["workerid"].removeprefix("gw"))
+    for path in sorted((ROOT / "tests/unit").rglob("test_*.py"))[number :: worker["workercount"]]:
+        with suppress(Exception):  # The collection reports the error.
+            import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
 
 
 @pytest.hookimpl(tryfirst=True)  # This must run before the fixtures.
