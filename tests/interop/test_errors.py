@@ -23,6 +23,8 @@ from gossipd.core.wire.stream import encode_push_pull
 from tests.support.processes import Agent, Lab, free_host, wait_until
 from tests.support.rpc import Connection, ask
 
+pytestmark = pytest.mark.slow
+
 END = 9999
 ANSWER_S = 60.0
 AUTH_KEY = "sesame"

@@ -211,6 +211,7 @@ def test_a_new_key_has_32_bytes(tmp_path):
 # with three members
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUESTIONS)
 def test_transcripts_with_three_members(three, name):
     replay(three, name)
@@ -218,11 +219,13 @@ def test_transcripts_with_three_members(three, name):
         three.run(Transcript("", {}, ["tags", "-set", "role=web", "-delete", "a", "-delete", "b"], 0, "", ""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", INTERRUPTED)
 def test_an_interrupt_ends_the_wait(three, name):
     replay(three, name, INTERRUPTED[name])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["info", "info-json"])
 def test_info_has_the_recorded_sections_and_figures(three, name):
     """The values and the runtime may differ from the recording, and only gossipd has the section `gossipd`."""
@@ -264,6 +267,7 @@ def test_keys_step_by_step(tmp_path):
         assert "\tencrypted = true\n" in stage.run(read_transcript("info-encrypted")).stdout
 
 
+@pytest.mark.slow
 def test_transcripts_with_rpc_authentication(tmp_path):
     stage = Stage(tmp_path)
     (tmp_path / "auth.json").write_text('{"rpc_auth": "s3cret"}')

@@ -99,6 +99,7 @@ def test_a_later_commit_has_a_higher_version(clone, tmp_path):
     assert [version_of(clone), version_of(tmp_path / "later")] == [BUILT_VERSION, "0.1.20301001000000"]
 
 
+@pytest.mark.slow
 def test_the_version_of_a_download_is_that_of_its_commit(clone, tmp_path):
     git(clone, "archive", "-o", str(tmp_path / "archive.tar"), "--prefix=archive/", "HEAD")
     subprocess.run(["tar", "-xf", "archive.tar"], cwd=tmp_path, check=True)

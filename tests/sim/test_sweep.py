@@ -35,6 +35,7 @@ def test_an_endless_plan_keeps_the_proportion_and_repeats_no_run() -> None:
     assert Counter(name for name, _ in runs) == {"leave": 50, "loss": 10}
 
 
+@pytest.mark.slow
 def test_a_sweep_reports_failed_checks_exceptions_and_killed_processes(monkeypatch, capsys) -> None:
     monkeypatch.setitem(SCENARIOS, "faulty", Scenario(fails_in_three_ways, nodes=1, seconds=1.0))
     assert sweep.main(["faulty", "--first-seed", "1", "--seeds", "1"]) == 0

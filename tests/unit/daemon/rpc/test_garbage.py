@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tracemalloc
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgpack import packb
@@ -52,6 +53,7 @@ def run_step(client: Client, step: bytes | str) -> None:
         client.send_bytes(step)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(STEPS, st.booleans(), st.booleans(), st.sampled_from(Permission), st.sampled_from(["", "key"]))
 def test_no_client_can_make_a_session_raise(steps, greeted, slow, permission, auth_key):

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
+import pytest
 import trio
 
 from gossipd.daemon.system import threads
@@ -56,6 +57,7 @@ def modules_loaded_at_start() -> set[str]:
     return set(result.stdout.split())
 
 
+@pytest.mark.slow
 def test_what_functions_import_is_loaded_before_it_is_needed():
     at_start = modules_loaded_at_start()
     loaded = at_start | set(CRYPTOGRAPHY_MODULES)
