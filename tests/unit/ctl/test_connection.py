@@ -20,6 +20,7 @@ from tests.unit.ctl.daemon import running_fake_daemon
         ("--rpc-addr=[::1]", "[::1]:7373"),
         ("--rpc-addr=[::1]:1", "[::1]:1"),
         ("--rpc-addr=/a/b", "/a/b"),
+        ("--rpc-addr=a/b", "a/b"),
         ("--rpc-socket=rpc.sock", "./rpc.sock"),
         ("--rpc-socket=run/rpc.sock", "run/rpc.sock"),
     ],
@@ -46,6 +47,7 @@ def test_an_address_gets_the_default_port_and_a_socket_stays_a_path(option, addr
 def test_the_rpc_timeout_depends_on_the_command(monkeypatch, line, timeout_s):
     monkeypatch.setattr(connection, "Client", lambda address, **options: options)
     assert connection.connect(parse(line.split()))["timeout_s"] == timeout_s
+    assert connection.connect(parse(line.split()), 77)["timeout_s"] == 77
 
 
 def test_connection_options_may_come_before_or_after_the_command(ctl, daemon, monkeypatch):
@@ -80,6 +82,7 @@ def test_an_address_on_the_command_line_takes_precedence_over_the_environment(mo
     monkeypatch.setenv("GOSSIPCTL_RPC", "web1")
     assert connection.explicit_address(parse(["members"])) == "web1:7373"
     assert connection.explicit_address(parse(["members", "--rpc-addr=web2"])) == "web2:7373"
+    assert connection.explicit_address(parse(["members", "--rpc-socket=/a"])) == "/a"
 
 
 def test_a_socket_and_an_address_cannot_be_combined():
@@ -87,7 +90,10 @@ def test_a_socket_and_an_address_cannot_be_combined():
         connection.explicit_address(parse(["members", "--rpc-socket=a", "--rpc-addr=b"]))
 
 
-@pytest.mark.parametrize(("options", "is_local"), [([], True), (["--rpc-socket=a"], True), (["--rpc-addr=a"], False)])
+@pytest.mark.parametrize(
+    ("options", "is_local"),
+    [([], True), (["--rpc-socket=a"], True), (["--rpc-addr=a/b"], True), (["--rpc-addr=a"], False)],
+)
 def test_a_daemon_behind_a_unix_socket_is_local(monkeypatch, options, is_local):
     monkeypatch.delenv("GOSSIPCTL_RPC", raising=False)
     assert connection.is_local_daemon(parse(["members", *options])) == is_local

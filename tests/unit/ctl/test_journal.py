@@ -28,8 +28,14 @@ def test_an_event_has_its_time_in_seconds_and_only_the_fields_of_gossipd(machine
         "GOSSIPD_EVENT": "member-join",
         "GOSSIPD_MEMBER": ["ann", list(b"bea")],
     }
-    machine.journal(entry)
-    assert list(read_events()) == [(1700000000.25, {"event": "member-join", "member": ["ann", "bea"]})]
+    machine.journal(entry, {"__REALTIME_TIMESTAMP": "2000000", "GOSSIPD_EVENT": "isolated", "_GOSSIPD_X": "y"})
+    assert list(read_events("--boot", "_UID=7", kinds=("member-join", "isolated"), member="ann")) == [
+        (1700000000.25, {"event": "member-join", "member": ["ann", "bea"]}),
+        (2.0, {"event": "isolated"}),
+    ]
+    ((*_, boot, user, join, isolated, member),) = machine.calls("journalctl")
+    assert (boot, user, member) == ("--boot", "_UID=7", "GOSSIPD_MEMBER=ann")
+    assert (join, isolated) == ("GOSSIPD_EVENT=member-join", "GOSSIPD_EVENT=isolated")
 
 
 @pytest.mark.parametrize(("script", "may_read"), [("echo '{}'", True), ("exit 0", False), ("exit 1", False)])
@@ -76,7 +82,15 @@ def test_an_event_is_shown_with_all_its_members_and_its_reason_if_it_has_one():
 
 @pytest.mark.parametrize(
     ("typed", "dated"),
-    [("today", "2104-02-28"), ("yesterday", "2104-02-27"), ("7:05", "2104-02-28 07:05"), (" Feb 29 ", "2096-02-29")],
+    [
+        ("today", "2104-02-28"),
+        ("yesterday", "2104-02-27"),
+        ("7:05", "2104-02-28 07:05"),
+        ("7:05:09", "2104-02-28 07:05:09"),
+        ("Feb 28 23:00", "2104-02-28 23:00"),
+        ("Mar 1 1:02:03", "2103-03-01 01:02:03"),
+        (" Feb 29 ", "2096-02-29"),
+    ],
 )
 def test_a_relative_time_gets_its_date_even_if_that_is_eight_years_ago(typed, dated):
     assert with_date(typed, datetime(2104, 2, 28, 12).timestamp()) == dated

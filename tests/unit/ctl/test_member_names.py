@@ -6,7 +6,15 @@ from time import process_time
 
 import pytest
 
-from gossipd.ctl.member_names import CLOSE_CANDIDATES_MAX, GUESSED_NAMES_MAX, NAME_LENGTH_MAX, suggest_members
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.member_names import (
+    CLOSE_CANDIDATES_MAX,
+    GUESSED_NAMES_MAX,
+    NAME_LENGTH_MAX,
+    require_member,
+    suggest_members,
+)
+from gossipd.ctl.text.output import CommandFailed
 
 DOMAIN = ".eu-central-1.compute.internal"
 KNOWN = [*(f"ip-10-0-12-{number}{DOMAIN}" for number in (7, 14, 140, 142, 143)), "db1", "Cache", "api.east", "api.west"]
@@ -17,6 +25,9 @@ KNOWN = [*(f"ip-10-0-12-{number}{DOMAIN}" for number in (7, 14, 140, 142, 143)),
     [
         (["ip-10-0-12-14"], f"'ip-10-0-12-14{DOMAIN}' or ip-10-0-12-[140,142-143]{DOMAIN}"),
         (["ip-10-0-12-1"], f"ip-10-0-12-[14,140,142-143]{DOMAIN}"),
+        (["ip-10-0-12-14"] * 2, f"'ip-10-0-12-14{DOMAIN}' or ip-10-0-12-[140,142-143]{DOMAIN}"),
+        (["db1.corp", "", "cac", "api.e"], "'db1' or Cache,api.east"),
+        (["a…w…st"], "'api.west'"),
         (["IP-10-0-12-7"], f"'ip-10-0-12-7{DOMAIN}'"),
         (["ip-10-0-12-142.ec2.internal"], f"'ip-10-0-12-142{DOMAIN}'"),
         (["ip-10-0-12-7", "ip-10-0-12-14"], f"ip-10-0-12-[7,14]{DOMAIN}"),
@@ -69,6 +80,9 @@ def test_what_all_names_share_does_not_make_two_similar(name, member, is_suggest
     [
         (["WEB1", "web2"], ["web1", "web1.lon", "web2.lon", "web2.fra"], "web1,web2.fra,web2.lon"),
         (["web1.lon"], ["web1", "web2.lon"], "'web1'"),
+        (["web1.lon.corp"], ["web1", "web1.lon"], "'web1.lon'"),
+        (["web1"], ["WEB1", "Web1"], "WEB1,Web1"),
+        (["frnakfurt1"], ["frankfurt1", "frankfurt22"], "'frankfurt1'"),
         (["web-1"], ["web-1-backup", "web-2"], "'web-1-backup'"),
     ],
 )
@@ -125,3 +139,11 @@ def test_a_range_gets_suggestions_only_if_it_matches_no_member(ctl, cluster):
         cluster.add(f"web{number}.example.org", b"")
     assert ctl("query", "x", "--node", "web[1-3].example.org")[2] == ""
     assert "; did you mean web[1,3].example.org?\n" in ctl("query", "x", "--node", "web[1-3]")[2]
+
+
+@pytest.mark.parametrize(
+    ("word", "end"), [("web[1-4]", "such as 'web2'"), ("web[3]", "such as 'web3'"), ("web[4-5]", "matches no member")]
+)
+def test_a_range_in_place_of_one_name_is_refused_with_its_first_member_as_an_example(word, end):
+    with pytest.raises(CommandFailed, match=f"^rtt needs one name.* {end}$"):
+        require_member(word, ["db1", "web3", "web2"], parse(["rtt", word]))

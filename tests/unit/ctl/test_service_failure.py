@@ -52,7 +52,12 @@ def test_a_daemon_that_has_not_failed_is_reported_as_not_running(ctl, machine, t
 
 
 @pytest.mark.parametrize(
-    ("unit", "code", "line"), [(FAILED, 2, "CRITICAL: gossipd has failed: bad key\n"), ([], 3, "UNKNOWN: no reply\n")]
+    ("unit", "code", "line"),
+    [
+        (FAILED, 2, "CRITICAL: gossipd has failed: bad key\n"),
+        (["Result=signal", *FAILED[1:]], 2, "CRITICAL: gossipd has failed: bad key\n"),
+        ([], 3, "UNKNOWN: no reply\n"),
+    ],
 )
 def test_a_timeout_is_critical_only_if_the_service_has_failed(ctl, machine, monkeypatch, unit, code, line):
     def time_out(address, **options):

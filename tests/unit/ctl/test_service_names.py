@@ -10,7 +10,7 @@ from gossipd.ctl.service_names import suggest_service
 @pytest.mark.parametrize(
     ("names", "suggestion"),
     [
-        (["Web"], "; did you mean 'web'?"),
+        (["WEB"], "; did you mean 'web'?"),
         (["wbe", "mial", "weeb"], "; did you mean 'web', 'mail'?"),
         (["cache"], ""),
     ],

@@ -48,6 +48,21 @@ def test_an_integer_is_read_up_to_its_limits(number):
         (["zzzzzz", "members"], "unknown command 'zzzzzz'"),
         (["members", "--watch=1"], "option --watch takes no value"),
         (["members", "--name", "--watch"], "option --name needs a value: --name REGEX"),
+        (["members", "--name", "--tag=a=b"], "option --name needs a value: --name REGEX"),
+        (["members", "--name", "-h"], "option --name needs a value: --name REGEX"),
+        (["members", "--watch="], "option --watch takes no value"),
+        (["members", "-hx"], "option -h takes no value"),
+        (["members", "-ojso"], "option -o: 'jso' is not one of table, wide, name, json, jsonl"),
+        (["members", "--rpc-addr", " "], "option --rpc-addr has an empty value: --rpc-addr HOST:PORT"),
+        (
+            ["members", "--tag=a=1", "--tag=b=2", "--tag=a=3"],
+            "option --tag: a is given twice; for either value: --tag 'a=1|3'",
+        ),
+        (["rtt", "a", "b", "c", "d"], "rtt: unexpected argument 'c'"),
+        (["render", "a"], "render needs TEMPLATE FILE"),
+        (["kick", "a"], "unknown command 'kick'; run: gossipctl forget a"),
+        (["render", "a", "b", "--tag=a=b'"], """option --tag: "a=b'" begins or ends with a stray "'\""""),
+        (["exec", "-", "--tag=a= b"], "option --tag: 'a= b' begins or ends with a stray ' '"),
         (
             ["query", "x", "--tag", "\u00a0role=web"],
             "option --tag: '\\xa0role=web' begins or ends with a stray '\\xa0'",
@@ -64,6 +79,10 @@ def test_a_usage_error_says_what_is_wrong(argv, error):
     ("argv", "words"),
     [
         (["exec", "-"], ["-"]),
+        (["members", "status", "members"], ["status", "members"]),
+        (["members", "a", "--", "b", "--", "c"], ["a", "b", "--", "c"]),
+        (["accept", "\u2013help"], ["\u2013help"]),
+        (["respond", "1", "\u2013help"], ["1", "\u2013help"]),
         (["exec", "--help", "uptime"], ["uptime"]),
         (["event", "a", "--", "--json"], ["a", "--json"]),
         (["event", "a", "gr\u00fc\u00dfe"], ["a", "gr\u00fc\u00dfe"]),
@@ -72,6 +91,40 @@ def test_a_usage_error_says_what_is_wrong(argv, error):
 )
 def test_words_that_are_not_mistakes_become_arguments(argv, words):
     assert parse(argv).words == words
+
+
+@pytest.mark.parametrize(
+    ("line", "values"),
+    [
+        ("members --name a --name=b=c", {"name": "b=c"}),
+        ("members --name -x --status --other", {"name": "-x", "status": "--other"}),
+        ("members -o=wide", {"output": "wide"}),
+        ("status -w 1 -c=2=3", {"warn_failed": "1", "crit_failed": "2=3"}),
+        ("query x --node c --node a --node c", {"node": ["c", "a", "c"]}),
+        ("members -o wide --json", {"output": "json", "json": True}),
+        ("events --json", {"output": "jsonl", "json": True}),
+    ],
+)
+def test_an_option_keeps_its_last_value_or_all_of_them_if_it_is_repeatable(line, values):
+    assert parse(line.split()).values == values
+
+
+def test_a_tag_filter_ends_its_key_at_the_first_equals_sign_and_may_be_repeated():
+    arguments = parse(["members", "--tag=a=b=c", "--tag=d=e"])
+    assert arguments.tag_filters("d=e", "f=g") == {"a": "b=c", "d": "e", "f": "g"}
+
+
+@pytest.mark.parametrize("option", ["--node", "--tag"])
+def test_a_mangled_option_is_found_in_any_value_of_a_repeated_one(option):
+    with pytest.raises(UsageError, match="looks like the option --batch,"):
+        parse(["query", "x", option, "a=1", option, "b=2 --Batch 1", option, "c=3"])
+
+
+def test_each_name_that_looks_like_a_list_gets_a_warning_in_the_order_of_the_names():
+    arguments = parse(["members"])
+    arguments.validate_names(["e,f g", "plain", "c[1,3]", "a,b"], "--node")
+    corrections = [warning.rpartition(": ")[2] for warning in arguments.warnings]
+    assert corrections == ["--node a --node b", "--node e --node 'f g'"]
 
 
 def test_a_command_that_only_reads_accepts_empty_values_and_stray_spaces_without_a_warning():
@@ -86,6 +139,9 @@ def test_a_command_that_only_reads_accepts_empty_values_and_stray_spaces_without
         ("--name", "a,b=c, ,", "--name 'a|b=c'"),
         ("--name", ",", "--name ''"),
         ("--tag", "a=,", "--tag a="),
+        ("--tag", "a=1,b=2,a=3", "--tag 'a=1|3' --tag b=2"),
+        ("--tag", "a=1,ab=2,c=3,4", "--tag a=1 --tag ab=2 --tag 'c=3|4'"),
+        ("--name", "a\u3001b,c", "--name 'a|b|c'"),
     ],
 )
 def test_the_warning_about_a_list_quotes_it_and_ends_with_the_correction(option, given, corrected):
@@ -103,6 +159,7 @@ def test_an_error_spells_the_option_with_hyphens():
 def test_a_warning_is_reported_once_with_its_command_apart():
     reported = []
     arguments = parse(["members"], lambda *warning: reported.append(warning))
-    for _ in range(2):
-        arguments.warn("write:", "a b")
-    assert (reported, arguments.warnings) == ([("warning: write:", "a b")], ["write: a b"])
+    for command in ("a b", "c", "a b", "c"):
+        arguments.warn("write:", command)
+    assert reported == [("warning: write:", "a b"), ("warning: write:", "c")]
+    assert arguments.warnings == ["write: a b", "write: c"]

@@ -23,8 +23,23 @@ def test_the_command_line_has_the_same_arguments(line):
     assert (again.name, again.words, again.values) == (given.name, given.words, given.values)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "members a-b c --name x-y -o wide",
+        "members a --name=-x --tag a=1 --tag=-b=2",
+        "members --failed -- a -b c",
+        "members 'a*' 'b?' 'c;' '$d' '~e' '#f' 'g[1]' 'h|i' '' A_1.b,c:d/e@f+g",
+    ],
+)
+def test_only_the_words_that_a_shell_or_the_parser_could_misread_are_protected(line):
+    assert command_line(parse(shlex.split(line))) == f"gossipctl {line}"
+
+
 def test_options_can_be_left_out():
-    assert command_line(parse(["members", "--watch", "--failed", "a"]), ["watch"]) == "gossipctl members a --failed"
+    assert (
+        command_line(parse(["members", "--watch", "--failed", "a"]), ["tag", "watch"]) == "gossipctl members a --failed"
+    )
 
 
 @pytest.mark.parametrize("words", [["--rpc-auth", "secret"], ["a\x1bb"]])

@@ -20,7 +20,7 @@ def test_the_version_is_printed(ctl):
     [
         ("tag role=web", "gossipctl tags set role=web"),
         ("list", "gossipctl members"),
-        ("remove 'a b'", "gossipctl forget 'a b'"),
+        ("remove 'a b' c", "gossipctl forget 'a b' c"),
         ("show web1", "gossipctl members web1"),
         ("logs", "journalctl -u gossipd"),
         ("exec uptime", "gossipctl exec --node web1 -- uptime"),
@@ -121,6 +121,7 @@ def test_a_mistyped_word_gets_the_closest_suggestion(ctl):
     assert "did you mean members?" in ctl("membres")[2]
     assert "did you mean --status?" in ctl("members", "--statsu", "x")[2]
     assert "did you mean members?" in ctl("help", "membres")[2]
+    assert "did you mean members?" in ctl("membres", "web1")[2]
     assert ctl("-o", "json", "members")[2] == '{"error": "option -o must follow the command", "exit_status": 2}\n'
 
 
@@ -136,3 +137,25 @@ def test_every_command_has_help_with_options_and_examples(ctl, name):
     assert (code, err) == (0, "") and ctl("help", name)[1] == out
     assert "Examples:\n" in out and f"  gossipctl {name}" in out
     assert all(option.names[-1] in out for option in COMMANDS[name].options)
+
+
+def test_a_usage_error_refers_to_the_help_of_the_command_and_not_of_an_argument(ctl):
+    assert ctl("--timeout=1", "leave", "help", "status")[2] == (
+        "gossipctl: leave: unexpected argument 'help' (see: gossipctl leave --help)\n"
+    )
+
+
+@pytest.mark.parametrize(
+    "name", ["members", "services", "drain", "undrain", "join", "accept", "forget", "exec", "tags"]
+)
+def test_a_command_that_takes_a_list_accepts_a_long_one(name):
+    words = [f"web{number}" for number in range(1001)]
+    assert parse([name, "--", *words]).words == words
+
+
+@pytest.mark.parametrize(
+    "line", ["render a b c", "query a b c", "respond 1 b c", "keys use b c", "migrate a b c", "invite revoke 1 c"]
+)
+def test_a_third_argument_is_refused_instead_of_being_ignored(line):
+    with pytest.raises(UsageError, match="unexpected argument 'c'$"):
+        parse(line.split())

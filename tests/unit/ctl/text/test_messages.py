@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from gossipd.ctl.main import report_error
 from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, fit_prose, warn, warn_verbatim
 from gossipd.text import display_width
@@ -37,6 +38,9 @@ def test_each_stream_decides_for_itself_whether_to_wrap(terminal, capsys):
     err = capsys.readouterr().err
     assert widest(err) <= 40 and err.split() == f"gossipctl: {text}".split()
     assert fit_prose(text + "\n") == text + "\n"
+    assert names_by_reason(dict.fromkeys("abcd", "left")) == [("a, b, c, d", 4, "left")]
+    report_error([], 2, "word " * 4, see="gossipctl --help")
+    assert capsys.readouterr().err.endswith("\ngossipctl: see: gossipctl --help\n")
 
 
 def test_a_result_wraps_on_a_terminal_and_a_warning_does_not_in_a_pipe(terminal, capsys):
@@ -45,6 +49,7 @@ def test_a_result_wraps_on_a_terminal_and_a_warning_does_not_in_a_pipe(terminal,
     warn(text)
     assert capsys.readouterr().err == f"gossipctl: {text}\n"
     assert widest(fit_prose(text + "\n")) <= 40
+    assert fit_prose("one\ntwo\n") == "one\ntwo\n"
 
 
 def test_a_command_follows_its_text_in_a_pipe_and_only_the_text_loses_spaces(capsys):
@@ -97,4 +102,5 @@ def test_many_members_with_one_reason_share_a_message_only_on_a_terminal(termina
     assert names_by_reason(reasons) == [(name, 1, "has failed") for name in reasons]
     terminal()
     assert names_by_reason(reasons) == [("web0, web1, web2, web3", 4, "has failed")]
+    assert names_by_reason(reasons | {"web1": "left"}) == [("web0, web2, web3", 3, "has failed"), ("web1", 1, "left")]
     assert names_by_reason(dict.fromkeys("ab\x1b", "left")) == [(name, 1, "left") for name in ("a", "b", "\\x1b")]

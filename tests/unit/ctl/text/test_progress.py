@@ -95,9 +95,14 @@ def test_an_inner_progress_takes_the_line_until_it_ends(line):
         line.ring()
         with Progress(None):
             line.ring()
+            with Progress(lambda: "inner"):
+                line.ring()
+            line.ring()
         assert (0.0,) not in line.timers
         line.ring()
-    assert [text.partition(",")[0] for text in line.written] == [f"{CLEAR}outer", CLEAR] * 2
+    assert [text.partition(",")[0] for text in line.written] == [
+        text for name in ("outer", "inner", "outer") for text in (CLEAR + name, CLEAR)
+    ]
 
 
 def test_output_erases_the_message_and_is_not_interrupted_by_it(line, capsys):

@@ -24,6 +24,7 @@ def test_each_cause_of_a_failure_has_a_gist_that_fits_the_narrowest_column():
         (describe_reason("exit-1"), "exit 1"),
         ("new; no response for 1 s", "new"),
         ("new, seen by a", "new"),
+        ("new, seen by a, seen by b; no response for 1 s", "new"),
         ("new, suspected by a", "new"),
         ("new, and more", "new, and more"),
     ],

@@ -28,6 +28,17 @@ def test_standard_input_may_hold_exactly_one_mebibyte(monkeypatch):
         read_payload(parse(["event", "big", "-"]))
 
 
+@pytest.mark.parametrize(("name", "limit"), [("query", 3), ("exec", 3), ("event", 5)])
+def test_the_limit_for_a_payload_depends_on_the_command_and_counts_bytes(monkeypatch, name, limit):
+    monkeypatch.setattr("gossipd.ctl.cli.payload.BODY_BYTES_MAX", 3)
+    monkeypatch.setattr("gossipd.ctl.cli.payload.STDIN_BYTES_MAX", 5)
+    longest = "\u00e9".rjust(limit - 1, "-")
+    arguments = parse([name, "--", longest, longest + "x"])
+    assert (read_payload(arguments, 0), read_payload(arguments, 2)) == (longest.encode(), None)
+    with pytest.raises(UsageError, match=f"more than {limit} bytes in the arguments"):
+        read_payload(arguments)
+
+
 def test_standard_input_that_cannot_be_read_is_a_usage_error(ctl, monkeypatch):
     with open(os.open(os.devnull, os.O_WRONLY)) as unreadable:
         monkeypatch.setattr(sys, "stdin", unreadable)

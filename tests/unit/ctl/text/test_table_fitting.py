@@ -94,6 +94,13 @@ def test_columns_are_hidden_from_the_right_and_an_empty_one_is_no_loss():
     assert fit(columns, 9) == (["web1", "1"], "B is hidden")
 
 
+def test_a_text_column_counts_even_if_only_one_row_has_a_text():
+    rows = [["a", "", ""], ["b", TAGS, TAGS], ["c", "", ""]]
+    for width, cells, losses in [(48, [tags(4), tags(4)], "X and Y are cut"), (47, [TAGS], "Y is hidden")]:
+        text, lacking = fit_table(["NAME", "X", "Y"], rows, [NAMES, TEXT, TEXT], width)
+        assert (text.splitlines()[2].split(), lacking) == (["b", *cells], losses)
+
+
 def test_a_path_loses_its_start():
     assert fit({"KEY": (KEEP, "key"), "FROM": (PATH, "/etc/gossipd/conf.d/a.toml")}, 25)[0] == [
         "key",
@@ -129,6 +136,8 @@ def test_the_color_stays_with_its_column(terminal, monkeypatch):
     monkeypatch.delenv("NO_COLOR")
     monkeypatch.setenv("TERM", "xterm")
     assert fit(COLUMNS, 45, color_column=2)[0][1] == "\x1b[31mfailed\x1b[0m"
+    states = {"A": (KEEP, "up"), "B": (MINOR, "down")}
+    assert [fit(states, 5, color_column=column)[0] for column in (0, 1)] == [["\x1b[32mup\x1b[0m"], ["up"]]
 
 
 @pytest.mark.parametrize("seed", range(1, 4))

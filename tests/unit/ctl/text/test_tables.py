@@ -29,6 +29,12 @@ def test_by_default_the_last_column_is_cut_and_the_note_follows_the_footer(termi
     ]
 
 
+def test_by_default_no_other_column_is_cut_for_as_long_as_the_last_has_room(terminal):
+    terminal(60, 24)
+    lines = table(["A", "K", "V"], [["a", "k" * 33, ROW[1]]]).splitlines()
+    assert lines[1] == f"a  {'k' * 33}  one two three four…"
+
+
 @pytest.mark.parametrize(
     ("words", "width", "advice"),
     [
@@ -67,3 +73,4 @@ def test_states_are_counted_in_order_with_unknown_ones_last():
 def test_items_are_aligned_below_the_first_unless_that_leaves_them_no_room():
     lines = fill_lines(["a b", "cde", "f", "g" * 7, "h" * 8], 10, "T: ")
     assert lines == ["T: a b cde", "   f", "   ggggggg", "hhhhhhhh"]
+    assert fill_lines(["aaaa", "bbb", "c", "d"], 9, "T: ", ", ") == ["T: aaaa", "   bbb, c", "   d"]

@@ -37,6 +37,8 @@ def test_the_first_line_is_indented_like_the_others_by_default():
     [
         ("run:", "a  b", [" run: a  b"]),
         ("run:", "a b c d", [" run:", "   a b c d"]),
+        ("to see it, run:", "a b", [" to see", " it, run:", "   a b"]),
+        ("first of a:", "b c", [" first of", " a: b c"]),
         ("run:", "a b c de", [" run:", "a b c de"]),
         ("run:", "a b c d ef", [" run:", "a b c d ef"]),
         ("run:", "a b c d e f", [" run:", "   a b c d e f"]),
@@ -50,6 +52,7 @@ def test_a_command_is_never_broken_and_loses_its_indentation_only_if_it_then_fit
 @pytest.mark.parametrize(("width", "rows"), [(0, 1), (10, 1), (11, 2), (21, 3)])
 def test_a_line_that_the_terminal_wraps_takes_several_rows(width, rows):
     assert rows_needed(["x" * width, "y"], 10) == rows + 1
+    assert rows_needed(["東" * width], 20) == rows
 
 
 @pytest.mark.parametrize(
