@@ -187,3 +187,9 @@ def test_a_user_and_a_group_of_one_name_have_their_own_ids_and_either_opens_the_
     user, group = (read_permissions(OWN, [name], [], []) for name in ("1st", "@1st"))
     assert (user, group) == (Permissions(OWN, {ANN: Permission.READ}), Permissions(OWN, {}, {OPS: Permission.READ}))
     assert user.admits_other_users and group.admits_other_users
+
+
+def test_the_higher_permission_wins_between_a_user_and_its_groups_in_any_order():
+    permissions = read_permissions(OWN, ["1001", "@50", "@60"], ["@50"], ["1002"])
+    assert permissions.granted_to(a_peer(ANN, STAFF, OPS)) is Permission.EVENT
+    assert permissions.granted_to(a_peer(BEA, STAFF, OPS)) is Permission.ADMIN

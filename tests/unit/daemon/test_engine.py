@@ -190,9 +190,9 @@ def test_exchanges_go_to_the_dialer_of_their_purpose():
 
 def test_refused_ports_are_reported_to_the_core():
     engine = an_engine()
-    engine.port.refused.append(BEA)
+    engine.port.refused.extend([BEA, (BEA[0], 7947)])
     assert engine.receive_batch() == 0
-    assert engine.node.refused == [BEA]
+    assert engine.node.refused == [BEA, (BEA[0], 7947)]
 
 
 def test_send_errors_are_reported_to_the_core():
@@ -238,7 +238,8 @@ def test_no_join_or_exchange_starts_after_the_shutdown():
 
 def test_stats_are_strings_in_serfs_sections_and_count_refused_input():
     engine = an_engine()
-    engine.count("send ENOBUFS")
+    for _ in range(2):
+        engine.count("send ENOBUFS")
     engine.reject("wrong label", ("10.0.0.9", 7946))
     stats = a_backend(engine).stats()
     assert {"agent", "runtime", "serf", "tags", "event_handlers"} <= set(stats)
@@ -247,7 +248,7 @@ def test_stats_are_strings_in_serfs_sections_and_count_refused_input():
         "advertise": "127.0.0.1:7946",
         "advertise_reason": "",
         "flaps": "0",
-        "send ENOBUFS": "1",
+        "send ENOBUFS": "2",
         "status": "alone, no encryption key",
         "query_timeout_s": "3.2",
         "wrong label": "1",
@@ -457,10 +458,12 @@ def test_dialers_and_contact_listeners_serve_only_during_their_block():
     with engine.dialing("sync", lambda exchange: True), engine.watching_contacts(broken):
         with engine.watching_contacts(contacts.append):
             engine.report_contact(contact)
+        with engine.dialing("ping", lambda exchange: False):
+            engine.report_contact(contact)
         does(engine, exchange(1))
     engine.report_contact(contact)
     does(engine, exchange(2))
-    assert contacts == [contact] and engine.counters == {"internal error": 1}
+    assert contacts == [contact] and engine.counters == {"internal error": 2}
     assert engine.node.exchanges == [(2, None, "this node is not running")]
 
 
@@ -494,3 +497,24 @@ def test_a_lost_name_ends_the_daemon_with_a_status_of_its_own():
     engine = an_engine()
     does(engine, NameLost("another node has it"))
     assert (engine.life.may_stop.is_set(), engine.life.exit_code) == (True, 3)
+
+
+@in_virtual_time
+async def test_concurrent_waits_end_independently():
+    engine, _ = a_timed_engine()
+    received, ended = [], []
+    engine.node.on_datagram = lambda data: received.append(data) or []
+
+    async def wait_for(count):
+        await engine.wait_until(lambda: len(received) >= count)
+        ended.append((count, len(received)))
+
+    async with trio.open_nursery() as nursery:
+        for count in (2, 1, 1):
+            nursery.start_soon(wait_for, count)
+            await trio.sleep(1)
+        for _ in range(2):
+            engine.receive(b"x", BEA)
+            await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+    assert ended == [(1, 1), (1, 1), (2, 2)]

@@ -619,13 +619,17 @@ async def test_the_advice_to_leave_first_names_the_seeds_that_would_rejoin_the_o
     async with machines() as start:
         one, old = start(1), start(2)
         settings = Config(
-            explicit={("join", "seeds"): ExplicitValue(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml"))}
+            explicit={
+                ("join", "seeds"): ExplicitValue(("127.0.0.2",), SideFileSource("/etc/gossipd/x.toml")),
+                ("discovery", "cluster"): ExplicitValue("shop", SideFileSource("y.toml")),
+            }
         )
         new = start(3, settings)
         await trio.sleep(1)
         assert (await new.accept((await old.invite())["Line"]))["Members"] == 2
         assert (await new.accept((await one.invite())["Line"])).endswith(
-            "with n2. First run: gossipctl leave, and remove join.seeds from /etc/gossipd/x.toml"
+            "with n2. First run: gossipctl leave, and remove join.seeds from /etc/gossipd/x.toml "
+            "and discovery.cluster from y.toml"
         )
 
 
@@ -679,8 +683,14 @@ async def test_a_silent_address_in_the_line_only_delays_the_next_one():
 @in_virtual_time
 async def test_the_failure_of_each_address_in_the_line_is_reported():
     async with started(1) as [one]:
-        error = await one.accept(f"127.0.0.8,127.0.0.9/{secret_text(bytes(15))}")
-        assert error == "127.0.0.9:7946: connection refused; 127.0.0.8:7946: connection refused"
+        error = await one.accept(f"127.0.0.8,127.0.0.8,127.0.0.9:1,127.0.0.9/{secret_text(bytes(15))}")
+        assert error.split("; ") == [
+            f"{address}: connection refused" for address in ("127.0.0.9:7946", "127.0.0.9:1", "127.0.0.8:7946")
+        ]
+        error = await one.accept(
+            f"{','.join(f'127.0.0.{number}' for number in range(10, 19))}/{secret_text(bytes(15))}"
+        )
+        assert error.split("; ") == [f"127.0.0.{number}:7946: connection refused" for number in range(18, 10, -1)]
 
 
 def test_the_time_in_suspension_is_what_the_monotonic_clock_has_missed(monkeypatch):
@@ -702,8 +712,12 @@ async def test_a_node_that_may_discover_its_cluster_creates_no_key():
 async def test_the_advertised_address_is_last_in_the_line_and_a_given_one_stands_alone(monkeypatch):
     monkeypatch.setattr(AddressLearner, "alternative_hosts", lambda learner: ["10.0.0.1", "10.0.1.1"])
     async with started(1) as [one]:
-        assert (await one.invite())["Line"].startswith("10.0.1.1,10.0.0.1,127.0.0.1/")
-        assert (await one.invite(address="10.0.2.1"))["Line"].startswith("10.0.2.1/")
+        made = await one.invite()
+        assert made["Line"].startswith("10.0.1.1,10.0.0.1,127.0.0.1/") and made["Loopback"]
+        one.engine.on_address_changed(bytes([127, 0, 0, 1]), 7950)
+        assert (await one.invite())["Line"].startswith("10.0.1.1:7950,10.0.0.1:7950,127.0.0.1:7950/")
+        assert (await one.invite(address="10.0.2.1"))["Line"].startswith("10.0.2.1:7950/")
+        assert [listed["Id"] for listed in one.commands.all_open()["Invitations"]] == [1, 2, 3]
 
 
 @in_virtual_time
@@ -711,7 +725,7 @@ async def test_a_line_is_refused_if_its_name_is_unknown_or_its_address_is_this_m
     trio.socket.set_custom_hostname_resolver(Names())
     secret = secret_text(bytes(15))
     async with started(1) as [one]:
-        assert await one.accept(f"nosuch/{secret}") == "nosuch: no such host"
+        assert await one.accept(f"127.0.0.8,nosuch,127.0.0.9/{secret}") == "nosuch: no such host"
         assert (await one.accept(f"a/b/{secret}")).startswith("expected ADDRESS/SECRET")
         assert await one.accept(f"127.0.0.1/{secret}") == f"127.0.0.1:7946 {AGAIN}"
         one.engine.on_address_changed(bytes([10, 0, 0, 1]), 7946)

@@ -79,7 +79,7 @@ def test_clients_are_sent_to_the_unix_socket_or_to_tcp_if_its_default_path_is_ta
 def test_a_move_completes_one_that_had_moved_only_tcp(host):
     sockets = host.listen()
     sockets.tcp.address = ("10.0.0.1", 7946)
-    for address in (("10.0.0.1", 7946), ("10.0.0.2", 7946)):
+    for address in (("10.0.0.1", 7946), ("10.0.0.2", 7946), ("10.0.0.2", 7947)):
         sockets.move(address)
         assert sockets.tcp.address == sockets.udp.address == address
 

@@ -102,6 +102,7 @@ def hosts(monkeypatch):
         ("0.0.0.0", "web1", ""),
         ("0.0.0.0", "web1:7946", ""),
         ("192.0.2.1:80", "web1:80", ""),
+        ("192.0.2.1:80", "web1", ""),
         ("0.0.0.0", "web2", "web2"),
         ("0.0.0.0", "127.0.0.1", "127.0.0.1"),
         ("0.0.0.0", "localhost", "localhost"),
@@ -218,6 +219,7 @@ ETH0 = [
     ("eth0", "fd00::5"),
     ("lo", "127.0.0.1"),
     ("eth0", "169.254.1.1"),
+    ("eth0.7", "192.0.2.4"),
     ("eth0", "192.0.2.5"),
     ("eth0:1", "192.0.2.6"),
     ("eth1", "192.0.2.7"),
@@ -360,6 +362,7 @@ def test_a_name_resolves_to_an_address_that_is_not_loopback_and_preferably_ipv4(
     monkeypatch.setattr(advertise.socket, "getaddrinfo", lambda host, port, type: results)
     assert resolve("web1", 80) == ("fd00::1", 80)
     results.append((socket.AF_INET, 1, 6, "", ("10.0.0.1", 80)))
+    results.append((socket.AF_INET, 1, 6, "", ("10.0.0.0", 80)))
     assert resolve("web1", 80) == ("10.0.0.1", 80)
 
 

@@ -76,6 +76,8 @@ def test_addresses_are_ranked_by_drawback_privacy_family_route_and_size_of_netwo
     [
         (["veth1", "vnet0", "tap0", "vif1.0", "fwpr100p0"], {}, Drawback.GUESTS_ONLY),
         (["veth1", "eth1"], {}, Drawback.NONE),
+        (["veth1", "eth1", "veth2"], {}, Drawback.NONE),
+        (["veth1"], {"sources": ["203.0.113.5", "10.0.0.1"]}, Drawback.NONE),
         (["veth1"], {"default": "br0"}, Drawback.NONE),
         (["veth1"], {"sources": ["10.0.0.1"]}, Drawback.NONE),
         (["veth1"], {"unplugged": ["br0"]}, None),
@@ -94,6 +96,9 @@ def test_a_bridge_to_guests_only_is_the_last_choice_and_is_omitted_while_none_ru
         ("eth0 10.0.0.2/24", "", Drawback.FLOATING),
         ("eth0 10.7.0.2/32", "", Drawback.FLOATING),
         ("dummy0 10.0.0.2/32", "", Drawback.FLOATING),
+        ("dummy0 10.1.0.2/32", "eth0", Drawback.FLOATING),
+        ("eth1 10.7.0.2/32", "eth1", Drawback.FLOATING),
+        ("eth0 10.7.0.2/31", "", Drawback.NONE),
         ("eth2 10.0.0.2/32", "eth2", Drawback.NONE),
         ("wg0 10.7.0.2/32", "", Drawback.NONE),
         ("eth0 10.7.0.2/24", "", Drawback.NONE),

@@ -166,9 +166,9 @@ async def test_a_confirmed_node_is_checked_if_a_member_that_it_dials_no_longer_l
 async def test_reports_of_members_move_a_node_unless_the_address_is_translated(monkeypatch, cause, observed, moves):
     monkeypatch.setattr("gossipd.daemon.address.learning.route_source", lambda host: OTHER)
     async with Machine(monkeypatch).running() as machine:
-        machine.node.observed_hosts = lambda now: [observed]
+        machine.node.observed_hosts = lambda now: [CHOSEN, "198.51.100.2", observed, "198.51.100.3"]
         machine.learner.review()
-        machine.troubles = [Trouble(cause, (), 0.0, "", "")]
+        machine.troubles = [Trouble(TroubleCause.DISK, (), 0.0, "", ""), Trouble(cause, (), 0.0, "", "")]
         for expected in ([], moves):
             machine.learner.review()
             await trio.sleep(REVIEW_INTERVAL_S + 0.1)
@@ -232,7 +232,10 @@ async def test_after_a_move_a_dialled_peer_is_joined_again_and_the_paths_are_tes
 @pytest.mark.parametrize(
     ("entries", "reason"),
     [
-        ([an_entry("twin", CHOSEN)], f"another member has {CHOSEN} too"),
+        (
+            [an_entry("me", CHOSEN), an_entry("twin", CHOSEN), an_entry("peer", PEER)],
+            f"another member has {CHOSEN} too",
+        ),
         ([an_entry("peer", PEER), an_entry("me", OTHER)], f"the members know this node there, not at {CHOSEN}"),
         ([an_entry("peer", PEER), an_entry("me", CHOSEN), an_entry("twin", CHOSEN, port=7947)], ""),
         ([an_entry("peer", OTHER), an_entry("me", OTHER, port=7947)], ""),
@@ -329,8 +332,8 @@ def test_a_node_offers_only_addresses_at_which_its_sockets_receive(monkeypatch, 
 def test_an_invitee_moves_only_without_members_and_then_offers_no_way_back(monkeypatch, has_members, moves):
     monkeypatch.setattr("gossipd.daemon.address.learning.route_source", lambda host: OTHER)
     machine = Machine(monkeypatch)
-    machine.members = {(PEER, 7946)} if has_members else set()
-    machine.learner.on_admitted((PEER, 7946), [CHOSEN])
+    machine.members = {(CHOSEN, 7946), (CHOSEN, 7947)} if has_members else set()
+    machine.learner.on_admitted((PEER, 7946), [PEER, CHOSEN])
     assert (machine.moves, machine.learner.alternative_hosts()) == (moves, [])
 
 
@@ -370,3 +373,26 @@ async def test_a_contact_that_shows_no_other_address_does_not_displace_a_doubt(m
     async with Machine(monkeypatch).running() as machine:
         machine.listener(Contact(OTHER, (PEER, 7946), dialled=True, entries=[]))
         assert await machine.is_dialled(at=local_host) == [OTHER]
+
+
+@in_virtual_time
+async def test_a_node_keeps_its_port_and_returns_to_none_of_its_former_addresses(monkeypatch):
+    async with Machine(monkeypatch).running() as machine:
+        machine.members, machine.node.address = set(), (CHOSEN, 7950)
+        machine.addresses.append(("eth2", "10.7.0.1"))
+        for host in (OTHER, "10.7.0.1", CHOSEN, OTHER):
+            machine.listener(Contact(host, (PEER, 40000), dialled=False, entries=[an_entry("me", host, port=7950)]))
+    assert (machine.moves, machine.node.address) == ([OTHER, "10.7.0.1"], ("10.7.0.1", 7950))
+
+
+@in_virtual_time
+async def test_a_review_goes_on_past_members_whose_route_starts_at_the_advertised_address(monkeypatch):
+    sources = {"10.0.2.2": CHOSEN, PEER: OTHER, "10.0.2.3": CHOSEN}
+    monkeypatch.setattr("gossipd.daemon.address.learning.route_source", sources.get)
+    async with Machine(monkeypatch).running() as machine:
+        machine.node.live_addresses = lambda: dict.fromkeys((host, 7946) for host in sources).keys()
+        machine.node.observed_hosts = lambda now: [CHOSEN, OTHER]
+        machine.troubles = [Trouble(TroubleCause.ADVERTISE, (), 0.0, "", "")]
+        machine.learner.review()
+        await trio.sleep(2 * GRACE_S)
+    assert machine.origin.startswith(f"address of eth1, as seen by {PEER};")

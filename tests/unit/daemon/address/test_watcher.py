@@ -260,3 +260,27 @@ async def test_the_sockets_keep_their_own_port_when_another_one_is_advertised(mo
     machine = Machine(monkeypatch, bound=FIRST)
     machine.watcher.settle_at(Advertised((SECOND, 80), "known"))
     assert (machine.port.address, machine.node.address) == ((SECOND, 7946), (SECOND, 80))
+
+
+@in_virtual_time
+async def test_different_bound_and_advertised_addresses_are_lost_separately(monkeypatch):
+    machine = Machine(monkeypatch, SECOND, bind=SECOND, advertise=FIRST)
+    lost = "no longer has the address {}, which network.{} names".format
+    advertised, bound = lost(FIRST, "advertise"), lost(SECOND, "bind")
+    for machine.ips, reasons in (
+        ([FIRST], []),
+        ([SECOND], [advertised]),
+        ([], [advertised, bound]),
+        ([FIRST], [bound]),
+    ):
+        assert [trouble.reason for trouble in machine.watcher.troubles(5.0)] == reasons
+
+
+@in_virtual_time
+async def test_a_new_reason_for_waiting_is_logged_too(monkeypatch, caplog):
+    async with Machine(monkeypatch, bound=FIRST).watched() as machine:
+        machine.error = GossipdError("in use")
+        await machine.has()
+        await machine.has(SECOND)
+    reasons = [message.partition("waiting for ")[2] for message in caplog.messages]
+    assert reasons == ["a network address", "a network address: in use"]

@@ -95,14 +95,14 @@ def test_an_interface_must_be_up_and_running_and_support_multicast(monkeypatch, 
 
 def test_a_link_has_all_networks_of_its_family_and_only_ipv6_prefers_a_link_local_source(monkeypatch):
     ipv4 = [("other0", "10.1.0.1/24"), ("gone0", "10.2.0.1/24"), ("lo", "10.0.0.1/24"), ("lo", "169.254.0.1/16")]
-    ipv6 = [("lo", "fd00::1/64"), ("lo", "fe80::1/64")]
+    ipv6 = [("lo", "fd00::1/64"), ("lo", "fe80::1/64"), ("lo", "fe80::2/112")]
     monkeypatch.setattr(links, "ipv4_addresses_with_networks", lambda: [(name, ip_interface(ip)) for name, ip in ipv4])
     monkeypatch.setattr(links, "ipv6_addresses_with_networks", lambda: [(name, ip_interface(ip)) for name, ip in ipv6])
     monkeypatch.setattr(links, "interface_flags", lambda interface: IFF_UP | IFF_RUNNING | IFF_MULTICAST)
     found = find_links(["gone0", "lo"], v4=True, v6=True, loopback=False)
     assert [(bound.host, bound.link.v6, *map(str, bound.link.networks)) for bound in found] == [
         ("10.0.0.1", False, "10.0.0.0/24", "169.254.0.0/16"),
-        ("fe80::1", True, "fd00::/64", "fe80::/64"),
+        ("fe80::1", True, "fd00::/64", "fe80::/64", "fe80::/112"),
     ]
 
 

@@ -303,3 +303,19 @@ async def test_the_error_of_a_link_lasts_until_a_packet_is_sent(monkeypatch):
             bench.driver.report(send_query=True)
             failures.append(bench.driver.failure())
         assert failures == ["", "eth0: down", ""]
+
+
+@in_virtual_time
+async def test_discovery_fails_only_if_no_link_works_and_a_lost_link_leaves_the_others_open(monkeypatch):
+    async with a_driver(monkeypatch) as bench:
+        bench.links = [ETH0, replace(ETH0, link=Link("eth1", False, (ip_network("10.0.0.0/8"),)), index=3)]
+        await trio.sleep(1.0)
+        for number, failure in ((1, ""), (0, "eth0: error 0")):
+            bench.groups[number].error = bench.queriers[number].error = OSError(f"error {number}")
+            await trio.sleep(1.5)
+            links = bench.driver.report(send_query=True)["Links"]
+            assert bench.driver.failure() == failure
+        assert {link["Interface"]: link["Trouble"] for link in links} == {"eth0": "error 0", "eth1": "error 1"}
+        del bench.links[0]
+        await trio.sleep(discovery.SCAN_PAUSE_MAX_S)
+        assert [sock.fileno() >= 0 for sock in bench.groups] == [False, True]

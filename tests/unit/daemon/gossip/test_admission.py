@@ -128,3 +128,22 @@ def test_an_old_stream_with_some_progress_is_evicted_before_a_new_one_without_an
     pool.now += 5
     pool.fill(hosts=1, each=STREAMS_PER_SOURCE_MAX)
     assert pool.dismissed == [old]
+
+
+@pytest.mark.usefixtures("_a_thousand_bytes")
+def test_as_many_streams_are_evicted_as_the_memory_limit_requires():
+    pool = StreamPool()
+    small, large, medium = (pool.arrive(NON_MEMBER, moved) for moved in (100, 400, 300))
+    pool.arrive(MEMBER, moved=900)
+    assert pool.dismissed == [large, medium] and small in pool.streams
+
+
+def test_a_host_at_its_limit_loses_its_own_slowest_stream_by_all_bytes_transferred():
+    pool = StreamPool()
+    pool.arrive(NON_MEMBER)
+    steady, slow = pool.arrive(MEMBER, moved=90), pool.arrive(MEMBER, moved=100)
+    pool.streams.progress(steady, 90, 0)
+    pool.now += 1
+    for _ in range(STREAMS_PER_SOURCE_MAX - 1):
+        pool.arrive(MEMBER)
+    assert pool.dismissed == [slow]

@@ -144,6 +144,7 @@ class Joiner:
         (entry(9, DEAD), False),
         (entry(9, LEFT), False),
         (entry(8, name="n9"), False),
+        (PushPullEntry("n9", pack_ip("10.0.0.9"), 7947, b"", 1, ALIVE, b""), False),
     ],
 )
 @in_virtual_time
@@ -199,7 +200,8 @@ CANNOT_REACH = "this machine cannot reach n{0} at its advertised address 10.0.0.
         ([result(2, passed=""), result(1, seen_from="10.0.0.9")], NOT_REACHED),
         ([result(1, seen_from="192.0.2.1")], f"{NOT_REACHED}, and sees its packets come from 192.0.2.1"),
         ([result(1, "tcp")], f"{NOT_REACHED}, and no UDP packets arrive from 10.0.0.1:7946"),
-        ([result(2, passed="", lists=True)], CANNOT_REACH.format(2)),
+        ([result(1), result(2, "tcp")], NOT_REACHED),
+        ([result(2, passed="", lists=True), result(1, passed="")], CANNOT_REACH.format(2)),
         ([], CANNOT_REACH.format(1)),
     ],
 )
@@ -218,3 +220,25 @@ async def test_a_node_is_listed_at_an_ipv6_address_too():
     joiner.node.address = ("fd00::9", 7946)
     joiner.hears(1, entry(1), PushPullEntry("n9", pack_ip("fd00::9"), 7946, b"", 1, ALIVE, b""))
     assert joiner.confirmation.is_listed
+
+
+@in_virtual_time
+async def test_another_port_of_the_same_host_is_neither_the_peer_nor_this_node():
+    joiner = Joiner(result(1, lists=True))
+    joiner.node.address = ("10.0.0.9", 7950)
+    joiner.hears(1, entry(1), entry(9))
+    joiner.confirmation.on_contact(Contact("", ("10.0.0.1", 7947), True, [entry(1)]))
+    joiner.life.stop()
+    assert (await joiner.confirmation.failure()).startswith(
+        "the cluster lists n9 at 10.0.0.9:7946, not at 10.0.0.9:7950"
+    )
+
+
+@in_virtual_time
+async def test_the_advice_names_the_port_of_the_side_that_is_not_reached():
+    for passed, advice in (("ping", "Open or forward port 7950 "), ("", "On n1, open port 7946 ")):
+        joiner = Joiner(result(1, passed))
+        joiner.node.address = ("10.0.0.9", 7950)
+        joiner.hears(1, entry(1))
+        joiner.life.stop()
+        assert advice in await joiner.confirmation.failure()

@@ -106,3 +106,18 @@ async def test_one_host_gets_half_of_the_places_and_turns_and_has_them_again_aft
             await start_fetches(host, 4, size=500)
             assert (len(host.node.streams), host.engine.counters) == (3 * rounds + 2, {"too many streams": rounds + 1})
             await trio.sleep(3.0)
+
+
+@in_virtual_time
+async def test_a_fetch_that_ends_frees_only_its_own_place_and_bytes(monkeypatch):
+    slow_readers(monkeypatch, 1.0, hosts=["10.0.0.1"])
+    monkeypatch.setattr(fetch_queue, "FETCHES_MAX", 6)
+    monkeypatch.setattr(fetch_queue, "SERVED_BYTES_MAX", 4 * REPLY_BYTES_MIN)
+    async with a_host() as host:
+        for size in (500, 500, 2 * REPLY_BYTES_MIN):
+            await start_fetches(host, 1, size)
+            await trio.sleep(0.4)
+        await start_fetches(host, 2, size=500)  # The first fetch has ended, and the second has not.
+        assert (len(host.node.streams), host.engine.counters) == (2, {"too many streams": 1})
+        await trio.sleep(0.4)
+        assert len(host.node.streams) == 3

@@ -96,6 +96,7 @@ async def a_joiner(**names: list[str]) -> AsyncIterator[Joins]:
 async def test_addresses_and_resolved_names_are_joined_in_the_given_order():
     """Serf also accepts an address with a node's name in front of it."""
     async with a_joiner(seeds=["192.0.2.1", "2001:db8::1", "192.0.2.1"], other=["192.0.2.9"]) as joins:
+        joins.contacted = 5
         joins.join(
             "192.0.2.2:8000", "seeds", "[2001:db8::2]:9", "2001:db8::3", "bea/192.0.2.4:8000", "other", replay=True
         )
@@ -109,7 +110,7 @@ async def test_addresses_and_resolved_names_are_joined_in_the_given_order():
         ("192.0.2.4", 8000),
         ("192.0.2.9", PORT),
     ]
-    assert command.replay and joins.outcomes == [(1, "")]
+    assert command.replay and joins.outcomes == [(5, "")]
 
 
 @pytest.mark.parametrize(
@@ -120,6 +121,7 @@ async def test_addresses_and_resolved_names_are_joined_in_the_given_order():
         (["me", "bea"], 0, 0, "refused"),
         (["both"], 0, 0, "refused"),
         (["me", "bea"], 1, 2, ""),
+        (["me", "bea", "127.0.0.1", "nosuch"], 1, 3, ""),
         (["both"], 1, 1, ""),
     ],
 )
@@ -218,8 +220,11 @@ async def test_a_name_resolves_to_a_limited_number_of_addresses():
 @in_virtual_time
 async def test_concurrent_joins_are_limited():
     async with a_joiner() as joins:
-        for _ in range(JOINS_MAX):
+        for _ in range(JOINS_MAX - 1):
             joins.join("slow")
+        joins.join("192.0.2.1")
+        await trio.sleep(1)
+        joins.join("slow")  # The join that has ended has made room for only one.
         with pytest.raises(CommandError, match="too many joins"):
             joins.join("slow")
         await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
@@ -257,5 +262,6 @@ async def test_the_addresses_of_the_interfaces_are_this_nodes_only_if_it_listens
         joins.engine.port = MemoryNetwork().port((bound, PORT))
         hosts = ["192.0.2.1", "192.0.2.2", "fe80::1%eth0", "::"]
         assert [host for host in hosts if join.is_own_endpoint(joins.engine, (host, PORT))] == own
+        assert not any(join.is_own_endpoint(joins.engine, (host, PORT + 1)) for host in (bound, *hosts))
         monkeypatch.setattr(join, "ipv4_addresses", no_descriptor)
         assert not join.is_own_endpoint(joins.engine, ("192.0.2.1", PORT))

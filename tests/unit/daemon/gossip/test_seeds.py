@@ -398,15 +398,15 @@ async def test_a_list_of_seeds_is_looked_up_again_while_a_host_that_is_a_member_
         del names.names["all"]  # The addresses of the last look-up remain.
         await trio.sleep(1.0)
         assert names.asked[2:] == ["all"] and seeds.report()["dns:all"] == "1 members" and not seeds.failing()
-        names.names["all"] = ["127.0.0.2", "127.0.0.8", "127.0.0.9"]
+        names.names["all"] = ["127.0.0.2", "127.0.0.7", "127.0.0.8", "127.0.0.9"]
         await trio.sleep(9.0)
-        assert seeds.failing() == ["dns:all (127.0.0.8:7946: connection refused, and 1 more)"]
+        assert seeds.failing() == ["dns:all (127.0.0.7:7946: connection refused, and 2 more)"]
 
 
 @in_virtual_time
 async def test_new_settings_keep_the_state_of_the_remaining_seeds_and_end_the_search_for_the_others():
     trio.socket.set_custom_hostname_resolver(Names())
-    async with daemons(1, "127.0.0.8", "127.0.0.9") as (one,):
+    async with daemons(1, "127.0.0.8", "127.0.0.9", "127.0.0.9:7947") as (one,):
         seeds, rejoiner = one.backend.seeds, one.engine.node.rejoiner
         await trio.sleep(1.0)
         assert not seeds.is_resolving()
@@ -429,3 +429,16 @@ async def test_seeds_wait_for_an_address_and_show_the_error_of_their_source(monk
         one.engine.has_address.set()
         await trio.sleep(0.1)
         assert one.backend.seeds.failing() == ["file:/seeds (file:/seeds: no addresses)"]
+
+
+@in_virtual_time
+async def test_all_entries_of_a_list_are_joined_and_each_failure_is_counted(monkeypatch):
+    async def expand_seed(seed):
+        return ["nosuch", "127.0.0.1:7947", "neither", "127.0.0.9", "127.0.0.1"]
+
+    trio.socket.set_custom_hostname_resolver(Names())
+    monkeypatch.setattr("gossipd.daemon.gossip.seeds.expand_seed", expand_seed)
+    async with daemons(1, "file:/seeds") as (one,):
+        await trio.sleep(2.0)
+        assert {*one.engine.node.rejoiner.searched_addresses()} == {("127.0.0.1", 7947), ("127.0.0.9", 7946)}
+        assert one.backend.seeds.failing() == ["file:/seeds (nosuch: no such host, and 3 more)"]

@@ -57,14 +57,20 @@ def test_a_fault_keeps_its_start_until_it_is_cleared():
 def test_identical_faults_are_shown_once():
     bench = Bench()
     bench.faults.report("a", FULL)
+    bench.now = 1.0
     bench.faults.report("b", FULL)
-    assert bench.shown_at(0) == ["full"]
+    assert [trouble.since for trouble in bench.faults.troubles()] == [0.0]
+    bench.faults.clear("a")
+    assert [trouble.since for trouble in bench.faults.troubles()] == [1.0]
 
 
 def test_an_operation_is_a_fault_from_its_deadline_until_it_ends():
     bench = Bench()
     with pytest.raises(OSError), bench.faults.unless_finished(FULL, 10):
         assert (bench.shown_at(9.9), bench.shown_at(10)) == ([], ["full"])
+        with bench.faults.unless_finished(FULL, 10):
+            assert bench.shown_at(10) == ["full"]
+        assert bench.shown_at(10) == ["full"]
         raise OSError
     assert bench.shown_at(10) == []
 
@@ -75,6 +81,7 @@ def test_an_operation_is_a_fault_from_its_deadline_until_it_ends():
         ((0, 1), 1),
         ((0, 1, 2), 2 + QUIET_MIN_S),
         ((0, 100, 110), 310),
+        ((0, 10, 110, 120), 320),
         ((0, 1, RECURRENCE_WINDOW_S + 0.5), RECURRENCE_WINDOW_S + 0.5),
         ((0, *range(200, 200 + RECURRENCES_KEPT)), 199 + RECURRENCES_KEPT + QUIET_MIN_S),
     ],
@@ -161,3 +168,20 @@ def test_the_trouble_of_a_fault_names_its_services_too():
     bench = Bench()
     bench.faults.report("key", Fault(TroubleCause.SUBSYSTEM, "no checks", (), ("web",)))
     assert [trouble.services for trouble in bench.faults.troubles()] == [("web",)]
+
+
+def test_a_repeated_report_replaces_the_wording_and_the_end():
+    bench = Bench()
+    bench.faults.report("key", FULL, for_s=100)
+    bench.faults.report("key", Fault(TroubleCause.DISK, "read-only", ()), for_s=5)
+    assert (bench.shown_at(4), bench.shown_at(5)) == (["read-only"], [])
+
+
+def test_failures_recur_and_are_cleared_by_key():
+    bench = Bench()
+    bench.recur_at(0, 1)
+    bench.faults.recur("other", FULL, times=3)
+    assert bench.shown_at(1) == []
+    bench.faults.clear("other")
+    bench.recur_at(2)
+    assert bench.shown_at(2) == ["full"]

@@ -39,6 +39,7 @@ def test_seeds_are_a_trouble_only_if_they_fail_and_the_node_is_alone():
 @pytest.mark.parametrize("cause", ["own key", "isolated", "advertise", "unreachable", "rejected", "unlisted"])
 def test_a_trouble_that_explains_the_failing_seeds_is_reported_in_their_place(cause):
     assert causes(TroubleCause(cause)) == [cause]
+    assert causes(TroubleCause.OVERLOAD, TroubleCause(cause), TroubleCause.DISK) == ["overload", cause, "disk"]
 
 
 def test_a_node_without_an_address_does_not_blame_its_seeds():
@@ -119,6 +120,7 @@ def test_a_trouble_without_a_known_start_dates_from_when_it_last_appeared():
         ({"name_conflict": "lost", "of_core": [overloaded("a", "b")]}, "3 members; this machine: lost; a, b: slow"),
         ({"of_core": [*map(overloaded, "abc")]}, "3 members; a: slow; b: slow; c: slow"),
         ({"of_core": [*map(overloaded, "abcd")]}, "3 members; a: slow; b: slow; c: slow; 1 more"),
+        ({"of_core": [*map(overloaded, "abcde")]}, "3 members; a: slow; b: slow; c: slow; 2 more"),
     ],
 )
 def test_the_status_line_sums_up_the_cluster(state, line):
@@ -189,10 +191,10 @@ def test_a_node_that_discovers_no_other_is_the_first_of_its_cluster():
 
 def test_each_cause_is_shared_before_any_is_repeated_and_a_pending_restart_comes_last():
     machine = Machine(changed=["node.name"], name_conflict="lost", of_core=[overloaded("bea")])
-    for number, cause in enumerate([TroubleCause.HANDLER, TroubleCause.HANDLER, TroubleCause.DISK]):
+    for number, cause in enumerate([TroubleCause.HANDLER] * 3 + [TroubleCause.DISK] * 2):
         machine.faults.report(number, Fault(cause, str(number), ()))
     shared = [trouble.cause for trouble in machine.health.shared_troubles()]
-    assert shared == ["handler", "disk", "name", "handler", "restart"]
+    assert shared == ["handler", "disk", "name", "handler", "disk", "handler", "restart"]
 
 
 def test_a_lack_of_file_descriptors_is_a_trouble_while_it_lasts(monkeypatch):
@@ -208,6 +210,10 @@ def test_a_lack_of_file_descriptors_is_a_trouble_while_it_lasts(monkeypatch):
 
 def test_dropped_broadcasts_are_a_trouble_until_none_has_been_dropped_for_a_while():
     machine = Machine(dropped_broadcasts=3)
+    assert machine.causes() == ["resources"]
+    machine.now += QUIET_MIN_S
+    assert machine.causes() == []
+    machine.dropped_broadcasts += 1
     assert machine.causes() == ["resources"]
     machine.now += QUIET_MIN_S
     assert machine.causes() == []
@@ -250,3 +256,19 @@ def test_the_troubles_of_services_follow_the_others():
     machine = Machine(of_core=[overloaded("bea")])
     health = Health(machine, machine, machine, machine.address_watcher(), lambda: [overloaded("cid")])
     assert health.troubles() == [overloaded("bea"), overloaded("cid")]
+
+
+@pytest.mark.parametrize(
+    ("shortages", "expected"),
+    [([("bea",)], [("bea", "cid")]), ([("bea",), ("cid",)], []), ([("dan", "cid", "bea")], []), ([("dan",), ()], [])],
+)
+def test_tcp_is_blamed_for_several_machines_unless_all_of_them_lack_resources(shortages, expected):
+    found = [Trouble(TroubleCause.RESOURCES, members, 1.0, "") for members in shortages]
+    machine = Machine(of_core=[Trouble(TroubleCause.TCP, ("bea", "cid"), 1.0, ""), *found])
+    assert [trouble.members for trouble in machine.health.troubles() if trouble.cause == "tcp"] == expected
+
+
+def test_the_advice_for_a_node_that_is_alone_names_each_port_once_in_order():
+    searched = dict.fromkeys([BEA, (BEA[0], 7946), CID, (CID[0], 900)], REFUSED)
+    (trouble,) = Machine(members=1, searched=searched).health.troubles()
+    assert "port 900, 7946, 7980 is open" in trouble.advice

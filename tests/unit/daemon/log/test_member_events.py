@@ -100,3 +100,20 @@ def test_a_leave_is_logged_with_its_reason(caplog):
     assert lines(caplog, MemberEvent("member-leave", [a_member("bea", "forced")])) == [
         ("INFO", "member-leave name=bea address=192.0.2.1:7946 why='forced'")
     ]
+
+
+def test_troubles_of_the_same_members_are_told_apart_by_their_cause(caplog):
+    disk, key, name = (Trouble(TroubleCause(cause), ("bea", "cal"), 1.0, cause) for cause in ("disk", "key", "name"))
+    log_troubles([disk], [key, disk, name])
+    assert [record.fields for record in caplog.records] == [
+        [("GOSSIPD_MEMBER", "bea"), ("GOSSIPD_MEMBER", "cal"), ("GOSSIPD_EVENT", "trouble"), ("GOSSIPD_REASON", reason)]
+        for reason in ("key", "name")
+    ]
+
+
+def test_each_member_of_an_event_is_logged_with_its_own_address_and_reason(caplog):
+    members = [a_member("bea", "refused"), build_member("cal", bytes([192, 0, 2, 2]), reason="silent")]
+    assert [line for _, line in lines(caplog, MemberEvent(MEMBER_FAILED, members))] == [
+        "member-failed name=bea address=192.0.2.1:7946 why='refused'",
+        "member-failed name=cal address=192.0.2.2:7946 why='silent'",
+    ]

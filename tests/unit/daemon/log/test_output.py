@@ -432,3 +432,16 @@ def test_each_format_gives_the_time_of_the_record(monkeypatch):
     assert text_line(record) == "2023-11-14T22:13:20.007 error   gossiper: text"
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True, raising=False)
     assert text_line(record) == "\x1b[31m22:13:20.007 error   gossiper: text\x1b[0m"
+
+
+def test_listeners_get_the_lines_of_their_own_levels_and_the_most_verbose_one_decides_what_is_recorded(logger):
+    ring, received = a_ring(logger), []
+    for wanted in (logging.ERROR, logging.DEBUG, logging.WARNING):
+        ring.add_listener(lambda level, line, wanted=wanted: received.append((wanted, level)), wanted)
+    logger.debug("detail")
+    logger.warning("news")
+    assert received == [
+        (logging.DEBUG, logging.DEBUG),
+        (logging.DEBUG, logging.WARNING),
+        (logging.WARNING, logging.WARNING),
+    ]

@@ -34,3 +34,12 @@ def test_expired_kinds_make_room_even_if_they_suppressed_lines():
         assert [throttle.admit(f"kind {number}", 10.0) for _ in range(2)] == [0, None]
     assert [throttle.admit(f"new {number}", 1000.0) for number in range(KINDS_MAX)] == [0] * KINDS_MAX
     assert [throttle.admit(kind, 1000.0) for kind in ("one", "too many")] == [0, None]  # both are "other"
+
+
+def test_making_room_keeps_the_kinds_that_have_not_expired_and_their_counts():
+    throttle = Throttle(60.0)
+    for number in range(KINDS_MAX - 1):
+        throttle.admit(f"kind {number}", 10.0)
+    assert [throttle.admit("recent", 50.0) for _ in range(2)] == [0, None]
+    assert [throttle.admit(kind, 70.0) for kind in ("new", "recent")] == [0, None]
+    assert throttle.admit("recent", 110.0) == 2

@@ -114,7 +114,7 @@ async def test_a_pending_error_does_not_end_a_batch():
     for data in (b"1", b"2"):
         other.send(data, port.address)
     got: list[bytes] = []
-    port.drain(lambda data, source: got.append(data), should_pause=lambda: False)
+    assert port.drain(lambda data, source: got.append(data), should_pause=lambda: len(got) == 2) == 3
     assert got == [b"1", b"2"] and port.has_errors
 
 
@@ -182,16 +182,16 @@ class SendSocket:
     + ["ENOPROTOOPT", "EPROTO", "ETIMEDOUT", "EAFNOSUPPORT", "ENOTSUP", "ENONET", "EADDRNOTAVAIL"],
 )
 def test_a_lasting_error_of_the_network_is_counted_by_its_name(name):
-    sock = SendSocket(*[getattr(errno, name)] * 2)
+    sock = SendSocket(*[errno.ECONNREFUSED, getattr(errno, name)] * 2)
     port = UdpPort(sock)  # type: ignore[arg-type]
-    assert port.send(b"x", ("127.0.0.2", 7946)) == name
-    assert port.counters == {f"send {name}": 1} and sock.sent == []
+    assert [port.send(b"x", ("127.0.0.2", 7946)) for _ in range(2)] == [name, name]
+    assert port.counters == {f"send {name}": 2} and sock.sent == []
 
 
 def test_a_full_send_buffer_drops_the_datagram_and_counts_it():
-    port = UdpPort(SendSocket(errno.EAGAIN))  # type: ignore[arg-type]
-    assert port.send(b"x", ("127.0.0.2", 7946)) == "send buffer full"
-    assert port.counters == {"send buffer full": 1}
+    port = UdpPort(SendSocket(errno.EAGAIN, errno.EAGAIN))  # type: ignore[arg-type]
+    assert [port.send(b"x", ("127.0.0.2", 7946)) for _ in range(3)] == ["send buffer full", "send buffer full", ""]
+    assert port.counters == {"send buffer full": 2}
 
 
 def test_a_wake_up_without_a_datagram_makes_us_read_the_error_queue():
@@ -350,7 +350,13 @@ async def test_segments_of_a_stream_fit_any_link():
 
 @pytest.mark.parametrize(
     ("host", "dialled"),
-    [("fe80::2", "fe80::2%3"), ("fe80::2%5", "fe80::2%5"), ("fd00::2", "fd00::2"), ("169.254.0.2", "169.254.0.2")],
+    [
+        ("fe80::2", "fe80::2%3"),
+        ("fe80::2%5", "fe80::2%5"),
+        ("feb0::2", "feb0::2%3"),
+        ("fd00::2", "fd00::2"),
+        ("169.254.0.2", "169.254.0.2"),
+    ],
 )
 @in_virtual_time
 async def test_a_link_local_node_adds_its_scope_to_link_local_ipv6_peers(monkeypatch, host, dialled):

@@ -222,7 +222,7 @@ async def test_a_unit_is_followed_beside_other_services_and_after_a_time_without
         machine.checker.replace([WEB, DB])
         await trio.sleep(2 * UNIT_POLL_S)
         machine.checker.replace([DB, NGINX])
-        await machine.engine.run_command(SetTags({"drain": "db"}))
+        await machine.engine.run_command(SetTags({"drain:db": "yes"}))
         await trio.sleep(2 * UNIT_POLL_S)
         (markers / "active").unlink()
         assert await machine.tag_after(1.0) == "80:down:stopped"
@@ -428,3 +428,29 @@ def test_a_snapshot_that_has_vanished_since_it_was_read_resumes_no_state(tmp_pat
     restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
     tags = initial_managed_tags(Config(services=(WEB,)), "me", restored, str(tmp_path / "gone"))
     assert tags == {"service:web": "80:down:starting"}
+
+
+@in_virtual_time
+async def test_services_are_drained_and_resumed_one_by_one(caplog):
+    caplog.set_level(logging.INFO, "gossipd.services")
+    async with a_machine(Service("web", 80, interval_s=60.0), Service("db", 5432, interval_s=60.0)) as machine:
+        seen = []
+        for change in (SetTags({"drain:db": "yes"}), SetTags({"drain:web": "yes"}), SetTags({}, ["drain:db"])):
+            await machine.engine.run_command(change)
+            seen.append((await machine.tag_after(1.0), machine.engine.tags["service:db"], len(machine.checks)))
+    assert seen == [("80", "5432:drained", 2), ("80:drained", "5432:drained", 2), ("80:drained", "5432", 3)]
+    assert [line for line in caplog.messages if line.startswith("service drained")] == [
+        "service drained name=db",
+        "service drained name=web",
+    ]
+
+
+@in_virtual_time
+async def test_each_service_has_faults_of_its_own(markers):
+    services = [WEB, DB, Service("a", 1, unit="a"), Service("b", 2, unit="b")]
+    async with a_machine(*services, error=errno.EMFILE) as machine:
+        await trio.sleep(FAULT_AFTER_S)
+        for kept in (services, services[1:3]):
+            machine.checker.replace(kept)
+            affected = [trouble.services for trouble in machine.engine.faults.troubles()]
+            assert sorted(affected) == sorted((service.name,) for service in kept)

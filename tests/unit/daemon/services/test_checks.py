@@ -170,7 +170,9 @@ class Finished:
         return self.result
 
 
-@pytest.mark.parametrize(("output", "detail"), [(b"waiting\n", "waiting"), (b"", "the command was killed after 2 s")])
+@pytest.mark.parametrize(
+    ("output", "detail"), [(b"one\ntwo\nwaiting\n\n", "waiting"), (b"", "the command was killed after 2 s")]
+)
 @in_virtual_time
 async def test_a_timeout_is_described_by_the_last_line_or_else_by_the_limit(output, detail):
     launcher = Finished(status=-9, output=output, timed_out=True)

@@ -89,15 +89,23 @@ def test_seeds_that_are_empty_or_missing_are_warnings(tmp_path):
 
 
 def test_a_tag_or_an_interface_that_looks_like_a_list_gets_a_suggestion(tmp_path):
-    tag, interface = warnings(tmp_path, 'node.tags = {a = "1,b=2"}\ndiscovery.interfaces = ["eth0,eth1", "eth2"]')
+    tag, interface = warnings(
+        tmp_path, 'node.tags = {A = "1", a = "1,b=2", z = "1"}\ndiscovery.interfaces = ["eth3", "eth0,eth1", "eth2"]'
+    )
     assert 'a is one tag with the value "1,b=2"' in tag
     assert interface.endswith('"eth0,eth1" is treated as one name; for several, write ["eth0", "eth1"]')
 
 
 def test_the_names_in_a_filter_with_commas_inherit_its_kind_unless_they_have_their_own():
-    config = replace(Config(), handlers=(Handler((("user", "a, b,query:c"), ("user", "d")), "x"),))
+    config = replace(
+        Config(),
+        handlers=(
+            Handler((("user", "e"),), "y"),
+            Handler((("query", "f"), ("user", "a, b,query:c,g"), ("user", "d")), "x"),
+        ),
+    )
     (warning,) = check.comma_warnings(config)
-    assert warning.startswith("handler x: ") and warning.endswith('["user:a", "user:b", "query:c"]')
+    assert warning.startswith("handler x: ") and warning.endswith('["user:a", "user:b", "query:c", "user:g"]')
 
 
 @pytest.mark.parametrize(
@@ -249,3 +257,17 @@ def test_a_relative_template_is_in_the_working_directory_except_for_the_service(
     with suppress(ConfigError):
         check.run_check(Arguments([str(tmp_path / path), write(tmp_path / "b.toml", "")], True, ConfigSource({})))
     assert ("1 template compiled" in capsys.readouterr().out) == is_found
+
+
+def test_one_script_is_examined_for_each_of_its_users():
+    handlers = [Handler((("user", ""),), "true", user=user) for user in ("no-such-ann", "", "no-such-bea")]
+    assert [*check.handler_warnings(handlers)] == [
+        f"handler true: there is no user no-such-{name}" for name in ("ann", "bea")
+    ]
+
+
+def test_each_file_with_a_readable_key_is_reported(tmp_path):
+    texts = {"a.toml": f'encryption.key = "{KEY}"', "b.toml": "", "c.toml": 'rpc.auth_key = "sesame"'}
+    paths = [write(tmp_path / name, text, 0o644) for name, text in texts.items()]
+    notices = check.read_settings(paths, ConfigSource({})).notices
+    assert [notice.partition(": every user can read")[0] for notice in notices] == [paths[0], paths[2]]

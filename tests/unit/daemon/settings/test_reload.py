@@ -325,11 +325,15 @@ ONCE = 'handler = [{ on = ["user:x"], run = "true", once = "backup" }]'
 @in_real_time
 async def test_a_managed_tag_comes_and_goes_with_its_handler_and_replaces_that_of_a_client(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
-        await client.change_tags({"once:backup": "stale", "role": "db"})
+        await client.change_tags({"once:backup": "stale", "role": "db", "once:other": "kept"})
         assert (await daemon.reload(ONCE)).applied == ["handler"]
-        assert daemon.running.engine.tags == {"role": "db", **daemon.running.settings.config.managed_tags()}
+        assert daemon.running.engine.tags == {
+            "role": "db",
+            "once:other": "kept",
+            **daemon.running.settings.config.managed_tags(),
+        }
         await daemon.reload("")
-        assert daemon.running.engine.tags == {"role": "db"}
+        assert daemon.running.engine.tags == {"role": "db", "once:other": "kept"}
 
 
 @in_real_time

@@ -394,3 +394,13 @@ def test_a_lock_is_respected_even_if_its_holder_cannot_be_looked_up(tmp_path, mo
     monkeypatch.setattr(files, "open", raising(FileNotFoundError()), raising=False)
     with pytest.raises(GossipdError, match="f: in use by another process$"):
         list(LockedFile(file.path).read())
+
+
+def test_a_replacement_gets_the_old_user_and_the_old_group_in_that_order(tmp_path, monkeypatch):
+    (tmp_path / "f").touch()
+    old, owners = SimpleNamespace(st_uid=1234, st_gid=5678, st_mode=stat.S_IFREG | 0o600), []
+    with monkeypatch.context() as patch:
+        patch.setattr(files.os, "stat", lambda path: old)
+        patch.setattr(files.os, "fchown", lambda fd, uid, gid: owners.append((uid, gid)))
+        replace_file(str(tmp_path / "f"), b"text", 0o600)
+    assert owners == [(1234, 5678)]

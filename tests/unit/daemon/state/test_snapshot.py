@@ -217,8 +217,10 @@ async def test_a_full_disk_is_logged_once_and_all_changes_are_written_later(tmp_
             writes = daemon.file.writes
             await trio.sleep(0.5)
             assert (daemon.file.writes, daemon.writer.write_error) == (writes, "")
+            daemon.file.error = NO_SPACE
             daemon.joins("b")
     assert caplog.text.count("can be written again") == 1
+    assert daemon.counters == ["snapshot failures"] * 2 and caplog.text.count("cannot write") == 2
 
 
 @in_virtual_time

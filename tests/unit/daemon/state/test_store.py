@@ -79,7 +79,8 @@ def test_a_new_key_in_the_settings_becomes_primary_and_the_others_still_decrypt(
     assert start(C)[0] == [B]
     assert start(A)[0] == [B], "it was replaced, and then returned to the settings"
     client_changes_keys(state, B, C)
-    assert start(C)[0] == [C, B], "the settings change between keys that all have"
+    assert start(C)[0] == start(C)[0] == [C, B], "the settings change between keys that all have"
+    assert start(A)[0] == [C, B]
 
 
 def test_only_the_most_recent_earlier_keys_are_remembered(state, monkeypatch):
@@ -128,6 +129,9 @@ def test_tags_of_clients_stay_until_the_settings_change_the_same_tag(state):
     assert start(role="lb", rack="1")[1] == {"role": "lb", "zone": "a"}
     assert start(rack="1")[1] == {"zone": "a"}
     assert start(rack="2")[1] == {"zone": "a", "rack": "2"}
+    assert start(rack="", spare="")[1] == {"zone": "a", "rack": "", "spare": ""}
+    assert start(rack="", spare="")[1] == read_tags(str(state / TAGS_FILE)) == {"zone": "a", "rack": "", "spare": ""}
+    assert start()[1] == {"zone": "a"}
 
 
 def test_a_service_replaces_a_stored_tag_of_its_name_but_never_displaces_other_tags(state):
@@ -150,7 +154,7 @@ def test_a_restart_without_changes_writes_no_file(state, monkeypatch, caplog):
 def test_the_configured_tags_win_if_the_merged_tags_are_too_long(state, caplog):
     start()
     client_changes_tags(state, notes="x" * 300)
-    assert start(more="y" * 300)[1] == {"more": "y" * 300}
+    assert start(more="y" * 300)[1] == read_tags(str(state / TAGS_FILE)) == {"more": "y" * 300}
     assert "dropped" in caplog.text
 
 
@@ -486,3 +490,15 @@ async def test_a_writer_that_cannot_start_a_thread_rejects_the_change_and_keeps_
     async with changing(keyring_writer(f"{tmp_path}/k"), [A]) as failures:
         await trio.sleep(2 * RETRY_S)
     assert failures == [f"cannot write {tmp_path}/k: no thread"]
+
+
+def test_configured_tags_that_a_client_has_all_deleted_stay_deleted(state):
+    start(role="web")
+    client_changes_tags(state)
+    assert start(role="web")[1] == {}
+
+
+def test_the_configured_tags_that_replace_oversized_ones_include_those_that_did_not_change(state):
+    start(role="web")
+    client_changes_tags(state, role="db", notes="x" * 300)
+    assert start(role="web", more="y" * 300)[1] == {"role": "web", "more": "y" * 300}

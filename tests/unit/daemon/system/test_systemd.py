@@ -66,11 +66,11 @@ async def test_the_status_is_sent_once_a_second_at_most_and_only_if_it_has_chang
         polls.append(trio.current_time())
         if len(polls) == 5:
             end.set()
-        return "alone" if len(polls) < 3 else "2 members"
+        return "2 members" if len(polls) in (3, 4) else "alone"
 
     await Notifier().run(status, end)
     assert [round(later - at) for at, later in pairwise(polls)] == [1, 1, 1, 1]
-    assert [manager.recv(1000).decode() for _ in range(2)] == ["STATUS=alone", "STATUS=2 members"]
+    assert [manager.recv(1000).decode() for _ in range(3)] == ["STATUS=alone", "STATUS=2 members", "STATUS=alone"]
     with pytest.raises(BlockingIOError):
         manager.recv(1000)
 
@@ -429,9 +429,13 @@ async def test_children_inherit_neither_the_sockets_nor_their_variables(fake_sys
 
 @in_real_time
 async def test_unused_inherited_descriptors_are_closed(fake_systemd, config):
-    fake_systemd.kept = {"file": os.open("/dev/null", os.O_RDONLY), "other": socket.socket().detach()}
+    fake_systemd.kept = {
+        "file": os.open("/dev/null", os.O_RDONLY),
+        "other": socket.socket().detach(),
+        "third": socket.socket().detach(),
+    }
     sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
-    assert not {str(FIRST), str(FIRST + 1)} & set(os.listdir("/proc/self/fd"))
+    assert not {str(FIRST + number) for number in range(3)} & set(os.listdir("/proc/self/fd"))
     sockets.close()
 
 
