@@ -254,6 +254,7 @@ SNAPSHOT = RestoredState({"ann": "10.0.0.2:7950", "bea": "10.0.0.3:7946"})
         (SNAPSHOT, BEST, FORMER, ("10.0.0.2", FORMER)),
         (SNAPSHOT, None, FORMER, ("10.0.0.2", FORMER)),
         (SNAPSHOT, BEST, None, ("10.0.0.2", BEST)),
+        (SNAPSHOT, Advertised(("10.0.0.2", 7951), "another port"), FORMER, ("10.0.0.2", FORMER)),
         (SNAPSHOT, FORMER, replace(FORMER, origin="resumed"), ("10.0.0.2", FORMER)),
     ],
 )
@@ -306,7 +307,7 @@ def test_a_node_on_a_wildcard_listens_at_its_port_on_every_local_address(monkeyp
     monkeypatch.setattr(app.Node, "set_listening_check", lambda node, check: checks.append(check))
     monkeypatch.setattr(app, "is_local_ip", "10.0.0.7".__eq__)
     for bound in (BEST.address, ANY):
-        a_node(configured(), bound)
+        a_node(configured(), bound, Advertised(("10.0.0.1", 7951), "forwarded"))
     (listens_at,) = checks
     assert [*map(listens_at, [("10.0.0.7", 7950), ("10.0.0.7", 7951), ("10.0.0.8", 7950)])] == [True, False, False]
 

@@ -44,7 +44,8 @@ def state(life: Lifecycle) -> str:
     "number, setting, outcome", [(INT, True, LEAVES), (INT, False, STOPS), (TERM, True, LEAVES), (TERM, False, STOPS)]
 )
 def test_int_and_term_leave_or_stop_as_configured(number, setting, outcome):
-    assert send(an_engine(), number, on_interrupt=setting, on_terminate=setting) == outcome
+    on_interrupt = setting if number == INT else not setting
+    assert send(an_engine(), number, on_interrupt=on_interrupt, on_terminate=not on_interrupt) == outcome
 
 
 def test_int_leaves_and_term_stops_unless_configured_otherwise():

@@ -52,3 +52,11 @@ async def test_an_exception_raised_during_cancellation_is_reported_and_the_cance
         async with open_tasks(Guard(reported.append)) as tasks:
             tasks.start_loop(cleans_up_badly)
     assert reported == [error] and scope.cancelled_caught
+
+
+@in_virtual_time
+async def test_each_exception_of_a_nested_group_is_reported():
+    reported, errors = [], [KeyError(), OSError(), ValueError()]
+    async with open_tasks(Guard(reported.append)) as tasks:
+        tasks.start(fail, ExceptionGroup("outer", [errors[0], ExceptionGroup("inner", errors[1:])]))
+    assert reported == errors

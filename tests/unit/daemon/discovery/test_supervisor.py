@@ -75,6 +75,8 @@ async def test_discovery_runs_while_there_is_a_cluster_name_and_an_address_and_w
         ((), [("eth0", "Address already in use")], "eth0: Address already in use"),
         ((), [], "no interface is up"),
         (("eth0", "eth1"), [("eth0", "")], "eth1: the interface is missing"),
+        (("eth0", "eth1"), [("eth0", "No such device"), ("eth1", "")], "eth0: No such device"),
+        (("eth0",), [("eth0", ""), ("eth0", "No such device")], ""),
     ],
 )
 @in_virtual_time

@@ -136,10 +136,10 @@ async def test_other_network_errors_are_reported_with_a_description():
 @in_virtual_time
 async def test_concurrent_exchanges_are_limited_and_finished_ones_free_their_slots():
     async with a_caller() as caller:
-        assert [caller.dial(id, wait_s=1.0) for id in range(LIMIT + 1)] == [True] * LIMIT + [False]
+        assert [caller.dial(id, wait_s=1.0 + id) for id in range(LIMIT + 1)] == [True] * LIMIT + [False]
         await trio.sleep(1.5)
-        assert len(caller.node.exchanges) == LIMIT
-        assert caller.dial(9)
+        assert len(caller.node.exchanges) == 1
+        assert [caller.dial(id) for id in (8, 9)] == [True, False]
 
 
 @pytest.mark.parametrize("purpose, limit", [("ping", TCP_PINGS_MAX), ("sync", SYNCS_MAX)])
@@ -246,3 +246,25 @@ async def test_a_connection_that_is_gone_is_reported_as_reset_or_closed(cause, r
         caller.dial()
         await trio.testing.wait_all_tasks_blocked()
         assert caller.node.exchanges == [(1, None, str(ExchangeFailure(FailureKind.BAD_REPLY, reason=reason)))]
+
+
+@in_virtual_time
+async def test_peers_on_one_host_are_each_warned_about(caplog):
+    async with a_caller() as caller:
+        for id, peer in enumerate([BEA, (BEA[0], 7947)]):
+            caller.bea = caller.network.port(peer)
+            caller.dialer.dial(OpenExchange(id, peer, b"hello", 5.0, "sync"))
+            await caller.answer(encode(Err("no")))
+    warnings = [record.message for record in caplog.records if record.levelname == "WARNING"]
+    assert [line.split()[3] for line in warnings] == ["to=127.0.0.2:7946", "to=127.0.0.2:7947"]
+
+
+@in_virtual_time
+async def test_progress_counts_each_received_byte_once():
+    envelope = Envelope(Keyring([bytes(16)]), b"", False, bytes)
+    data = seal_stream(envelope, encode(Ack(5)), dialled=False)
+    sender, receiver = trio.testing.memory_stream_one_way_pair()
+    pieces, counts = [data[:3], data[3:10], data[10:]], []
+    receiver.receive_some_hook = lambda: sender.send_all(pieces.pop(0))
+    message = await read_message(receiver, StreamDecoder(envelope, dialled=True), lambda new, held: counts.append(new))
+    assert (message, [count for count in counts if count]) == (Ack(5), [3, 7, len(data) - 10])

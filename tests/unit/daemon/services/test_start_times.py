@@ -108,3 +108,17 @@ def test_no_start_survives_a_time_without_services_and_a_member_without_any_date
         cluster.catalog = Catalog((), services_of)
         cluster.announce(MEMBER_UPDATE, "a", at + 1)
         assert cluster.starts(at + 2) == []
+
+
+def test_each_state_of_each_instance_has_its_own_start():
+    cluster = Cluster()
+    cluster.change("c", UP)
+    for name, tag, at in (("a", "5432:drained", 10), ("b", DOWN, 12)):
+        cluster.change(name, tag)
+        cluster.announce(MEMBER_UPDATE, name, at)
+    assert dict(cluster.starts(at=15)) == {"drained": 10, "service": 12}
+    cluster.change("a", DOWN)
+    cluster.change("b", "5432:drained")
+    cluster.now = 20
+    cluster.listener(MemberEvent(MEMBER_UPDATE, [cluster.members[name] for name in "ab"]))
+    assert dict(cluster.starts(at=25)) == {"drained": 20, "service": 20}

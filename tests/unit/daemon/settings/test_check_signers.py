@@ -47,6 +47,10 @@ def test_a_link_is_judged_by_the_mode_of_its_target(keys):
 @pytest.mark.parametrize(("further", "summary"), [(0, []), (2, ["further lines that do not count: 2"])])
 def test_only_the_first_lines_that_do_not_count_are_shown(keys, further, summary):
     keys.write_text("nonsense\n" * (IGNORED_LINES_SHOWN_MAX + further))
+    shown = examine(keys).warnings[:IGNORED_LINES_SHOWN_MAX]
+    assert [line.partition(": ")[0] for line in shown] == [
+        f"signers {keys}:{number + 1}" for number in range(len(shown))
+    ]
     assert examine(keys).warnings[IGNORED_LINES_SHOWN_MAX:] == [
         f"signers {keys}: {text}" for text in (*summary, NO_KEY)
     ]
@@ -65,3 +69,10 @@ def test_ssh_keygen_is_missed_only_if_a_handler_has_signers(keys, monkeypatch):
     monkeypatch.setattr(check_signers, "find_ssh_keygen", find_ssh_keygen)
     assert examine("").warnings == []
     assert examine(keys).warnings[0] == "handlers with signers will not run: no ssh-keygen"
+
+
+def test_each_file_is_examined_once(keys):
+    other = keys.with_name("other")
+    other.touch(0o600)
+    handlers = [Handler((), "x", signers=str(path)) for path in (keys, "", other, keys)]
+    assert SignersCheck(handlers, False).warnings == [f"signers {path}: {NO_KEY}" for path in (keys, other)]

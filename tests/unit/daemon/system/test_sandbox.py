@@ -29,7 +29,12 @@ def test_the_tables_of_hidden_paths_are_those_of_the_unit():
 
 
 def test_a_setting_with_a_path_that_the_service_cannot_use_is_a_warning():
-    seeds = ("file:/home/ann/seeds", "file:/var/lib/gossipd/seeds", "exec:/var/lib/gossipd/find a", "exec:/homes/find")
+    seeds = (
+        "file:/home/ann/seeds",
+        "file:/var/lib/gossipd/seeds",
+        "exec:/var/lib/gossipd/find a",
+        "exec:/homes/find /home/ann",
+    )
     config = Config(join=JoinSection(seeds=seeds), snapshot=SnapshotSection(path="/tmp/snapshot"))
     assert [warning.partition(":")[0] for warning in sandbox_warnings(config, ["/etc/gossipd/a.toml"])] == [
         "/home/ann/seeds",
