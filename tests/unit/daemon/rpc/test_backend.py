@@ -23,7 +23,7 @@ def a_quiet_backend() -> Backend:
     node.is_adding_members = False
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
-    node.stats, node.member_count, node.failed = dict, lambda: 3, lambda: ["bea"]
+    node.stats, node.member_count, node.failed = lambda: {"members": "3"}, lambda: 3, lambda: ["bea"]
     node.departures = Fake(left={})
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
@@ -43,6 +43,7 @@ def test_the_statistics_of_a_quiet_daemon_have_sorted_counters_and_no_conditions
     stats = a_quiet_backend().stats()
     assert [*stats] == ["agent", "runtime", "serf", "tags", "event_handlers", "gossipd"]
     assert (stats["agent"], stats["tags"]) == ({"name": "ann"}, {"role": "web"})
+    assert (stats["serf"], stats["event_handlers"]) == ({"members": "3"}, {})
     assert [*stats["gossipd"].items()] == [*QUIET.items()]
 
 

@@ -121,6 +121,21 @@ async def test_many_small_requests_are_done_together():
         assert count in (100, 101)
 
 
+def test_a_short_pause_restores_only_its_own_length_of_the_time_slice():
+    now = 0.0
+    budget = Budget(lambda: now)
+    step_s = SLICE_S / 10
+    for _ in range(15):
+        now += step_s
+        budget.charge()
+    room = []
+    for _ in range(2):
+        now += 3 * step_s
+        budget.refill()
+        room.append(budget.has_room)
+    assert room == [False, True]
+
+
 def test_an_empty_bucket_has_no_room_even_when_the_time_slice_has_recovered():
     now = 0.0
     budget = Budget(lambda: now)

@@ -11,10 +11,11 @@ CHECK = {"Command": "check", "Seq": 1}
 
 def test_the_reply_has_the_results_and_the_health_after_the_tests():
     client = Client(FakeBackend(slow=True))
-    assert client.ask(CHECK, {"Names": ["beta", "beta"]}) == []
-    assert client.backend.commands == [CheckPaths(("beta",))]
+    assert client.ask(CHECK, {"Names": ["gamma", "beta", "gamma"]}) == []
+    assert client.backend.commands == [CheckPaths(("gamma", "beta"))]
     client.backend.troubles = [{"Cause": "tcp"}]
-    client.backend.finish([PathResult("beta", ("::1", 7946), (PathTest("tcp", False, "refused"),), True, "::2")])
+    tests = PathTest("tcp", False, "refused"), PathTest("udp", True, "ack")
+    client.backend.finish([PathResult("beta", ("::1", 7946), tests, True, "::2")])
     header, body = client.read()
     assert (header["Error"], body["Troubles"]) == ("", [{"Cause": "tcp"}])
     assert body["Paths"] == [
@@ -23,7 +24,10 @@ def test_the_reply_has_the_results_and_the_health_after_the_tests():
             "ListsThisNode": True,
             "Name": "beta",
             "SeenFrom": "::2",
-            "Tests": [{"Inconclusive": False, "Observed": "refused", "Passed": False, "Test": "tcp"}],
+            "Tests": [
+                {"Inconclusive": False, "Observed": "refused", "Passed": False, "Test": "tcp"},
+                {"Inconclusive": False, "Observed": "ack", "Passed": True, "Test": "udp"},
+            ],
         }
     ]
 

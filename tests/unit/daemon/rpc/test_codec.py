@@ -47,7 +47,11 @@ def test_a_header_field_that_is_missing_keeps_its_value_and_nil_clears_it():
         (codec.int32, [(-(2**31), -(2**31)), (2**31 - 1, 2**31 - 1), (None, 0)], [2**31, -(2**31) - 1, 1.0, b"1"]),
         (codec.int64, [(-1 << 63, -1 << 63), (2**63 - 1, 2**63 - 1)], [1 << 63, 0.5]),
         (codec.boolean, [(True, True), (None, False), (1, True), (0, False)], [2, b"t", 1.0]),
-        (codec.text_list, [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j"}, ["k", "j"])], [b"a", [1], 5]),
+        (
+            codec.text_list,
+            [([b"a", None], ["a", ""]), (None, []), ({b"k": b"j", b"b": b"a"}, ["k", "j", "b", "a"])],
+            [b"a", [1], 5],
+        ),
         (codec.text_map, [({b"a": b"b"}, {"a": "b"}), (None, {})], [[b"a"], {b"a": 1}, {1: b"a"}]),
     ],
 )

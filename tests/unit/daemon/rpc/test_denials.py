@@ -109,6 +109,18 @@ async def test_a_name_is_reused_until_it_expires(database):
 
 
 @in_virtual_time
+async def test_each_users_name_expires_at_its_own_time(database):
+    database.names[OWN] = "gossipd"
+    async with open_tasks(Guard()) as tasks:
+        names = UserNames(tasks)
+        for uid in (DEPLOY, OWN):
+            await names.label_for(uid)
+            await trio.sleep(LOOKUP_KEPT_S / 2)
+        assert [await names.label_for(uid) for uid in (OWN, DEPLOY)] == ["user gossipd", "user deploy"]
+    assert database.lookups == [DEPLOY, OWN, DEPLOY]
+
+
+@in_virtual_time
 async def test_the_number_of_lookups_is_limited(database):
     async with open_tasks(Guard()) as tasks:
         names = UserNames(tasks)

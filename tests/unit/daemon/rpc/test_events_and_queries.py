@@ -122,6 +122,7 @@ def test_queries_of_one_connection_are_bounded_and_end():
     client.backend.finish(QueryOutcome([], [], []))
     assert client.read() == [ok(7), record("done")]
     assert client.ask(ASK, {}) == [ok(7)]
+    assert client.ask(ASK, {})[0]["Error"]
 
 
 def test_responses_are_dropped_if_the_client_is_gone():
@@ -145,9 +146,12 @@ def subscribed_client(kinds="query", **options):
 def test_a_query_is_answered_by_its_number_on_the_connection_until_its_deadline():
     client = subscribed_client()
     client.session.on_event(LOAD, now=2.0)
+    for id in (800, 700):
+        client.session.on_event(QueryEvent(id, "load", None, 3, "beta", 9.0), now=2.0)
     client.read()
-    assert client.ask({"Command": "respond", "Seq": 2}, {"ID": 1, "Payload": b"0.5"}) == [ok(2)]
-    assert client.backend.commands == [Respond(900, b"0.5")]
+    for number in (2, 1, 3):
+        assert client.ask({"Command": "respond", "Seq": 2}, {"ID": number, "Payload": b"0.5"}) == [ok(2)]
+    assert client.backend.commands == [Respond(id, b"0.5") for id in (800, 900, 700)]
     client.backend.refuse = "response already sent"
     assert client.ask({"Command": "respond", "Seq": 3}, {"ID": 1}) == [
         {"Error": "failed to respond to key query: response already sent", "Seq": 3}
@@ -201,6 +205,15 @@ def test_queries_that_nobody_answers_are_forgotten():
     assert len(client.session._pending_queries) == 1
 
 
+def test_an_expired_query_is_forgotten_without_the_newer_ones():
+    client = subscribed_client()
+    for id, deadline, now in ((900, 3.0, 2.0), (800, 9.0, 2.0), (700, 9.0, 4.0)):
+        client.session.on_event(QueryEvent(id, "load", None, 3, "beta", deadline), now)
+    for number in (1, 2, 3):
+        client.ask({"Command": "respond", "Seq": 2}, {"ID": number})
+    assert client.backend.commands == [Respond(800, None), Respond(700, None)]
+
+
 @pytest.mark.parametrize(
     ("kinds", "watch", "expected"),
     [
@@ -217,7 +230,9 @@ def test_queries_that_nobody_answers_are_forgotten():
 def test_a_client_may_respond_if_its_stream_matches_and_is_not_watch_only(kinds, watch, expected):
     client = Client()
     assert not client.session.may_respond(LOAD)
+    client.ask({"Command": "stream", "Seq": 3}, {"Type": "user"})
     client.ask({"Command": "stream", "Seq": 1}, {"Type": kinds, "Watch": watch})
+    client.ask({"Command": "stream", "Seq": 4}, {"Type": "user"})
     assert client.session.may_respond(LOAD) is expected
     client.ask({"Command": "stop", "Seq": 2}, {"Stop": 1})
     assert not client.session.may_respond(LOAD)
@@ -250,9 +265,9 @@ KEY_COMMANDS = {"install-key": "install", "use-key": "use", "remove-key": "remov
 def test_a_key_command_has_a_body_whether_it_failed_or_not(command):
     client = Client()
     action = KEY_COMMANDS.get(command, "list")
-    outcome = KeyOutcome(3, 2, 1, {"beta": "no"}, {KEY: 1}, {KEY: 1}, ["alpha"], ["gamma"])
+    outcome = KeyOutcome(3, 2, 1, {"beta": "no"}, {KEY: 2}, {KEY: 1}, ["alpha"], ["gamma"])
     request = [{"Command": command, "Seq": 1}, *([] if action == "list" else [{"Key": KEY}])]
-    keys = {KEY: 1} if action == "list" else None
+    keys = {KEY: 2} if action == "list" else None
     body = {"Keys": keys, "Messages": {"beta": "no"}, "NumErr": 1, "NumNodes": 3, "NumResp": 2}
     for error in ("", "1/3 nodes reported failure"):
         client.backend.results[ChangeKeys] = outcome, error
@@ -354,8 +369,9 @@ def test_a_monitor_shows_the_last_lines_and_then_each_new_one(level, lines):
         ok(1),
         *[value for line in lines for value in (ok(1), {"Log": line})],
     ]
-    log.emit(ERROR, "new")
-    assert client.woken and client.read() == [ok(1), {"Log": "new"}]
+    for number, line in log.lines:
+        log.emit(number, line.upper())
+    assert client.woken and client.read() == [value for line in lines.upper() for value in (ok(1), {"Log": line})]
 
 
 def test_the_reply_to_monitor_is_written_alone():

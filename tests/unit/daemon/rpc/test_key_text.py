@@ -32,6 +32,7 @@ def test_every_key_comes_back(key):
         ("AAAA AAAA", 4),
         ("AA-_", 2),
         ("a0+/!", 4),
+        ("AA\r\nA!", 5),
         ("\udcff", 0),
         ("é", 0),
     ],

@@ -113,9 +113,9 @@ def test_an_unsupported_member_has_failed_for_clients_that_do_not_know_that_key(
 def test_outputs_are_replied_in_pairs():
     client = Client(view="gossipd")
     client.backend.results[FetchOutputs] = [(b"whole", ""), (None, "why")], ""
-    body = {"Nodes": ["a", "b"], "References": [REFERENCE.hex()] * 2}
+    body = {"Nodes": ["a", "b"], "References": [REFERENCE.hex(), reference_to(b"other").hex()]}
     assert client.ask({"Command": "outputs", "Seq": 1}, body)[1] == {"Outputs": [[b"whole", ""], [None, "why"]]}
-    assert client.backend.commands == [FetchOutputs([("a", REFERENCE), ("b", REFERENCE)])]
+    assert client.backend.commands == [FetchOutputs([("a", REFERENCE), ("b", reference_to(b"other"))])]
 
 
 @pytest.mark.parametrize("references", [[], ["not hex"], ["\udc80"]], ids=["missing", "text", "bytes"])

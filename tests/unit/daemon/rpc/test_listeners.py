@@ -172,6 +172,15 @@ def test_without_ipv6_the_wildcard_falls_back_to_ipv4(monkeypatch, code):
         bind_rpc_tcp("[::1]:0", "secret")
 
 
+def test_the_fallback_to_ipv4_keeps_the_port(monkeypatch):
+    def bind(family: int, target: tuple[str, int]) -> None:
+        raise OSError(errno.EAFNOSUPPORT if family == socket.AF_INET6 else errno.EADDRINUSE, f"{target} is taken")
+
+    monkeypatch.setattr(listeners, "_bind_tcp_family", bind)
+    with pytest.raises(GossipdError, match=r"\('0.0.0.0', 7400\) is taken"):
+        bind_rpc_tcp("[::]:7400", "secret")
+
+
 def test_a_taken_tcp_port_is_refused_in_one_line():
     first = bind_rpc_tcp("127.0.0.1:0", "")
     port = first.sock.getsockname()[1]

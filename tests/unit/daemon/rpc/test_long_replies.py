@@ -73,7 +73,7 @@ def test_a_long_list_is_filtered_together_with_the_unlisted_members():
     client = Client(FakeBackend(MEMBERS[:10]), view="gossipd")
     client.backend.not_found = MEMBERS[10:]
     assert client.ask(FILTERED, {"Tags": {"parity": "1"}, "Unlisted": True}) == []
-    assert [record["Name"] for record in finish(client)[1]["Members"]] == [member.name for member in MEMBERS[1::2]]
+    assert finish(client) == [SUCCESS, *unpack(members_body(MEMBERS[1::2], client.backend.wall))]
 
 
 def test_an_expression_that_runs_out_of_work_in_a_slice_closes_the_connection(monkeypatch):

@@ -42,6 +42,14 @@ def test_a_member_is_grouped_by_what_it_has_sent(caplog, answers, group, level):
     ]
 
 
+def test_the_last_line_has_every_member_in_its_group_with_the_failures_first(caplog):
+    log = QueryLog(StartQuery("q", nodes=["ann", "bea", "cal", "dan"]), "peer", "label")
+    for name, status in (("cal", 0), ("bea", 1), ("ann", 0)):
+        log.note_response(QueryAnswer(name, result=ScriptResult(status, 1.0)))
+    log.log_end(QueryOutcome([], [], ["eve"]))
+    assert caplog.messages[0].partition("'label' ")[2] == "failed='bea' no_ack='dan,eve' succeeded='ann,cal'"
+
+
 def test_with_a_tag_filter_only_the_members_known_to_be_silent_are_missed(caplog):
     log = QueryLog(StartQuery("q", nodes=["ann", "bea"], tags={"a": "1"}), "peer", "label")
     log.log_end(QueryOutcome([], [], None))

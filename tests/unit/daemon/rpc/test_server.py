@@ -317,6 +317,21 @@ async def test_clients_on_tcp_must_know_the_key_and_local_ones_need_none(tmp_pat
     listener.close()
 
 
+@in_real_time
+async def test_clients_share_a_time_budget_by_host_or_by_user_and_not_by_port_or_process(tmp_path, monkeypatch):
+    processes = iter([PeerCredentials(pid, uid, frozenset()) for pid, uid in ((1, 0), (2, 0), (2, ANN))])
+    monkeypatch.setattr(server_module, "peer_credentials", lambda sock: next(processes))
+    listener = bind_rpc_tcp("127.0.0.1:0", "")
+    async with a_daemon(tmp_path, listener, permissions=Permissions(ANN)) as daemon:
+        callers = [await daemon.caller() for _ in range(3)]
+        callers += [await Caller(await trio.open_tcp_stream(*listener.sock.getsockname())).hello() for _ in range(2)]
+        budgets = [client._budget for client in daemon.server.clients]
+        assert [budgets.index(budget) for budget in budgets] == [0, 0, 2, 3, 3]
+        for caller in callers:
+            await caller.stream.aclose()
+    listener.close()
+
+
 @with_unix_sockets
 async def test_clients_without_a_handshake_are_evicted_at_the_limit(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(server_module, "CLIENTS_MAX", 3)
@@ -382,6 +397,19 @@ async def test_parallel_guesses_of_the_key_are_all_rejected_late(tmp_path):
 
 
 @with_unix_sockets
+async def test_the_delay_of_a_wrong_key_counts_the_keys_that_still_wait(tmp_path):
+    async with a_daemon(tmp_path) as daemon:
+        delay = daemon.server.wrong_key_delay
+        with delay() as first, delay() as second:
+            with delay() as rejected:
+                pass
+            with delay() as replacement:
+                pass
+        with delay() as alone:
+            assert [first, second, rejected, replacement, alone] == [WRONG_KEY_S * n for n in (1, 2, 3, 3, 1)]
+
+
+@with_unix_sockets
 async def test_a_client_with_a_wrong_key_waits_and_is_counted(tmp_path):
     async with a_daemon(tmp_path, auth_key="secret") as daemon:
         caller = await daemon.caller()
@@ -430,11 +458,11 @@ async def test_the_room_beyond_the_limit_is_only_for_admins(tmp_path, monkeypatc
 @with_unix_sockets
 async def test_a_client_is_disconnected_only_if_its_permission_is_lowered(tmp_path, monkeypatch, granted, stays):
     async with a_daemon(tmp_path, permissions=connect_as_reader(monkeypatch)) as daemon:
-        caller = await daemon.caller()
+        caller, _other = await daemon.caller(), await daemon.caller()
         daemon.listener.change_permissions(Permissions(own_uid=0, users={ANN: granted}))
         daemon.server.close_clients_that_lost_permissions()
         await trio.testing.wait_all_tasks_blocked()
-        assert bool(daemon.server.clients) is stays
+        assert len(daemon.server.clients) == (2 if stays else 0)
         await caller.stream.aclose()
 
 
@@ -475,6 +503,7 @@ async def test_the_node_may_respond_to_a_query_while_any_client_follows_it(tmp_p
         await idle.ask("stream", {"Type": "user"})
         assert not daemon.engine.may_respond(query)
         await following.ask("stream", {"Type": "query"})
+        await daemon.caller()
         assert daemon.engine.may_respond(query)
 
 

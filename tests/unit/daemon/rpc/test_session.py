@@ -264,6 +264,15 @@ def test_a_stopped_stream_is_silent_and_its_number_is_free_again():
     assert client.ask(*stream) == [ok(5)]
 
 
+def test_stopping_one_stream_leaves_the_others_running():
+    client = Client()
+    for seq in (5, 6, 7):
+        client.ask({"Command": "stream", "Seq": seq}, {"Type": "*"})
+    client.ask({"Command": "stop", "Seq": 5}, {"Stop": 6})
+    client.session.on_event(DEPLOY, now=2.0)
+    assert client.read()[::2] == [ok(5), ok(7)]
+
+
 def test_streams_per_connection_are_bounded():
     client = Client()
     for seq in range(STREAMS_MAX):
@@ -327,6 +336,18 @@ def test_a_stream_that_nobody_reads_keeps_its_oldest_records_and_drops_the_newes
     assert [value["LTime"] for value in client.read()[1::2]] == list(range(RECORDS_MAX))
     client.session.on_event(UserEvent("e", None, 700, False), now=3.0)
     assert client.read()[1]["LTime"] == 700 and not client.session.closed
+
+
+def test_each_record_that_is_written_makes_room_for_one_more(monkeypatch):
+    monkeypatch.setattr(limits, "RECORDS_MAX", 3)
+    monkeypatch.setattr(limits, "WRITE_BYTES", 1)
+    client = Client()
+    client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
+    for number in range(6):
+        if number == 4:
+            client.session.take_output()
+        client.session.on_event(UserEvent("e", None, number, False), now=2.0)
+    assert [value["LTime"] for value in client.read()[1::2]] == [1, 2, 4]
 
 
 def test_requests_wait_while_much_output_is_unwritten():
