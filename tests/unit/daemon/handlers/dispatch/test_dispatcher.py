@@ -84,13 +84,14 @@ async def test_the_script_for_a_leave_waits_for_the_script_for_that_members_join
 
 
 @pytest.mark.parametrize("kind", [MEMBER_LEAVE, MEMBER_FAILED, MEMBER_REAP])
-@pytest.mark.parametrize(("stop_at", "pinned"), [(1, ["ann"]), (10.5, [])])
+@pytest.mark.parametrize(("stop_at", "pinned"), [(1, ["bea", "ann"]), (10.5, [])])
 @in_virtual_time
 async def test_a_departed_member_stays_in_the_snapshot_until_its_script_starts(kind, stop_at, pinned):
     engine, launcher = an_engine(), FakeLauncher(join=Script(10), depart=HUNG)
     ann = engine.node.members()
+    both = [build_member("bea", bytes(4)), *ann]
     async with running(engine, table("join", (MEMBER_JOIN, "")), table("depart", (kind, "")), launcher=launcher):
-        emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(kind, ann))
+        emit(engine, MemberEvent(MEMBER_JOIN, ann), MemberEvent(kind, both))
         await trio.sleep(stop_at)
     assert engine.node.held == pinned
 
@@ -155,6 +156,21 @@ async def test_member_names_that_a_shell_could_execute_reach_only_handlers_that_
 
 
 @in_virtual_time
+async def test_the_warning_counts_all_unsafe_names_and_shows_the_first_five(caplog):
+    engine, launcher = an_engine(), FakeLauncher()
+    members = [build_member(name, bytes(4)) for name in ("a", *(f"x;{number}" for number in range(6)), "b")]
+    handlers = [table(script, (MEMBER_JOIN, ""), unsafe_names=script == "any") for script in ("one", "any", "two")]
+    async with running(engine, *handlers, launcher=launcher):
+        emit(engine, MemberEvent(MEMBER_JOIN, members))
+        await trio.sleep(10)
+    assert {run.script: run.stdin.count(b"\n") for run in launcher.runs} == {"one": 2, "any": 8, "two": 2}
+    assert logged(caplog) == [
+        "member names unsafe in scripts event=member-join members=6 names=['x;0', 'x;1', 'x;2', 'x;3', 'x;4'] "
+        "handlers_run=1 handlers_skipped=2"
+    ]
+
+
+@in_virtual_time
 async def test_events_beyond_a_scripts_backlog_are_dropped_with_one_warning_a_second(caplog):
     engine, launcher = an_engine(), FakeLauncher(hung=HUNG)
     async with running(engine, table("hung", ("user", "first")), table("x", ("user", "other")), launcher=launcher):
@@ -178,7 +194,7 @@ async def test_a_finished_run_frees_its_place_in_the_backlog_and_a_query_without
         emit(engine, user("a"), user("b"), query(1))
         assert commands == [Decline(1)]
         await trio.sleep(1.5)
-        emit(engine, user("c"))
+        emit(engine, user("c"), user("dropped"))
         await trio.sleep(10)
     assert launcher.starts() == [0, 1, 2]
 
@@ -375,7 +391,14 @@ async def test_a_timeout_is_reported_to_the_sender_with_the_output_so_far():
 
 
 @pytest.mark.parametrize(
-    ("specs", "resumes"), [([], False), (["user=x"], False), (["user=x", "query:a=y"], True), (["x"], True)]
+    ("specs", "resumes"),
+    [
+        ([], False),
+        (["user=x"], False),
+        (["user=x", "query:a=y"], True),
+        (["x"], True),
+        ([table("x", ("user", ""), ("query", "a"), ("user", "b")), "user=y"], True),
+    ],
 )
 @in_virtual_time
 async def test_the_queries_of_a_previous_daemon_are_resumed_only_if_a_handler_is_for_queries(specs, resumes):
@@ -457,6 +480,26 @@ async def test_warnings_about_a_slow_script_are_repeated_only_every_ten_minutes(
         "handler close to its timeout script='slow' event=user:x ltime=1 timeout_s=60",
         "handler holds up others script='slow' waiting='next' waited_s=30 more=9",
         "handler close to its timeout script='slow' event=user:x ltime=1 timeout_s=60 more=9",
+    ]
+
+
+@in_virtual_time
+async def test_the_warnings_about_one_script_do_not_suppress_those_about_another(caplog, monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 0)
+    engine = an_engine()
+    signed = [table(script, ("query", ""), signers="/keys") for script in "cd"]
+    slow = [table(script, ("user", "")) for script in "ab"]
+    async with running(engine, *slow, *signed, launcher=FakeLauncher(a=Script(50), b=Script(50))):
+        emit(engine, user("x"), user("x"), query(1))
+        await trio.sleep(60)
+    assert sorted(message.split("'")[:2] for message in logged(caplog)) == [
+        [f"{warning} script=", script]
+        for warning, scripts in (
+            ("handler close to its timeout", "ab"),
+            ("handler too slow, events dropped", "ab"),
+            ("signature refused", "cd"),
+        )
+        for script in scripts
     ]
 
 
@@ -578,6 +621,16 @@ async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_wa
     assert trio.current_time() == 1 and launcher.starts() == [0, 1]
     assert logged(caplog) == ["handler runs continue in gossipd-handlers.service count=2"]
     assert commands == [Report(b"t")] and not launcher.discarded
+
+
+@in_virtual_time
+async def test_a_stop_leaves_every_running_script_to_the_service_after_another_has_ended():
+    engine, launcher = an_engine(), FakeLauncher(a=HUNG, c=HUNG)
+    launcher.outlives_daemon = True
+    async with running(engine, *map(table, "abc"), launcher=launcher):
+        emit(engine, user("x"))
+        await trio.sleep(5)
+    assert trio.current_time() == 5
 
 
 @in_virtual_time

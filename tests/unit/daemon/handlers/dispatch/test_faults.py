@@ -134,8 +134,8 @@ async def test_an_answer_to_a_query_does_not_end_the_failures_for_events():
 async def test_a_handler_keeps_its_failures_when_it_moves_and_a_duplicate_has_the_first_number():
     _, _, faults = following(ON_USER)
     faults.note_result(ON_USER, user("a"), exited(1))
-    faults.replace([table("other"), ON_USER, ON_USER])
-    assert faults.failure_counts() == {"1 *": "0", "2 user": "1"}
+    faults.replace([table("other", ("user", "a"), ("query", "")), ON_USER, ON_USER])
+    assert faults.failure_counts() == {"1 user:a,query": "0", "2 user": "1"}
 
 
 @in_virtual_time
@@ -242,6 +242,16 @@ async def test_each_queue_is_judged_by_its_oldest_run_and_by_when_it_last_moved(
     ]
     engine, _, _ = following(ON_USER, backlogs=backlogs)
     assert reasons(engine) == reasons(engine) == ([f"a removed handler (*) {failure}"] if failure else [])
+
+
+@in_virtual_time
+async def test_each_stuck_queue_is_its_own_trouble_and_ends_by_itself():
+    handlers = table("a"), table("b")
+    backlogs = [Backlog(handler, 0, [(handler, 0)]) for handler in handlers]
+    engine, _, _ = following(*handlers, backlogs=backlogs)
+    assert [reason[:9] for reason in await after(engine, WAIT_MAX_S)] == ["handler 1", "handler 2"]
+    del backlogs[0]
+    assert [reason[:9] for reason in reasons(engine)] == ["handler 2"]
 
 
 @in_virtual_time

@@ -149,6 +149,19 @@ async def test_only_fetched_payloads_and_signatures_count_towards_the_limit_for_
 
 
 @in_virtual_time
+async def test_a_finished_query_makes_room_only_for_its_own_payload(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "BODIES_BYTES_MAX", 10)
+    commands: list = []
+    engine = an_engine(recording(commands))
+    async with running(engine, table("x"), launcher=FakeLauncher()):
+        emit(engine, large_query(1, bytes(4)), large_query(2, bytes(6)))
+        await trio.sleep(1.5)
+        emit(engine, large_query(3, bytes(5)), large_query(4, bytes(4)))
+        await trio.sleep(10)
+    assert [report.token for report in results_in(commands) if report.result.status] == [b"3"]
+
+
+@in_virtual_time
 async def test_a_large_query_for_a_script_with_a_full_queue_fails_with_the_reason(monkeypatch):
     monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 2)
     commands: list = []
@@ -209,6 +222,24 @@ async def test_outputs_that_wait_for_a_slower_script_are_cut_beyond_a_limit():
             reports = results_in(commands)
             assert sorted(len(report.output) for report in reports) == [OUTPUT_BYTES_MAX] * 3 + [1 << 20] * whole
             assert {len(report.output) + report.result.left_out for report in reports} == {RESULT_BYTES_MAX}
+
+
+@in_virtual_time
+async def test_a_finished_query_makes_room_for_all_of_its_held_outputs_and_for_no_others(monkeypatch):
+    monkeypatch.setattr(dispatcher_module, "HELD_OUTPUT_BYTES_MAX", 40_000)
+    commands: list = []
+    engine = an_engine(recording(commands))
+    launcher = FakeLauncher(a=Script(1, output=bytes(10_000)), b=Script(2, output=bytes(10_000)), slow=Script(10))
+    async with running(engine, *map(table, launcher.scripts), launcher=launcher):
+        emit(engine, large_query(1), large_query(2))
+        await trio.sleep(11)
+        emit(engine, large_query(3))
+        await trio.sleep(3)
+        emit(engine, large_query(4))
+        await trio.sleep(40)
+    reports = results_in(commands)
+    assert [(len(report.output), len(report.other_outputs)) for report in reports[:3]] == [(10_000, 1)] * 3
+    assert (len(reports[3].output), reports[3].other_outputs) == (OUTPUT_BYTES_MAX, [])
 
 
 @in_virtual_time

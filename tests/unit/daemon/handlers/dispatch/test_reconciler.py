@@ -106,6 +106,19 @@ async def test_a_reload_runs_the_script_again_unless_it_removes_the_handler():
 
 
 @in_virtual_time
+async def test_every_members_handler_follows_the_changes_and_a_reload_affects_only_those_it_adds_or_removes():
+    engine, launcher = an_engine(), FakeLauncher()
+    async with running(engine, *map(members_handler, "abc"), launcher=launcher) as dispatcher:
+        await trio.sleep(10)
+        dispatcher.replace([*map(members_handler, "acd")])
+        await trio.sleep(10)
+        emit(engine, JOIN)
+        await trio.sleep(10)
+    starts = {script: [run.start for run in launcher.runs if run.script == script] for script in "abcd"}
+    assert starts == {"a": [0, 20], "b": [0], "c": [0, 20], "d": [10, 20]}
+
+
+@in_virtual_time
 async def test_the_script_is_deferred_until_the_list_is_ready_and_has_settled(caplog):
     caplog.set_level(logging.INFO)
     engine, launcher, reason = an_engine(), FakeLauncher(), "another member is found"

@@ -204,17 +204,23 @@ async def test_a_service_that_hangs_is_noticed_soon_after_the_timeout_and_the_ru
 async def test_signers_that_the_service_cannot_use_fail_the_check_until_a_signed_script_has_run(listener):
     launcher = ServiceLauncher(listener.getsockname(), "")
 
-    async def run(outcome: ProcessResult | HandlerError) -> ProcessResult:
-        finish = await launcher.start_signed(SIGNED, {}, b"", b"t", Claim(b"s", "ann", "", {}))
+    async def run(outcome: ProcessResult | HandlerError, handler=SIGNED) -> ProcessResult:
+        finish = await launcher.start_signed(handler, {}, b"", b"t", Claim(b"s", "ann", "", {}))
         await reply_after(0, listener, outcome)
         return await finish(100, lambda: None)
 
+    other = table("x", signers="/other")
+    with pytest.raises(CannotVerify):
+        await run(CannotVerify("is missing"), other)
+    launcher.validate(SIGNED)
     with pytest.raises(CannotVerify):
         await run(CannotVerify("has no usable key"))
     with pytest.raises(HandlerError, match="^has no usable key$"):
         launcher.validate(SIGNED)
     assert await run(RESULT) == RESULT
     launcher.validate(SIGNED)
+    with pytest.raises(HandlerError, match="^is missing$"):
+        launcher.validate(other)
 
 
 @in_virtual_time

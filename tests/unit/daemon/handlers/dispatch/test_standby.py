@@ -85,6 +85,21 @@ async def test_handlers_that_share_a_name_and_a_queue_run_on_the_first_member_in
 
 
 @in_virtual_time
+async def test_the_handlers_of_one_event_each_run_on_the_first_member_for_their_own_name():
+    network = MemoryNetwork(refuses=True)
+    x, y = (replace(DEPLOY, script=name, once=name) for name in "xy")
+    first, second = Machine(network, 1, (x,)), Machine(network, 2, (x, y))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(first.run)
+        nursery.start_soon(second.run)
+        await trio.sleep(15)
+        await second.send()
+        await trio.sleep(3)
+        nursery.cancel_scope.cancel()
+    assert (first.scripts(), second.scripts()) == (["x"], ["y"])
+
+
+@in_virtual_time
 async def test_a_held_event_runs_the_handler_as_it_is_after_a_reload(caplog):
     caplog.set_level(logging.INFO, "gossipd.handlers")
     async with machines(3, DEPLOY) as (first, second, third):

@@ -51,6 +51,7 @@ def test_only_a_new_query_displaces_the_oldest_one():
 async def test_a_result_is_available_from_the_end_of_the_last_script_until_it_is_dropped():
     kept = KeptResults()
     first, second = kept.add_run(b"q"), kept.add_run(b"q")
+    kept.add_run(b"other")
     second(ended(2))
     with trio.move_on_after(5) as scope:
         await kept.wait(b"q")
@@ -59,7 +60,7 @@ async def test_a_result_is_available_from_the_end_of_the_last_script_until_it_is
     assert await kept.wait(b"q") == ended(1)
     kept.drop(b"q")
     kept.drop(b"q")
-    assert await kept.wait(b"q") is None
+    assert (await kept.wait(b"q"), kept.tokens) == (None, [b"other"])
 
 
 @in_virtual_time

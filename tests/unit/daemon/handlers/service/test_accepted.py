@@ -105,6 +105,8 @@ SIGNED_X, SIGNED_Y = (handler_table(script, "query:b", signers="/keys") for scri
     ("before", "after", "asked", "is_refused"),
     [
         pytest.param(ON_USER, SIGNED_X, REQUEST, True, id="the script has gained signers"),
+        pytest.param(ON_USER, SIGNED_Y + SIGNED_X + SIGNED_Y, REQUEST, True, id="it is one of several"),
+        pytest.param(ON_QUERY + SIGNED_Y, SIGNED_Y * 2, QUERY, True, id="a second key in one file counts"),
         pytest.param(ON_USER, SIGNED_Y, REQUEST, False, id="another script has"),
         pytest.param(ON_USER, handler_table("x", "query:b"), REQUEST, False, id="no script has"),
         pytest.param(ON_USER + SIGNED_X, SIGNED_X, REQUEST, False, id="the script had them before"),
@@ -165,5 +167,15 @@ def test_settings_that_cannot_be_read_hide_no_signers_in_later_files(tmp_path, p
     (tmp_path / "a.toml").write_text(ON_QUERY, encoding="utf-16")
     assert handlers.find(QUERY, os.getuid()).script == "x"
     (tmp_path / "b.toml").write_text(SIGNED_Y + "[")
+    with pytest.raises(CannotVerify, match="may require a signature"):
+        handlers.find(QUERY, os.getuid())
+
+
+def test_the_signers_of_all_files_are_counted_together(tmp_path, paths):
+    (tmp_path / "a.toml").write_text(ON_QUERY + SIGNED_Y)
+    handlers = AcceptedHandlers(paths, str(tmp_path / "record"))
+    handlers.accept()
+    for name in ("a.toml", "b.toml"):
+        (tmp_path / name).write_text(SIGNED_Y + "[")
     with pytest.raises(CannotVerify, match="may require a signature"):
         handlers.find(QUERY, os.getuid())

@@ -888,6 +888,22 @@ async def test_asking_for_the_errors_of_signers_does_not_accept_the_settings(tmp
             assert (tmp_path / "sock.accepted").exists() == is_recorded
 
 
+@in_real_time
+async def test_each_file_of_signers_that_cannot_be_used_is_named_with_its_own_error(tmp_path, launcher):
+    def verify_setup(path: str) -> None:
+        if path != "/good":
+            raise Refused("no key") if path == "/empty" else OSError("no thread")
+
+    async def load_verifier() -> SimpleNamespace:
+        return SimpleNamespace(verify_setup=verify_setup)
+
+    launcher.load_verifier = load_verifier
+    tables = [table("x", signers=path) + "on = ['query']\n" for path in ("/empty", "/good", "/other")]
+    async with serving(tmp_path, *tables) as path:
+        reply = await reply_from(await send(path, Request(kind=protocol.ACCEPT)))
+    assert protocol.decode_signers_errors(reply) == {"/empty": "no key", "/other": "no thread"}
+
+
 @in_virtual_time
 async def test_only_the_payloads_and_signatures_of_queries_count_towards_their_limit(tmp_path, monkeypatch, launcher):
     monkeypatch.setattr(service, "QUERY_INPUT_BYTES_MAX", 10)
@@ -898,6 +914,18 @@ async def test_only_the_payloads_and_signatures_of_queries_count_towards_their_l
         with pytest.raises(HandlerError, match="payloads are waiting"):
             await result_from(too_much)
         assert (await result_from(event)).succeeded and (await result_from(waiting)).succeeded
+
+
+@in_virtual_time
+async def test_a_finished_query_makes_room_only_for_its_own_payload(tmp_path, monkeypatch, launcher):
+    monkeypatch.setattr(service, "QUERY_INPUT_BYTES_MAX", 10)
+    async with serving(tmp_path, table("x"), table("slow")) as path:
+        waiting = await send(path, Request("slow", "", ON_QUERY, bytes(6)))
+        for _ in range(2):
+            assert (await result_from(await send(path, Request("x", "", ON_QUERY, bytes(4))))).succeeded
+        with pytest.raises(HandlerError, match="payloads are waiting"):
+            await result_from(await send(path, Request("x", "", ON_QUERY, bytes(5))))
+        assert (await result_from(waiting)).succeeded
 
 
 @pytest.mark.parametrize("script", ["slow", "other"], ids=["behind its script", "for a free slot"])

@@ -9,7 +9,7 @@ from gossipd.daemon.handlers.signatures.conditions import verify_statement
 from gossipd.model.statement import Statement, encode_statement, input_digest
 
 SIGNED = 1_800_000_000
-STATEMENT = Statement("exec", input_digest(b"id\n"), "prod", {}, ["ann"], SIGNED, SIGNED + 60, "nonce")
+STATEMENT = Statement("exec", input_digest(b"id\n"), "prod", {}, ["bea", "ann", "cal"], SIGNED, SIGNED + 60, "nonce")
 
 
 def verify_at(age_s: int) -> Statement:

@@ -189,6 +189,16 @@ def test_only_a_line_that_has_no_other_key_may_be_a_damaged_copy_of_a_missing_on
     assert "signed with a certificate" in file.explain_absence(b"\0\0\0\x20ssh-ed25519-cert-v01@openssh.com")
 
 
+def test_of_several_lines_that_do_not_count_the_first_that_applies_is_named(tmp_path):
+    bob = a_key("bob").line
+    (tmp_path / "keys").write_text(f"junk\nrestrict {bob}cert-authority {bob}ssh-rsa\n")
+    file = read_signers(str(tmp_path / "keys"))
+    with pytest.raises(ConfigError, match="has no usable key: line 1 is not a public SSH key$"):
+        file.require_signers()
+    assert "does not count: line 2 of" in file.explain_absence(b64decode(bob.split()[1]))
+    assert "whose line 1 " in file.explain_absence(b64decode(a_key().line.split()[1]))
+
+
 @pytest.mark.parametrize("curve", [b"nistp256", b"nistp384", b"nistp521"])
 def test_a_key_on_each_nist_curve_counts_unless_one_of_its_fields_is_empty(tmp_path, curve):
     def names(point: bytes) -> list[str]:

@@ -64,6 +64,16 @@ def test_the_record_is_bounded_and_no_order_of_times_repeats_a_statement(used, m
     assert len(accepted) == len(set(accepted)) > 20
 
 
+def test_a_full_record_accepts_only_what_is_newer_than_its_oldest_entry_and_then_drops_that(used, monkeypatch):
+    monkeypatch.setattr(used_signatures, "ENTRIES_MAX", 2)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: None)
+    for offset in (0, 10, 5):
+        used.use(b"line", NOW + offset, HANDLER)
+    with pytest.raises(Refused, match="2 newer signatures"):
+        used.use(b"another", NOW + 5, HANDLER)
+    assert sorted(int(name.partition("-")[0]) for name in os.listdir(used.directory)) == [NOW + 5, NOW + 10]
+
+
 def test_an_entry_and_its_directories_are_flushed_and_a_failure_to_flush_is_a_refusal(used, tmp_path, monkeypatch):
     flushed = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.readlink(f"/proc/self/fd/{descriptor}")))
