@@ -221,9 +221,15 @@ def test_departures_are_delivered_before_joins_because_a_new_member_may_reuse_an
     bench.add_change(MEMBER_JOIN, "old")
     bench.take_summaries()
     bench.add_change(MEMBER_JOIN, "new")
+    bench.add_change(MEMBER_JOIN, "brief")
+    bench.add_change(MEMBER_FAILED, "brief")
     bench.add_change(MEMBER_LEAVE, "old")
     bench.coalescer.flush(bench.out)
-    assert bench.take_summaries_in_order() == [(MEMBER_LEAVE, ["old"]), (MEMBER_JOIN, ["new"])]
+    assert bench.take_summaries_in_order() == [
+        (MEMBER_LEAVE, ["old"]),
+        (MEMBER_JOIN, ["brief", "new"]),
+        (MEMBER_FAILED, ["brief"]),
+    ]
 
 
 def test_an_event_has_the_status_of_its_change_and_what_the_event_before_it_showed():

@@ -496,3 +496,16 @@ def test_the_intent_that_follows_a_join_is_not_urgent_but_a_refutation_is():
     bench.memberlist.joins[0][1](1, [], bench.now, bench.out)
     bench.receive_message(encode_leave(LeaveIntent(5, "me")))
     assert delays_s == [0.25, 0.0]
+
+
+def test_commands_that_wait_for_their_broadcasts_at_the_same_time_end_independently():
+    bench = with_peer()
+    bench.run_command(ForceLeave("a"), 1)
+    bench.run_command(SetTags({"v": "2"}), 2)
+    bench.run_until(bench.now + 2.0)
+    bench.run_command(ForceLeave("b"), 3)
+    bench.run_until(bench.now + 3.0)
+    assert bench.replies() == [Reply(2), Reply(1, error="timed out broadcasting node removal")]
+    bench.drain_broadcasts()
+    bench.run_until(bench.now)
+    assert bench.replies() == [Reply(3)]

@@ -127,3 +127,14 @@ def test_the_statistics_and_the_warnings_name_each_queue():
         Notice(WARNING, "Event queue depth: 2"),
         Notice(WARNING, "Query queue depth: 3"),
     ]
+
+
+def test_dropped_messages_are_reported_for_each_queue_and_counted_for_all():
+    bench = SerfBench(queue_depth_max=1)
+    for command in 3 * [SendEvent("deploy")] + 4 * [StartQuery("load")]:
+        bench.run_command(command)
+    bench.run_until(bench.now + 30.0)
+    assert bench.serf.dropped_broadcasts == 5 and bench.take_effects(Notice) == [
+        Notice(WARNING, "Event queue too deep: dropped 2 messages"),
+        Notice(WARNING, "Query queue too deep: dropped 3 messages"),
+    ]

@@ -74,9 +74,11 @@ def test_a_member_whose_end_still_waits_for_a_script_is_alive_to_the_next_start(
     snapshot = Snapshot(RestoredState())
     snapshot.record_member(MEMBER_JOIN, "a", HERE, b"\xff\x80")
     snapshot.record_member(MEMBER_FAILED, "a", HERE, b"\xff\x80")
-    for _ in range(2):
+    snapshot.pin("a", ("10.0.0.1", 1), b"earlier")
+    for _ in range(3):
         snapshot.pin("a", HERE, b"\xff\x80")
-    snapshot.unpin("a")
+    for _ in range(3):
+        snapshot.unpin("a")
     restored = replay(snapshot.serializer()())
     assert (restored.alive, restored.failed, restored.tags) == ({"a": "10.0.0.1:7946"}, {}, {"a": b"\xff\x80"})
     snapshot.unpin("a")

@@ -129,9 +129,10 @@ def test_a_former_address_is_pinged_at_the_start() -> None:
     assert not MovedNode().serf.address_change.is_own_address((FORMER, 7946))  # A namesake has responded.
 
 
-def test_a_node_that_restarts_at_the_same_address_looks_for_no_old_records() -> None:
-    bench = SerfBench(restored=RestoredState({"me": f"{OURS}:7946"}))
-    assert bench.serf.next_deadline() == inf
+@pytest.mark.parametrize(("port", "search_at"), [(7946, inf), (7947, 101.0)])
+def test_a_node_that_restarts_on_the_same_host_looks_for_old_records_only_if_its_port_is_new(port, search_at) -> None:
+    bench = SerfBench(restored=RestoredState({"me": f"{OURS}:{port}"}))
+    assert bench.serf.next_deadline() == search_at
 
 
 def test_reports_share_one_round_of_pings_whose_silence_stays_valid_for_a_while(bench: MovedNode) -> None:
@@ -226,11 +227,15 @@ def test_queries_ask_for_responses_to_the_new_address(bench: MovedNode) -> None:
     assert query.addr == bytes([10, 0, 1, 1])
 
 
-@pytest.mark.parametrize(("host", "leaving"), [(1, ["old"]), (7, [])], ids=["at our address", "on another machine"])
-def test_an_old_name_leaves_unless_another_machine_has_it_now(host, leaving):
+@pytest.mark.parametrize(
+    ("host", "port", "leaving"),
+    [(1, 7946, ["old"]), (7, 7946, []), (1, 7947, [])],
+    ids=["at our address", "on another machine", "at another port"],
+)
+def test_an_old_name_leaves_unless_another_node_has_it_now(host, port, leaving):
     bench = SerfBench(restored=RestoredState(alive={"old": "127.0.47.1:7946"}))
     old = bench.memberlist.members.get("old") or bench.member_joins("old")
-    old.move(bytes([127, 0, 47, host]), 7946)
+    old.move(bytes([127, 0, 47, host]), port)
     bench.member_joins("a")
     bench.run_until(bench.now + RENAMED_PAUSE_S)
     intents = [one for one in map(decode, bench.drain_broadcasts()) if isinstance(one, LeaveIntent)]
@@ -288,6 +293,7 @@ def test_an_address_that_it_has_just_given_up_among_members_needs_no_ping(after_
     bench.timeline(after_s)
     bench.reported(OURS)
     assert (bench.memberlist.local.address, bench.count_leaves()) == ((OURS, 7000), leaves)
+    assert sum(f"former address {OURS}:7946" in notice.text for notice in bench.take_effects(Notice)) == leaves
 
 
 def test_an_address_that_it_has_had_twice_is_remembered_from_the_second_time(bench: MovedNode) -> None:
@@ -322,3 +328,11 @@ def test_an_old_record_waits_for_the_pings_to_its_own_address(monkeypatch):
     assert node.memberlist.own == []
     time_out(is_of_snapshot=False)
     assert node.memberlist.own != []
+
+
+def test_all_old_names_leave_but_not_those_of_other_nodes_on_the_same_host():
+    alive = {"old": f"{OURS}:7946", "neighbor": f"{OURS}:7947", "older": f"{OURS}:7946"}
+    bench = SerfBench(restored=RestoredState(alive))
+    bench.member_joins("a")
+    bench.run_until(bench.now + RENAMED_PAUSE_S)
+    assert sorted(decode(message).node for message in bench.drain_broadcasts()) == ["old", "older"]

@@ -345,10 +345,10 @@ def forget_with_acks(names: list[str], *peers: str) -> PeerLists:
     return lists
 
 
-@pytest.mark.parametrize(("sender", "pruned_first"), [("", "ab"), ("peer", "abc")], ids=["Serf", "earlier gossipd"])
+@pytest.mark.parametrize(("sender", "pruned_first"), [("", "abc"), ("peer", "abcd")], ids=["Serf", "earlier gossipd"])
 def test_prunes_are_later_than_all_listed_times_and_keep_their_time_while_that_holds(sender, pruned_first):
-    lists = forget_with_acks(["a", "b", "c"], "peer")
-    for ltimes in ({"a": 5, "b": 9000}, {"a": 5}, {"b": 9001}, {}):
+    lists = forget_with_acks(["a", "b", "c", "d"], "peer")
+    for ltimes in ({"a": 5, "b": 9000, "c": 7}, {"a": 5}, {"b": 9001}, {}):
         lists.reply(ltimes, sender)
     assert lists.prunes == [
         [LeaveIntent(9001, name, prune=True) for name in pruned_first],
@@ -389,6 +389,32 @@ def test_only_a_response_that_says_forgotten_confirms_a_request(payload, flags):
     assert len(lists.waiting) == 1 and bench.replies() == []
 
 
+def test_the_members_that_are_up_at_different_nodes_add_up():
+    bench = make_cluster("a", "b")
+    bench.run_command(ForgetMany(["w", "x", "y", "z"]), 7)
+    query = request(bench)
+    responds(bench, query, "a", FORGOTTEN + bytes([0, 2]))
+    responds(bench, query, "b", FORGOTTEN + bytes([3]))
+    bench.run_until(bench.now)
+    assert bench.replies() == [Reply(7, ForgetManyOutcome(alive=["w", "y", "z"], confirmed=["me", "a", "b"]))]
+
+
+@pytest.mark.parametrize(
+    ("names", "acks", "pruned"),
+    [(["gone", "peer"], False, ["gone"]), (["gone", "x"], False, []), (["gone", "peer", "x"], True, ["gone", "x"])],
+    ids=["silent, one departed", "silent, two departed", "unconfirmed"],
+)
+def test_prunes_are_broadcast_for_an_unconfirmed_node_and_only_a_single_one_for_a_silent_node(names, acks, pruned):
+    bench = make_cluster("peer")
+    bench.memberlist.push_pulls = SimpleNamespace(read_state=lambda to, done, now, out: done(None, now, out))
+    bench.run_command(ForgetMany(names), 7)
+    query = request(bench)
+    if acks:
+        responds(bench, query, "peer", flags=ACK_FLAG)
+    bench.run_until(bench.now + 5.0)
+    assert sorted(decode(message).node for message in bench.drain_broadcasts()) == pruned
+
+
 def test_live_members_are_not_in_a_request_and_any_answer_confirms_one_without_names():
     bench = make_cluster("a")
     bench.run_command(ForgetMany(["a"]), 7)
@@ -399,13 +425,13 @@ def test_live_members_are_not_in_a_request_and_any_answer_confirms_one_without_n
 
 
 def test_a_request_removes_departed_members_whatever_their_times_and_names_the_live_ones():
-    bench = make_cluster("a")
+    bench = make_cluster("a", "b")
     bench.receive_message(encode_join(JoinIntent(5, "a")))
     bench.member("gone").ltime = 50
-    (block,) = pack_names(["gone", "a", "unknown"], 100)
+    (block,) = pack_names(["gone", "a", "unknown", "b"], 100)
     query = QueryMessage(5, 1, bytes([127, 0, 47, 2]), 7946, "a", PING, None, 10**9, forget=block)
     bench.receive_message(encode_query(query))
-    assert [response.payload for _, response in bench.take_datagrams()] == [FORGOTTEN + bytes([1])]
+    assert [response.payload for _, response in bench.take_datagrams()] == [FORGOTTEN + bytes([1, 3])]
     assert (bench.status("gone"), bench.status("a"), list(bench.serf.roster.pruned)) == ("", "alive", ["gone"])
     assert bench.serf.clocks.member.accepts_direct(6 + LEAD_MAX)  # All nodes have used the time 6.
 

@@ -59,11 +59,11 @@ def test_a_member_that_left_meanwhile_is_listed_as_left():
 def test_a_renamed_member_is_listed_as_left():
     bench = make_bench()
     bench.member_joins("new").move(bytes([10, 0, 0, 2]), 7946)
-    bench.member_joins("a")
+    bench.member_joins("on the host of a").move(bytes([10, 0, 0, 1]), 7947)
     bench.take_summaries()
-    assert bench.serf.missed_departures.awaited() == []
+    assert [member.name for member in bench.serf.missed_departures.awaited()] == ["a"]
     bench.run_until(bench.now + 20.0)
-    assert bench.take_summaries() == ["member-leave:b/left"]
+    assert bench.take_summaries() == ["member-failed:a/failed", "member-leave:b/left"]
 
 
 @pytest.mark.parametrize("is_leaving", [False, True])

@@ -34,8 +34,8 @@ def forgotten(*names: str, seed: int = 1) -> SerfBench:
 
 @pytest.mark.parametrize(
     ("ltime", "left", "again"),
-    [(9, [], True), (10, [], False), (20, ["gone"], True)],
-    ids=["failed before", "failed since", "left"],
+    [(9, [], True), (10, [], False), (20, ["gone"], True), (10, ["other"], False)],
+    ids=["failed before", "failed since", "left", "another has left"],
 )
 def test_a_member_that_a_peer_still_lists_is_pruned_again(ltime: int, left: list[str], again: bool):
     bench = forgotten("gone")

@@ -35,9 +35,9 @@ OURS, LOWER, HIGHER = bytes([127, 0, 47, 1]), bytes([127, 0, 46, 1]), bytes([127
 ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustness.json")["cases"]}
 
 
-def claim_name(bench: SerfBench, addr: bytes = HIGHER, name: str = "me") -> None:
+def claim_name(bench: SerfBench, addr: bytes = HIGHER, name: str = "me", port: int = 7946) -> None:
     existing = bench.memberlist.members.get(name)
-    bench.serf.on_conflict(existing, Alive(9, name, addr, 7946, b"", VERSIONS), bench.now, bench.out)
+    bench.serf.on_conflict(existing, Alive(9, name, addr, port, b"", VERSIONS), bench.now, bench.out)
 
 
 def votes(bench: SerfBench, *addresses: bytes | None, members: bool = True) -> None:
@@ -78,6 +78,8 @@ def test_votes_are_relayed_in_a_small_cluster(members, relays):
     bench = SerfBench()
     for number in range(members - 1):
         bench.member_joins(f"n{number}")
+    bench.member_joins("failed")
+    bench.member_goes_down("failed")
     claim_name(bench)
     assert decode(bench.drain_broadcasts()[0]).relay_factor == relays
 
@@ -150,10 +152,10 @@ def test_the_node_with_the_higher_address_survives_only_one_empty_vote_in_a_row(
 
 
 def test_without_voters_the_node_with_the_lower_address_stays():
-    for addr, stays in ((HIGHER, True), (LOWER, False)):
+    for addr, port, stays in ((HIGHER, 7945, True), (LOWER, 7947, False), (OURS, 7947, True), (OURS, 7945, False)):
         bench = SerfBench()
         for _ in range(3):
-            claim_name(bench, addr)
+            claim_name(bench, addr, port=port)
             bench.run_until(bench.now + 10.0)
         assert (bench.take_effects(NameLost) == []) is stays
 
@@ -249,6 +251,13 @@ def test_the_winner_challenges_the_other_node_only_if_a_member_has_voted_for_tha
     assert bench.memberlist.alive_sent_to == [("127.0.48.1", 7946)] * copies
 
 
+def test_a_vote_for_another_port_on_the_host_of_the_contender_causes_no_challenge():
+    bench = SerfBench()
+    claim_name(bench, port=7947)
+    votes(bench, OURS, OURS, HIGHER)
+    assert (bench.serf.name_conflict.lost_reason, bench.memberlist.alive_sent_to) == ("", [])
+
+
 def test_a_challenge_ends_when_its_sender_loses_a_later_vote():
     bench = SerfBench()
     for known in (OURS, HIGHER):
@@ -280,7 +289,8 @@ def test_challenges_are_rate_limited():
         claim_name(bench, other)
         votes(bench, OURS, OURS, other)
     bench.run_until(bench.now + 600.0)
-    assert len(bench.memberlist.alive_sent_to) == CHALLENGES_BURST * CHALLENGE_COPIES
+    challenged = [(f"127.0.48.{1 + number}", 7946) for number in range(CHALLENGES_BURST)]
+    assert sorted(bench.memberlist.alive_sent_to) == sorted(challenged * CHALLENGE_COPIES)
 
 
 # the voters
@@ -319,7 +329,7 @@ def test_a_conflicting_host_is_reported_with_its_first_claim_until_its_last_clai
     bench = SerfBench()
     bench.member_joins("a")
     first_claim = bench.now
-    claim_name(bench, name="a")
+    claim_name(bench, name="me", port=7947)
     bench.now += 30.0
     claim_name(bench, name="a")
     assert bench.serf.name_conflict.conflicting_hosts(bench.now + SIGHTING_KEPT_S - 1) == {

@@ -83,7 +83,8 @@ def test_known_members_are_tried_in_turn_without_an_intent_until_they_have_joine
 
 def test_neither_this_node_nor_its_address_nor_an_unusable_one_is_tried():
     known = {"me": "10.0.0.9:1", "renamed": "127.0.47.1:7946", "bad": "10.0.0.8", "a": "10.0.0.1:7946"}
-    assert {*attempts_within(SerfBench(restored=RestoredState(known)), 60.0)} == {A}
+    bench = SerfBench(restored=RestoredState(known | {"on this host": "127.0.47.1:7947"}))
+    assert {*attempts_within(bench, 60.0)} == {A, ("127.0.47.1", 7947)}
 
 
 def test_alone_the_pauses_grow_up_to_a_few_seconds_and_warnings_come_less_and_less():
@@ -158,6 +159,7 @@ def test_a_leaving_node_makes_no_attempts():
 def test_a_member_whose_address_belongs_to_another_one_now_is_not_searched():
     bench = make_bench()
     bench.member_joins("renamed").move(bytes([10, 0, 0, 1]), 7946)
+    bench.member_joins("on the host of b").move(bytes([10, 0, 0, 2]), 7947)
     finish_join(bench)
     attempts_within(bench, 1.0)
     assert sorted(bench.serf.departures.searched) == ["b", "c"] and "a" not in saved_state(bench).peers("me")
@@ -251,6 +253,12 @@ def test_a_translated_address_counts_as_occupied_until_a_member_departs():
     finish_join(bench, 1)
     assert bench.serf.rejoiner.vacant_addresses(seed) == []
     bench.member_updates("a", {"v": "2"})
+    assert bench.serf.rejoiner.vacant_addresses(seed) == []
+    bench.member_goes_down("a")
+    assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
+    bench.member_joins("a")
+    bench.run_until(bench.now + FIRST_PAUSE_S)
+    finish_join(bench, 1)
     assert bench.serf.rejoiner.vacant_addresses(seed) == []
     bench.member_goes_down("a")
     assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
@@ -527,3 +535,12 @@ def test_the_attempts_that_a_node_leaves_to_others_lengthen_its_pauses_too():
     for _ in range(4):
         bench.run_until(bench.serf.next_deadline())
     assert bench.now - started > 15.0
+
+
+def test_the_failures_at_all_addresses_of_a_source_add_up_to_a_warning_that_counts_the_vacant_ones():
+    bench, seed = SerfBench(), AddressSource("joined seed=x", "cannot join seed=x")
+    bench.serf.rejoiner.offer(seed, [bench.member_joins("a").address, B, C], bench.now, bench.out)
+    for _ in range(3):
+        fail_next_attempt(bench, seed)
+    assert [text.partition(" error=")[0] for text in notices(bench, WARNING)] == ["cannot join seed=x missing=2"]
+    assert bench.serf.rejoiner.next_attempt_at(seed) - bench.now == pytest.approx(2.0, abs=0.4)

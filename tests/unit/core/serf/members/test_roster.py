@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
+from collections import Counter
 from math import inf
 
 import pytest
@@ -108,7 +109,9 @@ def test_pruning_an_alive_member_that_does_not_object_forgets_it_after_six_secon
     bench.member_joins("a")
     bench.take_summaries()
     bench.receive_message(leave(5, "a", prune=True))
-    bench.run_until(bench.now + 5.9)
+    bench.run_until(bench.now + 3.0)
+    bench.receive_message(leave(6, "a", prune=True))  # A second prune does not extend the wait.
+    bench.run_until(bench.now + 2.9)
     assert bench.status("a") == "leaving"
     bench.run_until(bench.now + 0.2)
     assert bench.status("a") == "" and bench.take_summaries() == ["member-reap:a/leaving"]
@@ -242,10 +245,13 @@ def test_a_prune_is_remembered_for_the_longer_of_the_two_timeouts(
     bench.member_joins("a")
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a", prune=True))
-    bench.run_until(bench.now + 400.0)
-    assert "a" in bench.serf.roster.pruned
+    bench.serf.roster.prune_departed("b", 4, bench.now, bench.out)
+    bench.run_until(bench.now + 10.0)
+    bench.serf.roster.prune_departed("later", 5, bench.now, bench.out)
+    bench.run_until(bench.now + 390.0)
+    assert list(bench.serf.roster.pruned) == ["a", "b", "later"]
     bench.run_until(bench.now + 1.0)
-    assert "a" not in bench.serf.roster.pruned
+    assert list(bench.serf.roster.pruned) == ["later"]
 
 
 @pytest.mark.parametrize(("delay_s", "status"), [(50.0, "leaving"), (51.0, "alive")])
@@ -274,10 +280,12 @@ def test_the_live_members_together_try_each_failed_member_about_once_an_interval
         bench.member_joins(f"n{number}")
     for number in range(10):
         bench.receive_message(leave(3, f"n{number}"))
-    for number in range(11):
+    for number in range(13):
         bench.member_goes_down(f"n{number}")
     bench.run_until(bench.now + 2000 * 30.0)
-    assert 160 <= len(bench.memberlist.joins) <= 240  # In each interval, this node is one of ten that may try.
+    tries = Counter(address for (address,), _ in bench.memberlist.joins)
+    assert tries.keys() == {bench.member(f"n{number}").address for number in (10, 11, 12)}
+    assert all(210 <= count <= 290 for count in tries.values())  # This node is one of eight that may try.
 
 
 def test_a_leaving_node_tries_no_failed_member():
@@ -319,7 +327,7 @@ def test_a_member_that_left_is_not_tried_again():
 
 def test_coming_back_soon_after_a_failure_counts_as_a_flap():
     bench = SerfBench()
-    for pause in (59.0, 60.0):
+    for pause in (59.0, 60.0, 1.0):
         bench.member_joins("a")
         bench.member_goes_down("a")
         bench.now += pause
@@ -327,7 +335,7 @@ def test_coming_back_soon_after_a_failure_counts_as_a_flap():
     bench.receive_message(leave(3, "a"))
     bench.member_goes_down("a")
     bench.member_joins("a")  # A return after a leave is no flap.
-    assert bench.serf.roster.flaps == 1
+    assert bench.serf.roster.flaps == 2
 
 
 def test_an_ack_restores_a_member_whose_return_was_lost_to_an_internal_error(monkeypatch):

@@ -142,8 +142,10 @@ def test_each_answer_to_a_query_is_held_for_the_same_time():
     receive(bench)
     bench.run_until(bench.now + 1e-6)
     bench.run_command(Respond(1, b"client"))
+    bench.run_until(bench.now + 2e-6)
+    bench.run_command(Report(responder.report_token(QUERY), RESULT.result, b"out"))
     assert delay_of_next_answer(bench) > 0.0
-    assert delay_of_next_answer(bench) == pytest.approx(1e-6)
+    assert [delay_of_next_answer(bench) for _ in range(2)] == pytest.approx([1e-6, 2e-6])
 
 
 def test_a_response_at_the_deadline_does_not_overtake_a_held_ack():
@@ -185,13 +187,16 @@ def test_a_result_after_the_deadline_is_spread_too():
 
 @pytest.mark.parametrize("end", ["leave", "flush"])
 def test_nothing_is_held_once_the_node_leaves_or_stops(end):
-    bench = crowd(999)
+    bench = crowd(60)
     receive(bench)
+    bench.run_command(Decline(1))
+    receive(bench, id=8)
+    assert sent(bench) == []
     if end == "leave":
         bench.run_command(Leave())
     else:
         bench.serf.flush(bench.out)
-    assert sent(bench) == [ACK]
+    assert sent(bench) == [ACK, replace(ACK, no_answer=True), replace(ACK, id=8)]
     bench.run_command(Respond(1, b"bye"), 2)
     assert len(sent(bench)) == 1
     bench.run_until(bench.now + 1.0)
@@ -280,6 +285,15 @@ def test_the_query_that_has_had_no_new_answer_for_the_longest_is_dropped_first(m
 def test_repeats_count_towards_the_limit_for_an_address_that_no_member_has(last_byte, count):
     bench = crowd(3)
     receive(bench, source_node="stranger", addr=bytes([127, 1, 0, last_byte]))
+    for _ in range(60):
+        receive(bench, COPY)
+    assert len(bench.take_datagrams()) == count
+
+
+@pytest.mark.parametrize(("last_byte", "port", "count"), [(0, 7947, 50), (1, 7946, 61)], ids=["port", "member"])
+def test_a_members_name_lifts_the_limit_only_with_the_whole_address_of_any_member(last_byte, port, count):
+    bench = crowd(3)
+    receive(bench, addr=bytes([127, 1, 0, last_byte]), port=port)
     for _ in range(60):
         receive(bench, COPY)
     assert len(bench.take_datagrams()) == count

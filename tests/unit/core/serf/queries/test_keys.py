@@ -107,6 +107,22 @@ def test_a_forbidden_keyring_change_gets_an_error_response(action, key, message)
     assert key_response(bench, action, encode_key_request(key)) == KeyResponse(False, message) and keys(bench) == [ONE]
 
 
+@pytest.mark.parametrize(
+    ("action", "key", "after"),
+    [
+        ("install", TWO, [ONE, TWO, SHORT]),
+        ("use", TWO, [TWO, ONE, SHORT]),
+        ("use", SHORT, [SHORT, ONE, TWO]),
+        ("remove", TWO, [ONE, SHORT]),
+        ("remove", SHORT, [ONE, TWO]),
+    ],
+    ids=["install again", "use the second", "use the last", "remove the second", "remove the last"],
+)
+def test_a_change_keeps_the_other_keys_in_their_order(action, key, after):
+    bench = node(ONE, TWO, SHORT)
+    assert key_response(bench, action, encode_key_request(key)) == KeyResponse(True) and keys(bench) == after
+
+
 def test_the_refusal_of_serf_is_ours():
     vector = next(v for v in load("messages.json")["messages"] if v["name"] == "response_key_error_1")
     assert key_response(node(ONE), "remove", encode_key_request(ONE)) == decode_key_response(
@@ -248,6 +264,8 @@ def test_a_listing_too_long_for_a_response_is_cut():
     response = key_response(node(*ring), "list", b"")
     shown = len(response.keys)
     assert response.result and 17 <= shown <= 19
+    text = [b64encode(key).decode() for key in ring]
+    assert (response.keys, response.primary) == (text[:shown], text[0])
     assert response.message == f"truncated key list response, showing first {shown} of 25 keys"
     size = len(encode_response(QueryResponse(1, 1, "me", 0, encode_key_response(response))))
     assert 1024 - 46 < size <= 1024
@@ -286,36 +304,41 @@ def test_the_response_of_a_non_member_takes_nobodys_place():
     assert reply.error == "1/2 nodes reported success" and reply.result.silent == ["bea"]
 
 
-def test_a_listing_counts_on_how_many_nodes_a_key_is():
+@pytest.mark.parametrize("is_same_primary", [False, True])
+def test_a_listing_counts_on_how_many_nodes_a_key_is(is_same_primary):
     bench = node(ONE)
     bench.run_command(ChangeKeys("list"), 5)
     one, two = (b64encode(key).decode() for key in (ONE, TWO))
-    send_response(bench, "bea", KeyResponse(True, "note", [two, one], two))
+    send_response(bench, "bea", KeyResponse(True, "note", [two, one], one if is_same_primary else two))
+    primaries = {one: 2} if is_same_primary else {one: 1, two: 1}
     assert bench.replies() == [
-        Reply(5, KeyOutcome(2, 2, 0, {"bea": "note"}, {one: 2, two: 1}, {one: 1, two: 1}, ["me", "bea"]))
+        Reply(5, KeyOutcome(2, 2, 0, {"bea": "note"}, {one: 2, two: 1}, primaries, ["me", "bea"]))
     ]
 
 
 @pytest.mark.parametrize("unreadable", [b"garbage", None])
 def test_failures_are_counted_with_their_reasons(unreadable):
     bench = node(ONE)
-    bench.member_joins("cal")
+    for name in ("cal", "dan"):
+        bench.member_joins(name)
     bench.run_command(ChangeKeys("remove", TWO), 5)
     query = decode(bench.drain_broadcasts()[0])
-    for source, payload in (("bea", encode_key_response(KeyResponse(False, "no"))), ("cal", unreadable)):
+    refusal = encode_key_response(KeyResponse(False, "no"))
+    for source, payload in (("bea", refusal), ("cal", unreadable), ("dan", refusal)):
         bench.receive_message(encode_response(QueryResponse(query.ltime, query.id, source, 0, payload)))
     bench.run_until(bench.now)
     (reply,) = bench.replies()
-    assert reply.error == "2/3 nodes reported failure" and reply.result.messages["bea"] == "no"
+    assert reply.error == "3/4 nodes reported failure" and reply.result.messages["bea"] == "no"
     assert reply.result.messages["cal"].startswith("Failed to decode key response: ") and reply.result.done == ["me"]
 
 
 def test_nodes_that_say_nothing_are_missed_at_the_deadline():
     bench = node(ONE)
+    bench.member_joins("cal")
     bench.run_command(ChangeKeys("use", ONE), 5)
     bench.run_until(bench.now + 3.3)
     (reply,) = bench.replies()
-    assert reply.error == "1/2 nodes reported success" and reply.result.responses == 1
+    assert reply.error == "1/3 nodes reported success" and reply.result.responses == 1
 
 
 @pytest.mark.parametrize(

@@ -335,6 +335,13 @@ def test_tag_filters_look_at_all_our_tags_even_at_protocol_2():
     assert bench.take_summaries() == ["query:load@1"]
 
 
+def test_tag_filters_look_at_managed_tags_too_also_at_the_origin():
+    bench = with_peers("bea", managed_tags={"managed": "yes"})
+    bench.run_command(StartQuery("load", tags={"managed": "yes"}, early=True, timeout_s=1.0), 3)
+    bench.run_until(bench.now + 1.0)
+    assert bench.take_summaries() == ["query:load@1"] and bench.replies() == [Reply(3, QueryOutcome([], [], ["me"]))]
+
+
 def test_many_expensive_filters_use_up_an_allowance_and_are_then_rebroadcast_unmatched():
     bench = with_peers("bea", tags={"role": "web"})
     expensive = encode_filters([], {f"t{number}": "((a|b|c|)?){100}" for number in range(8)})
@@ -414,11 +421,12 @@ def test_responses_to_non_members_are_few():
 def test_responses_go_through_as_many_relays_as_were_asked_for():
     bench = with_peers("bea", "cal", "dan", "eve")
     bench.member_goes_down("eve")
+    bench.member("bea").move(bytes([127, 0, 47, 2]), 7000)
     bench.receive_message(query_of(bench, "bea", relay_factor=2, flags=ACK_FLAG))
     (to, ack), *relays = bench.take_datagrams()
-    assert to == ("127.0.47.2", 7946) and len({to for to, _ in relays}) == 2
+    assert to == ("127.0.47.2", 7000) and len({to for to, _ in relays}) == 2
     assert {to[0] for to, _ in relays} <= {"127.0.47.2", "127.0.47.3", "127.0.47.4"}
-    assert all(relay == Relay(bytes([127, 0, 47, 2]), 7946, "bea", encode_response(ack)) for _, relay in relays)
+    assert all(relay == Relay(bytes([127, 0, 47, 2]), 7000, "bea", encode_response(ack)) for _, relay in relays)
 
 
 def test_there_are_no_relays_in_a_cluster_too_small_for_them():
@@ -656,11 +664,12 @@ def test_a_time_limit_holds_for_scripts_too():
 
 def test_an_early_query_does_not_wait_for_a_member_that_fails_meanwhile_and_says_so():
     bench = with_peers("bea", "cal")
-    bench.run_command(StartQuery("load", tags={"role": "."}, early=True), 3)
-    send_response(bench, sent_query(bench), "bea", b"1")
+    for id in (3, 4):
+        bench.run_command(StartQuery("load", tags={"role": "."}, early=True), id)
+        send_response(bench, sent_query(bench), "bea", b"1")
     bench.member_goes_down("cal")
     bench.run_until(bench.now)
-    assert bench.replies() == [Reply(3, QueryOutcome([], ["bea"], ["cal"]))]
+    assert bench.replies() == [Reply(id, QueryOutcome([], ["bea"], ["cal"])) for id in (3, 4)]
 
 
 def test_a_node_that_only_acked_is_not_silent():

@@ -303,3 +303,12 @@ def test_the_requests_of_a_short_query_begin_at_half_of_its_time_although_member
         assert asking.requests(answered_s) == []
         asking.answer(name, 0)
     assert [at for at, _, _ in asking.requests(0.85)] == pytest.approx([0.8])
+
+
+def test_of_several_members_that_are_left_alone_each_is_asked_when_its_own_pause_ends():
+    asking = Asking(3, nodes=["n0", "n1", "n2"], timeout_s=600.0)
+    for name, answered_s in (("n1", 2.0), ("n0", 2.1), ("n2", 2.3)):
+        asking.requests(answered_s)
+        asking.answer(name)
+    ((at, to, _),) = asking.requests(4.0, first_only=True)
+    assert (at, to) == (pytest.approx(3.0), "127.1.0.1")

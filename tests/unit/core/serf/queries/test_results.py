@@ -40,13 +40,13 @@ def sending_times(bench: SerfBench, duration_s: float) -> list[float]:
 
 @pytest.mark.parametrize(
     ("size", "response_bytes", "relay_factor", "sent_bytes"),
-    [(3000, 1024, 0, 828), (3000, 1024, 1, 777), (3000, 100, 0, 0), (8193, 60_000, 0, 8192)],
+    [(3000, 1024, 0, 824), (3000, 1024, 1, 773), (3000, 100, 0, 0), (8193, 60_000, 0, 8192)],
 )
 def test_the_end_of_a_long_output_is_sent_and_the_cut_adds_to_what_was_left_out_before(
     size, response_bytes, relay_factor, sent_bytes
 ):
     output, cut = text(size), size - sent_bytes
-    report = Report(report_token(replace(QUERY, relay_factor=relay_factor)), RESULT, output)
+    report = Report(report_token(replace(QUERY, source_node="origin", relay_factor=relay_factor)), RESULT, output)
     result = replace(RESULT, left_out=500 + cut, reference=reference_to(output))
     expected = QueryResponse(1, 7, "me", 0, output[cut:] or None, no_answer=True, result=result)
     assert final_message(report, query_response_bytes=response_bytes) == expected
@@ -80,3 +80,13 @@ def test_running_scripts_are_reported_until_their_result_which_is_sent_four_time
     assert sending_times(bench, 20.0) == [0.0, 1.0, 3.0, 7.0]
     bench.run_command(Respond(event.id, b"client"))
     assert [sent for _, sent in bench.take_datagrams()] == [QueryResponse(1, 7, "me", 0, b"client", running=False)]
+
+
+def test_the_scripts_of_one_query_do_not_show_in_the_response_to_another():
+    bench = crowd(1)
+    for id in (7, 8):
+        bench.receive_message(encode_query(replace(QUERY, id=id)))
+    bench.run_command(Report(TOKEN))
+    for event in bench.events():
+        bench.run_command(Respond(event.id, b"client"))
+    assert [(sent.id, sent.running) for _, sent in bench.take_datagrams()] == [(7, True), (8, False)]

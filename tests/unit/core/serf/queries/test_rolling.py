@@ -39,14 +39,16 @@ def test_the_oldest_run_of_a_query_is_found_until_its_client_ends_it_or_announce
 
 
 def test_a_search_waits_a_second_for_silent_members_and_lists_the_readable_runs_oldest_first():
-    bench = crowd(4)
+    bench = crowd(5)
     bench.run_command(AnnounceRollingRun(1, "deploy"), 5)
     (search,) = map(decode, bench.drain_broadcasts())
     assert search == QueryMessage(
         1, search.id, bytes([127, 0, 47, 1]), 7946, "me", PING, None, 10**9, flags=ACK_FLAG, rolling="deploy"
     )
     payloads = {"n0": pack({"AgeMs": 1500, "Label": "ann"}), "n1": b"\xc1", "n2": pack({"AgeMs": 9000, "Label": "bob"})}
+    payloads["n3"] = pack({"AgeMs": 4000, "Label": "cy"})
     for source, payload in payloads.items():
         bench.receive_message(encode_response(QueryResponse(1, search.id, source, 0, payload)))
     bench.run_until(bench.now + 1.0)
-    assert bench.replies() == [Reply(5, [RollingRun("n2", "bob", 9.0), RollingRun("n0", "ann", 1.5)])]
+    runs = [RollingRun("n2", "bob", 9.0), RollingRun("n3", "cy", 4.0), RollingRun("n0", "ann", 1.5)]
+    assert bench.replies() == [Reply(5, runs)]

@@ -173,3 +173,12 @@ def test_a_query_that_is_not_early_lasts_until_its_deadline_although_all_have_re
     asking = Asking(nodes=["n0"])
     asking.answer(**RESPONSE)
     assert not has_ended_by(asking, 9.9) and has_ended_by(asking, 10.0)
+
+
+def test_all_scripts_that_only_a_first_ack_announced_are_reported_when_the_query_ends():
+    asking = Asking(3, nodes=["n0", "n1", "n2"], results=True, timeout_s=1.0)
+    for source in ("n0", "n1", "n2"):
+        asking.answer(source, **RUNNING)
+    asking.answer("n1", **LAST_RESULT)
+    assert has_ended_by(asking, 1.0)
+    assert [answer.source for answer in answers(asking) if answer.running] == ["n0", "n2"]
