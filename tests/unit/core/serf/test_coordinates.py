@@ -180,9 +180,10 @@ def test_a_peer_is_known_as_it_said_until_it_is_forgotten():
     own.on_ack("a", encode_coordinate(there), 0.030)
     own.on_ack("a", encode_coordinate(there), 0.020)
     assert own.get("a") == there and own.get("me") == decode_coordinate(own.ack_payload) != ORIGIN
+    own.on_ack("b", encode_coordinate(ORIGIN), 0.005)
     assert own.rtt_s("a") == 0.03
     own.forget("a")
-    assert own.get("a") is None and own.rtt_s("a") is None
+    assert [(own.get(name), own.rtt_s(name)) for name in "ab"] == [(None, None), (ORIGIN, 0.005)]
 
 
 def test_nodes_that_ping_each_other_learn_their_distances():

@@ -138,6 +138,7 @@ def test_a_node_waits_for_32_bodies_at_a_time(bench):
     bench.run_until(bench.now)
     assert results(bench) == [not_run("this member is already fetching 32 other queries", 32)]
     fetches = bench.fetches()
-    bench.finish(fetches[0], User(BODY))
+    bench.finish(fetches[5], User(BODY))
+    assert [event.token for event in bench.events()] == [report_token(replace(QUERY, id=5))]
     receive(bench, id=33)
     assert len(fetches) == 32 and results(bench) == []

@@ -99,3 +99,10 @@ def test_any_number_of_waiting_requests_can_fail_at_once():
     for fetch in bench.fetches()[:32]:
         bench.finish(fetch, RESET)
     assert [reply.id for reply in bench.replies()] == [0, *range(2, 400)]
+
+
+def test_a_small_request_that_would_fit_waits_behind_a_large_one_that_does_not():
+    bench = FetchBench()
+    for id, count in enumerate((32, 30, 3, 1)):
+        bench.run_command(outputs(*count * [1]), id)
+    assert len(bench.fetches()) == 62
