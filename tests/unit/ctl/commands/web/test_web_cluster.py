@@ -54,6 +54,12 @@ def test_a_failure_explains_a_members_state_before_the_outage_that_it_has_caused
 def test_a_real_trouble_explains_a_members_state_before_a_harmless_one():
     cluster = cluster_of(trouble("restart", "b"), trouble("service", "b"))
     assert [cluster.groups[group_id].cause for group_id in cluster.groups_of["b"]] == ["service", "restart"]
+    assert cluster.states["b"] == "trouble"
+
+
+def test_one_failed_member_makes_its_whole_group_a_failure():
+    cluster = Cluster(reading([member("a"), member("b", "failed"), member("c")], [trouble("key", "a", "b", "c")]))
+    assert list(cluster.levels.values()) == ["failed"]
 
 
 def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster():
@@ -65,6 +71,7 @@ def test_the_state_is_unknown_only_if_this_node_cannot_see_the_cluster():
 
 def test_the_oldest_reason_for_doubt_counts_and_may_be_the_loss_of_the_nodes_address():
     troubles = [trouble("seeds", since=-5), trouble("address", since=-9), trouble("disk", since=-20)]
+    troubles.append(trouble("isolated", since=-3))
     assert cluster_of(*troubles).doubt.cause == "seeds"
     assert Cluster(reading([], troubles)._replace(has_address=False)).doubt.cause == "address"
 
@@ -87,7 +94,8 @@ def test_the_headline_claims_only_what_is_known(status, troubles, headline):
 
 
 def test_a_cluster_without_a_name_has_none_in_its_headline():
-    assert cluster_of(status="suspect").headline == "2 members, 1 suspect"
+    members = [member("a"), member("b", "suspect"), member("c", "suspect"), member("d", "left")]
+    assert Cluster(reading(members)).headline == "3 members, 2 suspect"
 
 
 def ids_after(before, after):

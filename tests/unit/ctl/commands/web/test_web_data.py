@@ -118,6 +118,53 @@ def test_the_header_points_to_a_recent_failed_rack_that_follows_an_outage(names,
     assert (found["hint"], found["main_failure"]) == (hint, found["groups"][1]["id"])
 
 
+def test_the_hint_is_about_the_first_of_several_failures_and_lasts_while_that_one_grows():
+    troubles = [trouble("crash", "a", "b", since=-9000), trouble("crash", "c", "d"), trouble("key", "e", since=-9000)]
+    found = sent(racks("abcde"), [trouble("outage", "a"), *troubles])
+    _, crash, _ = found["groups"]
+    assert (found["hint"], found["main_failure"], crash["members"]) == ("rack=r0", crash["id"], list("abcd"))
+
+
+def test_a_value_of_a_tag_counts_only_its_failed_members():
+    statuses = ["alive", "failed", "suspect", "failed", "left"]
+    (tag,) = sent(member(f"m{n}", status, Tags={"rack": "r0"}) for n, status in enumerate(statuses))["tags"]
+    assert tag["values"] == [{"value": "r0", "size": 5, "failed": 2}]
+
+
+def test_a_member_has_each_of_its_troubles_and_a_harmless_one_comes_last():
+    found = sent([member("a")], [trouble("drained", "a", reason="planned"), trouble("loss", "a", reason="lossy")])
+    loss, drained = found["groups"]
+    assert [(group["level"], group["harmless"]) for group in (loss, drained)] == [("trouble", False), ("left", True)]
+    troubles = [(one["group"], one["reason"]) for one in found["members"][0]["troubles"]]
+    assert troubles == [(loss["id"], "lossy"), (drained["id"], "planned")]
+
+
+def test_a_row_begins_with_its_first_incident_and_has_the_reason_and_the_ending_of_its_last():
+    changes = [
+        change(-900, "trouble", "a", reason="first"),
+        change(-800, "trouble-over", "a"),
+        change(-700, "trouble", "a", reason="last"),
+        change(-600, "trouble-over", "a"),
+        change(-600, "member-failed", "a"),
+    ]
+    _, row = sent([member("a", "failed", -600)], changes=changes)["timeline"]["ranges"]["all"]["rows"]
+    assert (row["since"], row["latest"], row["reason"], row["ending"]) == (ms(-900), ms(-700), "last", "failed")
+    assert (row["repeats"], row["lasts"]) == (2, False)
+
+
+def test_a_later_reading_moves_the_present_but_not_the_start_of_the_watch():
+    members = [member("a", "failed", -3000)]
+    found = page_data(history_of(reading(members), reading(members, at=900)), "1h")
+    period = found["timeline"]["ranges"]["period"]
+    assert (found["now"], found["timeline"]["watched_since"]) == (ms(900), ms(0))
+    assert (period["start"], period["end"], period["rows"][0]["is_old"]) == (ms(-2700), ms(900), True)
+
+
+@pytest.mark.parametrize(("status", "rtt"), [("suspect", 500), ("leaving", None), ("left", None)])
+def test_only_a_live_member_has_a_round_trip_time(status, rtt):
+    assert sent([member("a", status, RTT=0.5)])["members"][0]["rtt"] == rtt
+
+
 def test_the_record_of_a_member():
     tags = {"role": "db", "service:web": "80:down:refused"}
     changes = [
@@ -179,6 +226,11 @@ def test_a_service_is_out_if_no_instance_is_up_unless_all_are_drained(tags, coun
     found = sent(member(name, Tags={"service:web": tag}) for name, tag in zip("ab", tags, strict=True))
     empty = {"up": 0, "down": 0, "drained": 0, "failed": 0}
     assert found["services"] == [{"name": "web", "total": 2, "is_out": is_out} | empty | counts]
+
+
+def test_a_service_whose_only_member_has_failed_is_out():
+    (service,) = sent([member("a", "failed", Tags={"service:web": "80"})])["services"]
+    assert (service["is_out"], service["failed"], service["down"]) == (True, 1, 0)
 
 
 def test_a_tag_with_more_than_100_values_is_no_filter():

@@ -73,6 +73,23 @@ def test_the_journal_is_read_after_a_change_and_then_rarely(now, daemon, monkeyp
     assert stay_open(130) == [236.0, 296.0]
 
 
+def test_the_journal_is_also_read_after_a_change_that_keeps_the_numbers_of_members_and_troubles(now, monkeypatch):
+    latest = []
+    monkeypatch.setattr(feed, "read_changes", lambda arguments, silent: list(latest))
+    journal = feed.JournalCache(ARGUMENTS, [])
+    steps = [
+        (member("a"), trouble("loss", "a")),
+        (member("a"), trouble("tcp", "a")),
+        (member("a"), trouble("tcp", "b")),
+        (member("b"), trouble("tcp", "b")),
+        (member("b", "suspect"), trouble("tcp", "b")),
+        (member("b", "suspect", Incarnation=6), trouble("tcp", "b")),
+    ]
+    for time, (one, its_trouble) in enumerate(steps):
+        latest.append(change(time, "member-update", one.name))
+        assert journal.changes(reading([one], [its_trouble])) == latest
+
+
 def test_a_slow_journal_does_not_delay_the_state(now, monkeypatch):
     resumed = Event()
     changes = [change(0, "member-join", "a"), change(1, "member-join", "b")]

@@ -101,10 +101,14 @@ def test_a_failure_in_the_journal_is_over_only_if_the_member_has_returned(later_
 
 def test_an_event_about_several_members_is_an_episode_of_each():
     changes = [change(-9, "member-failed", "a", "b", reason="silent"), change(-5, "member-join", "b", "c")]
+    changes += [change(-4, "member-join", "d", reason="new"), change(-3, "member-leave", "b", "d", reason="retired")]
     assert episodes(reading(), changes=changes, fields=("name", "state", "end", "reason")) == [
         ("a", "failed", -9, "silent"),
         ("b", "failed", -5, "silent"),
         ("c", "joined", -5, None),
+        ("d", "joined", -4, "new"),
+        ("b", "left", -3, "retired"),
+        ("d", "left", -3, "retired"),
     ]
 
 
@@ -145,11 +149,20 @@ def test_the_end_of_a_trouble_prefers_the_latest_start_with_the_same_reason():
     assert episodes(reading(), changes=changes, fields=("start", "end")) == [(-90, -90), (-80, -60)]
 
 
-@pytest.mark.parametrize(("start", "expected"), [(-79, [(-90, inf)]), (-78.5, [(-90, -80), (-78.5, inf)])])
+def test_a_trouble_ends_only_once():
+    kinds = {-90: "trouble", -80: "trouble-over", -70: "trouble-over"}
+    changes = [change(time, kind, "v") for time, kind in kinds.items()]
+    assert episodes(reading(), changes=changes, fields=("start", "end")) == [(-90, -80)]
+
+
+@pytest.mark.parametrize(
+    ("start", "expected"), [(-99, [(-99, inf)]), (-79, [(-90, inf)]), (-78.5, [(-90, -80), (-78.5, inf)])]
+)
 def test_episodes_that_are_at_most_a_second_apart_are_one(start, expected):
     changes = [change(-90, "trouble", "v"), change(-80, "trouble-over", "v")]
     present = reading([member("v")], [trouble("loss", "v", since=start)])
     assert episodes(present, changes=changes, fields=("start", "end")) == expected
+    assert history_of(present, changes=changes).episodes[-1].group_id == f"loss-{NOW + start:.0f}"
 
 
 @pytest.mark.parametrize(
@@ -162,8 +175,10 @@ def test_a_trouble_is_not_over_if_its_member_was_failed_when_it_ended(failure, e
         change(failure[0], "member-failed", "v"),
         change(failure[1], "member-join", "v"),
     ]
+    for start in (-500, -5):  # failures that have nothing to do with it
+        changes += [change(start, "member-failed", "v"), change(start + 2, "member-join", "v")]
     found = episodes(reading(), changes=sorted(changes), fields=("name", "state", "ending"))
-    assert found == [("v", "trouble", ending), ("w", "trouble", "over"), ("v", "failed", "over")]
+    assert found == [("v", "trouble", ending), ("w", "trouble", "over"), *[("v", "failed", "over")] * 3]
 
 
 # The server's own readings
@@ -207,7 +222,10 @@ def test_an_episode_that_goes_on_is_not_remembered_as_ended_although_its_start_i
     assert episodes(victim("failed", -600), victim("failed", 0, at=2, incarnation=6)) == [failed(0)]
 
 
-@pytest.mark.parametrize(("status", "expected"), [("alive", ("suspect", -5, 1, "over")), ("failed", failed(1))])
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [("alive", ("suspect", -5, 1, "over")), ("unlisted", ("suspect", -5, 0, "over")), ("failed", failed(1))],
+)
 def test_a_suspicion_is_remembered_unless_it_has_led_to_a_failure(status, expected):
     assert episodes(victim("suspect", -5), victim(status, 1, at=2)) == [expected]
 

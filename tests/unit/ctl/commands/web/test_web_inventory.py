@@ -38,10 +38,10 @@ def test_tags_that_divide_the_cluster_come_first_and_short_ones_before_long_ones
             "ab": f"long{number % 2}",
             "rack": f"r{number % 5 + 8}",
             "zz": f"{number % 2}",
-        }
+        } | ({"gpu": "y"} if number == 3 else {})
 
     found = inventory([member(f"m{number}", Tags=tags(number)) for number in range(10)])
-    assert list(found.holders) == list(found.tags["m3"]) == ["zz", "rack", "ab", "id", "e"]
+    assert list(found.holders) == list(found.tags["m3"]) == ["zz", "gpu", "rack", "ab", "id", "e"]
     assert list(found.holders["rack"]) == ["r8", "r9", "r10", "r11", "r12"]
     assert found.holders["rack"]["r9"] == ["m1", "m6"]
 
@@ -68,6 +68,7 @@ def test_the_latest_failures_come_first_but_the_members_of_a_group_stay_together
         member("l", "failed", -55),
     ]
     troubles = [trouble("loss", "f"), trouble("crash", "j", since=-60), trouble("crash", "k", since=-50)]
+    troubles.append(trouble("outage", "j", since=-900))  # not what explains its state
     assert order("state", members, troubles) == "jklighfedcab"
 
 

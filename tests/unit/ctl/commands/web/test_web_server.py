@@ -82,9 +82,15 @@ def test_a_browser_that_may_come_from_another_site_is_forwarded_by_a_page(server
     assert "SameSite=Strict" in received["Set-Cookie"] and received["Referrer-Policy"] == "no-referrer"
 
 
+@pytest.mark.parametrize("site", ["none", "same-origin", "same-site"])
+def test_a_browser_that_does_not_come_from_another_site_is_redirected_at_once(server, site):
+    headers = {"Sec-Fetch-Site": site, "Sec-Fetch-Dest": "document", "Accept": "text/html,*/*"}
+    assert get(server, f"/?k={server.key}", **headers)[0] == 303
+
+
 @pytest.mark.parametrize(("path", "kind"), [("/", "text/html"), ("/data", "application/json")])
 def test_the_cookie_opens_the_page_and_its_data_and_keeps_the_server_running(server, path, kind):
-    status, headers, body = get(server, path, Cookie=f"other=1; {cookie(server)}")
+    status, headers, body = get(server, path, Cookie=f"other=1; {cookie(server)} ; last=2")
     assert status == 200 and "alpha" in body and server.key not in body and server.last_request_at
     assert {
         "Content-Type": f"{kind}; charset=utf-8",
@@ -126,14 +132,17 @@ def test_refused_requests_get_no_data_and_do_not_keep_the_server_running(server)
 
 
 @pytest.mark.parametrize("path", ["/", "/data"])
-@pytest.mark.parametrize(("accepted", "used"), [("br, gzip", "gzip"), ("GZip; q=0.5", "gzip"), ("gzip;q=0.0", None)])
+@pytest.mark.parametrize(
+    ("accepted", "used"), [("br, gzip, zstd", "gzip"), ("GZip; q=0.5", "gzip"), ("gzip;q=0.0", None)]
+)
 def test_replies_are_compressed_if_the_client_accepts_that(server, path, accepted, used):
     _, headers, body = get(server, path, Cookie=cookie(server), **{"Accept-Encoding": accepted})
     assert headers["Content-Encoding"] == used and "alpha" in body
 
 
 def test_without_the_daemon_the_page_is_served_with_the_reason_and_without_the_old_state(server, daemon):
-    assert get(server, "/data", Cookie=cookie(server))[0] == 200
+    poll = {"Sec-Fetch-Site": "same-origin", "Sec-Fetch-Dest": "empty"}
+    assert get(server, "/data", Cookie=cookie(server), **poll)[0] == 200
     os.unlink(daemon.path)
     reason = f"{daemon.path}: No such file or directory"
     assert get(server, "/data", Cookie=cookie(server))[::2] == (503, reason)

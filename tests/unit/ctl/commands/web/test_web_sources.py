@@ -18,7 +18,7 @@ from tests.support.web_readings import trouble
     ("troubles", "address", "has_address"),
     [
         ([trouble("address")], "", False),
-        ([trouble("disk"), trouble("address")], "", False),
+        ([trouble("disk"), trouble("address"), trouble("address", "beta")], "", False),
         ([trouble("address")], "192.0.2.11:7946", True),
         ([trouble("address", "beta"), trouble("disk")], "", True),
     ],
@@ -73,7 +73,7 @@ def test_a_silent_reading_of_the_journal_neither_warns_nor_fails(ctl, machine, m
     ("since", "start"),
     [
         ("", "2026-06-10 11:00"),
-        ("-5min", "2026-06-10 11:55"),
+        (" -5min ", "2026-06-10 11:55"),
         ("90", None),
         ("1h 30m", "2026-06-10 10:30"),
         ("2 days ago", "2026-06-08 12:00"),

@@ -24,9 +24,9 @@ def letters(items):
 
 
 def test_an_incident_spans_its_episodes():
-    over = {"ending": Ending.OVER, "reason": "why"}
-    (one,) = incidents_of(episodes("a", -90, -10, **over) + episodes("b", -60, -20, **over))
-    assert one == ("failed", {"a", "b"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None)
+    parts = [("a", -90, -30, "why"), ("b", -70, -10, "other"), ("c", -60, -20, "other")]
+    (one,) = incidents_of(episodes(*part, reason=reason, ending=Ending.OVER)[0] for *part, reason in parts)
+    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None)
 
 
 @pytest.mark.parametrize(
@@ -122,6 +122,15 @@ def test_all_joins_share_a_row_and_so_do_the_failures_of_a_member_that_flaps():
     assert [(row.repeats, row.lasts) for row in found] == [(True, True), (False, False), (False, False)]
 
 
+def test_the_row_of_a_member_that_flaps_keeps_the_place_of_its_first_failure():
+    assert letters(rows(episodes("a", -500, -450), episodes("b", -400), episodes("a", -300))) == ["b", "a"]
+
+
+def test_a_row_does_not_repeat_if_its_latest_incident_has_only_some_of_the_members():
+    (row,) = rows(episodes("ab", -900, -900, "joined"), episodes("a", -600, -600, "joined"))
+    assert not row.repeats
+
+
 def test_small_old_failures_share_a_row_while_they_last():
     lists = [episodes("abc", -9000), episodes("de", -8000), episodes("f", -7000), episodes("g", -6000, -60)]
     assert letters(rows(*lists, episodes("h", -5000, state="suspect"))) == ["def", "abc", "g", "h"]
@@ -175,7 +184,8 @@ def test_the_row_of_a_whole_group_has_the_tag_of_the_group(in_group, in_row, tag
     assert (found and found.value) == tag
 
 
-def test_only_live_members_count_against_the_tag_of_a_row():
-    gone = [member(f"gone{number}", "left", Tags={"rack": "r0"}) for number in range(20)]
+@pytest.mark.parametrize("status", ["left", "failed"])
+def test_only_live_members_count_against_the_tag_of_a_row(status):
+    gone = [member(f"gone{number}", status, Tags={"rack": "r0"}) for number in range(20)]
     cluster = Cluster(reading(RACKS + gone))
     assert row_tag(cluster, *rows(episodes("abc", -60, -30), cluster=cluster)).value == "r0"
