@@ -197,8 +197,10 @@ def test_a_usage_error_is_reported_before_anything_is_read_signed_or_sent(ctl, c
         (b"\n\n", "empty"),
         (b"-\n", "empty"),
         (b"cd /\nuptime\r\n", "line 2 of the script has a Windows line ending (CRLF)"),
+        (b"cd /\n\nuptime\r\nls\r\n", "line 3 of the script"),
         (b"\xef\xbb\xbfuptime\n", "UTF-8 byte order mark (BOM)"),
         ("uptime".encode("utf-16"), "UTF-16 byte order mark (BOM)"),
+        ("\ufeffuptime".encode("utf-16-be"), "UTF-16 byte order mark (BOM)"),
         (b"echo a\0b", "NUL"),
     ],
 )
@@ -209,7 +211,7 @@ def test_a_script_that_a_shell_would_misread_is_refused(ctl, cluster, monkeypatc
 
 
 def test_a_script_is_sent_byte_for_byte(ctl, cluster, monkeypatch):
-    give_stdin(monkeypatch, script := b"echo '\xff\xc3\xa4'\nprintf 'a\rb'\n")
+    give_stdin(monkeypatch, script := b"echo '\xff\xfe\xc3\xa4'\n#!/usr/bin/perl\nprintf 'a\rb'\n")
     assert (ctl("exec", "-")[0], cluster.sent[0].payload) == (0, script)
 
 
@@ -269,6 +271,7 @@ def test_a_key_that_is_gone_at_the_renewal_stops_the_run_with_a_summary(ctl, clu
 def test_the_command_that_resumes_keeps_the_key_the_tags_and_the_pace(ctl, cluster, keys):
     cluster.machines["web2"].outcome = "failed"
     options = ["--batch", "1", "--pause", "1s", "--wait", "1m", "--key", str(keys / "two"), "--tag=role=web"]
+    options.append("--tag=service:web=.*")
     command = ctl("exec", *options, "--", "echo", "it's", "|", "wc")[2].partition("To resume: ")[2]
     assert shlex.split(command) == ["gossipctl", "exec", *options, "--node=web[2-3]", "--", "echo it's | wc"]
     assert " --sign --tag=role=web " in ctl("query", "--sign", "--batch=1", "--tag=role=web", "deploy")[2]
@@ -317,7 +320,10 @@ def test_input_that_the_command_does_not_get_is_pointed_out_and_left_unread(ctl,
     [
         ("#!/bin/sh -e", 0, ""),
         ("#! /usr/bin/env dash", 0, ""),
+        ("#!/bin/ash", 0, ""),
         ("#!/bin/bash", 0, "bash"),
+        ("#!/bin/ksh", 0, "ksh"),
+        ("#!/usr/bin/env -i -S zsh", 0, "zsh"),
         ("#!/usr/bin/env -S python3 -u", 2, "python3"),
         ("#!/usr/bin/perl -w", 2, "perl"),
     ],
@@ -370,7 +376,13 @@ def test_the_command_that_resumes_asks_for_a_payload_that_cannot_be_an_argument(
 
 
 @pytest.mark.parametrize(
-    ("words", "is_terminal", "is_prompted"), [(["-"], True, True), (["-"], False, False), (["--", "true"], True, False)]
+    ("words", "is_terminal", "is_prompted"),
+    [
+        (["-"], True, True),
+        (["-"], False, False),
+        (["--", "true"], True, False),
+        (["--", "-x", "-"], True, False),
+    ],
 )
 def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch, words, is_terminal, is_prompted):
     give_stdin(monkeypatch, b"true")

@@ -162,14 +162,14 @@ def test_a_query_is_labelled_with_its_caller_and_batch(ctl, daemon, monkeypatch,
 
 def test_the_progress_message_names_the_batch_and_counts_the_fetches():
     shown = reporter.Reporter()
-    sender = SimpleNamespace(query=None, ended={"a", "b"}, failed=set(), fetching={"a"})
+    sender = SimpleNamespace(query=None, ended=set("abcd"), failed=set("ab"), fetching=set("abc"))
     shown.watch(sender, SimpleNamespace(alive=["a"]))
     assert shown._describe() == "sending query"
     sender.query = SimpleNamespace(running=[])
-    shown.report(BatchStarted(2, 4, ["a"]))
-    assert shown._describe() == "2 of 2 ended, batch 2 of 4, fetching 1 output"
+    shown.report(BatchStarted(5, 7, ["a"]))
+    assert shown._describe() == "4 of 4 ended, batch 5 of 7, 2 failed, fetching 3 outputs"
     shown.watch(sender, SimpleNamespace(alive=[]))
-    assert shown._describe().startswith("2 ended, ")
+    assert shown._describe().startswith("4 ended, ")
 
 
 @pytest.mark.parametrize("option", ["--batch=1", "--sign"])

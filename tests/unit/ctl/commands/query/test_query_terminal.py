@@ -208,6 +208,18 @@ def test_only_the_selected_members_decide_the_layout(terminal, ctl, cluster):
     assert ctl("query", "x", "--node=a") == piped
 
 
+def test_a_short_name_differs_from_those_of_members_that_are_not_selected_too(terminal, ctl, cluster):
+    names = [f"{host}.{site}{DOMAIN}" for host, site in (("db", "a"), ("web", "a"), ("web", "b"))]
+    for name in names:
+        cluster.add(name, b"ok")
+    terminal()
+    labels = [
+        [line.split()[0] for line in ctl("query", "x", *words)[1].splitlines()[:2]]
+        for words in ([], [f"--node={name}" for name in names[:2]])
+    ]
+    assert labels[0] == labels[1] and labels[1][1].startswith("web.a")
+
+
 def test_a_name_of_a_third_of_the_line_does_not_stick_out():
     names = ["a", "sixsix"]
     assert "".join(MemberLines(names, names, 18).format("a", ["note"], "", has_failed=False)) == "a       [note]\n"

@@ -126,8 +126,9 @@ NO_HANDLER = {"Type": "ack", "From": "web1", "Declined": True}
         ([NO_HANDLER, {"Type": "ack", "From": "old", "Unsupported": True}], "no gossipd member that replied has"),
         ([NO_HANDLER, {"Type": "result", "From": "web2", "Status": 1}], "no answer:"),
         ([NO_HANDLER, {"Type": "result", "From": "web2", "Status": 0, "LeftOut": 1}], None),
+        ([NO_HANDLER, {"Type": "response", "From": "web2", "Payload": b"yes"}], None),
     ],
-    ids=["only Serf", "no handler", "unsupported", "failed", "done"],
+    ids=["only Serf", "no handler", "unsupported", "failed", "done", "answered"],
 )
 def test_members_without_results_are_explained_unless_one_has_succeeded(ctl, cluster, steps, warning):
     cluster.steps += [{"Type": "ack", "From": "serf"}, *steps]
@@ -306,12 +307,26 @@ def test_links_in_the_directory_never_lead_to_another_file(ctl, cluster, tmp_pat
     assert (directory / "hard.out").stat().st_mode & 0o777 == 0o600
 
 
+def test_each_error_names_all_members_whose_outputs_it_has_kept_from_being_written(ctl, cluster, tmp_path):
+    directory = tmp_path / "out"
+    (directory / "b.out").mkdir(parents=True)
+    for name in "ac":
+        (directory / f"{name}.out").symlink_to("elsewhere")
+    for name in "abcd":
+        cluster.add(name, b"new")
+    code, _, err = ctl("query", "x", "--output-dir", str(directory))
+    assert code == 1 and err.splitlines()[:2] == [
+        f"gossipctl: cannot write the output of a, c to {directory}: the file is a symbolic link",
+        f"gossipctl: cannot write the output of b to {directory}: Is a directory",
+    ]
+
+
 @pytest.mark.parametrize(("limit", "shown"), [(18, "web2.out, web3.out"), (8, "web2.out and 1 more")])
 def test_files_of_an_earlier_run_are_kept_and_named(ctl, cluster, tmp_path, monkeypatch, limit, shown):
     monkeypatch.setattr(directory_view, "STALE_CHARACTERS_MAX", limit)
     directory = tmp_path / "out"
     directory.mkdir()
-    earlier = dict.fromkeys(["web1.out", "web2.out", "web3.out", "notes"], b"earlier")
+    earlier = dict.fromkeys(["web1.out", "web2.out", "web3.out", "web4.out.bak"], b"earlier")
     for name, content in earlier.items():
         (directory / name).write_bytes(content)
     cluster.add("web1", b"")

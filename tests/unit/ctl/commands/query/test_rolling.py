@@ -137,6 +137,15 @@ def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
     assert_screen("query/progress-messages", "".join(f"{line}\n" for line in lines))
 
 
+def test_a_wait_and_a_warning_describe_the_first_of_several_and_count_the_others(ctl, cluster):
+    messages = StepMessages(list("abc"))
+    messages.show(events.Polled([Unready(name, Obstacle.NO_ACK) for name in "abc"]))
+    assert messages.describe(events.Waiting(None, 60)) == "a and 2 more: it does not respond; waiting up to 1m"
+    cluster.other_runs = [{"Node": f"web{number}", "Label": "", "AgeS": 60.0 / number} for number in (1, 2, 3)]
+    err = ctl("query", "--batch=100%", "--pause=0", "deploy")[2]
+    assert ": someone started it on web1 1m ago, and 2 more since then. " in err
+
+
 def test_json_says_which_members_are_not_back_and_why(roll, cluster):
     break_service(cluster)
     document = json.loads(roll("--wait=10s", "--json")[1])
@@ -193,11 +202,15 @@ def test_the_command_that_resumes_selects_exactly_the_remaining_members(ctl, clu
     assert cluster.batches() == [remaining, remaining]
 
 
-def test_the_command_that_resumes_keeps_the_tags_for_a_name_that_is_not_a_member_yet(ctl, cluster):
+@pytest.mark.parametrize("is_member_left", [False, True])
+def test_the_command_that_resumes_keeps_the_tags_for_a_name_that_is_not_a_member_yet(ctl, cluster, is_member_left):
+    if is_member_left:
+        cluster.machines["web3"].outcome = "failed"
     err = ctl("query", "--batch=1", "--tag=role=web", "--node=web[3-4]", "x")[2]
     cluster.add("web4", {"role": "db"})
     ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
-    assert "--node=web4" in err and cluster.batches() == [["web3"]]
+    assert "--node=web4" in err and cluster.batches() == [["web3"]] * (1 + is_member_left)
+    assert " --tag=role=web " in err
 
 
 def test_ranges_that_are_too_long_for_one_argument_become_several():
