@@ -99,10 +99,10 @@ def test_words_are_offered_only_at_valid_positions(offered, daemon, line, words)
 
 
 def test_names_that_need_more_than_quotes_are_not_offered(offered, daemon):
-    names = ["a b", "$(x)", "ü", "-x", "~x", "a\nb", "\x1b[0m", "\udcff", ""]
+    names = ["a b", "$(x)", "ü", "a-~", "-x", "~x", "a\nb", "\x1b[0m", "\udcff", ""]
     daemon.backend.member_list = [a_member(name, number) for number, name in enumerate(names)]
     daemon.backend.members_version += 1
-    assert offered("gossipctl", "rtt", "") == {"$(x)", "a b", "ü"}
+    assert offered("gossipctl", "rtt", "") == {"$(x)", "a b", "ü", "a-~"}
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_names_that_need_more_than_quotes_are_not_offered(offered, daemon):
     ],
 )
 def test_bash_gets_only_the_text_after_its_last_word_break(ctl, daemon, line, inserted):
-    daemon.backend.member_list = [a_member("x:y $z", 1), a_member("beta", 2)]
+    daemon.backend.member_list = [a_member("x:y $z", 1), a_member("box:y $z", 2)]
     daemon.backend.members_version += 1
     assert ctl("__complete", "bash", line, " \t\n\"'><=;|&(:") == (0, inserted + "\n", "")
 

@@ -35,11 +35,11 @@ def found(daemon, monkeypatch):
 
 @pytest.mark.parametrize(
     ("options", "waited", "asks"),
-    [((), 1.0, True), (("--wait", "2.5"), 2.5, True), (("--wait=3s",), 3.0, True), (("--wait", "0"), None, False)],
+    [((), 1.0, True), (("--wait", "0.5"), 0.5, True), (("--wait=3s",), 3.0, True), (("--wait", "0"), None, False)],
 )
 def test_discover_sends_a_query_and_waits_unless_options_disable_it(ctl, daemon, found, options, waited, asks):
     asked = []
-    daemon.backend.discovered_body = lambda ask: asked.append(ask) or {**found, "Seen": [BEA]}
+    daemon.backend.discovered_body = lambda ask: asked.append(ask) or {**found, "Seen": [] if ask else [BEA]}
     assert ctl("discover", *options)[0] == 0
     assert found.get("waited") == waited and asked == ([True, False] if asks else [False])
 
@@ -94,3 +94,8 @@ def test_screen_of_each_reason_for_no_result(transcript, found):
 def test_screen_with_one_line_for_each_node_on_a_narrow_terminal(transcript, found):
     found.update(Seen=[{**BEA, "Name": f"ip-10-0-0-{host}.eu-central-1.compute.internal"} for host in (1, 2)])
     assert_screen("discover/long-names-50", transcript("discover", columns=50))
+
+
+def test_no_result_names_each_interface_once(ctl, found):
+    found.update(Seen=[], Links=[{**LINKS[0], "Interface": "wlan0"}, *LINKS])
+    assert ctl("discover")[2] == "gossipctl: no node of cluster 'app' found on eth0, wlan0\n"

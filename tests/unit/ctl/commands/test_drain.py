@@ -117,6 +117,16 @@ def test_a_drain_fails_if_the_node_loses_all_its_services(ctl, backend, tags, cl
     assert code == 1 and "no longer announces any service as drained" in err
 
 
+def test_undrain_names_every_obsolete_drain_and_every_service_that_is_not_up(ctl, backend, tags):
+    change(backend, dict.fromkeys(SERVICES, "80:down:refused") | {"drain:old": "yes", "drain:older": "yes"})
+    code, out, err = ctl("undrain", "--wait=0")
+    assert (code, out.count("removed the drain of")) == (4, 2) and "not up after 0 s: api, web;" in err
+
+
+def test_one_member_among_unknown_services_is_pointed_out(ctl, tags):
+    assert "drain takes names of services" in ctl("drain", "aaa", "beta", "zzz")[2]
+
+
 def test_the_command_that_ends_an_interrupted_drain_names_each_service_once(ctl, tags, clock):
     clock.on_sleep = raising(KeyboardInterrupt())
     assert ctl("drain", "web", "api", "web")[2].endswith(" gossipctl undrain api web\n")

@@ -23,7 +23,7 @@ def test_the_addresses_are_passed_on_and_the_join_is_confirmed(ctl, daemon, opti
     assert (ctl("join", *options, "a", "b")[0], joins) == (0, [(["a", "b"], replay, True)])
 
 
-@pytest.mark.parametrize(("contacted", "status"), [(1, 4), (2, 4), (3, 0)])
+@pytest.mark.parametrize(("contacted", "status"), [(1, 4), (2, 4), (3, 0), (4, 0)])
 def test_a_join_is_partial_unless_every_address_was_contacted(ctl, daemon, contacted, status):
     daemon.backend.join_outcome = contacted, ""
     code, out, _ = ctl("join", "a", "b", "c", "--json")

@@ -167,7 +167,8 @@ def test_a_directory_is_merged_as_serf_merges_it(tmp_path, capsys):
     serf.mkdir()
     files = {
         "10.json": {"rpc_addr": "127.0.0.1:7400", "retry_join": ["192.0.2.8"], "role": "db", "node_name": "one"},
-        "20.json": {"tags": {"role": "web", "zone": "x"}, "retry_join": ["192.0.2.9"], "event_handlers": ["a.sh"]},
+        "20.json": {"tags": {"role": "web", "zone": "x"}, "start_join": ["192.0.2.9"], "event_handlers": ["a.sh"]},
+        "25.json": {"retry_join": ["192.0.2.10"]},
         "30.json": {"event_handlers": ["b.sh"], "node_name": "two", "statsd_addr": "x", "tags": {"zone": "y"}},
         "40.conf": {"node_name": "not read"},
     }
@@ -177,6 +178,7 @@ def test_a_directory_is_merged_as_serf_merges_it(tmp_path, capsys):
     text, said = capsys.readouterr()
     assert said == f"gossipctl: {serf}/30.json:1: statsd_addr: ignored, gossipd sends nothing to statsd\n"
     assert loaded(tmp_path / "new.toml", text) == plain(load([str(serf)]))
+    assert "gossipd retries all of these" in text
 
 
 def test_an_existing_snapshot_is_checked_and_reused(migrate, tmp_path):
@@ -188,8 +190,9 @@ def test_an_existing_snapshot_is_checked_and_reused(migrate, tmp_path):
     code, text, said = migrate({"snapshot_path": "/old"}, str(snapshot))
     assert (code, said) == (0, "")
     assert loaded(tmp_path / "new.toml", text)["snapshot"] == {"path": str(snapshot)}
-    snapshot.write_bytes(b"{}\n")
-    assert migrate({}, str(snapshot))[::2] == (4, "gossipctl: snap: 1 unknown lines, which gossipd will ignore\n")
+    snapshot.write_bytes(b"{}\nclock: 7\n[]\n")
+    assert migrate({}, str(snapshot))[::2] == (4, "gossipctl: snap: 2 unknown lines, which gossipd will ignore\n")
+    assert len(migrate({"statsd_addr": "h:1"}, str(snapshot))[2].splitlines()) == 2
 
 
 @pytest.mark.parametrize(("size", "status"), [(2**16, 0), (2**16 + 1, 4)])

@@ -16,10 +16,11 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 
 def set_results(daemon, name, *passed, observed="seen"):
-    """Make the daemon report these results for `name`, after those of a control that fails."""
+    """Make the daemon report these results for `name`, between those of controls that fail."""
     tests = tuple(PathTest(test, value, observed) for test, value in zip(("ping", "loss", "tcp"), passed, strict=False))
     control = PathResult("gamma", ("192.0.2.13", 7946), (PathTest("ping", False, "control"),), False, "")
-    daemon.backend.results[CheckPaths] = [control, PathResult(name, ("fd00::2", 7946), tests, True, "fd00::1")], ""
+    path = PathResult(name, ("fd00::2", 7946), tests, True, "fd00::1")
+    daemon.backend.results[CheckPaths] = [control, path, control], ""
 
 
 @pytest.fixture(autouse=True)
@@ -52,7 +53,11 @@ def test_the_troubles_fill_at_most_half_of_a_terminal(ctl, daemon, terminal):
 
 def test_the_results_as_json(ctl, daemon):
     set_results(daemon, "beta", True, False)
-    daemon.backend.troubles = [trouble_record("restart"), trouble_record("tcp", ["beta"]), trouble_record("key", ["x"])]
+    daemon.backend.troubles = [
+        trouble_record("restart"),
+        trouble_record("tcp", ["a", "beta", "c"]),
+        trouble_record("key", ["x"]),
+    ]
     document = json.loads(ctl("reachability", "beta", "--json")[1])
     assert [trouble["cause"] for trouble in document.pop("troubles")] == ["tcp", "restart"]
     assert document == {
@@ -78,9 +83,10 @@ def test_success_needs_a_test_that_passed_and_none_that_failed(ctl, daemon, pass
 
 def test_an_inconclusive_test_has_not_passed(ctl, daemon):
     tests = PathTest("ping", True, "acknowledged"), PathTest("loss", None, "3 of 90 pings lost", inconclusive=True)
+    tests += (PathTest("tcp", True, "connected"),)
     daemon.backend.results[CheckPaths] = [PathResult("beta", ("192.0.2.12", 7946), tests, True, "")], ""
     code, out, _ = ctl("reachability", "beta")
-    assert code == 4 and out.startswith("beta at 192.0.2.12:7946: 1 passed, 1 inconclusive\n")
+    assert code == 4 and out.startswith("beta at 192.0.2.12:7946: 2 passed, 1 inconclusive\n")
     assert json.loads(ctl("reachability", "beta", "--json")[1])["seen_from"] is None
 
 
@@ -157,12 +163,13 @@ def test_without_a_name_all_members_are_pinged(ctl, daemon, silent, code, err):
 
 
 def test_without_a_list_of_silent_members_they_are_the_live_ones_that_did_not_acknowledge(ctl, daemon):
-    daemon.backend.member_list.append(a_member("omega", 15, "failed"))
+    daemon.backend.member_list += [a_member("omega", 15, "failed"), a_member("psi", 16, "left")]
     daemon.backend.parts = [QueryAnswer("alpha", ack=True)]
     daemon.backend.results[StartQuery] = QueryOutcome(["alpha"], [], None), ""
     _, out, err = ctl("reachability", "--json")
     assert json.loads(out)["silent"] == ["beta", "gamma"]
     assert err.startswith("gossipctl: failed members were not pinged: omega; ")
+    assert err.endswith("gossipctl: 2 of 3 live members did not respond\n")
 
 
 def test_screen_of_a_few_pings():

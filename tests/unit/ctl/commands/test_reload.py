@@ -35,3 +35,8 @@ def test_screen_of_each_outcome(transcript, daemon):
         daemon.backend.reload_outcome = outcome
         text += transcript("reload")
     assert_screen("reload/outcomes", text)
+
+
+def test_each_warning_is_shown(ctl, daemon):
+    daemon.backend.reload_outcome = Changes([], [], ["one", "two"]), ""
+    assert ctl("reload") == (0, "nothing changed\n", "gossipctl: warning: one\ngossipctl: warning: two\n")

@@ -84,8 +84,8 @@ def test_json_has_the_code_of_the_reason_and_says_what_is_used(ctl, shop):
 
 
 def test_instances_that_get_traffic_although_they_are_down_are_pointed_out(ctl, shop):
-    shop.member_list[0] = a_member("alpha", 11)
-    assert ctl("services", "web")[::2] == (
+    shop.member_list[0] = a_member("alpha", 11, tags={"service:api": "80"})
+    assert ctl("services")[::2] == (
         0,
         "gossipctl: no instance of web is up, so clients may still be sent to: beta\n",
     )
@@ -99,6 +99,7 @@ def test_instances_that_get_traffic_although_they_are_down_are_pointed_out(ctl, 
         (["old"], 3, "no service is named 'old'"),
         ([""], 3, "no service is named ''"),
         (["beta"], 3, "names of services, not of members"),
+        (["api", "beta", "mail"], 3, "names of services, not of members"),
         (["web,db"], 3, "for several, write: web db"),
         (["web", "mail"], 4, "no service is named 'mail'"),
     ],
@@ -229,12 +230,13 @@ def test_a_service_does_not_change_the_verdict_on_a_path(ctl, daemon):
 
 
 def test_metrics_count_the_instances_in_every_state(ctl, shop):
+    shop.member_list.append(a_member("delta", 15, tags=shop.tags))
     samples = [line for line in ctl("metrics")[1].splitlines() if line.startswith("gossipd_service")]
     assert samples == [
         "gossipd_services 2",
         *(
             f'gossipd_service_instances{{service="{name}",state="{state}"}} {count}'
-            for name, counts in (("db", "0010"), ("web", "1101"))
+            for name, counts in (("db", "0010"), ("web", "2101"))
             for state, count in zip(("up", "down", "drained", "failed"), counts, strict=True)
         ),
     ]

@@ -42,6 +42,7 @@ def test_invalid_arguments_change_nothing(ctl, daemon, line):
     ("line", "warnings"),
     [
         ("set a=1,b=2", 1),
+        ("set a=1,b=2 c=3 drain=true", 2),
         ("set roles=web,db", 0),
         ("set service:web=80", 0),
         ("set service:web=80:down:why", 0),
@@ -62,6 +63,12 @@ def test_invalid_arguments_change_nothing(ctl, daemon, line):
 def test_a_probable_mistake_is_carried_out_with_a_warning(ctl, daemon, tags, line, warnings):
     code, _, err = ctl("tags", *line.split())
     assert (code, len(daemon.backend.commands), len(err.splitlines())) == (0, 1, warnings)
+
+
+def test_only_new_drains_of_services_that_the_node_lacks_get_a_warning(ctl, daemon):
+    keep_tags(daemon.backend, {"service:web": "80", "drain:old": "yes"})
+    err = ctl("tags", "set", "drain:db=yes", "drain:web=yes", "drain:api=yes")[2]
+    assert [line.split()[2] for line in err.splitlines()] == ["drain:db", "drain:api"]
 
 
 def test_an_existing_key_with_a_comma_is_removed_without_a_warning(ctl, daemon):

@@ -88,6 +88,16 @@ def test_events_as_json_lines(ctl, daemon):
     }
     assert (raw["payload"], raw["payload_base64"]) == (None, "/wA=")
     assert (load["payload"], load["payload_base64"], load["id"]) == (None, None, 1)
+    assert (load["query"], load["ltime"], load["source"], raw["coalesce"]) == (77, 3, "beta", False)
+
+
+def test_the_json_of_an_event_has_each_member_with_its_previous_values(ctl, daemon):
+    members = [a_member("a", 1, previous={"status": "failed"}), a_member("b", 2, previous={"tags": {"v": "1"}})]
+    daemon.events = [MemberEvent("member-join", members)]
+    assert [member["previous"] for member in json.loads(ctl("events", "--json", "--count=1")[1])["members"]] == [
+        {"status": "failed", "address": None, "tags": None},
+        {"status": None, "address": None, "tags": {"v": "1"}},
+    ]
 
 
 def test_events_can_be_limited_by_count_and_type(ctl, daemon):

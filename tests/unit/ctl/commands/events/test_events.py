@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.client.blocking import Client, ClientError
+from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import parse
@@ -341,6 +341,32 @@ def test_a_line_that_is_too_long_keeps_the_gist_of_the_change(ctl, daemon, termi
     assert ctl("events", "--count=1")[1].splitlines()[1] == f"    {gist}"
 
 
+def test_the_longest_delay_counts_from_the_first_event_that_waits(ctl, daemon, monkeypatch, terminal):
+    monkeypatch.setattr(events, "QUIET_S", 60.0)
+    monkeypatch.setattr(events, "DELAY_MAX_S", 4.0)
+    moments = {"a": 0.0, "b": 3.0, "c": 4.0, "d": 5.0, "e": 5.0}
+    clock = SimpleNamespace(now=0.0)
+
+    def arrive(timeout):
+        if not moments:
+            return None
+        name = min(moments)
+        clock.now = moments.pop(name)
+        member = Member({"Name": name, "Status": "failed", "Reason": SILENT})
+        return SimpleNamespace(kind="member-failed", members=[member])
+
+    monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING + clock.now)
+    monkeypatch.setattr(events, "_read_in_background", lambda _: SimpleNamespace(get=arrive))
+    terminal(60, 24)
+    assert [line.strip() for line in ctl("events")[1].splitlines() if line.startswith(" ")][-2:] == ["a,b,c", "d,e"]
+
+
+def test_on_a_terminal_each_member_of_an_event_is_shown(ctl, daemon, terminal):
+    daemon.events = [MemberEvent("member-join", [a_member("ann", 1), a_member("bea", 2)])]
+    terminal(80, 24)
+    assert [line.split()[2] for line in ctl("events", "--count=1")[1].splitlines()] == ["ann", "bea"]
+
+
 def test_json_is_the_same_on_a_terminal(ctl, daemon, terminal):
     daemon.events = [UserEvent("deploy", None, 1, True)]
     terminal(40, 24)
@@ -380,6 +406,8 @@ LONG = "a reason that does not fit on the line"
             True,
         ),
         ([failure("a", LONG, "x"), failure("b", "x", "x")], 40, [f"{HEAD}2 members: x", "    a,b"], True),
+        ([failure("a", "x", "x"), failure("b", LONG, "x")], 40, [f"{HEAD}2 members: x", "    a,b"], True),
+        ([failure("a"), failure("bc", LONG, "x")], 50, [f"{HEAD}3 members: x (2 of them)", "    a,b,c"], True),
     ],
 )
 def test_a_line_loses_its_details_before_it_is_broken(changes, width, lines, has_cut):
@@ -392,6 +420,12 @@ def test_members_of_an_earlier_incident_can_be_part_of_the_next():
     formatter = event_lines.ChangeFormatter("%H:%M")
     text = "".join(formatter.add(failure(name), 80) for name in "abcdef" * 2) + formatter.flush(80)
     assert text == f"{HEAD}6 members\n    a,b,c,d,e,f\n" * 2
+
+
+def test_a_second_change_of_any_of_its_members_ends_an_incident():
+    formatter = event_lines.ChangeFormatter("%H:%M")
+    texts = [formatter.add(failure(names), 80) for names in ("abc", "def", "xby")]
+    assert texts == ["", "", f"{HEAD}6 members\n    a,b,c,d,e,f\n"]
 
 
 def test_one_full_entry_makes_the_count_of_an_incident_a_lower_bound():

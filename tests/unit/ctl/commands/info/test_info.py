@@ -168,3 +168,8 @@ def test_screen_of_the_settings(transcript, daemon, columns):
     seeds = json.dumps([f"db{number}.example.org" for number in range(5)])
     daemon.backend.set = [{"Name": "join.seeds", "Value": seeds, "Source": source, "Waiting": True}, *SETTINGS]
     assert_screen(f"info/settings-{columns or 'pipe'}", transcript("info --settings", columns=columns))
+
+
+def test_a_setting_can_have_both_caveats(ctl, daemon):
+    daemon.backend.set = [SETTINGS[2] | {"Waiting": True}]
+    assert ctl("info", "--settings")[1].endswith("--tag, needs a restart, but a client removed it\n")

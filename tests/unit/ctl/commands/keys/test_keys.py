@@ -172,6 +172,13 @@ def test_the_json_has_null_for_what_a_serf_agent_does_not_report(ctl, listing, m
     assert (record["done"], record["silent"], {key["in_use"] for key in record["keys"]}) == (None, None, {None})
 
 
+@pytest.mark.parametrize(("errors", "code", "done"), [(1, 4, 3), (4, 1, 0)])
+def test_a_change_is_done_on_the_members_that_respond_without_an_error(ctl, daemon, monkeypatch, errors, code, done):
+    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    daemon.backend.results[ChangeKeys] = KeyOutcome(6, 4, errors), f"{errors}/6 nodes reported failure"
+    assert ctl("keys", "use", KEY)[:2] == (code, f"done on {done} of 6 members\n")
+
+
 def test_members_are_listed_by_name_whatever_their_order_of_arrival(ctl, daemon):
     outcome = KeyOutcome(6, 4, 2, {"d": "full", "a": "full"}, {}, {}, ["e", "b"], ["f", "c"])
     daemon.backend.results[ChangeKeys] = outcome, "2/6 nodes reported failure"

@@ -165,6 +165,8 @@ def test_a_watched_list_ends_only_if_the_first_poll_fails(ctl, daemon, monkeypat
 def test_filters_have_short_forms(ctl, daemon):
     daemon.backend.member_list.append(a_member("omega", 15, "failed"))
     assert [ctl("members", word, "-o", "name")[1] for word in ("role=web", "--failed")] == ["alpha\n", "omega\n"]
+    assert ctl("members", "role=web|db", "dc=east", "-o", "name")[1] == "alpha\n"
+    assert ctl("members", "role=db", "dc=east")[0] == 3
 
 
 def test_the_last_ten_events_of_one_member_are_read_with_a_match_for_its_name(ctl, machine):
@@ -172,6 +174,11 @@ def test_the_last_ten_events_of_one_member_are_read_with_a_match_for_its_name(ct
     code, out, _ = ctl("members", "beta")
     assert (code, out.split()[-2:]) == (0, ["member-join", "beta"])
     assert {"GOSSIPD_MEMBER=beta", "--lines=10"} <= set(machine.calls("journalctl")[0])
+
+
+@pytest.mark.parametrize("words", [["beta", "nobody"], ["--name=beta"], ["role=db"], ["alpha", "beta"]])
+def test_details_are_shown_only_if_a_single_member_is_named(ctl, machine, words):
+    assert ctl("members", *words)[1].splitlines()[-1].startswith("beta ")
 
 
 def test_a_member_without_a_reason_or_a_history_ends_with_its_state(ctl, daemon, machine):

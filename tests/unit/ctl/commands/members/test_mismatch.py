@@ -31,6 +31,7 @@ def members(daemon):
         (["odd[1,2]", "--failed"], 3, [], "no member matches"),
         (["odd[1-999]"], 4, ["odd1"], "no member is named odd[2-999]"),
         ([RANGE, "rack=b1"], 4, WEBS[:1], f"the filters exclude {WEBS[2]}"),
+        ([RANGE, "x", "rack=b1"], 4, WEBS[:1], f"exclude {WEBS[2]}\ngossipctl: no member is named x\n"),
         (["web-[01,03"], 3, [], "a [ is not closed"),
         (["web-[01,03]"], 3, [], f"did you mean {RANGE}?"),
     ],
@@ -76,6 +77,7 @@ def test_a_warning_is_not_followed_by_a_suggestion(ctl):
     ("word", "hint"),
     [
         ("web-04.example.com", "web-04.example.com is missing"),
+        ("web-[05-06].example.com", "web-05.example.com is missing"),
         ("web-[04-05].example.com", "web-04.example.com, web-05.example.com are missing"),
     ],
 )

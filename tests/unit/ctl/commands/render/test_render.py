@@ -63,7 +63,8 @@ def test_a_members_handler_prints_that_failed_members_stay_so_that_the_daemon_ca
     monkeypatch.setenv("SERF_EVENT", "member-failed")
     assert render(NAMES)[1] == ""
     monkeypatch.setenv("SERF_EVENT", "members")
-    assert render(NAMES)[1].startswith(KEEPS_FAILED_MEMBERS)
+    err = render(NAMES)[1]
+    assert err.startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
     assert render(NAMES, "--failed")[1] == ""
 
 
@@ -175,7 +176,7 @@ def test_endless_merges_delay_the_update_by_ten_seconds_before_and_after_the_fet
     assert (render(NAMES)[2], slept) == ("alpha,beta,gamma", [0.1] * 200)
 
 
-@pytest.mark.parametrize(("counts", "fetches"), [("33", 1), ("344", 2), ("3456", 3)])
+@pytest.mark.parametrize(("counts", "fetches"), [("33", 1), ("344", 2), ("433", 2), ("3456", 3)])
 def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
     render, daemon, monkeypatch, counts, fetches
 ):

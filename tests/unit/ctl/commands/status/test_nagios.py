@@ -71,17 +71,25 @@ def test_a_cause_of_a_later_version_is_a_warning():
 
 @pytest.mark.parametrize(
     ("failed", "missing", "level"),
-    [(0, 0, OK), (1, 0, OK), (0, 1, OK), (2, 0, WARNING), (1, 1, WARNING), (2, 1, CRITICAL)],
+    [(0, 0, OK), (1, 0, OK), (0, 1, OK), (2, 0, WARNING), (1, 1, WARNING), (2, 1, CRITICAL), (0, 3, CRITICAL)],
 )
 def test_failed_and_missing_members_count_towards_the_thresholds(failed, missing, level):
     names = [f"web{number}" for number in range(failed)]
-    records = [trouble_record("crash", [name]) for name in names] + [trouble_record("missing", ["old"])] * missing
+    records = [trouble_record("crash", [name]) for name in names]
+    if missing:
+        records.append(trouble_record("missing", [f"old{number}" for number in range(missing)]))
     assert level_of(a_report(*records, failed=names), Thresholds(2, 3)) is level
 
 
 @pytest.mark.parametrize("members", [[], ["web1", "web2"]])
 def test_the_thresholds_do_not_excuse_a_trouble_of_a_machine_that_runs(members):
     assert level_of(a_report(trouble_record("disk", members), failed=["web1"]), Thresholds(2, 3)) is WARNING
+
+
+@pytest.mark.parametrize(("cause", "level"), [("disk", WARNING), ("outage", CRITICAL)])
+def test_one_trouble_among_tolerated_failures_sets_the_level(cause, level):
+    records = trouble_record("crash", ["a"]), trouble_record(cause, ["b"]), trouble_record("crash", ["c"])
+    assert level_of(a_report(*records, failed=["a", "c"]), Thresholds(3, 4)) is level
 
 
 def test_too_few_members_are_a_warning():

@@ -134,6 +134,11 @@ def test_reasons_that_differ_are_listed_in_place_of_the_names_unless_they_are_to
     assert lines(*records, room=Room()) == ["4 members: packets are lost", *reasons]
 
 
+def test_the_note_is_shown_if_any_group_is_cut():
+    cut = [trouble_record("loss", [name], 0, f"{number}% loss") for number, name in enumerate("abcd")]
+    assert lines(trouble_record("crash", ["e"]), *cut, left={"f": NOW})[-1] == CUT
+
+
 def test_a_reason_of_several_members_does_not_replace_their_names():
     records = [trouble_record("service", names, 0, names[0], services=["db"]) for names in ("abc", "d")]
     assert lines(*records) == ["4 members: db is down", "    a,b,c,d", "    3 members: a", "    d: d"]

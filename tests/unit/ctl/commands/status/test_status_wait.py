@@ -130,6 +130,7 @@ def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, 
     ("troubles", "options", "headline", "goal"),
     [
         ([CRASHED], [], "1 trouble", "1 trouble to end"),
+        ([CRASHED, OVERLOADED, trouble_record("restart")], [], "2 troubles", "2 troubles to end"),
         ([], ["--members=5"], "2 more needed", "5 live members (3 so far)"),
         (
             [STARTING],
