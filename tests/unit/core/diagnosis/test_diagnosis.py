@@ -413,11 +413,11 @@ def test_a_stream_is_a_sign_of_life_and_a_ping_for_this_node_shows_that_tcp_arri
 
 def test_errors_of_the_socket_are_recorded_for_the_paths_to_their_address():
     rig = Rig("ann", "bea")
-    paths = rig.path("ann"), rig.path("bea")
+    paths = rig.path("ann"), rig.tester.path("former", ANN, START), rig.path("bea")
     rig.node.port_refused(ANN, 101.0)
     rig.node.send_failed(ANN, "EPERM", 102.0)
     observed = [(path.refused_at, path.send_error, path.send_error_at) for path in paths]
-    assert observed == [(101.0, "EPERM", 102.0), (-inf, "", -inf)]
+    assert observed == [(101.0, "EPERM", 102.0), (101.0, "EPERM", 102.0), (-inf, "", -inf)]
 
 
 def test_a_missing_member_is_not_to_be_forgotten_for_a_minute_after_a_sign_of_life():

@@ -80,6 +80,8 @@ def test_a_packet_is_filled_by_due_messages_and_a_share_of_the_waiting_ones() ->
     queue.add(b"a" * 10, 1.0)
     queue.add(b"b" * 10, 1.0, not_before=2.0)
     assert [queue.fills_at(room) for room in (10, 20, 30, 31)] == [-inf, 1.0, 2.0, inf]
+    queue.prune(2, 3.0)
+    assert [queue.fills_at(room) for room in (10, 20, 21)] == [1.0, 2.0, inf]
     queue.prune(0, 3.0)
     assert queue.fills_at(1) == inf
 

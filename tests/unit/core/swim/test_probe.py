@@ -49,3 +49,8 @@ def test_only_a_refused_connection_rules_out_a_process(kind: FailureKind, possib
 def test_the_report_about_the_helpers_has_only_the_parts_that_apply(nacked_by, report: str) -> None:
     helpers = {CAL.address: CAL, DAN.address: DAN}
     assert probe(helpers=helpers, nacked_by=dict.fromkeys(nacked_by)).helper_report() == report
+
+
+def test_nacks_are_expected_only_from_the_helpers_whose_protocol_has_them() -> None:
+    old = Member("old", addr_for("old"), 7946, b"", bytes([1, 3, 2, 2, 5, 5]), 0.0)
+    assert probe(helpers={helper.address: helper for helper in (CAL, old, DAN)}).nacks_expected == 2

@@ -75,13 +75,14 @@ def test_this_process_is_behind_only_while_its_timers_are_late_again_and_again()
 
 def test_outages_are_merged_and_limited() -> None:
     history = ProbeHistory()
-    for began in (0.0, OUTAGE_GAP_S / 2, OUTAGE_GAP_S):
+    for began in (0.0, OUTAGE_GAP_S / 2, OUTAGE_GAP_S, 1.5 * OUTAGE_GAP_S):
         history.note_outage("bea", began)
     assert list(history.outages["bea"]) == [0.0, OUTAGE_GAP_S]
     for number in range(OUTAGE_MEMBERS_MAX):
         history.note_outage(f"web{number}", 10.0)
         history.note_outage("cal", 10.0 * number)
     assert len(history.outages) == OUTAGE_MEMBERS_MAX and len(history.outages["cal"]) == OUTAGES_KEPT
+    assert list(history.outages)[:2] == ["web1", "web2"], "the members with the oldest outages are dropped"
 
 
 def test_refutations_are_remembered_for_a_limited_time() -> None:
@@ -94,6 +95,8 @@ def test_refutations_are_remembered_for_a_limited_time() -> None:
     for name, memories in (("dan", 1.5), ("cal", 2.0), ("eve", 2.75)):
         history.note_refutation(name, memories * REFUTATION_MEMORY_S)
     assert list(history._refuted_at) == ["cal", "eve"], "a member that keeps refuting does not keep older entries"
+    history.note_refutation("fay", 4 * REFUTATION_MEMORY_S)
+    assert list(history._refuted_at) == ["fay"]
 
 
 def test_only_members_with_a_failed_probe_are_kept_until_they_respond_again() -> None:
@@ -114,6 +117,7 @@ def test_failed_probes_shortly_after_a_stall_of_this_process_are_not_recorded() 
     assert not history.recent
     history.add("bea", ProbeResult.LATE, 10.1 + AFTER_STALL_S)
     history.note_timer_delay(1.2, 20.0)
+    history.add("bea", ProbeResult.STUCK, 20.1)
     history.add("bea", ProbeResult.ACKED, 20.1)
     assert list(history.recent["bea"].results) == [ProbeResult.LATE, ProbeResult.ACKED]
 
@@ -127,8 +131,9 @@ def test_a_slightly_late_timer_is_not_a_stall() -> None:
 
 def test_a_refutation_discards_only_a_history_that_ends_with_a_refused_port() -> None:
     history = ProbeHistory()
-    for name, result in (("bea", ProbeResult.REFUSED), ("cal", ProbeResult.STUCK)):
-        history.add(name, result, 1.0)
+    for name, probes in (("bea", "sp"), ("cal", "ps")):
+        for letter in probes:
+            history.add(name, LETTERS[letter], 1.0)
         history.note_refutation(name, 2.0)
     assert list(history.recent) == ["cal"]
 

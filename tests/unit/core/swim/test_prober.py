@@ -16,7 +16,7 @@ from gossipd.core.swim.prober import STRAY_REFUSAL_GAP_S, TICK, VERIFICATIONS_MA
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
 from gossipd.core.wire.reasons import DECRYPT_FAILED
-from tests.support.swim import NON_MEMBER, Bench, alive
+from tests.support.swim import NON_MEMBER, Bench, addr_for, alive
 
 
 def probe_of(bench: Bench, name: str) -> tuple[Ping, float]:
@@ -281,6 +281,7 @@ def test_a_ping_that_comes_back_to_its_sender_is_not_answered() -> None:
     [
         (bytes([192, 0, 2, 1]), 53, "nobody", NON_MEMBER),
         (bytes([192, 0, 2, 1]), 53, "bea", NON_MEMBER),
+        (addr_for("bea"), 53, "bea", NON_MEMBER),
         (bytes([10, 9, 9, 9]), 7000, "nobody", ("10.9.9.9", 7000)),
         (bytes([10, 9, 9, 9]), 0, "nobody", NON_MEMBER),
         (b"abc", 7000, "nobody", NON_MEMBER),
@@ -323,15 +324,15 @@ def test_a_relayed_ping_is_answered_by_ack_or_by_nack() -> None:
 def test_an_indirect_ping_goes_only_to_a_member_at_its_known_address() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
-    request = IndirectPing(9, bytes([192, 0, 2, 1]), 53, "bea", nack=True)
-    bench.prober.on_indirect_ping(request, NON_MEMBER, 1.0, bench.out)
+    for seq, addr, port in ((8, bea.addr, 53), (9, bytes([192, 0, 2, 1]), bea.port)):
+        bench.prober.on_indirect_ping(IndirectPing(seq, addr, port, "bea", nack=True), NON_MEMBER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(10, bea.addr, bea.port, "nobody", nack=True), NON_MEMBER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(11, bea.addr, bea.port, "nobody"), NON_MEMBER, 1.0, bench.out)
     bench.prober.on_indirect_ping(IndirectPing(12, bea.addr, 1, "new", source_node="new"), NON_MEMBER, 1.0, bench.out)
     assert bench.sent(Ping) == []
-    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9), Nack(10)], "without one, their own health gets worse"
+    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(8), Nack(9), Nack(10)], "silence would harm their health"
     rejections = [effect for effect in bench.out if isinstance(effect, Rejected)]
-    assert rejections == [Rejected("relay refused", NON_MEMBER, name) for name in ("bea", "nobody", "nobody")]
+    assert rejections == [Rejected("relay refused", NON_MEMBER, name) for name in ("bea", "bea", "nobody", "nobody")]
 
 
 @pytest.mark.parametrize(("port", "bind_port"), [(7946, 7000), (0, 7946)])
@@ -521,11 +522,13 @@ def test_with_the_setting_at_zero_refusals_are_ignored() -> None:
 def test_a_helper_reports_a_refused_port_at_once() -> None:
     bench = Bench()
     (bea,) = bench.add("bea")
-    indirect(bench, bea)
-    bench.prober.on_port_refused(NON_MEMBER, 1.0, bench.out)
+    for seq in (9, 10):
+        indirect(bench, bea, seq)
+    for elsewhere in (NON_MEMBER, (bea.address[0], 7000)):
+        bench.prober.on_port_refused(elsewhere, 1.0, bench.out)
     assert bench.packets(NON_MEMBER) == []
     bench.prober.on_port_refused(bea.address, 1.01, bench.out)
-    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9, refused=True)]
+    assert [m for _, m in bench.packets(NON_MEMBER)] == [Nack(9, refused=True), Nack(10, refused=True)]
 
 
 def test_a_refused_gossip_packet_starts_a_probe_outside_the_schedule() -> None:
@@ -610,7 +613,8 @@ def test_the_warning_about_probes_that_cannot_be_sent_is_repeated_only_after_an_
 
 def test_another_packet_that_cannot_be_sent_does_not_affect_a_probe() -> None:
     bench, bea, _, sent = probing()
-    bench.prober.on_send_failed(NON_MEMBER, "EPERM", sent, bench.out)
+    for elsewhere in (NON_MEMBER, (bea.address[0], 7000)):
+        bench.prober.on_send_failed(elsewhere, "EPERM", sent, bench.out)
     advance_to(bench, sent + 1.0)
     assert (bea.state, bea.reason) == (SUSPECT, "no ack for our ping")
 
@@ -806,3 +810,41 @@ def test_a_new_probe_interval_only_brings_the_next_probe_forward(interval_s: flo
     bench.config.probe_interval_s = interval_s
     bench.prober.reschedule(10.0)
     assert bench.prober.next_deadline() == next_tick
+
+
+def test_a_refusal_at_another_port_of_a_members_host_is_no_evidence_and_starts_no_probe() -> None:
+    bench = Bench()
+    bea, cal = bench.add("bea", "cal")
+    bench.prober.verify(bea, 0.0, bench.out)
+    bench.out.clear()
+    for now, member in enumerate((bea, cal)):
+        bench.prober.on_port_refused((member.address[0], 7000), now, bench.out)
+    assert bench.out == []
+
+
+def test_an_indirect_ping_has_the_addresses_of_its_target_and_of_this_node() -> None:
+    bench = Bench(port=7001)
+    bea, cal = bench.add("bea", "cal")
+    bea.move(bea.addr, 7002)
+    bench.prober.verify(bea, 0.0, bench.out)
+    bench.prober.on_send_failed(bea.address, "EPERM", 0.0, bench.out)
+    (ping,) = bench.sent(Ping, bea.address)
+    assert ping == Ping(ping.seq, "bea", bench.config.addr, 7001, "me")
+    request = IndirectPing(ping.seq, bea.addr, 7002, "bea", True, bench.config.addr, 7001, "me")
+    assert bench.sent(IndirectPing, cal.address) == [request]
+
+
+def test_a_probe_that_began_before_a_refutation_causes_no_suspicion() -> None:
+    bench, bea, _, sent = probing()
+    bench.states.on_alive(alive("bea", 2), NON_MEMBER, sent + 0.1, bench.out)
+    advance_to(bench, sent + 1.0)
+    assert bea.state == ALIVE
+
+
+def test_an_open_verification_does_not_hold_up_the_scheduled_probe() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    tick = bench.prober.next_deadline()
+    bench.prober.verify(bea, tick, bench.out)
+    advance_to(bench, tick)
+    assert len(bench.sent(Ping, bea.address)) == 2

@@ -108,7 +108,9 @@ def test_a_fetched_entry_counts_only_if_the_member_lists_itself_as_alive(state: 
     bench = SyncBench("bea")
     bench.push_pulls.fetch_own_entry(bench.member("bea").address, 1.0, bench.out)
     assert not bench.last_request().join
-    bench.finish(bench.exchanges("sync")[0], PushPull(False, [entry("bea", state, incarnation=2)]))
+    listed = [entry("me"), entry("bea", state, incarnation=2), entry("cal")]
+    bench.finish(bench.exchanges("sync")[0], PushPull(False, listed))
+    assert names(bench.states.members) == ["bea", "me"]
     assert bench.member("bea").incarnation == incarnation
 
 
@@ -325,3 +327,20 @@ def test_a_dialled_peer_is_recognized_by_an_ipv6_address_too() -> None:
     bench.push_pulls.start(("2001:db8::1", 7946), True, lambda *_: None, 1.0, bench.out)
     bench.finish(bench.exchanges("sync")[0], PushPull(True, [entry("cal", addr=pack_ip("2001:db8::1"))]))
     assert names(bench.states.members) == ["bea", "cal", "me"]
+
+
+def test_members_are_being_added_until_the_last_of_several_merges_has_ended() -> None:
+    bench = SyncBench("bea")
+    results = [bench.pull(PushPull(False, [entry(name)]), 1.0) for name in ("cal", "dan")]
+    bench.prober.on_ack(Ack(bench.sent(Ping)[0].seq), NON_MEMBER, 1.0, bench.out)
+    assert (results, bench.push_pulls.is_adding_members) == ([[""], []], True)
+    bench.acknowledge_pings()
+    assert (results, bench.push_pulls.is_adding_members) == ([[""], [""]], False)
+
+
+def test_a_known_member_at_another_port_of_the_dialled_host_is_not_taken_for_the_peer() -> None:
+    bench = SyncBench("bea")
+    bea = bench.member("bea")
+    bench.push_pulls.fetch_own_entry((bea.address[0], 7000), 1.0, bench.out)
+    bench.finish(bench.exchanges("sync")[0], PushPull(False, [entry("bea", incarnation=2)]))
+    assert bea.incarnation == 1

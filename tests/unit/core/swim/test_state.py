@@ -127,7 +127,8 @@ def test_why_another_node_declared_a_death_is_remembered(suspected: bool) -> Non
     (bea,) = bench.add("bea")
     if suspected:
         bench.states.on_suspect(Suspect(1, "bea", "dan"), NON_MEMBER, 0.5, bench.out)
-    bench.states.on_dead(Dead(1, "bea", "cal", "port refused, seen by cal"), NON_MEMBER, 1.0, bench.out)
+    bench.states.on_dead(Dead(4, "bea", "cal", "port refused, seen by cal"), NON_MEMBER, 1.0, bench.out)
+    assert bea.incarnation == 4
     assert bea.reason == "declared dead by cal: port refused, seen by cal"
     assert unrefuted == ([(bea, 0.5)] if suspected else [])
 
@@ -310,6 +311,7 @@ def test_the_handover_replaces_the_old_record_and_leaves_this_node_above_it() ->
         Dead(8, "me", "me"),
     )
     assert bench.states.own_alive().incarnation == bench.states.local.incarnation == 9
+    assert bench.states.handover_messages(old_record)[1] == Dead(10, "me", "me"), "the higher incarnation counts"
 
 
 def test_the_health_score_stays_within_its_limits() -> None:
@@ -376,8 +378,8 @@ def test_a_suspicion_is_an_outage_if_it_was_confirmed_and_not_announced(accusers
     bench = Bench(verify_suspicions=False)
     bench.add("bea", *WITNESSES)
     bench.states.on_alive(alive("bea", 2, stopping=stopping), NON_MEMBER, 0.5, bench.out)
-    for accuser in accusers:
-        bench.states.on_suspect(Suspect(2, "bea", accuser, witnesses), NON_MEMBER, 1.0, bench.out)
+    for number, accuser in enumerate(accusers):
+        bench.states.on_suspect(Suspect(2, "bea", accuser, witnesses), NON_MEMBER, 1.0 + number / 4, bench.out)
     bench.states.on_alive(alive("bea", 3), NON_MEMBER, 1.5, bench.out)
     assert list(bench.states.probe_history.outages.get("bea", ())) == outages
 
@@ -451,3 +453,17 @@ def test_a_repeated_suspicion_whose_witnesses_do_not_count_is_not_passed_on(witn
     bench.clear_broadcasts()
     bench.states.on_suspect(Suspect(1, "bea", "cal", witnesses), NON_MEMBER, 1.1, bench.out)
     assert len(bench.states.queue) == 0
+
+
+def test_each_refutation_worsens_the_health_score_by_one() -> None:
+    bench = Bench()
+    for incarnation in (1, 2):
+        bench.states.on_suspect(Suspect(incarnation, "me", "bea"), NON_MEMBER, 1.0, bench.out)
+    assert bench.states.health == 2
+
+
+def test_a_member_that_moves_to_another_port_of_its_host_is_updated() -> None:
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bench.states.apply_own_alive(bea, alive("bea", 2, port=7000), 1.0, bench.out)
+    assert (bea.address[1], bench.delegate.events[-1]) == (7000, "update bea")

@@ -83,8 +83,9 @@ def test_a_member_that_returns_during_a_round_of_probes_is_in_it_once() -> None:
 
 def test_members_that_departed_long_ago_are_pruned() -> None:
     table = table_of(a=ALIVE, b=SUSPECT, c=DEAD, d=LEFT)
+    add(table, "e", ALIVE).set_state(DEAD, 1.0, "")
     assert table.prune(KEEP_S, KEEP_S) == 0 and table.prune(KEEP_S + 1.0, KEEP_S) == 2
-    assert names(table) == ["a", "b"] and len(table) == table.up_count() == 2
+    assert names(table) == ["a", "b", "e"] and (len(table), table.up_count()) == (3, 2)
 
 
 def test_the_index_of_addresses_follows_a_member_that_moves() -> None:

@@ -259,6 +259,7 @@ def test_a_member_whose_address_leads_back_and_that_sends_from_elsewhere_adverti
 def test_a_twin_is_a_member_or_a_refused_node_with_this_nodes_address():
     bench = Bench()
     bench.refuse(ELSEWHERE, "far")
+    bench.refuse((OWN[0], 8000), "near")
     assert bench.findings.twin() == ""
     bench.refuse(OWN)
     assert bench.findings.twin() == "new"
@@ -466,3 +467,17 @@ def test_failed_members_and_newcomers_have_a_control_once_another_member_acknowl
     if has_control:
         bench.findings.note_timely_ack("bea", bench.now)
     assert [one.has_control for one in (bench.only(), *bench.findings.newcomers(bench.now))] == [has_control] * 2
+
+
+def test_a_finding_ends_when_its_member_moves_to_another_port():
+    bench = Bench()
+    bench.find("ann", "tcp", "tcp")
+    bench.member("ann").move(bench.member("ann").addr, 8000)
+    assert bench.current() == {}
+
+
+@pytest.mark.parametrize("name", ["ann", "bea"])
+def test_a_finding_about_either_end_rules_out_a_pair(name):
+    bench = reporting(MISSES_ANN)
+    bench.find(name, "tcp", "tcp")
+    assert bench.findings.between_others(START) == []

@@ -24,7 +24,9 @@ def test_a_mismatch_keeps_its_start_and_is_forgotten_a_minute_after_its_last_mes
 def test_a_mismatch_ends_when_a_member_joins_from_its_host(host, joined, is_kept):
     mismatches = KeyMismatches()
     mismatches.note("a", 5.0)
-    mismatches.expire([SimpleNamespace(address=(host, 7946), since=joined)], 6.0)
+    mismatches.note("a", 5.5)
+    up = [SimpleNamespace(address=(one, 7946), since=joined) for one in ("c", host)]
+    mismatches.expire(up, 6.0)
     assert bool(mismatches.hosts()) == is_kept
 
 

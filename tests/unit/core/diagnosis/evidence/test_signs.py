@@ -37,6 +37,7 @@ def test_an_address_leads_back_if_it_is_this_nodes_or_has_recently_echoed_a_ping
     signs = Rig().signs
     signs.note_packet(ELSEWHERE, 1.0)
     assert signs.leads_back(OWN) and not signs.leads_back(ELSEWHERE)
+    assert not signs.leads_back((OWN[0], 8000))
     signs.note_echo(ELSEWHERE, 1.0)
     signs.now = 60.9
     assert signs.latest("ann", ELSEWHERE) == NO_SIGN
@@ -58,6 +59,8 @@ def test_a_host_has_been_heard_if_anything_or_the_given_rejection_has_come_from_
     signs.note_packet(ANN, 2.0, "wrong label")
     assert signs.has_heard_host(ANN[0], 2.0) and signs.has_heard_host(ANN[0], 2.0, "wrong label")
     assert not signs.has_heard_host(ANN[0], 2.0, "no key") and not signs.has_heard_host(ELSEWHERE[0], 1.1)
+    signs.note_packet((ANN[0], 8000), 3.0)
+    assert signs.has_heard_host(ELSEWHERE[0], 1.0) and signs.has_heard_host(ANN[0], 1.0, "wrong label")
 
 
 def test_another_member_at_an_address_is_one_that_is_up():
@@ -69,6 +72,7 @@ def test_another_member_at_an_address_is_one_that_is_up():
         "ann",
         "me",
     ]
+    rig.add("neighbour", (ANN[0], 8000))
     rig.add("cal", ANN)
     assert other_at("ann", ANN) == "cal"
     rig.fail("ann")

@@ -27,6 +27,7 @@ def test_only_the_trials_after_the_last_pass_are_unanswered_and_only_old_or_brok
 def test_all_trials_since_a_time_have_passed_only_if_none_is_missing():
     trials = trials_of(Trial(1), Trial(2, 3))
     assert (trials.all_passed_since(1), trials.all_passed_since(1.1)) == (False, True)
+    assert not trials_of(Trial(1, 2), Trial(2), Trial(3, 4)).all_passed_since(2)
 
 
 def test_an_unasked_response_passes_the_waiting_trials_but_is_not_a_trial_that_was_sent():

@@ -24,7 +24,9 @@ def test_a_path_starts_afresh_at_another_address():
     rig = Rig("ann", "bea")
     path, _ = rig.path("ann"), rig.path("bea")
     assert rig.path("ann") is path and rig.tester.paths_at(path.address) == [path]
-    assert rig.tester.path("ann", ELSEWHERE, START) is not path and rig.tester.paths_at(path.address) == []
+    assert (
+        rig.tester.path("ann", (path.address[0], 8000), START) is not path and rig.tester.paths_at(path.address) == []
+    )
 
 
 def test_only_the_ack_of_a_small_direct_ping_is_a_round_trip():
@@ -93,7 +95,9 @@ def test_a_connection_fails_unless_a_member_of_this_cluster_acknowledges_it(repl
     assert connect(Rig("ann", cluster="shop"), reply, failure).connections.all[-1].failure.kind is kind
 
 
-@pytest.mark.parametrize(("listed_at", "calls_back"), [(OWN_TEXT, False), ("10.7.7.7:7946", True)])
+@pytest.mark.parametrize(
+    ("listed_at", "calls_back"), [(OWN_TEXT, False), ("10.7.7.7:7946", True), ("10.0.0.100:8000", False)]
+)
 def test_a_report_is_a_trial_of_the_listing_and_may_announce_a_connection(listed_at, calls_back):
     rig = Rig("ann")
     path = connect(rig, Ack(1, check=encode_report(PathReport(listed_at=listed_at, calls_back=calls_back))))
@@ -210,3 +214,9 @@ def test_a_request_for_a_ping_has_the_address_of_the_member_that_is_to_be_pinged
         ("ann", bytes([10, 0, 0, 1]), 7946, ""),
         ("me", bytes([10, 0, 0, 100]), 7946, "me"),
     ]
+
+
+def test_paths_that_share_an_address_are_all_found():
+    rig = Rig()
+    paths = [rig.tester.path(name, ELSEWHERE, START) for name in ("old", "new")]
+    assert rig.tester.paths_at(ELSEWHERE) == paths

@@ -166,3 +166,8 @@ def test_advice_admits_doubt_only_if_a_needed_control_is_missing(cause, has_cont
 def test_only_a_member_that_its_key_locks_out_needs_an_invitation(cause, is_up, line):
     trouble = trouble_of_member(finding("ann", cause=cause, is_up=is_up), OWN)
     assert [part.text for part in trouble.advice_parts if part.is_command] == [line]
+
+
+def test_a_missing_route_is_reported_before_another_trouble_of_this_machine():
+    unrouted = finding("ann", cause="unreachable", symptom=Symptom.NO_ROUTE, has_control=True)
+    assert blamed(unrouted, finding("bea", "listed", "unlisted")) == ("unreachable", [], False)

@@ -131,6 +131,7 @@ def rejected(reason):
         (SILENT | signed(11, HOST, DECRYPT_FAILED), "down"),
         (SILENT | signed(12, HOST, WRONG_LABEL), "rejected"),
         (SILENT | signed(11.5, HOST), "unreachable"),
+        (SILENT | {"pings": lost(10, 11, 12, 13) + lost(14, sign=Sign(13.5, HOST))}, "unreachable"),
         # A member that responds by another route must lose more pings, and twice as many on a lossy path.
         (BLOCKED, "udp here"),
         (BLOCKED | {"pings": lost(*range(10, 23))}, OPEN),
@@ -257,6 +258,7 @@ STALLING = PathReport(is_stalling=True)
         ({}, OPEN),
         ({"round_trips": acked(9, rtt_s=0.5)}, OPEN),
         ({"round_trips": acked(9.5, rtt_s=0.5)}, PASSED),
+        ({"round_trips": acked(8, 10)}, PASSED),
         ({"round_trips": acked(10, 11, 12, rtt_s=0.5)}, PASSED),
         ({"round_trips": acked(10, 11, 12, rtt_s=0.6)}, "slow"),
         ({"round_trips": acked(10, 11, rtt_s=0.6)}, OPEN),
@@ -306,6 +308,9 @@ RUNNING = acked(10, 14)
         ({"pings": lost(10) + acked(14)}, OPEN),
         ({"refused_at": 10}, OPEN),
         ({"refused_at": 9.9}, "packet size"),
+        # Of a longer run of failures, only the last six count.
+        ({"padded": lost(8, 9, *SIX), "refused_at": 9.9}, "packet size"),
+        ({"padded": lost(8, 9, *SIX), "pings": acked(9, 14)}, OPEN),
         ({"round_trips": acked(10) + acked(14, rtt_s=0.6)}, OPEN),
         ({"round_trips": acked(10, rtt_s=0.6) + acked(14, rtt_s=0.5)}, "packet size"),
     ],
@@ -370,6 +375,7 @@ MOVED = PathReport(OWN[0], "10.7.7.7:7946")
         ("incoming udp", {"incoming_udp": acked(10), "report": LISTS}, PASSED),
         ("incoming udp", {"incoming_udp": acked(10), "report": PathReport()}, PASSED),
         ("incoming udp", {"incoming_udp": acked(10), "report": MOVED}, SKIPPED),
+        ("incoming udp", {"incoming_udp": acked(10), "report": PathReport(OWN[0], f"{OWN[0]}:7000")}, SKIPPED),
         ("incoming udp", {"incoming_udp": lost(*SIX)}, "unreachable"),
         ("incoming udp", {"incoming_udp": lost(*SIX), "is_new": True}, OPEN),
         ("incoming udp", {"incoming_udp": lost(*SIX), "report": PathReport("10.7.7.7")}, "advertise"),
@@ -391,7 +397,7 @@ def test_whether_the_member_lists_and_reaches_this_node(test, observed, expected
 @pytest.mark.parametrize(
     ("test", "observed", "since", "plural"),
     [
-        ("size", {"padded": lost(*SIX)}, 10, "small packets arrive, but large ones (1350 bytes) do not"),
+        ("size", {"padded": lost(9, *SIX)}, 9, "small packets arrive, but large ones (1350 bytes) do not"),
         ("listed", OMITS, 8, f"do not list this node ({OWN_TEXT})"),
         (
             "listed",
@@ -405,7 +411,7 @@ def test_whether_the_member_lists_and_reaches_this_node(test, observed, expected
             10,
             f"respond, but their own pings do not reach this node at {OWN_TEXT}",
         ),
-        ("incoming tcp", {"incoming_tcp": lost(10, 11, 12)}, 10, f"cannot connect to this node at {OWN_TEXT} by TCP"),
+        ("incoming tcp", {"incoming_tcp": lost(9, 10, 11, 12)}, 9, f"cannot connect to this node at {OWN_TEXT} by TCP"),
         ("incoming tcp", {"connections": acked(10), "report": LISTS}, inf, "it is busy, or does not list this node"),
         ("incoming tcp", {"tcp_pings": False}, inf, "TCP pings are turned off"),
     ],

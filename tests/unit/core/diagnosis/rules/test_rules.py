@@ -342,6 +342,8 @@ def starts(**evidence: Any) -> list[tuple[str, float]]:
         ({"outages": {"ann": [960.0, 965.0, 970.1]}}, [("flapping", 960.0)]),
         ({"outages": {"ann": [870.0, 880.0, 920.0]}}, []),
         ({"outages": {"ann": [870.0, 880.0, 920.1]}}, [("flapping", 870.0)]),
+        ({"outages": {"ann": [870.0, 910.0, 915.0, 920.1]}}, [("flapping", 870.0)]),
+        ({"failed": [member("bea", SILENT, 902.0), member("cal", SILENT, 901.0)]}, [("split", 901.0)]),
         ({"outages": {"me": [970.0, 980.0, 990.0]}, **uncontrolled("tcp", "tcp")}, [("tcp", 950.0)]),
         ({"isolated_since": 990.0}, [("isolated", 990.0)]),
         ({"missing": {"cal": 1.0}, "up": []}, [("isolated", NOW)]),
@@ -367,6 +369,10 @@ NEWCOMER = {"newcomers": [finding("dan", "unreachable")]}
         ({"isolated_since": 990.0, "findings": [finding("ann", "unknown")]}, [("isolated", "")]),
         ({"isolated_since": 990.0, "findings": [finding("ann", "crash")]}, [("crash", "ann")]),
         (
+            {"isolated_since": 990.0, "findings": [finding("ann", "down"), finding("bea", "crash")]},
+            [("down", "ann"), ("crash", "bea")],
+        ),
+        (
             {"missing": {"cal": 1.0}, "up": [], "findings": [finding("ann", "crash")]},
             [("missing", "cal"), ("crash", "ann")],
         ),
@@ -381,9 +387,21 @@ NEWCOMER = {"newcomers": [finding("dan", "unreachable")]}
         (NEWCOMER | {"missing": {"dan": 1.0}, "missing_with_life": {"dan"}}, [("unreachable", "dan")]),
         # Only a trouble of this machine makes it unnecessary to say that it is starting.
         ({"is_confirmed": False, "failed": [member("cal", SILENT)]}, [("down", "cal"), ("starting", "")]),
+        (
+            {"is_confirmed": False, "failed": [member("cal", SILENT)], "stalls": [NOW, NOW]},
+            [("own overload", ""), ("down", "cal")],
+        ),
         ({"stalls": [NOW, NOW], "isolated_since": 990.0}, [("own overload", ""), ("isolated", "")]),
         # A member's own report adds nothing to what this node has seen.
         (FLAPS | {"reported": [Trouble(TroubleCause.FLAPPING, ("ann",), 1.0, "restarts")]}, [("flapping", "ann")]),
+        (
+            FLAPS | {"reported": [Trouble(TroubleCause.FLAPPING, ("bea",), 1.0, "restarts")]},
+            [("flapping", "ann"), ("flapping", "bea")],
+        ),
+        (
+            FLAPS | {"reported": [Trouble(TroubleCause.DISK, ("ann",), 1.0, "full")]},
+            [("flapping", "ann"), ("disk", "ann")],
+        ),
     ],
 )
 def test_the_most_telling_evidence_takes_precedence(evidence, expected):
@@ -413,13 +431,13 @@ def test_the_reason_agrees_with_the_number_of_members():
             "gossipctl status --wait 30s",
         ),
         (
-            FLAPS,
-            "has stopped responding 3 times in the last few minutes",
+            {"outages": {"ann": [600.0, 960.0, 970.0, 980.0, 990.0]}},
+            "has stopped responding 4 times in the last few minutes",
             "gossipctl status; journalctl -eu gossipd; ip -s link",
         ),
         (
-            {"outages": {"me": [970.0, 980.0, 990.0]}},
-            "has lost contact with all members 3 times",
+            {"outages": {"me": [960.0, 970.0, 980.0, 990.0]}},
+            "has lost contact with all members 4 times",
             "ip -s link; journalctl -ek",
         ),
         (
@@ -459,6 +477,8 @@ def test_a_failed_member_whose_address_this_node_has_taken_over_was_renamed():
     former = member("dora", SILENT)
     former.move(pack_ip(HOSTS["me"]), 7946)
     assert [trouble.reason for trouble in troubles(failed=[former])] == ["its address now belongs to me"]
+    former.move(former.addr, 7000)
+    assert causes(failed=[former]) == [("down", "dora")]
 
 
 def test_reported_troubles_with_different_reasons_stay_apart():
