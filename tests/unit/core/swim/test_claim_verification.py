@@ -289,10 +289,10 @@ def test_repeated_alive_messages_cost_one_ping_and_the_newest_is_applied() -> No
 
 def test_a_claim_to_a_name_at_another_address_does_not_hide_the_true_one() -> None:
     bench = quiet_bench()
-    receive_alive(bench, alive("bea", addr=bytes([10, 9, 9, 9])))
-    receive_alive(bench, alive("bea"))
-    acknowledge(bench, pings(bench)[1])
-    assert bench.member("bea").addr == addr_for("bea")
+    for claim in (alive("bea", addr=ELSEWHERE), alive("bea", port=7000), alive("bea")):
+        receive_alive(bench, claim)
+    acknowledge(bench, pings(bench)[2])
+    assert bench.member("bea").is_at(addr_for("bea"), 7946)
 
 
 def test_a_lost_ping_is_repeated_and_silence_is_reported_in_the_end() -> None:
@@ -473,8 +473,9 @@ def test_a_new_member_is_pinged_at_its_port_and_a_merge_can_wait_for_that(port: 
         bench.memberlist.claim_verifier.wait_for_pings(claim, lambda now, out: ended.append(now))
         for claim in (message, unusable, alive("dan"))
     ] == [True, False, False]
+    assert bench.memberlist.claim_verifier.wait_for_pings(message, lambda now, out: ended.append("second merge"))
     acknowledge(bench, pings(bench)[0], 1.2)
-    assert ended == [1.2]
+    assert ended == [1.2, "second merge"]
 
 
 def test_a_silent_new_member_is_listed_with_its_first_failure_at_its_address_until_it_acknowledges() -> None:
@@ -587,3 +588,35 @@ def test_the_checks_of_a_larger_cluster_are_spread_over_a_longer_time(monkeypatc
     for bench in (small, large):
         bench.receive(alive("bea", 5000), 0.0)
     assert large.claim_verifier.next_deadline() == pytest.approx(3 * small.claim_verifier.next_deadline())
+
+
+def test_another_port_of_a_members_host_cannot_introduce_new_members_without_a_ping() -> None:
+    bench = ClaimBench()
+    bench.claim_verifier.on_alive(alive("dan"), (bench.bea.address[0], 7000), 1.0, bench.out)
+    assert bench.states.members.get("dan") is None and [ping.node for ping in pings(bench)] == ["dan"]
+
+
+def test_a_member_that_left_must_acknowledge_at_a_new_port_of_its_host() -> None:
+    bench = ClaimBench()
+    mark_bea_left(bench)
+    receive_alive(bench, alive("bea", 2, port=7000))
+    assert [to for to, _ in bench.packets()] == [(bench.bea.address[0], 7000)]
+
+
+def test_the_moves_of_two_members_are_verified_independently() -> None:
+    bench = ClaimBench()
+    members = bench.bea, bench.member("cal")
+    for member in members:
+        member.set_state(LEFT, 5.0, "left")
+        bench.receive(alive(member.name, port=7000))
+    bench.run(11.0)
+    assert [(member.state, member.port) for member in members] == [(ALIVE, 7000)] * 2
+
+
+def test_leave_messages_with_newer_incarnations_are_verified_for_each_member() -> None:
+    bench = ClaimBench()
+    for name in ("bea", "cal"):
+        bench.receive(Dead(3, name, name))
+    bench.run(10.25)
+    assert [bench.member(name).state for name in ("bea", "cal")] == [LEFT, LEFT]
+    assert len(bench.sent(Ping)) == 4

@@ -84,7 +84,13 @@ def test_a_suspicion_of_a_later_incarnation_starts_afresh_instead_of_confirming_
 
 @pytest.mark.parametrize(
     ("accusers", "verify", "repeated"),
-    [(["me"], True, True), (["me"], False, False), (["me", "cal"], True, False), (["cal"], True, False)],
+    [
+        (["me"], True, True),
+        (["me"], False, False),
+        (["me", "cal"], True, False),
+        (["cal", "me"], True, False),
+        (["cal"], True, False),
+    ],
 )
 def test_a_suspicion_that_only_this_node_holds_is_sent_to_the_member_again(accusers, verify: bool, repeated: bool):
     bench, bea = suspected_by(*accusers)

@@ -100,8 +100,10 @@ def test_no_address_is_joined_if_none_acknowledges(addresses) -> None:
 )
 def test_only_a_successful_join_schedules_a_second_sync(reply, window_s, second_sync: float) -> None:
     bench = quiet_bench(second_sync_s=window_s)
-    bench.memberlist.join([NON_MEMBER], lambda *_: None, 0.0, bench.out)
-    failure = None if reply else ExchangeFailure(FailureKind.REFUSED)
+    bench.memberlist.join([NON_MEMBER, ADDRESSES[0]], lambda *_: None, 0.0, bench.out)
+    refused = ExchangeFailure(FailureKind.REFUSED)
+    bench.memberlist.exchanges.on_finished(bench.exchanges("sync")[1].id, None, refused, 0.5, bench.out)
+    failure = None if reply else refused
     bench.memberlist.exchanges.on_finished(bench.exchanges("sync")[0].id, reply, failure, 1.0, bench.out)
     assert bench.gossiper.next_deadline() == second_sync
 

@@ -87,7 +87,7 @@ def test_a_member_that_is_behind_is_spared_but_neither_shown_nor_worth_testing()
     hints = Rig("ann", "bea").hints
     hints.note_behind(100.0)
     hints.on_received([FULL, Hint("bea", None), Hint("ann", None)], 100.0)
-    assert hints.is_behind("me") and not hints.is_behind("ann")
+    assert hints.is_behind("me") and not hints.is_behind("ann") and not hints.suggests_testing("me")
     assert hints.names() == ["ann", "bea"] and shown(hints) == [("ann", DISK, "full")]
 
 
@@ -132,3 +132,10 @@ def test_a_second_hint_may_fill_400_bytes(size, count):
     hints = Rig("ann").hints
     hints.replace_troubles("ann", [first, second], 100.0)
     assert len(decode_hints(hints.encode_sample(100.0))) == count
+
+
+def test_all_troubles_that_a_member_no_longer_states_end_together():
+    hints = Rig("ann").hints
+    hints.replace_troubles("ann", [FULL, Hint("", HANDLER, "fails")], 100.0)
+    hints.replace_troubles("ann", [], 101.0)
+    assert shown(hints) == []

@@ -209,6 +209,14 @@ def test_no_trial_is_sent_while_an_earlier_one_may_still_be_answered():
     assert bench.sent("a", "ping") == [0, 10, 20, 30]
 
 
+def test_only_the_latest_connection_decides_whether_a_trial_must_wait():
+    bench = started()
+    for trial in (Trial(1.0, 2.0), Trial(START - 1)):
+        bench.path("a").connections.add(trial)
+    bench.tick()
+    assert bench.trials == []
+
+
 def test_a_run_that_stays_open_ends_after_a_limited_number_of_trials():
     bench = started({"loses": lambda number: number % 15 == 0})
     bench.tick_for(380)
@@ -305,6 +313,7 @@ def test_a_finding_of_another_test_calls_for_controls_again():
 
 def test_the_pauses_before_a_scan_of_the_ring_and_before_a_repeat_grow_with_the_probe_interval():
     bench = Bench(probe_interval_s=2.0)
+    bench.path("b")  # A path without a finding does not hide the other.
     bench.find("a", "tcp", "tcp")
     bench.tick()
     bench.fail("e")
@@ -326,3 +335,11 @@ def test_the_longest_pause_before_a_repeat_grows_with_the_probe_interval():
     bench.tick_for(260)
     *_, earlier, later = bench.sent("a", "padded")
     assert later - earlier == 64
+
+
+def test_each_watched_member_with_a_finding_is_tested_again():
+    bench = Bench()
+    for name in "ec":
+        bench.find(name, "tcp", "tcp")
+    bench.tick_for(9)
+    assert bench.tested() == ["c", "e"]

@@ -7,7 +7,9 @@ from math import inf
 
 import pytest
 
+from gossipd.core.commands import PathTest
 from gossipd.core.diagnosis.paths.messages import PathReport
+from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.errors import CommandError
 from tests.unit.core.diagnosis.rig import OWN, OWN_TEXT, REFUSED, START, TIMEOUT, Rig
 
@@ -199,8 +201,9 @@ def test_a_command_that_must_wait_does_not_delay_the_round():
 def test_only_so_many_commands_may_wait():
     rig = cluster(GONE)
     rig.ask()
+    rig.ask()
     rig.run_until(START + 0.01)
-    for _ in range(255):
+    for _ in range(254):
         rig.ask("bea")
     with pytest.raises(CommandError, match="more than 256"):
         rig.ask()
@@ -227,3 +230,23 @@ def test_responses_from_an_earlier_round_do_not_show_that_a_member_keeps_up():
     rig.trials.clear()
     rig.round()
     assert len(rig.sent("ann", "ping")) == 15
+
+
+def test_a_silent_members_tcp_is_described_by_the_last_connection():
+    rig = cluster(GONE | {"tcp": ExchangeFailure(FailureKind.CONNECT_ERROR, "no route to host")})
+    id = rig.ask("ann")
+    rig.run_until(START + 0.1)
+    rig.peers["ann"].tcp = REFUSED
+    rig.run_until(START + 2)
+    assert rig.replies[id][0].tests[4] == PathTest("tcp", False, "refused")
+
+
+def test_commands_for_other_members_get_their_own_rounds_in_the_order_of_their_arrival():
+    rig = cluster()
+    ids = [rig.ask(name) for name in ("ann", "bea")]
+    rig.run_until(START)
+    ids.append(rig.ask("cal"))
+    rig.run_until(START + 1)
+    assert [(id, results[0].name) for id, results in rig.replies.items()] == list(
+        zip(ids, ("ann", "bea", "cal"), strict=True)
+    )
