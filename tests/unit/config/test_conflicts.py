@@ -10,6 +10,7 @@ from gossipd.errors import ConfigError
 
 KEY = "A" * 22 + "=="
 ONCE = {"handler": [{"run": "true", "on": ["user"], "once": "alert"}]}
+SERVICES = {"service": [{"name": name, "port": 80} for name in ("cache", "db", "web")]}
 
 
 @pytest.mark.parametrize(
@@ -17,6 +18,8 @@ ONCE = {"handler": [{"run": "true", "on": ["user"], "once": "alert"}]}
     [
         ({}, "encryption", {"keyring_file": "/keys"}, {"key": KEY}, "cannot be combined with"),
         ({}, "dns", {"bind": "127.0.0.1:8600"}, {"bind": "0.0.0.0:8600"}, "needs one address"),
+        ({}, "swim", {"probe_interval": "2s", "probe_timeout": "2s"}, {"probe_timeout": "2001ms"}, "is longer than"),
+        (SERVICES, "node", {"tags": {"service:api": "1"}}, {"tags": {"a": "", "service:db": "1"}}, "tag service:db "),
         (ONCE, "node", {"protocol": 3}, {"protocol": 2}, "need 3 or higher"),
         ({"node": {"protocol": 2}}, "discovery", {"ipv4": False, "ipv6": False}, {"cluster": "a"}, "neither ipv4"),
         ({}, "discovery", {"cluster": "a", "ipv4": True, "ipv6": False}, {"ipv4": False}, "neither ipv4"),

@@ -88,11 +88,13 @@ def test_a_later_source_wins_and_tags_add_up():
 
 def test_settings_that_earlier_versions_had_are_no_error_but_a_warning(tmp_path):
     (tmp_path / "a.toml").write_text('[snapshot]\nclock_interval = "2s"\ncompact_size = 9\nflush_interval = "1s"\n')
-    config = load([str(tmp_path / "a.toml")])
+    (tmp_path / "b.toml").write_text("snapshot.compact_size = 9")
+    config = load([str(tmp_path)])
     assert config.serf_config().snapshot_flush_s == 1.0
     assert config.notices == (
         f"{tmp_path}/a.toml:2: snapshot.clock_interval: no longer has any effect",
         f"{tmp_path}/a.toml:3: snapshot.compact_size: no longer has any effect",
+        f"{tmp_path}/b.toml:1: snapshot.compact_size: no longer has any effect",
     )
 
 
@@ -124,6 +126,7 @@ def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
         ({"rpc_auth": "x"}, "rpc_auth: unknown section; did you mean rpc.auth_key?"),
         ({"log": {"zzz": 1}}, "log.zzz: unknown setting; valid names are level, format"),
         ({"log": "debug"}, "log: expected a table, written as [log]"),
+        ({"handler": [{"run": "x"}, "y"]}, "handler: expected tables, each written as [[handler]]"),
     ],
 )
 def test_a_misplaced_setting_gets_a_suggestion(values, message):
@@ -270,6 +273,8 @@ def test_what_editors_and_packages_leave_in_a_directory_is_not_read(tmp_path):
         ("b = { x = 1 }\n", "b", "x", 0),
         ("[b]\nrun = '''\nx=1\n[c]\n'''\nx = 2\n", "b", "x", 6),
         ('[b]\nrun = """x"""\nx = 2\n', "b", "x", 3),
+        ("[b]\nrun = '''\n\"\"\"\nx=1\n'''\nx = 2\n", "b", "x", 6),
+        ('[b] # [c]\nx = "y=z"\nx.y = 1\n', "b", "x", 2),
     ],
 )
 def test_the_line_of_a_setting_is_found(text, section, key, line):
@@ -392,6 +397,26 @@ def test_every_key_of_a_handler_and_a_service_reaches_its_field(tmp_path):
 def test_once_is_refused_for_events_that_not_all_members_get_alike(kind):
     (line,) = errors({"handler": [{"run": "x", "once": "a", "on": ["user", kind]}]})
     assert line.startswith("handler.once: ")
+
+
+def test_signers_are_refused_unless_all_events_of_the_handler_are_queries():
+    (line,) = errors({"handler": [{"run": "x", "signers": "/s", "on": ["query", "user", "query:a"]}]})
+    assert line.startswith("handler.signers: ")
+
+
+def test_the_services_of_all_sources_add_up():
+    sources = [ConfigSource({"service": [{"name": name, "port": 80}]}) for name in ("web", "db")]
+    assert [service.name for service in merge(sources).services] == ["web", "db"]
+
+
+def test_the_skipped_files_of_every_directory_cause_a_warning(tmp_path):
+    skipped = [tmp_path / "a/1.json", tmp_path / "a/2.json", tmp_path / "b/1.json"]
+    for path in skipped:
+        path.parent.mkdir(exist_ok=True)
+        path.with_suffix(".toml").write_text("")
+        path.write_text('{"node_name": "ann"}')
+    notices = load([str(tmp_path / "a"), str(tmp_path / "b")]).notices
+    assert [notice.partition(": ")[0] for notice in notices] == list(map(str, skipped))
 
 
 def test_a_directory_without_settings_files_causes_a_warning(tmp_path):

@@ -60,8 +60,9 @@ def test_a_file_that_is_not_there_is_no_error_and_leaves_the_tags(tmp_path):
 
 def test_the_node_gets_the_tags_from_the_file(tmp_path):
     (tmp_path / "tags").write_text('{"a": "1"}')
-    config = replace(Config(), node=NodeSection(tags_file=str(tmp_path / "tags")))
-    assert restore_tags(config).serf_config().tags == {"a": "1"}
+    config = replace(Config(), node=NodeSection(tags_file=str(tmp_path / "tags")), core={"serf.protocol": 4})
+    serf = restore_tags(config).serf_config()
+    assert (serf.tags, serf.protocol) == ({"a": "1"}, 4)
 
 
 def test_the_tags_file_is_sorted_and_is_the_origin_of_its_tags(tmp_path):

@@ -88,8 +88,8 @@ def test_without_names_the_whole_machine_is_drained(connect, tags):
 
 @both
 def test_an_unknown_service_changes_nothing(connect, backend, tags, operation):
-    error = raised_by(UnknownServices, operation, connect, ["api", "wbe"], 0.0, pytest.fail)
-    assert (error.names, error.known, backend.commands) == (["wbe"], ["api", "web"], [])
+    error = raised_by(UnknownServices, operation, connect, ["wbe", "api", "db"], 0.0, pytest.fail)
+    assert (error.names, error.known, backend.commands) == (["wbe", "db"], ["api", "web"], [])
 
 
 @both
@@ -113,10 +113,11 @@ def test_the_fallbacks_of_a_service_are_its_own_instances_that_are_used(connect,
     backend.member_list[1:] = [
         a_member("beta", 12, tags={"service:web": "80:down:refused"}),
         a_member("gamma", 13, "failed", tags={"service:api": "9000"}),
+        a_member("omega", 14, tags={"service:web": "80:down:timeout"}),
     ]
     stages = []
     drain(connect, [], 0.0, stages.append)
-    assert stages[1].fallbacks == {"api": ["gamma"], "web": ["beta"]}
+    assert stages[1].fallbacks == {"api": ["gamma"], "web": ["beta", "omega"]}
 
 
 def test_the_drained_node_is_no_fallback_even_if_the_member_list_still_shows_it_as_up():
@@ -282,6 +283,15 @@ def test_undrain_returns_as_soon_as_the_named_service_is_up(connect, backend, ta
     assert clock.now == pytest.approx(0.4)
 
 
+def test_undrain_waits_for_the_last_of_its_services(connect, backend, tags, clock):
+    change(backend, {"drain": "yes", "service:web": "8080:down:starting", "service:api": "9000:down:refused"})
+    recoveries = [{"service:api": "9000"}, {"service:web": "8080"}]
+    clock.on_sleep = lambda: change(backend, recoveries.pop(0))
+    stages = []
+    undrain(connect, [], 60.0, stages.append)
+    assert stages[1:-1] == [WaitingForServices(["api", "web"]), WaitingForServices(["web"])]
+
+
 def test_undrain_waits_no_longer_than_it_may(connect, backend, tags, clock):
     change(backend, {"drain:web": "yes", "service:web": "8080:down:refused"})
     assert states(undrain(connect, [], 0.5)) == {"api": "up", "web": "down"}
@@ -303,7 +313,7 @@ def test_a_service_that_is_down_counts_neither_as_drained_nor_as_still_drained(c
 
 def test_one_service_of_a_drained_machine_cannot_be_undrained(connect, backend, tags):
     change(backend, {"drain": "yes", "drain:web": "yes", "drain:old": "yes"})
-    error = raised_by(StillDrained, undrain, connect, ["web"], 0.0)
+    error = raised_by(StillDrained, undrain, connect, ["old", "web"], 0.0)
     assert (error.names, error.command) == (["web"], "gossipctl undrain")
     raised_by(UnknownServices, undrain, connect, ["wbe"], 0.0)
     assert undrain(connect, ["old"], 0.0).obsolete == ["old"]
@@ -329,9 +339,10 @@ def test_a_machine_without_services_can_remove_its_drains(connect, backend, key,
 
 
 def test_a_tag_that_was_set_to_drained_by_hand_is_explained(connect, backend, tags, clock):
-    change(backend, {"service:web": "8080:drained"})
+    change(backend, {"service:web": "8080:drained", "service:api": "9000:drained"})
     error = raised_by(StillDrained, undrain, connect, [], 60.0)
-    assert (error.names, error.command, clock.now) == (["web"], "gossipctl tags set service:web=8080", 0.0)
+    assert (error.names, clock.now) == (["api", "web"], 0.0)
+    assert error.command == "gossipctl tags set service:api=9000 service:web=8080"
 
 
 # --- the calls of the client ---
@@ -357,7 +368,10 @@ def test_the_client_does_not_report_a_drain_that_the_node_does_not_announce(conn
     [
         ({"drain": "yes"}, "another client has drained again"),
         ({"drain:web": "yes"}, "another client has drained again"),
-        ({}, "the service's tag was set to PORT:drained by hand; to change it, run: gossipctl tags set service:web=80"),
+        (
+            {"drain": "no", "drain:old": "yes"},
+            "the service's tag was set to PORT:drained by hand; to change it, run: gossipctl tags set service:web=80",
+        ),
     ],
 )
 def test_the_client_says_why_a_service_is_still_drained(connect, backend, more_tags, explanation):

@@ -96,8 +96,9 @@ def test_the_view_says_for_how_long_the_node_has_been_isolated(connect, backend,
 
 def test_the_ages_of_an_earlier_daemon_come_from_its_members_and_troubles(connect, backend, monkeypatch):
     monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    backend.troubles.append(a_trouble("missing", ["db1", "db2"], 0.0))
     view = read_view(connect)
-    assert (view.failed_s, view.forgets_many) == ({"web1": 400.0, "old": None}, False)
+    assert (view.failed_s, view.forgets_many) == ({"web1": 400.0, "old": None, "db1": None, "db2": None}, False)
     monkeypatch.delitem(session.COMMANDS, "health")
     assert read_view(connect).failed_s == {"web1": 400.0}
     assert read_view(partial(connect, own_view=False)).failed_s == {"web1": None}
@@ -126,8 +127,8 @@ def test_members_that_are_up_cannot_be_named():
 @pytest.mark.parametrize("select", [select_by_name, lambda view, names: select_by_age(view, 0.0, names)])
 def test_unknown_names_select_nothing(select):
     with pytest.raises(UnknownMembers) as raised:
-        select(VIEW, ["web1", "wbe2", "beta"])
-    assert raised.value.names == ["wbe2"]
+        select(VIEW, ["web1", "wbe2", "beta", "db"])
+    assert raised.value.names == ["wbe2", "db"]
 
 
 @pytest.mark.parametrize(

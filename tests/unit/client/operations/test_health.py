@@ -98,7 +98,7 @@ def test_services_and_troubles_are_counted_even_if_the_daemon_has_summarized_the
     ],
 )
 def test_only_a_trouble_of_this_machine_shows_that_it_is_starting_or_cut_off(cause, members, starting, cut_off):
-    report = a_report(trouble_record(cause, members))
+    report = a_report(CRASHED, trouble_record(cause, members), CRASHED)
     assert (report.is_starting, report.is_cut_off) == (starting, cut_off)
 
 

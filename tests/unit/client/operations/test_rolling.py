@@ -107,6 +107,12 @@ def test_a_run_stops_after_a_batch_that_has_not_succeeded(roll, cluster, outcome
     assert roll(requires_handler=requires_handler).not_asked == not_asked
 
 
+def test_a_run_that_stops_has_asked_every_member_of_the_batches_so_far(caller, cluster):
+    cluster.add("web4", {"role": "web"})
+    cluster.machines["web2"].outcome = "failed"
+    assert caller.run(Plan(2)).not_asked == ["web4"]
+
+
 def test_ctrl_c_during_a_batch_that_succeeds_stops_the_run(roll, cluster):
     cluster.interrupt(after_s=0.05)
     summary = roll()
@@ -150,6 +156,16 @@ def test_a_restarted_daemon_gets_ten_seconds_to_find_the_next_batch(roll, caller
     assert (round(cluster.sent[1].at), len(caller.reported(Rejoining))) == (sent_at, 1)
 
 
+def test_a_restarted_daemon_has_to_find_the_whole_next_batch_and_no_other_member(caller, cluster):
+    cluster.add("web4", {"role": "web"})
+    cluster.restart_daemon(after_s=3, down_s=1)
+    for name in ("web1", "web4"):
+        cluster.set_status(name, "failed", after_s=3, lag_s=0)
+    cluster.set_status("web4", "alive", after_s=8, lag_s=0)
+    caller.run(Plan(2, pause_s=5), tags=WEB_SERVERS)
+    assert round(cluster.sent[1].at) == 8
+
+
 def test_a_daemon_that_stays_away_after_a_pause_interrupts_the_run(roll, cluster):
     cluster.restart_daemon(after_s=3, down_s=9999)
     summary = roll(pause_s=20)
@@ -162,10 +178,11 @@ def test_a_daemon_that_stays_away_does_not_prolong_the_pause(roll, cluster):
     assert cluster.now == pytest.approx(5 + 30, abs=1.5)
 
 
-def test_without_a_daemon_no_member_is_back(roll, cluster):
+def test_without_a_daemon_no_member_is_back(caller, cluster):
     cluster.restart_daemon(after_s=3, down_s=9999)
     error = f"the daemon at {ClusterClient.address} has stopped responding"
-    assert roll(wait_s=20).not_back == [Unready("web1", Obstacle.NO_DAEMON, error=error)]
+    summary = caller.run(Plan(2, wait_s=20), tags=WEB_SERVERS)
+    assert summary.not_back == [Unready(name, Obstacle.NO_DAEMON, error=error) for name in ("web1", "web2")]
     assert 20 <= cluster.now < 22
 
 
@@ -257,6 +274,22 @@ def test_services_are_pinged_and_reported_in_alphabetical_order(caller, cluster)
     assert member.not_up == tuple((name, None) for name in "abcdef")
 
 
+@pytest.mark.parametrize(
+    ("lag_s", "obstacle", "detail"),
+    [(0, Obstacle.SERVICES_NOT_UP, {"not_up": (("db", None),)}), (999, Obstacle.NO_ACK, {"pinged": ("db", "web")})],
+)
+def test_each_member_of_a_batch_is_judged_by_its_own_services(caller, cluster, lag_s, obstacle, detail):
+    names = ["web2", "web3", "web4"]
+    for name in names:
+        cluster.add(name, {"role": "web", WEB: "80", "service:db": "5432"})
+    for name in names[1:]:
+        cluster.set_tag(name, "service:db", None, after_s=0.05, lag_s=lag_s)
+    not_back = caller.run(Plan(4, wait_s=0), tags=WEB_SERVERS).not_back
+    assert [member for member in not_back if member.obstacle is not Obstacle.UNVERIFIED] == [
+        Unready(name, obstacle, **detail) for name in names[1:]
+    ]
+
+
 @pytest.mark.parametrize("change", ["crash", "service"])
 def test_a_failure_that_the_member_list_does_not_show_yet_stops_the_run(roll, cluster, change):
     if change == "crash":
@@ -299,8 +332,9 @@ def test_a_service_that_keeps_flapping_stops_the_run_in_time(roll, cluster):
 
 def test_services_that_were_not_up_before_do_not_count_but_are_reported(roll, caller, cluster):
     cluster.add("web2", {"role": "web", WEB: "80", "service:db": "5432:down:refused", "service:new": "1:down:starting"})
+    cluster.add("web3", {"role": "web", "service:db": "5432:drained"})
     assert groups(roll(wait_s=60)) == SUCCESS and cluster.sent[0].at == SETTLE_S
-    assert caller.reported(ServicesIgnored) == [ServicesIgnored({"db": ["web2"], "new": ["web2"]})]
+    assert caller.reported(ServicesIgnored) == [ServicesIgnored({"db": ["web2", "web3"], "new": ["web2"]})]
 
 
 @pytest.mark.parametrize("value", ["80:drained", "80:down:refused"])
@@ -352,12 +386,15 @@ def test_nothing_is_sent_while_a_member_that_is_listed_as_alive_does_not_respond
     assert (roll(wait_s=10).not_back, cluster.sent) == ([Unready("web2", Obstacle.NO_ACK)], [])
 
 
-@pytest.mark.parametrize("after_s", [5, 12])
-def test_after_ctrl_c_the_latest_batch_is_not_verified(roll, cluster, after_s):
+@pytest.mark.parametrize(
+    ("after_s", "latest", "not_asked"),
+    [(5, "web1", ["web2", "web3"]), (12, "web1", ["web2", "web3"]), (20, "web2", ["web3"])],
+)
+def test_after_ctrl_c_the_latest_batch_is_not_verified(roll, cluster, after_s, latest, not_asked):
     cluster.interrupt(after_s)
     summary = roll(pause_s=10, wait_s=60)
-    assert (obstacles(summary), type(summary.interruption)) == ({"web1": Obstacle.UNVERIFIED}, KeyboardInterrupt)
-    assert (summary.not_asked, summary.is_wait_over) == (["web2", "web3"], False)
+    assert (obstacles(summary), type(summary.interruption)) == ({latest: Obstacle.UNVERIFIED}, KeyboardInterrupt)
+    assert (summary.not_asked, summary.is_wait_over) == (not_asked, False)
 
 
 @pytest.mark.parametrize("outcome", ["failed", "no handler"])

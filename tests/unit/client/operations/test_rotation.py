@@ -95,10 +95,12 @@ def test_a_member_that_reports_an_error_stops_the_rotation_at_once(rotate, clust
     assert cluster.actions == "list"
 
 
-def test_a_silent_member_is_asked_three_times(rotate, cluster):
+@pytest.mark.parametrize("status", ["alive", "leaving"])
+def test_a_silent_member_is_asked_three_times(rotate, cluster, status):
+    cluster.set_status("beta", status)
     cluster.set_status("gamma", "failed")
     cluster.silent = {"beta"}
-    assert missing_after(rotate) == {"beta": Absence("alive"), "gamma": Absence("failed")}
+    assert missing_after(rotate) == {"beta": Absence(status), "gamma": Absence("failed")}
     assert cluster.actions == "list list list"
 
 
@@ -174,6 +176,12 @@ def test_with_several_keys_a_rotation_first_waits_as_long_as_another_could_take(
     assert steps[:3] == [Step.FIND_MEMBERS, Step.WAIT_FOR_OTHER_ROTATION, Step.FIND_MEMBERS]
 
 
+def test_a_rotation_waits_again_if_a_key_was_installed_during_the_wait(rotate, cluster):
+    cluster.change("install", OTHER)
+    cluster.after[1] = lambda: cluster.change("install", bytes(32))
+    assert rotate() == {} and len(cluster.sleeps) == 2
+
+
 def test_a_rotation_gives_up_if_the_key_in_use_keeps_changing(rotate, cluster):
     cluster.change("install", OTHER)
     cluster.before = dict.fromkeys(range(30), lambda: cluster.change("use", cluster.rings["alpha"][1]))
@@ -201,6 +209,14 @@ def test_no_key_is_removed_once_another_client_has_changed_the_key_in_use(rotate
     with pytest.raises(ConcurrentKeyChange):
         rotate()
     assert rings(cluster) == {(OTHER, NEW, OLD)}
+
+
+def test_no_key_is_removed_if_any_attempt_at_the_listing_shows_a_member_that_uses_another(rotate, cluster):
+    cluster.before[LIST_OLD] = lambda: (cluster.rings["beta"].reverse(), setattr(cluster, "silent", {"gamma"}))
+    cluster.before[LIST_OLD + 1] = lambda: setattr(cluster, "silent", {"beta"})
+    with pytest.raises(ConcurrentKeyChange):
+        rotate()
+    assert "remove" not in cluster.actions
 
 
 def test_a_stalled_rotation_removes_its_key(rotate, cluster):
