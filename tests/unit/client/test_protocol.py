@@ -73,7 +73,11 @@ class Answered(Calls):
         (call("events"), "stream", {"Type": "*", "Watch": False}),
         (call("events", "user", "query", watch=True), "stream", {"Type": "user,query", "Watch": True}),
         (call("logs"), "monitor", {"LogLevel": "info"}),
-        (call("outputs", [Answer({"From": "a", "Reference": "r"})]), "outputs", {"Nodes": ["a"], "References": ["r"]}),
+        (
+            call("outputs", [Answer({"From": "b", "Reference": "r"}), Answer({"From": "a", "Reference": "s"})]),
+            "outputs",
+            {"Nodes": ["b", "a"], "References": ["r", "s"]},
+        ),
         (call("announce_rolling_run", "deploy"), "rolling", {"Name": "deploy", "Label": ""}),
         (call("announce_rolling_run", "deploy", "alice"), "rolling", {"Name": "deploy", "Label": "alice"}),
     ],
@@ -107,8 +111,8 @@ def test_the_reply_to_a_rejected_request_has_no_body(error):
 
 @pytest.mark.parametrize("expression", ["a|b", "(a)|b", r"b|\Qa"])
 def test_every_filter_of_members_must_match_the_whole_value(expression):
-    body = Echo().members(status=expression, name=expression, tags={"role": expression})
-    for sent in (body["Status"], body["Name"], body["Tags"]["role"]):
+    body = Echo().members(status=expression, name=expression, tags={"role": expression, "zone": expression})
+    for sent in (body["Status"], body["Name"], body["Tags"]["role"], body["Tags"]["zone"]):
         assert [value for value in ("a", "b", "ax", "xa", "bx", "xb") if Regex(sent).search(value)] == ["a", "b"]
 
 
@@ -220,6 +224,21 @@ def test_only_the_last_record_of_a_query_ends_its_stream():
     assert (records.seq, list(records.waiting)) == (1, sent)
     with pytest.raises(ClientError, match="unexpected reply"):
         session.feed(header)
+
+
+def test_replies_and_records_reach_their_own_requests_in_any_order():
+    session, streams = Session("test"), [Records() for _ in range(4)]
+    replies = [session.request("query", {}, has_body=False, records=records)[1] for records in streams]
+    session.feed(pack({"Seq": 3}) + pack({"Seq": 1}) + pack({"Seq": 4}) + pack({"Seq": 2, "Error": "busy"}))
+    for seq, kind in ((3, "done"), (1, "ack"), (4, "response")):
+        session.feed(pack({"Seq": seq}) + pack({"Type": kind}))
+    assert [reply.error for reply in replies] == ["", "busy", "", ""]
+    assert [[record["Type"] for record in records.waiting] for records in streams] == [
+        ["ack"],
+        [],
+        ["done"],
+        ["response"],
+    ]
 
 
 def test_an_empty_body_is_sent():

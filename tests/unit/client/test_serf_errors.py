@@ -30,6 +30,7 @@ def test_the_refusals_to_forget_a_member_are_told_apart():
     alive, unknown = ClientError(still_alive_error("it's")), ClientError("no member is named 'x is alive'")
     assert serf_errors.is_member_alive(alive, "it's") and not serf_errors.is_member_unknown(alive)
     assert serf_errors.is_member_unknown(unknown) and not serf_errors.is_member_alive(unknown, "x")
+    assert not serf_errors.is_member_alive(alive, "another")
 
 
 @pytest.mark.parametrize(

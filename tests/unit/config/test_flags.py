@@ -23,8 +23,13 @@ def test_flags_win_over_files(tmp_path):
 
 
 def test_repeatable_flags_accumulate():
-    result = config("--join", "h1", "--join=h2:7000", "--tag", "a=1", "--tag", "b=")
+    result = config("--join", "h1", "--join=h2:7000", "--tag", "a=0", "--tag", "a=1", "--tag", "b=")
     assert result.join.seeds == ("h1", "h2:7000") and result.serf_config().tags == {"a": "1", "b": ""}
+
+
+def test_the_last_of_a_repeated_flag_wins_and_flags_of_one_section_add_up():
+    result = config("--log-level", "debug", "--log-format", "json", "--log-level", "error")
+    assert (result.log.level, result.log.format) == ("error", "json")
 
 
 def test_a_bad_value_is_reported_by_its_flag():

@@ -124,6 +124,7 @@ def test_durations_are_shown_as_people_write_them(seconds, text):
         (Seconds(1.0, allow_zero=True), "0s", 0.0),
         (Durations(), ["0s", "10ms"], (0.0, 0.01)),
         (Durations(2), ["2s", 5], (2.0, 5.0)),
+        (Durations(), [1, 1, 2], (1.0, 1.0, 2.0)),
         (AddressText(), "", ""),
         (AddressText(port_required=True), "[::1]:7373", "[::1]:7373"),
         (AddressText(port_required=True), ":7373", "[::]:7373"),
@@ -133,6 +134,7 @@ def test_durations_are_shown_as_people_write_them(seconds, text):
         (AddressText(port_required=True), "0.0.0.0:1", "0.0.0.0:1"),
         (ADDRESSES, ["a", "b:1", "2001:db8::1"], ("a", "b:1", "2001:db8::1")),
         (ADDRESSES, ["node/a:1", "a_b.example."], ("node/a:1", "a_b.example.")),
+        (ADDRESSES, ["rack/node/a"], ("rack/node/a",)),
         (AddressText(), "fe80::1%eth0", "fe80::1%eth0"),
         *(
             (SeedText(), seed, seed)
@@ -180,6 +182,8 @@ def test_a_type_accepts_valid_values(kind, value, result):
         (Seconds(1.0, allow_zero=True), "0.5s"),
         (Durations(), []),
         (Durations(2), ["1s"]),
+        (Durations(2), ["1s", "2s", "3s"]),
+        (Durations(), ["1s", "3s", "2s"]),
         (Durations(), ["2s", "1s"]),
         (Durations(), ["-1s"]),
         (Durations(), "1s"),
@@ -246,7 +250,7 @@ def test_a_type_rejects_invalid_values_and_says_what_it_expected(kind, value):
 @pytest.mark.parametrize(
     ("kind", "value", "end"),
     [
-        (ADDRESSES, ["a", "b c"], ", not 'b c'"),
+        (ADDRESSES, ["a", "b c", "d e"], ", not 'b c'"),
         (ADDRESSES, ["a", 5], ", not 5"),
         (Durations(), ["0s", "10"], ", not '10'"),
         (Durations(), ["2s", "1s"], ""),
@@ -368,7 +372,7 @@ def test_a_text_setting_accepts_its_longest_value_and_no_longer_one(name, length
         ("handler.queue", ["", "q"], ["a b"]),
         ("handler.signers", ["", "/a b"], ["a", "/a\x1f"]),
         ("handler.once", ["", "a-1"], ["A", "a-", "a" * 100]),
-        ("handler.on", [["*"], ["user:a,b"]], [[], "user", [1], ["user: a"]]),
+        ("handler.on", [["*"], ["user:a,b"], ["user:a: b"]], [[], "user", [1], ["user: a"]]),
         ("service.name", ["0"], ["", "A", "a" * 100]),
         ("service.http", ["", "/!~"], ["a", "/a b", "/é"]),
         ("service.run", ["", " a "], [" "]),
@@ -389,11 +393,11 @@ def test_a_key_has_one_of_the_three_lengths_of_aes():
 
 def test_a_list_of_seeds_splits_addresses_but_not_files_or_commands():
     assert SeedList().read(["a, b # c", "file:/d e", "exec:/f g,h"]) == ("a", "b", "file:/d e", "exec:/f g,h")
-    assert parse_seed_lines("a,b\n# c\n d") == [(1, "a"), (1, "b"), (3, "d")]
+    assert parse_seed_lines("a,b\n# c # e\n d") == [(1, "a"), (1, "b"), (3, "d")]
 
 
 def test_tags_that_were_joined_by_commas_are_recognized():
-    assert split_comma_separated_tags("a", "1,2 , b.c-d=x=y") == {"a": "1,2", "b.c-d": "x=y"}
+    assert split_comma_separated_tags("a", "1,2 , b.c-d=x=y,e=") == {"a": "1,2", "b.c-d": "x=y", "e": ""}
     assert split_comma_separated_tags("a", "1,2") == {}
 
 

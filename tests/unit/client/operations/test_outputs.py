@@ -228,6 +228,25 @@ def test_a_call_that_brings_any_output_does_not_count_as_a_failure(caller, clust
     assert caller.reasons() == {"a": "timed out", "b": None, "c": None}
 
 
+@pytest.mark.parametrize(("reachable", "reasons"), [("b", [None, None]), ("", ["a is away", "b is away"])])
+def test_an_output_is_given_up_only_when_all_of_its_fetches_have_failed(
+    caller, cluster, clock, no_threads, monkeypatch, reachable, reasons
+):
+    monkeypatch.setattr(outputs, "SLOW_S", 0)
+    cluster.on_fetch = lambda name: name != reachable and f"{name} is away"
+    for name in "ab":
+        cluster.add(name, long_text("same"))
+    assert (caller.reasons(), cluster.calls) == (dict(zip("ab", reasons, strict=True)), [["a"], ["b"]])
+
+
+def test_a_large_output_displaces_as_many_cached_ones_as_it_has_to(caller, cluster, no_threads, monkeypatch):
+    monkeypatch.setattr(outputs, "CACHED_BYTES_MAX", 10_000)
+    for name, label, size in zip("abcd", "1232", (5000, 5000, 9000, 5000), strict=True):
+        cluster.add(name, long_text(label, size))
+    caller.run(Plan(1))
+    assert cluster.fetched == list("abcd")
+
+
 def test_the_time_in_which_several_calls_fail_counts_once(caller, cluster, clock):
     together = threading.Barrier(2, action=lambda: clock.append(20.0), timeout=WAIT_S)
     cluster.on_fetch = lambda name: name != "c" and together.wait() >= 0 and "timed out"
@@ -255,10 +274,11 @@ def test_after_a_resumption_only_the_failed_fetches_are_repeated(caller, cluster
 def test_a_member_is_listed_as_being_fetched_until_its_output_is_delivered(caller, cluster, no_threads):
     cluster.on_fetch = lambda name: " ".join(sorted(caller.sender.fetching))
     cluster.add("long", long_text("a"))
+    cluster.add("other", long_text("b"))
     cluster.add("short", b"x")
     cluster.steps.append({"Type": "ack", "From": "long"})
     caller.run()
-    assert (caller.arrivals["long"].fetch_error, caller.sender.fetching) == ("long", set())
+    assert (caller.arrivals["long"].fetch_error, caller.sender.fetching) == ("long other", set())
 
 
 def test_no_more_is_fetched_after_thirty_seconds_of_failures(caller, cluster, clock):

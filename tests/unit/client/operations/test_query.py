@@ -34,6 +34,13 @@ def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
     assert found.member_names == {"lb", "web1", "web2", "web3"}
 
 
+@pytest.mark.parametrize(("name", "tags"), [("other role", {"zone": "a"}), ("other zone", {"role": "web"})])
+def test_a_member_that_matches_only_one_of_the_tags_is_no_target(cluster, name, tags):
+    cluster.add("both", {"role": "web", "zone": "a"})
+    cluster.add(name, tags)
+    assert Targets(cluster.connect(), [], {"role": "web", "zone": "a"}).alive == ["both"]
+
+
 def test_unknown_and_excluded_names_are_sorted(cluster):
     for name in "abcdef":
         cluster.add(name, {})
@@ -216,6 +223,14 @@ def test_silent_members_add_up_over_the_batches_and_are_unsuccessful():
     assert (summary.no_ack, summary.unsuccessful(require_handler=False)) == (["b", "a"], ["a", "b"])
 
 
+def test_acknowledgements_and_results_add_up_over_the_batches(caller, cluster):
+    cluster.machines["web3"].outcome = "failed"
+    summary = caller.run(Plan(2))
+    names = ["lb", "web1", "web2", "web3"]
+    assert (summary.acked, groups(summary)) == (names, {"done": names[:3], "failed": ["web3"]})
+    assert (caller.sender.ended, caller.sender.failed) == (set(names), {"web3"})
+
+
 def lose_the_daemon(monkeypatch, cluster, first, down_s, error=ConnectionLost):
     """Make the daemon stop after the `first` record of a query. Return the timeouts with which it is resumed."""
     timeouts = []
@@ -249,6 +264,24 @@ def test_a_query_is_resumed_for_the_rest_of_its_time(caller, cluster, monkeypatc
     assert (summary.interruption, timeouts) == (None, [pytest.approx(left_s)])
     assert caller.arrivals["web1"].after_ms == 5000
     assert caller.sender.query.done == ["web1"]
+
+
+def test_a_query_outlasts_a_second_restart_and_keeps_its_deadline(caller, cluster, monkeypatch):
+    def records(name):
+        yield {"Type": "result", "From": name, "Status": 0}
+        if name == "web2":
+            cluster.restart_daemon(after_s=0, down_s=2.95)
+            cluster.sleep(0)
+            raise ConnectionLost("the daemon has stopped again")
+
+    def resume(client, query, timeout_s):
+        timeouts.append(timeout_s)
+        return Query(records("web2" if len(timeouts) == 1 else "web3"))
+
+    timeouts = lose_the_daemon(monkeypatch, cluster, ACK, down_s=4.95)
+    monkeypatch.setattr(ClusterClient, "resume_query", resume)
+    summary = caller.run(tags=WEB_SERVERS, timeout_s=20)
+    assert (groups(summary), timeouts) == ({"done": ["web2", "web3"], "unknown": ["web1"]}, pytest.approx([15, 12]))
 
 
 @pytest.mark.parametrize(("timeout_s", "waited_s", "is_interrupted"), [(0, 30, True), (60, 30, True), (9, 9, False)])

@@ -345,11 +345,11 @@ def test_the_usual_key_files_have_an_order_and_may_be_symbolic_links(home, keys)
 
 @pytest.mark.parametrize("kind", [b"ssh-rsa", b"ecdsa-sha2-nistp256", b"sk-ssh-ed25519@openssh.com"])
 def test_the_agent_supplies_its_first_key_or_the_named_one_whatever_its_comment(home, monkeypatch, kind):
-    lines = [kind + b" AAAA first", kind + b" BBBB in the agent"]
+    lines = [b"ssh-rsa-cert-v01@openssh.com BBBB", kind + b" AAAA", kind + b" BBBB in the agent", kind + b" CCCC"]
     monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
     monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, 0, b"\n".join(lines)))
     (home / "key.pub").write_bytes(b"\n " + kind + b" BBBB in the file\n")
-    assert (key_for().public, key_for(home / "key.pub")) == (lines[0], SigningKey(str(home / "key.pub"), lines[1]))
+    assert (key_for().public, key_for(home / "key.pub")) == (lines[1], SigningKey(str(home / "key.pub"), lines[2]))
 
 
 def test_without_an_agent_a_public_key_stands_for_the_private_one_beside_it(keys):
