@@ -404,11 +404,6 @@ def test_signers_are_refused_unless_all_events_of_the_handler_are_queries():
     assert line.startswith("handler.signers: ")
 
 
-def test_the_services_of_all_sources_add_up():
-    sources = [ConfigSource({"service": [{"name": name, "port": 80}]}) for name in ("web", "db")]
-    assert [service.name for service in merge(sources).services] == ["web", "db"]
-
-
 def test_the_skipped_files_of_every_directory_cause_a_warning(tmp_path):
     skipped = [tmp_path / "a/1.json", tmp_path / "a/2.json", tmp_path / "b/1.json"]
     for path in skipped:

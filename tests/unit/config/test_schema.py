@@ -22,10 +22,12 @@ def test_discovery_uses_the_gossip_interface_only_if_that_is_a_name():
 
 
 def test_a_setting_taken_from_another_config_returns_to_its_default_if_that_does_not_set_it():
-    new = config_of(node={"name": "new"}, log={"level": "debug", "format": "json"})
+    lists = {"handler": [{"run": "x"}], "service": [{"name": "web", "port": 80}]}
+    new = config_of(node={"name": "new"}, log={"level": "debug", "format": "json"}, **lists)
     running = config_of(node={"name": "old"}, log={"level": "error"})
     result = new.with_settings_from(running, {("node", "name"), ("log", "format")})
     assert (result.node.name, result.log.level, result.log.format) == ("old", "debug", "auto")
+    assert (result.handlers, result.services) == (new.handlers, new.services)
 
 
 def test_a_reload_gives_the_core_no_setting_that_needs_a_restart():

@@ -48,6 +48,11 @@ def test_an_empty_check_as_from_an_unset_template_variable_gets_a_warning(read):
     assert read(WEB + 'run = ""\nhttp = "/"').notices == read(WEB).notices == ()
 
 
+def test_a_name_is_unique_across_files(read):
+    with pytest.raises(ConfigError, match=r"1.toml:2: service.name: the name web is already used by .*0.toml:2"):
+        read(WEB, WEB)
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -55,7 +60,7 @@ def test_an_empty_check_as_from_an_unset_template_variable_gets_a_warning(read):
         ("[[service]]\nport = 80\n", 'missing key "name"'),
         (WEB.replace("[[service]]", "[service]"), r"expected tables, each written as \[\[service\]\]"),
         (WEB.replace("[[service]]", "[[services]]"), r"did you mean service\?"),
-        (WEB + WEB, r"0.toml:5: service.name: the name web is already used by .*0.toml:2"),
+        (WEB + WEB.replace("web", "db") + WEB, r"0.toml:8: service.name: the name web is already used by .*0.toml:2"),
         (WEB.replace("web", "Web"), "lowercase letters"),
         (WEB.replace("web", "my_web"), "lowercase letters"),
         (WEB.replace("web", "w" * 33), "at most 32"),

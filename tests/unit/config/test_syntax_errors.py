@@ -124,6 +124,7 @@ def test_the_place_may_be_the_end_of_the_file(tmp_path):
     [
         "[encryption]\nkey = {}",
         "[ encryption ]\nkee = {}",
+        "[node]\n[encryption]\nkee = {}\n[log]",
         "encryption.key = {}",
         "[rpc]\nauth_key = {}",
         '[rpc]\nauth_key = "{}" x',
@@ -135,6 +136,15 @@ def test_the_place_may_be_the_end_of_the_file(tmp_path):
 def test_a_line_with_a_key_is_not_shown(tmp_path, text):
     output = error_for(tmp_path / "x", text.format("c2VjcmV0"))
     assert "c2V" not in output and output[0].isdigit()
+
+
+def test_a_line_is_shown_if_keys_are_only_in_other_tables(tmp_path):
+    text = "[encryption]\nkey = 'a'\n[node]\nname = 'b'\nrole = web\nkey = 'c'\n[encryption.x]"
+    assert error_for(tmp_path / "x", text) == '5: role = web: strings must be quoted, as in "web"'
+
+
+def test_an_unclosed_quote_is_reported_on_its_own_line_after_closed_ones(tmp_path):
+    assert error_for(tmp_path / "x", "a = 'x'\n\nb = 'y\n\nc = 1\n") == "3: b = 'y: missing closing quote"
 
 
 def test_of_a_long_line_the_beginning_is_shown(tmp_path):
