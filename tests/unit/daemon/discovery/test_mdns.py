@@ -282,6 +282,15 @@ async def test_a_discovered_node_is_joined_until_discovery_ends(monkeypatch, ref
         assert not rejoiner.searched_addresses()
 
 
+@pytest.mark.parametrize(("bound", "has_ipv6"), [("::", True), ("0.0.0.0", False)])
+@in_virtual_time
+async def test_the_families_of_peers_follow_the_bound_address_and_not_the_advertised_one(bound, has_ipv6):
+    node = SimpleNamespace(address=("127.0.0.1", 7946), name="n1")
+    engine = SimpleNamespace(node=node, port=SimpleNamespace(address=(bound, 7946)), count=print)
+    settings = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
+    assert (True in discovery.MdnsDriver(engine, settings, None).machine._families) is has_ipv6
+
+
 @in_virtual_time
 async def test_scans_follow_the_interfaces_and_the_address_of_the_node(monkeypatch):
     async with a_driver(monkeypatch) as bench:

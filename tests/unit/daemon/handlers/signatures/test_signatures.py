@@ -258,6 +258,20 @@ async def test_a_reload_that_adds_signers_applies_to_the_queued_queries(machine,
 
 
 @in_real_time
+async def test_a_reload_that_names_other_signers_applies_to_the_queued_queries(machine, with_service):
+    machine.configure(handler_table(on="query:deploy", signers=machine.signers))
+    started, go, others = machine.directory / "started", machine.directory / "go", machine.signers.with_name("others")
+    others.write_text(a_key("bob").line)
+    wait = f"touch {started}; {until_exists(go)}\n".encode()
+    async with machine.daemon(with_service) as daemon:
+        tokens = [daemon.send(payload, a_key().sign(payload, query="deploy"), "deploy") for payload in (wait, WHO)]
+        await until(started.exists)
+        await daemon.reload(handler_table(on="query:deploy", signers=others))
+        go.touch()
+        assert [(await daemon.result(token))[0] for token in tokens] == [0, 127]
+
+
+@in_real_time
 async def test_a_key_that_is_revoked_while_its_query_waits_is_refused(machine, with_service):
     machine.configure(handler_table(on="query:deploy", signers=machine.signers))
     started, go = machine.directory / "started", machine.directory / "go"
