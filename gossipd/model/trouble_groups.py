@@ -177,11 +177,7 @@ def _combine(
     since = min(*times, *(trouble.since for trouble in troubles))
     latest = max(times)
     cause, reason, advice = _describe(troubles, len(names), is_incident=len(find_incidents(times, float)) == 1)
-    is_turnover = (
-        len(names) >= FORGET_MEMBERS_MIN and cause == TroubleCause.DOWN and all(one.cause == cause for one in troubles)
-    )
-    age_s = now - latest
-    forget_advice = _forget_advice(cause, names, age_s, failed_s) if age_s > RECENT_S or is_turnover else ()
+    forget_advice = _forget_advice(cause, troubles, names, now - latest, failed_s)
     sentences = [sentence for sentence in (advice, forget_advice) if sentence]
     return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
 
@@ -212,12 +208,16 @@ def as_example(parts: Sequence[tuple[str, bool]]) -> Advice:
     return first._replace(text=f"for example, {first.text}"), *rest
 
 
-def _forget_advice(cause: str, names: list[str], age_s: float, failed_s: Mapping[str, float]) -> Advice:
-    """Return advice on forgetting members that have been gone for `age_s`, or none if they may still be there.
+def _forget_advice(
+    cause: str, troubles: Sequence[TroubleLike], names: list[str], age_s: float, failed_s: Mapping[str, float]
+) -> Advice:
+    """Return advice on forgetting members that have been gone for `age_s`, or none if that would be premature.
 
     The command selects no recent failure outside this group. It may select old ones, and the advice says so.
     """
-    if len(names) < 2 or not traits_of(cause).may_be_gone:
+    vanished_one_by_one = cause == TroubleCause.DOWN and all(trouble.cause == cause for trouble in troubles)
+    is_turnover = vanished_one_by_one and len(names) >= FORGET_MEMBERS_MIN
+    if len(names) < 2 or not traits_of(cause).may_be_gone or not (age_s > RECENT_S or is_turnover):
         return ()
     text, limit_s = _round_down(age_s)
     selected = {name for name, duration_s in failed_s.items() if duration_s >= limit_s}
