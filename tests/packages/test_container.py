@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.booted import BASE, ENVIRONMENT
+from tests.support.booted import BASE, ENVIRONMENT, RUN_S
 from tests.support.netns import Network
-from tests.support.processes import wait_until
+from tests.support.processes import die_with_parent, wait_until
 from tests.support.require import ROOT
 
 START_S, STOP_S = 20.0, 20.0
@@ -45,7 +45,10 @@ class Container:
             case "RUN":  # the base system has the package lists, and there is no network to update them
                 local = rest.replace("apt-get update && ", "").replace(" /var/lib/apt/lists/*", "")
                 with self.start(local) as process:
-                    assert process.wait() == 0
+                    try:
+                        assert process.wait(RUN_S) == 0
+                    finally:
+                        process.kill()
             case "USER":
                 self._user = rest
             case "ENV":
@@ -58,8 +61,10 @@ class Container:
                 raise AssertionError(f"what does {instruction} do?")
 
     def start(self, command: str) -> subprocess.Popen[bytes]:
-        """Start a shell command as process 1 of a new PID namespace."""
-        script = 'mount -t proc proc "$1/proc" && exec chroot --userspec="$2" "$1" sh -c "$3"'
+        """Start a shell command as process 1 of a new PID namespace, which ends with this process."""
+        # A change of user would otherwise clear the signal on which --kill-child relies.
+        become = 'setpriv --reuid "$2" --regid "$2" --init-groups --pdeathsig keep'
+        script = f'mount -t proc proc "$1/proc" && exec chroot "$1" {become} sh -c "$3"'
         with self._host.inside():
             return subprocess.Popen(
                 [
@@ -77,12 +82,13 @@ class Container:
                     f"exec {command}" if self._user != "root" else command,
                 ],
                 env=self._variables,
+                preexec_fn=die_with_parent,
             )
 
     def run(self, first: int, command: str) -> str:
         """Run a command as root, like `docker exec`, and return its stdout. `first` is the outside PID of process 1."""
         argv = ["nsenter", "-t", str(first), "--mount", "--pid", "--net", "chroot", self.root, "sh", "-c", command]
-        return subprocess.run(argv, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True).stdout
+        return subprocess.run(argv, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True, timeout=RUN_S).stdout
 
 
 @pytest.fixture
