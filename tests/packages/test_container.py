@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.booted import BASE, ENVIRONMENT, RUN_S
+from tests.support.booted import ENVIRONMENT, RUN_S, mount_overlay
 from tests.support.netns import Network
 from tests.support.processes import die_with_parent, wait_until
 from tests.support.require import ROOT
@@ -93,10 +93,7 @@ class Container:
 
 @pytest.fixture
 def container(packages: list[Path], tmp_path: Path) -> Iterator[Container]:
-    for part in ("upper", "work", "root"):
-        (tmp_path / part).mkdir()
-    layers = f"lowerdir={BASE},upperdir={tmp_path}/upper,workdir={tmp_path}/work"
-    subprocess.run(["mount", "-t", "overlay", "overlay", "-o", layers, tmp_path / "root"], check=True)
+    mount_overlay(tmp_path)
     try:
         with Network(["box"]) as network:
             yield Container(tmp_path / "root", network)

@@ -25,7 +25,7 @@ LIMIT_S = 1.0
 CAP_SYS_MODULE, CAP_SYS_ADMIN, CAP_SYS_TIME = 16, 21, 25
 # The machine cannot shut down by itself: a unit refuses to stop, and a command has stopped its whole process group.
 TEST_TO_KILL = """
-import time
+import sys
 from tests.support.booted import Booted
 
 machine = Booted(["killed"]).machines["killed"]
@@ -33,7 +33,7 @@ machine.run("systemd-run -p TimeoutStopSec=infinity -p KillSignal=CONT sleep 600
 command = machine.start("echo started; kill -STOP 0")
 command.stdout.readline()
 print(machine._leader, flush=True)
-time.sleep(600)
+sys.stdin.read()  # Nothing arrives before the kill.
 """
 
 
@@ -121,7 +121,12 @@ def test_a_machine_ends_with_a_test_that_is_killed():
     private = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /var/tmp && exec "$@"', "sh"]
     argv = [*private, sys.executable, "-c", TEST_TO_KILL]
     with subprocess.Popen(
-        argv, cwd=ROOT, stdout=subprocess.PIPE, start_new_session=True, preexec_fn=die_with_parent
+        argv,
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        start_new_session=True,
+        preexec_fn=die_with_parent,
     ) as test:
         try:
             init = os.pidfd_open(int(test.stdout.readline()))
