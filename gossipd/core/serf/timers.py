@@ -104,6 +104,8 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     """Send the next request to forget members. Subject: the `Forgetting`."""
     FORGET_READ = auto()
     """Read the list of a node that cannot confirm that it has forgotten members. Subject: the `ListRead`."""
+    FORGET_END = auto()
+    """Stop reading lists, and report the outcome. Subject: the `Forgetting`."""
     PRUNE_AGAIN = auto()
     """Repeat the prunes that a peer has missed."""
 

@@ -21,6 +21,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import (
@@ -79,10 +80,14 @@ READ_PAUSE_S = 0.3
 """The time that a node gets to apply prunes before its list is read again."""
 
 READING_MAX_S = 20.0
-"""No list is read later than this after the first one. The remaining nodes are then unconfirmed."""
+"""The time for reading all lists. The nodes that are not confirmed by then are unconfirmed."""
 
-SINGLE_READING_MAX_S = 3.0
-"""The same for `Forget`, for whose reply earlier clients wait only 15 s. A read that fails takes 10 s."""
+SINGLE_MAX_S = 13.0
+"""The time for a whole `Forget`, with its attempts and reads. Earlier clients wait only 15 s for the reply."""
+
+REQUEST_SHARE_MAX = 0.75
+REQUEST_MIN_S = 1.0
+"""A request may use this share of the time that is left, but at least this long. The rest is for reading lists."""
 
 RETRY_PAUSE_S = 1.0
 RETRYING_MAX_S = 10.0
@@ -98,7 +103,7 @@ class SingleForget:
 
     command_id: int
     name: str
-    retry_until: float
+    started: float
 
 
 @dataclass(slots=True, eq=False)
@@ -110,14 +115,13 @@ class Forgetting:
     names: list[str]
     unsent: deque[bytes]  # The names of each request that is yet to be sent.
     requests: int  # The number of all requests.
-    reading_max_s: float
+    deadline: float  # The latest time for the outcome, or inf.
     ended: int = 0  # The number of those that have ended.
     alive: dict[str, None] = field(default_factory=dict)  # The names that are up at some node.
     confirmations: Counter[str] = field(default_factory=Counter)  # For each node that has answered any request.
     silent: dict[str, None] = field(default_factory=dict)  # The nodes that have missed a request.
     unread: deque[str] = field(default_factory=deque)  # The nodes whose lists are yet to be read.
-    reading: int = 0  # The number of nodes whose lists are being read.
-    reading_until: float = 0.0
+    reading: dict[str, None] = field(default_factory=dict)  # The nodes whose lists are being read.
     prune_ltime: int = 0  # All nodes get the same prunes if possible, so that each prune is rebroadcast only once.
     outcome: ForgetManyOutcome = field(default_factory=ForgetManyOutcome)
 
@@ -174,9 +178,7 @@ class Forgetter:
             raise CommandError(f"the name of a member has 1 to {NAME_MAX} bytes")
         if len(self._running) >= COMMANDS_MAX:
             raise CommandError("other members are being forgotten: try again when that has ended")
-        forgetting = self._prepare(
-            id, command.names, READING_MAX_S, lambda outcome, now, out: out.append(Reply(id, outcome))
-        )
+        forgetting = self._prepare(id, command.names, inf, lambda outcome, now, out: out.append(Reply(id, outcome)))
         self._running.add(forgetting)
         self.send_request(forgetting, now, out)
 
@@ -184,7 +186,7 @@ class Forgetter:
         """Start the command, whose reply is a `ForgetOutcome`. Raise CommandError if the member is alive or unknown."""
         if command.name not in self._roster.table and command.name not in self._roster.departures:
             raise CommandError(f"no member is named {command.name!r}")
-        self._attempt(SingleForget(id, command.name, now + RETRYING_MAX_S), now, out)
+        self._attempt(SingleForget(id, command.name, now), now, out)
 
     def retry(self, single: SingleForget, now: float, out: list[Effect]) -> None:
         """Make another attempt for a member that was still up at some node."""
@@ -202,7 +204,7 @@ class Forgetter:
             self._retry_later(single, now, out)
         else:
             on_outcome = partial(self._end_attempt, single)
-            forgetting = self._prepare(single.command_id, [single.name], SINGLE_READING_MAX_S, on_outcome)
+            forgetting = self._prepare(single.command_id, [single.name], single.started + SINGLE_MAX_S, on_outcome)
             self.send_request(forgetting, now, out)
 
     def _end_attempt(self, single: SingleForget, outcome: ForgetManyOutcome, now: float, out: list[Effect]) -> None:
@@ -213,12 +215,12 @@ class Forgetter:
 
     def _retry_later(self, single: SingleForget, now: float, out: list[Effect]) -> None:
         """Give the news of the departure more time to reach all nodes, or fail the command if that time is over."""
-        if now < single.retry_until:
+        if now < single.started + RETRYING_MAX_S:
             self._timers.set(SubjectTimer(Timer.FORGET_RETRY, single), now + RETRY_PAUSE_S)
         else:
             out.append(Reply(single.command_id, error=still_alive_error(single.name)))
 
-    def _prepare(self, id: int, names: list[str], reading_max_s: float, on_outcome: OnOutcome) -> Forgetting:
+    def _prepare(self, id: int, names: list[str], deadline: float, on_outcome: OnOutcome) -> Forgetting:
         """Pack the names into requests. Raise CommandError if one does not fit."""
         names = sorted(dict.fromkeys(names))
         query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
@@ -228,7 +230,7 @@ class Forgetter:
         if max(map(len, blocks)) > room:
             raise CommandError("a name does not fit a query: remove that member with force-leave --prune")
         alive = dict.fromkeys(filter(self._roster.is_active, names))
-        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), reading_max_s, alive=alive)
+        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), deadline, alive=alive)
 
     # Sending requests
 
@@ -240,8 +242,11 @@ class Forgetter:
             self._timers.set(SubjectTimer(Timer.FORGET_REQUEST, forgetting), now + gap_s)
         on_response = partial(self._on_response, forgetting, unpack_names(block))
         on_end = partial(self._on_request_end, forgetting)
+        # After a stall of this process, the deadline may have passed. The nodes still need time to respond.
+        available_s = max(REQUEST_SHARE_MAX * (forgetting.deadline - now), REQUEST_MIN_S)
+        request = StartQuery(PING, ack=True, early=True, timeout_s=min(self._queries.default_timeout_s(), available_s))
         try:
-            self._queries.send(StartQuery(PING, ack=True, early=True), on_response, on_end, now, out, forget=block)
+            self._queries.send(request, on_response, on_end, now, out, forget=block)
         except CommandError as error:
             self._timers.cancel(SubjectTimer(Timer.FORGET_REQUEST, forgetting))
             self._running.discard(forgetting)
@@ -265,23 +270,26 @@ class Forgetter:
         forgetting.outcome.silent = [node for node in forgetting.silent if node not in forgetting.confirmations]
         for node, count in forgetting.confirmations.items():
             (forgetting.outcome.confirmed if count >= forgetting.requests else forgetting.unread).append(node)
-        forgetting.reading_until = now + forgetting.reading_max_s
+        self._timers.set(SubjectTimer(Timer.FORGET_END, forgetting), min(now + READING_MAX_S, forgetting.deadline))
         self._read_more(forgetting, now, out)
 
     # Reading member lists
 
     def _read_more(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
         """Begin with further nodes, or end the command if none is left."""
-        while forgetting.unread and forgetting.reading < READS_AT_ONCE:
-            forgetting.reading += 1
-            self._timers.set(SubjectTimer(Timer.FORGET_READ, ListRead(forgetting, forgetting.unread.popleft(), 1)), now)
+        while forgetting.unread and len(forgetting.reading) < READS_AT_ONCE:
+            node = forgetting.unread.popleft()
+            forgetting.reading[node] = None
+            self._timers.set(SubjectTimer(Timer.FORGET_READ, ListRead(forgetting, node, 1)), now)
         if not forgetting.reading:
-            self._finish(forgetting, now, out)
+            self.finish(forgetting, now, out)
 
     def read_list(self, read: ListRead, now: float, out: list[Effect]) -> None:
         """Request the member list of a node, unless the node or the time is gone."""
+        if read.node not in read.forgetting.reading:
+            return
         member = self._roster.table.get(read.node)
-        if member is None or not member.is_up or now > read.forgetting.reading_until:
+        if member is None or not member.is_up:
             self._end_reading(read, now, out, is_confirmed=False)
         elif self._open_reads >= OPEN_READS_MAX:
             self._timers.set(SubjectTimer(Timer.FORGET_READ, read), now + READ_PAUSE_S)
@@ -293,6 +301,8 @@ class Forgetter:
         """Confirm a node that lists none of the departed members. Otherwise send it prunes, and read its list again."""
         self._open_reads -= 1
         forgetting = read.forgetting
+        if read.node not in forgetting.reading:  # The command has ended without this list.
+            return
         member = self._roster.table.get(read.node)
         ltimes = None if state is None else self._listed_departed(forgetting, state)
         if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
@@ -333,7 +343,7 @@ class Forgetter:
     def _end_reading(self, read: ListRead, now: float, out: list[Effect], *, is_confirmed: bool) -> None:
         outcome = read.forgetting.outcome
         (outcome.confirmed if is_confirmed else outcome.unconfirmed).append(read.node)
-        read.forgetting.reading -= 1
+        del read.forgetting.reading[read.node]
         self._read_more(read.forgetting, now, out)
 
     # The end
@@ -343,12 +353,15 @@ class Forgetter:
         forgetting.alive |= dict.fromkeys(filter(self._roster.is_active, forgetting.names))
         return [name for name in forgetting.names if name not in forgetting.alive]
 
-    def _finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+    def finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
         """Report the outcome, and remove the members here. If a node is unconfirmed, broadcast prunes for it.
 
         A single prune costs little, so it is also broadcast for a silent node, which may have lost only its ack.
         """
         self._running.discard(forgetting)
+        self._timers.cancel(SubjectTimer(Timer.FORGET_END, forgetting))
+        forgetting.outcome.unconfirmed += [*forgetting.reading, *forgetting.unread]
+        forgetting.reading.clear()
         departed = self._departed(forgetting)
         forgetting.outcome.alive = list(forgetting.alive)
         forgetting.on_outcome(forgetting.outcome, now, out)

@@ -565,15 +565,42 @@ def test_many_commands_together_read_only_a_few_lists_at_once():
     assert len(lists.waiting) == 16
 
 
-@pytest.mark.parametrize(("read_s", "further_reads"), [(2.9, 1), (3.1, 0)])
-def test_for_one_member_no_further_list_is_read_after_three_seconds(read_s, further_reads):
-    peers = [f"n{number}" for number in range(READS_AT_ONCE + 1)]
-    bench = make_cluster(*peers)
+@pytest.mark.parametrize("leaving_s", [0.0, 9.5])
+@pytest.mark.parametrize("query_timeout_mult", [16, 100])
+def test_one_member_takes_thirteen_seconds_at_most_and_late_lists_are_ignored(leaving_s, query_timeout_mult):
+    filtered = [f"n{number}" for number in range(READS_AT_ONCE + 1)]
+    bench = SerfBench(query_timeout_mult=query_timeout_mult)
+    for name in ("gone", "hangs", "responds", *filtered):
+        bench.member_joins(name)
     lists = PeerLists(bench)
-    forget_one_with_acks(bench, 7, peers)
-    bench.run_until(bench.now + read_s)
+    started = bench.now
+    bench.receive_message(encode_leave(LeaveIntent(9, "gone")))
+    bench.run_command(Forget("gone"), 7)
+    bench.run_until(started + leaving_s)
+    bench.member_goes_down("gone")
+    bench.run_until(bench.now + 1.0)
+    query = request(bench)
+    for name in ("responds", *filtered):
+        responds(bench, query, name, flags=ACK_FLAG)
+    bench.run_until(started + 12.5)
     lists.reply({})
-    assert len(lists.waiting) == READS_AT_ONCE - 1 + further_reads
+    assert bench.replies() == []
+    bench.run_until(started + 13.0)
+    expected = [Reply(7, ForgetOutcome(["me", "responds"], filtered, ["hangs"]))]
+    assert (bench.replies(), bench.status("gone")) == (expected, "")
+    bench.out.clear()
+    for _ in range(READS_AT_ONCE):
+        lists.reply({"gone": 9})
+    assert (bench.replies(), lists.prunes, lists.waiting) == ([], [], [])
+
+
+def test_a_request_after_a_stall_beyond_the_deadline_still_gets_a_second():
+    bench = make_cluster("a")
+    bench.run_command(Forget("gone"), 7)
+    responds(bench, request(bench), "a", FORGOTTEN + bytes([0]))
+    bench.run_until(bench.now)
+    bench.serf.advance(bench.now + 14.0, bench.out)
+    assert request(bench).timeout_ns == 10**9
 
 
 def test_single_members_do_not_count_towards_the_limit_of_commands():
