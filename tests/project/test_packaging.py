@@ -293,6 +293,23 @@ def test_make_install_warns_if_the_daemon_or_its_service_could_not_start():
 
 
 @pytest.mark.slow
+def test_make_install_removes_the_modules_of_other_versions_and_nothing_else(tmp_path):
+    stale = ["old.py", "errors/__init__.py", "errors/a/__init__.py", "errors/a/b.js", "core/__pycache__/old.pyc"]
+    foreign = {"gossipd/notes.json", "gossipd/lib/trio/__init__.py", "other/__init__.py"}
+    for name in [*(f"gossipd/{name}" for name in stale), *foreign]:
+        (tmp_path / "used/a b" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "used/a b" / name).touch()
+    (tmp_path / "used/a b/gossipd/link").symlink_to("../other")
+    found = {}
+    for root in ("fresh", "used"):
+        done = make("install", f"PYTHON={sys.executable}", f"DESTDIR={tmp_path / root}", "PYTHONDIR=/a b")
+        assert done.returncode == 0, done.stderr
+        modules = tmp_path / root / "a b"
+        found[root] = {str(path.relative_to(modules)) for path in modules.rglob("*")}
+    assert found["used"] == found["fresh"] | foreign | {"gossipd/lib", "gossipd/lib/trio", "gossipd/link", "other"}
+
+
+@pytest.mark.slow
 def test_make_install_fails_if_a_module_cannot_be_installed(tmp_path):
     (tmp_path / "python/gossipd").mkdir(parents=True)
     (tmp_path / "python/gossipd/core").touch()
