@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
+import shutil
 import subprocess
+import sys
 
 import pytest
 
 from gossipd.client.operations import readiness
 from gossipd.ctl.main import main
+from tests.support.paths import ROOT
 from tests.support.processes import GOSSIPCTL, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
 from tests.support.require import need_program
 
@@ -88,3 +92,35 @@ def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
     assert first.poll() is None
     (lab.directory / "web1.broken").unlink()
     assert first.wait(WAIT_S) == 0, (lab.directory / "first.log").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "script", "status", "text"),
+    [
+        ("exec --batch=1 --pause=0", "seq 5000", 0, " 1234\n"),
+        ("exec --batch=1 --json", "false", 4, "To resume: "),
+        ("exec", "seq 5000; false", 4, " 1234\n"),
+        ("query upgrade", "seq 5000", 0, " 1234\n"),
+    ],
+)
+def test_a_run_outlasts_the_removal_of_its_own_program(lab, line, script, status, text):
+    key = lab.directory / "key"
+    subprocess.run([need_program("ssh-keygen", "signed queries"), "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    handlers = f'on = ["query:exec"]\nrun = "sh"\nsigners = "{key}.pub"\n'
+    handlers += '[[handler]]\non = ["query:upgrade"]\nrun = "sh"'
+    lb, *_ = start_members(lab, handlers)
+    copy = lab.directory / "installed"
+    for folder in ("gossipd", "packaging/bin"):
+        shutil.copytree(ROOT / folder, copy / folder)
+    words = [*line.split(), "--tag=role=web", "--", f"rm -rf {copy}; {script}"]
+    done = subprocess.run(
+        [sys.executable, "-IS", copy / "packaging/bin/gossipctl", *words],
+        env={"PATH": os.environ["PATH"], "GOSSIPCTL_RPC": lb.client_address, "GOSSIPCTL_KEY": str(key)},
+        input="",
+        capture_output=True,
+        text=True,
+        timeout=WAIT_S,
+    )
+    assert (done.returncode, copy.exists()) == (status, False), done.stderr
+    assert text in done.stdout + done.stderr

@@ -17,6 +17,7 @@ from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL
 from gossipd.ctl.commands.query.nodes import expand_nodes, unmatched_nodes
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.preload import preload
 from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.views import TextView, View, clause
 from gossipd.ctl.connection import connect
@@ -34,6 +35,7 @@ def run(arguments: Arguments) -> int:
 
 def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None) -> int:
     """Do the work of `run`, for `exec` as well."""
+    preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
     reporter = Reporter()
     view = _choose_view(arguments, options, name, reporter.progress)

@@ -1,0 +1,94 @@
+"""Once a query is sent, gossipctl imports none of its own modules, because the script may have replaced them."""
+
+from __future__ import annotations
+
+import ast
+import subprocess
+import sys
+from importlib import import_module
+
+import pytest
+
+from tests.project.test_layers import MODULES, nodes
+from tests.support.paths import ROOT
+
+QUERY = "gossipd.ctl.commands.query"
+# These modules and functions import something, but only before the query is sent, or not for queries at all.
+NEVER_AFTERWARDS = (
+    "gossipd.ctl.main:_dispatch",
+    "gossipd.ctl.cli.arguments:",
+    f"{QUERY}.preload:",
+    f"{QUERY}.options:_read_plan",
+    f"{QUERY}.command:_choose_view",
+    f"{QUERY}.command:_send",
+    f"{QUERY}.command:_suggest_members",
+    "gossipd.client.operations.query:_run_signed",
+    "gossipd.client.operations.rolling:_create_signer",
+    "gossipd.client.operations.targets:",
+    "gossipd.client.filters:_is_valid",  # A renewed signature has the same filters as the first one.
+    "gossipd.client.msgpack:",  # It does without the package if the import fails.
+    "gossipd.client.calls:services",
+    "gossipd.client.calls:drain",
+    "gossipd.client.calls:undrain",
+)
+# The same, unless the query is of this kind.
+ONLY_ROLLING = (f"{QUERY}.command:run_query", f"{QUERY}.json_views:_not_back_record")
+ONLY_SIGNED = (f"{QUERY}.command:_signing_failure",)
+ONLY_ROLLING_OR_SIGNED = (f"{QUERY}.reporter:report",)
+
+SCRIPT = f"""
+import sys
+sys.path.append({str(ROOT)!r})
+import gossipd.ctl.main, {QUERY}.command
+for name in sys.argv[2:]:
+    __import__(name)
+{QUERY}.command.preload(is_rolling="rolling" in sys.argv[1], is_signed="signed" in sys.argv[1])
+print(*sys.modules)
+"""
+
+
+def imports_in_functions(module):
+    """Yield "MODULE:FUNCTION" and the imported module for each import inside a function."""
+    for function in nodes(MODULES[module]):
+        for node in ast.walk(function) if isinstance(function, ast.FunctionDef) else ():
+            if isinstance(node, ast.ImportFrom):
+                yield f"{module}:{function.name}", node.module
+            elif isinstance(node, ast.Import):
+                yield from ((f"{module}:{function.name}", alias.name) for alias in node.names)
+
+
+@pytest.mark.parametrize("view", ["views", "fold_view", "json_views", "directory_view", "member_lines"])
+@pytest.mark.parametrize(
+    ("kind", "operations", "unused"),
+    [
+        ("plain", [], ONLY_ROLLING + ONLY_SIGNED + ONLY_ROLLING_OR_SIGNED),
+        ("rolling", ["rolling"], ONLY_SIGNED),
+        ("signed", ["signing"], ONLY_ROLLING),
+        ("signed rolling", ["signing", "rolling"], ()),
+    ],
+)
+def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(view, kind, operations, unused):
+    modules = [f"{QUERY}.exec", f"{QUERY}.{view}", *(f"gossipd.client.operations.{name}" for name in operations)]
+    loaded = set(subprocess.check_output([sys.executable, "-IS", "-c", SCRIPT, kind, *modules], text=True).split())
+    assert [
+        (place, imported)
+        for module in sorted(loaded & MODULES.keys())
+        for place, imported in imports_in_functions(module)
+        if (imported in MODULES or kind != "plain")
+        and imported not in loaded
+        and not place.startswith(NEVER_AFTERWARDS + unused)
+    ] == []
+
+
+@pytest.mark.parametrize(
+    ("module", "names"),
+    [
+        ("gossipd.client.operations.outputs", "Fetcher FAILURES_MAX_S HELD_BYTES_MAX KEPT_BYTES_MAX MIB"),
+        ("gossipd.client.serf_errors", "is_rejection is_unsupported_command"),
+        ("gossipd.ctl.text.wrapping", "wrap"),
+        (f"{QUERY}.resume", "StoppedRun"),
+        (f"{QUERY}.signing_advice", "signing_failure"),
+    ],
+)
+def test_the_gossipctl_of_c2ecb1ac_finds_what_it_imports_after_it_has_upgraded_itself(module, names):
+    assert set(names.split()) <= set(dir(import_module(module)))
