@@ -8,7 +8,7 @@ restart while they wait, so they take a function that connects to it instead of 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from random import sample
 from time import monotonic, sleep
@@ -88,6 +88,7 @@ class DrainResult:
     doubt: Doubt | None
     is_alone: bool  # there are no other members, except those that have left
     obsolete: list[str]  # the names that are no services of the node, and whose drains were removed
+    not_up: list[str] = field(default_factory=list)  # the services for which `undrain` has waited in vain
 
 
 class TagsFull(GossipdError):
@@ -131,7 +132,9 @@ def undrain(
 ) -> DrainResult:
     """End the named drains, or else all, and wait up to `wait_s` seconds until none of those services is down.
 
-    Raises UnknownServices, StillDrained, DaemonStopped or ClientError.
+    Without names, only the services that were drained count. If there was no drain, all do, so that repeating an
+    `undrain` that has failed does not turn it into a success. Raises UnknownServices, StillDrained,
+    DaemonStopped or ClientError.
     """
     with connect() as client:
         tags = DaemonState(client.stats()).tags
@@ -139,15 +142,19 @@ def undrain(
         on_progress(ChangingTags())
         is_sent = _change_tags(client, {}, deleted)
         verify_undrained(DaemonState(client.stats()).tags, names)
+    drained = [name for name, service in services_in(tags).items() if service.state is ServiceState.DRAINED]
+    awaited = names or (drained if deleted else list(services_in(tags)))
     deadline = monotonic() + wait_s
-    while (time_left_s := deadline - monotonic()) > 0 and (down := _services_down(connect, names)):
+    while (time_left_s := deadline - monotonic()) > 0 and (down := _services_down(connect, awaited)):
         on_progress(WaitingForServices(down))
         sleep(min(POLL_INTERVAL_S, time_left_s))
     on_progress(VerifyingDelivery())
     obsolete = [name for name in obsolete_drains(tags) if name in names or not names]
     client, daemon = _connect_again(connect)
     with client:
-        return _read_result(client, daemon, names, is_sent, obsolete)
+        result = _read_result(client, daemon, names, is_sent, obsolete)
+    not_up = [one.name for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
+    return replace(result, not_up=not_up)
 
 
 def _change_tags(client: Client, changes: dict[str, str], deleted: list[str]) -> bool:
@@ -175,11 +182,11 @@ def _fallbacks(names: Collection[str], node: str, members: list[Member]) -> dict
 
 
 def _services_down(connect: Callable[[], Client], names: Collection[str]) -> list[str]:
-    """Return those of the node's named services, or else of all, that are down."""
+    """Return those of the node's named services that are down."""
     client, daemon = _connect_again(connect)
     client.close()
     down = [name for name, service in services_in(daemon.tags).items() if service.state is ServiceState.DOWN]
-    return [name for name in down if name in names or not names]
+    return [name for name in down if name in names]
 
 
 def _connect_again(connect: Callable[[], Client]) -> tuple[Client, DaemonState]:

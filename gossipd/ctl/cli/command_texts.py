@@ -122,13 +122,15 @@ TEXTS = {
     ),
     "undrain": CommandText(
         description=(
-            "Without SERVICE, all drains of this node end. A drain of the whole machine cannot be ended for a single "
+            "Without SERVICE, all drains of this node end, and the command waits for the services that were drained, "
+            "or for all if there was no drain. "
+            "A drain of the whole machine cannot be ended for a single "
             "service. SERVICE may also be the name of a drained service that no longer exists. Exit status 3: this "
             "node has no such service or drain, and nothing was changed. Exit status 4: the drain has ended, but a "
             "service is not up in time, or other members may not know it."
         ),
         examples=(
-            ("gossipctl undrain", "put this machine back, and wait until all its services are up"),
+            ("gossipctl undrain", "put this machine back, and wait until its services are up"),
             ("gossipctl undrain --wait 5m db", "allow a service five minutes to start"),
         ),
     ),

@@ -33,7 +33,7 @@ from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.model.services.tags import ServiceState, describe_reason
+from gossipd.model.services.tags import describe_reason
 from gossipd.text import printable
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
@@ -110,7 +110,7 @@ def _undrain(arguments: Arguments, names: list[str]) -> int:
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
     lines += [f"{instance.name} is {_describe_state(instance)} on {result.node}" for instance in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
-    if late := [instance.name for instance in result.instances if instance.state != ServiceState.UP]:
+    if late := result.not_up:
         warn(f"undrained, but not up after {wait_s:g} s: {', '.join(late)}; for advice, run:", "gossipctl status")
     if result.doubt:
         warn(f"{_describe_doubt(result.doubt)}, so other machines may not know yet that the drain has ended")

@@ -54,7 +54,7 @@ def test_the_time_to_wait_has_a_default(ctl, backend, tags, clock, monkeypatch, 
 
 def test_screen_of_drains(transcript, backend, tags):
     text = transcript("drain web", "undrain web", "drain --wait 0", "undrain web", "undrain")
-    change(backend, {"drain:old": "yes", "service:web": "8080:down:refused"})
+    change(backend, {"drain:old": "yes", "drain:web": "yes", "service:web": "8080:down:refused"})
     text += transcript("undrain --wait 2")
     change(backend, {"service:web": "8080:drained"})
     text += transcript("undrain web")
@@ -119,6 +119,7 @@ def test_a_drain_fails_if_the_node_loses_all_its_services(ctl, backend, tags, cl
 
 def test_undrain_names_every_obsolete_drain_and_every_service_that_is_not_up(ctl, backend, tags):
     change(backend, dict.fromkeys(SERVICES, "80:down:refused") | {"drain:old": "yes", "drain:older": "yes"})
+    change(backend, {"drain": "yes"})
     code, out, err = ctl("undrain", "--wait=0")
     assert (code, out.count("removed the drain of")) == (4, 2) and "not up after 0 s: api, web;" in err
 
@@ -156,3 +157,10 @@ def test_both_commands_need_the_permission_to_change_tags(ctl, backend, tags, tm
     with running_fake_daemon(tmp_path / "other.sock", backend, **options) as daemon:
         assert ctl(name, "--rpc-socket", daemon.path) == (1, "", "gossipctl: Permission denied\n")
     assert tags == SERVICES
+
+
+@pytest.mark.parametrize(("drain", "status"), [("drain:api", 0), ("drain:old", 0), ("drain:web", 4), ("drain", 4)])
+def test_a_bare_undrain_waits_only_for_what_it_puts_back(ctl, backend, tags, clock, drain, status):
+    change(backend, {"service:web": "8080:down:refused", drain: "yes"})
+    code, out, _ = ctl("undrain", "--wait=1")
+    assert (code, clock.now) == (status, 1 if status else 0) and "web is down" in out
