@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from gossipd.client.blocking import Member, ServiceInstance
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.services import list_instances
@@ -20,6 +22,7 @@ from gossipd.text import format_duration, printable
 
 # The order of the rows of a long table. The last ones stay on the screen, and only those that are down have a reason.
 STATES = (ServiceState.UP, ServiceState.FAILED, ServiceState.DRAINED, ServiceState.DOWN)
+WARNING_NAMES_WIDTH = 40  # on a terminal, the services in a warning are cut to this width
 COUNTED_SERVICES_MAX = 6  # up to so many services get a line of counts each
 
 
@@ -112,15 +115,22 @@ def _count_instances(instances: list[ServiceInstance], width: int) -> str:
 
 
 def _explain_fallback(instances: list[ServiceInstance]) -> None:
-    """Say which instances get traffic although they are not up, because the table does not show it."""
-    fallback: dict[str, list[str]] = {}
-    for instance in instances:
-        if instance.used and instance.state != ServiceState.UP:
-            fallback.setdefault(instance.name, []).append(instance.member)
-    up = {instance.name for instance in instances if instance.state == ServiceState.UP}
-    for name, members in fallback.items():
-        cause = f"most members with {name} have failed together" if name in up else f"no instance of {name} is up"
-        warn(f"{cause}, so clients may still be sent to: {names_in_sentence(members)}")
+    """Say which instances get traffic although they are not up, because the table does not show it.
+
+    There is one warning for each cause, however many services it affects.
+    """
+    up = {one.name for one in instances if one.state == ServiceState.UP}
+    fallback: dict[str, list[ServiceInstance]] = {}
+    for one in instances:
+        if one.used and one.state != ServiceState.UP:
+            cause = "most members with {} have failed together" if one.name in up else "no instance of {} is up"
+            fallback.setdefault(cause, []).append(one)
+    for cause, used in fallback.items():
+        names = {one.name for one in used}
+        listed = names_in_sentence(names, WARNING_NAMES_WIDTH if terminal_size(sys.stderr) else None)
+        subject = listed if len(names) == 1 else f"{len(names)} services ({listed})"
+        members = names_in_sentence([one.member for one in used])
+        warn(f"{cause.format(subject)}, so clients may still be sent to: {members}")
 
 
 def instance_json(instance: ServiceInstance) -> dict[str, object]:

@@ -273,3 +273,11 @@ def test_a_state_that_counts_as_down_by_mistake_gets_a_warning(ctl):
 )
 def test_the_names_of_services_are_completed(ctl, shop, words, names):
     assert ctl("__complete", "fish", "gossipctl", *words.split(), "")[1].split() == names.split()
+
+
+def test_many_services_that_are_down_share_one_warning(ctl, daemon):
+    daemon.backend.member_list = [
+        a_member(f"m{number}", 11 + number, tags={f"service:s{number}": "80:down:refused"}) for number in range(26)
+    ]
+    (warning,) = ctl("services")[2].splitlines()
+    assert "26 services (s[0-25])" in warning and warning.endswith(": m[0-25]")
