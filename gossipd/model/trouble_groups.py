@@ -4,13 +4,16 @@ The daemon reports a trouble for each member that has crashed, so a fleet collec
 therefore combined, but an incident must not disappear among older failures. For each kind of trouble, the latest and
 the largest incident stay separate, and the rest is divided into recent and old troubles.
 
+Causes come before their consequences. A service that is down only because its members have failed has no group of its
+own, but belongs to theirs.
+
 All times are in seconds on one clock, which the caller chooses.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
@@ -19,7 +22,7 @@ from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, distinct_incidents, fin
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
-from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, TroubleCause, traits_of
+from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, TroubleCause, first_few, traits_of
 from gossipd.text import pluralize
 
 RECENT_S = 3600.0  # A group whose latest trouble is older than this is listed after the others.
@@ -75,6 +78,21 @@ class TroubleGroup(NamedTuple, Generic[T]):
     shared_tags: list[SharedTag]
     advice: list[Advice]  # Each item is one sentence.
     troubles: list[T]
+    is_incident: bool  # The troubles of several members began together.
+    outages: Sequence[T] = ()  # The outages that the failure of the members has caused. They are not in `troubles`.
+
+    @property
+    def services_down(self) -> list[str]:
+        """The services of the `outages`, in natural order."""
+        return sorted({name for outage in self.outages for name in outage.services}, key=name_order)
+
+    def describe_outages(self, names_max: int | None = None) -> str:
+        """Return a sentence that names up to `names_max` of the `services_down`, or "" if there are none."""
+        names = self.services_down
+        if not names:
+            return ""
+        subject = "1 service is" if len(names) == 1 else f"{len(names)} services are"
+        return f"{subject} down as a result: {first_few(names, names_max or len(names))}"
 
     @property
     def is_harmless(self) -> bool:
@@ -89,7 +107,7 @@ class _Dated(NamedTuple, Generic[T]):
 
 
 def by_importance(troubles: Iterable[T]) -> list[T]:
-    """Return the troubles with outages first and the harmless ones last, as lists may be shortened at the end."""
+    """Return the troubles in the order of docs/json.md: outages first, and the harmless ones last."""
     return sorted(troubles, key=lambda one: (one.cause != TroubleCause.OUTAGE, traits_of(one.cause).is_harmless))
 
 
@@ -110,7 +128,39 @@ def group_troubles(troubles: Sequence[T], members: Sequence[MemberLike], now: fl
     failed_s |= {name: now - since for name, since in failed_at.items()}
     parts = (part for alike in kinds.values() for part in _divide_by_time(alike, now))
     groups = [_combine(part, by_name, failed_s, now) for part in parts]
-    return sorted(groups, key=lambda group: _urgency(group, now))
+    if not members:  # Only the causes then show which members have failed.
+        failed_at = {name: group.latest for group in groups if _may_be_gone(group) for name in group.members}
+    return sorted(_attach_outages(groups, failed_at), key=lambda group: _urgency(group, failed_at, now))
+
+
+def _may_be_gone(group: TroubleGroup[T]) -> bool:
+    return traits_of(group.cause).may_be_gone
+
+
+def _is_failure(group: TroubleGroup[T], failed: Container[str]) -> bool:
+    """Return True if a group is about members that are down. Some may not have been declared dead yet."""
+    if group.is_harmless or traits_of(group.cause).concerns_service:
+        return False
+    return _may_be_gone(group) or all(name in failed for name in group.members)
+
+
+def _attach_outages(groups: list[TroubleGroup[T]], failed_at: Mapping[str, float]) -> list[TroubleGroup[T]]:
+    """Move each outage whose members have all failed into the group of the one that failed last."""
+    failures = [index for index, group in enumerate(groups) if _is_failure(group, failed_at)]
+    failures.sort(key=lambda index: _may_be_gone(groups[index]))  # These win over a member's other troubles.
+    failure_of = {name: index for index in failures for name in groups[index].members if name in failed_at}
+    remaining = dict(enumerate(groups))
+    for index, group in enumerate(groups):
+        if group.cause != TroubleCause.OUTAGE or not all(name in failure_of for name in group.members):
+            continue
+        causes = [failure_of[name] for name in sorted(group.members, key=lambda name: failed_at[name])]
+        services = group.troubles[0].services
+        # An earlier daemon names no services, and a summary does not say which of its members had which service.
+        if causes and services and (len(services) == 1 or len(set(causes)) == 1):
+            cause = remaining[causes[-1]]
+            remaining[causes[-1]] = cause._replace(outages=[*cause.outages, *group.troubles])
+            del remaining[index]
+    return list(remaining.values())
 
 
 def _date(trouble: T, failed_at: Mapping[str, float]) -> _Dated[T]:
@@ -143,11 +193,18 @@ def _common_reason(trouble: TroubleLike) -> str:
     return common or trouble.plural_reason
 
 
-def _urgency(group: TroubleGroup[T], now: float) -> tuple[object, ...]:
-    """Return a sort key. Outages and this machine's troubles come first, then recent groups, each by size and age."""
-    is_critical = group.cause == TroubleCause.OUTAGE or not group.members
-    is_old = not is_critical and (now - group.latest > RECENT_S or group.cause == TroubleCause.MISSING)
-    return group.is_harmless, not is_critical, is_old, -len(group.members), -group.latest, group.reason
+def _urgency(group: TroubleGroup[T], failed: Container[str], now: float) -> tuple[object, ...]:
+    """Return a sort key: this machine, members that failed together, outages, and the rest, each by size and age.
+
+    Old groups follow all of those, unless they still keep a service down. Harmless ones come last.
+    """
+    is_own = not group.members
+    has_outage = group.cause == TroubleCause.OUTAGE or bool(group.outages)
+    is_old = not (is_own or has_outage) and (now - group.latest > RECENT_S or group.cause == TroubleCause.MISSING)
+    has_split = any(trouble.cause == TroubleCause.SPLIT for trouble in group.troubles)
+    failed_together = not is_old and (has_split or (group.is_incident and _is_failure(group, failed)))
+    rank = group.is_harmless, not is_own, not failed_together, not has_outage, is_old
+    return *rank, -len(group.members), -group.latest, group.reason
 
 
 def _divide_by_time(alike: list[_Dated[T]], now: float) -> Iterator[list[_Dated[T]]]:
@@ -176,10 +233,12 @@ def _combine(
     times = [time for dated in alike for time in dated.times]
     since = min(*times, *(trouble.since for trouble in troubles))
     latest = max(times)
-    cause, reason, advice = _describe(troubles, len(names), is_incident=len(find_incidents(times, float)) == 1)
+    is_incident = len(names) > 1 and len(find_incidents(times, float)) == 1
+    cause, reason, advice = _describe(troubles, len(names), is_incident)
     forget_advice = _forget_advice(cause, troubles, names, now - latest, failed_s)
     sentences = [sentence for sentence in (advice, forget_advice) if sentence]
-    return TroubleGroup(cause, names, since, latest, reason, _shared_tags(cause, names, by_name), sentences, troubles)
+    shared_tags = _shared_tags(cause, names, by_name)
+    return TroubleGroup(cause, names, since, latest, reason, shared_tags, sentences, troubles, is_incident)
 
 
 def _describe(troubles: Sequence[TroubleLike], member_count: int, is_incident: bool) -> tuple[str, str, Advice]:

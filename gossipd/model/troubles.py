@@ -190,7 +190,7 @@ class Trouble:
         return advice_text(self.advice_parts)
 
 
-def first_few(names: Sequence[str]) -> str:
-    """Join the first `NAMES_SHOWN` names with commas, and say how many more there are."""
-    text = ", ".join(names[:NAMES_SHOWN])
-    return f"{text} and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else text
+def first_few(names: Sequence[str], shown: int = NAMES_SHOWN) -> str:
+    """Join the first `shown` names with commas, and say how many more there are."""
+    text = ", ".join(names[:shown])
+    return f"{text} and {len(names) - shown} more" if len(names) > shown else text

@@ -168,10 +168,10 @@ def test_the_failed_rack_is_on_the_first_screen_and_everything_is_legible(page, 
 
 
 def test_outages_of_services_neither_hide_nor_split_the_rack_that_caused_them(page, scene):
-    scene.troubles += [trouble("outage", name, reason=f"{name} is down") for name in scene.rack()[:10]]
+    scene.troubles += [trouble("outage", name, Services=[f"db{n}"]) for n, name in enumerate(scene.rack()[:10])]
     page.resize(400, 700)
     page.update(scene.data())
-    assert page.text_of("#hint") == "25 members with rack=r7 failed at 11:58:00" and page.is_in_window("#hint")
+    assert "10 services are down as a result: db0, db1," in page.texts(".group")[0] and page.is_in_window(".outages")
     assert "rack=r7" in page.text_of("#troubles") and "25 membersrack=r7" in page.texts("#timeline .row")[0]
 
 

@@ -96,8 +96,8 @@ def test_the_latest_and_the_largest_incident_stay_separate(cluster):
     cluster.fail("crash", {299: 5, 298: 5, 274: 2 * HOUR})
     assert [(len(one.members), NOW - one.latest) for one in groups(cluster)] == [
         (25, 2000),
-        (14, 5),
         (3, 100),
+        (14, 5),
         (1, 2 * HOUR),
     ]
 
@@ -132,7 +132,7 @@ def test_a_single_trouble_keeps_its_own_words(cluster):
     assert group.advice == [advise(f"on {host(0)}, run:", command("systemctl start gossipd"))]
 
 
-def test_outages_and_this_machine_come_first_then_recent_groups_by_size_and_age_and_harmless_ones_last(cluster):
+def test_this_machine_and_outages_come_first_then_recent_groups_by_size_and_age_and_harmless_ones_last(cluster):
     cluster.add("drained", [host(number) for number in range(50)], 5)
     cluster.add("tcp", [host(1)], 50)
     cluster.add("udp here", [host(2)], 10)
@@ -141,7 +141,7 @@ def test_outages_and_this_machine_come_first_then_recent_groups_by_size_and_age_
     cluster.add("handler", [host(3), host(4)], HOUR)
     cluster.add("settings", [], 9 * HOUR)
     cluster.add("outage", [host(5)], 9 * HOUR)
-    causes = ["outage", "settings", "handler", "udp here", "tcp", "disk", "missing", "drained"]
+    causes = ["settings", "outage", "handler", "udp here", "tcp", "disk", "missing", "drained"]
     assert [(group.cause, group.is_harmless) for group in groups(cluster)] == [(c, c == "drained") for c in causes]
 
 
@@ -307,3 +307,50 @@ def test_forgetting_is_not_advised_for_members_that_run_or_that_the_command_woul
     cluster.add("key", [host(1), host(2)], 2 * HOUR)
     cluster.add("split", [host(3), host(4)], 2 * HOUR)
     assert forgetting(cluster) == ["", ""]
+
+
+def add_outage(cluster, numbers, *services):
+    cluster.add("outage", map(host, numbers), 5, f"{services} down", services=services)
+
+
+def consequences(cluster):
+    return [(group.cause, len(group.members), group.services_down) for group in groups(cluster)]
+
+
+@pytest.mark.parametrize("cause", ["crash", "split"])
+def test_this_machine_comes_first_then_members_that_failed_together_and_then_outages(cluster, cause):
+    cluster.add("tcp", map(host, range(50, 99)))
+    add_outage(cluster, range(40), "web")
+    cluster.fail(cause, dict.fromkeys(RACK, 60))
+    cluster.add("own firewall", [], 2 * HOUR)
+    assert [group.cause for group in groups(cluster)] == ["own firewall", cause, "outage", "tcp"]
+
+
+def test_an_old_incident_precedes_an_outage_only_while_it_keeps_a_service_down(cluster):
+    cluster.fail("split", dict.fromkeys(RACK, 2 * HOUR))
+    add_outage(cluster, range(40), "web")
+    assert consequences(cluster) == [("outage", 40, []), ("split", 25, [])]
+    add_outage(cluster, [175], "db")
+    assert consequences(cluster) == [("split", 25, ["db"]), ("outage", 40, [])]
+
+
+def test_an_outage_belongs_to_the_members_that_failed_last(cluster):
+    cluster.fail("split", dict.fromkeys(RACK, 600))
+    cluster.fail("crash", {1: 5})
+    cluster.add("handler", [host(1)])
+    add_outage(cluster, [1, 175], "db")
+    add_outage(cluster, [175, 176], "s10", "s9")
+    assert consequences(cluster) == [("split", 25, ["s9", "s10"]), ("crash", 1, ["db"]), ("handler", 1, [])]
+
+
+@pytest.mark.parametrize(
+    ("numbers", "services"),
+    [([175, 2], ["a", "b"]), ([175, 1], ["a", "b"]), ([175], []), ([3], ["a"])],
+    ids=["summary with a live member", "summary of two groups", "earlier daemon", "not yet failed"],
+)
+def test_an_outage_that_no_group_is_known_to_explain_stays_apart(cluster, numbers, services):
+    cluster.fail("split", dict.fromkeys(RACK, 600))
+    cluster.fail("crash", {1: 5})
+    cluster.add("down", [host(3)])
+    add_outage(cluster, numbers, *services)
+    assert consequences(cluster)[:2] == [("split", 25, []), ("outage", len(numbers), [])]

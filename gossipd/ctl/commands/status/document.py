@@ -67,5 +67,6 @@ def _group_json(group: TroubleGroup[Trouble], positions: dict[Trouble, int]) -> 
             for tag in group.shared_tags
         ],
         "advice": advice_json(part for sentence in group.advice for part in sentence),
-        "troubles": [positions[trouble] for trouble in group.troubles],
+        "troubles": [positions[trouble] for trouble in (*group.troubles, *group.outages)],
+        "services_down": group.services_down,
     }

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from gossipd.client.operations.health import Report
 from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.model.trouble_groups import by_importance
-from gossipd.model.troubles import THIS_MACHINE, TroubleCause
+from gossipd.model.trouble_groups import group_troubles
+from gossipd.model.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause
 from gossipd.text import printable
 
 TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.
@@ -52,11 +52,16 @@ def level_of(report: Report, thresholds: Thresholds) -> Level:
 
 
 def describe(report: Report, now: float) -> str:
-    """Return the printable text of the line: the headline, each trouble, and the members that left recently."""
+    """Return the printable text of the line: the headline, the troubles, and the members that left recently."""
     health = report.health
     parts = [headline(report)]
-    for trouble in by_importance(health.troubles):
-        parts.append(f"{names_in_sentence(trouble.members, NAMES_WIDTH) or THIS_MACHINE}: {printable(trouble.reason)}")
+    for group in group_troubles(health.troubles, report.members, now):
+        # A large group gets one entry, so that it does not displace the others.
+        entries = [(trouble.members, trouble.reason) for trouble in group.troubles]
+        for members, reason in entries if len(entries) <= NAMES_SHOWN else [(group.members, group.reason)]:
+            parts.append(f"{names_in_sentence(members, NAMES_WIDTH) or THIS_MACHINE}: {printable(reason)}")
+        if outages := group.describe_outages(NAMES_SHOWN):
+            parts.append(printable(outages))
     if health.left:
         parts.append(f"{names_in_sentence(health.left, NAMES_WIDTH)} left {when_left(health.left, now)}")
     return "; ".join(parts)

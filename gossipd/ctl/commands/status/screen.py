@@ -27,6 +27,7 @@ PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long 
 NAMES_IN_TITLE_MAX = 3  # Up to this many members are named in the title, if it then fits on a line.
 NAME_LINES_MAX = 3  # If the rows are limited, the names of a group fill at most this many lines.
 REASONS_MAX = 3  # If the rows are limited, a group with more troubles does not list the reason of each.
+SERVICES_MAX = 8  # If the rows are limited, a group names at most this many of the services that it took down.
 ADD_ALL = advise("to see everything, add --all")
 
 
@@ -107,7 +108,7 @@ def _lines(paragraphs: list[_Paragraph], count: int, room: Room, see_all: Advice
 
 
 def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _Paragraph:
-    """Return the title of a group, its shared tags, its names, the reasons that differ, and its advice."""
+    """Return the title of a group, its shared tags, its names, the reasons that differ, its outages and its advice."""
     columns = room.columns
     reason = printable(group.reason)
     duration = _duration(group, now)
@@ -126,6 +127,9 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
         body += names
         is_cut = is_cut or lacks_names
     body += [line for reason in reasons for line in wrap(reason, columns, INDENT + "  ", first=INDENT)]
+    if outages := group.describe_outages(None if room.rows is None else SERVICES_MAX):
+        body += wrap(printable(outages), columns, INDENT + "  ", first=INDENT)
+        is_cut = is_cut or (room.rows is not None and len(group.services_down) > SERVICES_MAX)
     body += [line for sentence in group.advice for line in _advice_lines(sentence, columns, INDENT)]
     return _Paragraph(printable(group.cause), title, body, is_cut)
 

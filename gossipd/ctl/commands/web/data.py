@@ -22,7 +22,8 @@ from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.incidents import LENGTH_MAX_S
 from gossipd.model.services.tags import ServiceState
 from gossipd.model.shared_tags import SharedTag
-from gossipd.model.trouble_groups import RECENT_S, as_example
+from gossipd.model.trouble_groups import as_example
+from gossipd.model.troubles import NAMES_SHOWN
 from gossipd.text import printable
 
 NAME_WIDTH = 24  # longer names lose their domains
@@ -49,7 +50,6 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
         "doubt": cluster.doubt and {"reason": cluster.doubt.reason, "since": _ms(cluster.doubt.since)},
         "groups": [_group_json(cluster, group_id) for group_id in cluster.groups],
         "main_failure": cluster.failures[0] if cluster.failures else None,
-        "hint": _hint(cluster),
         "timeline": _timeline_json(history, since),
         "members": _members_json(history, inventory),
         "services": [_service_json(name, counts) for name, counts in inventory.service_states().items()],
@@ -85,6 +85,8 @@ def _group_json(cluster: Cluster, group_id: str) -> Json:
         "harmless": group.is_harmless,
         "members": group.members,
         "reason": group.reason,
+        "outages": group.describe_outages(),
+        "outages_in_brief": group.describe_outages(NAMES_SHOWN),
         **_onset(group.since, group.latest),
         "shared_tags": [
             {"tag": _tag_text(tag), "key": tag.key, "around": tag.words_around(size)} for tag in group.shared_tags
@@ -93,19 +95,6 @@ def _group_json(cluster: Cluster, group_id: str) -> Json:
         "typical_tag": next((_tag_text(tag) for tag in group.shared_tags[:1] if 2 * tag.affected > size), None),
         "advice": [part for sentence in group.advice for part in advice_json(sentence)],
     }
-
-
-def _hint(cluster: Cluster) -> str | None:
-    """Return the tag of a recent main failure, if more urgent groups may push that failure out of sight.
-
-    Those are the outages of services, which the failure has often caused.
-    """
-    if not cluster.failures or cluster.failures[0] == next(iter(cluster.groups)):
-        return None
-    failure = cluster.groups[cluster.failures[0]]
-    if cluster.now - failure.latest > RECENT_S:
-        return None
-    return next((_tag_text(tag) for tag in failure.shared_tags if tag.affected == len(failure.members)), None)
 
 
 def _timeline_json(history: History, since: str) -> Json:

@@ -54,7 +54,6 @@ function headerView(cluster, doubt, {level, headline}) {
     "header",
     {},
     h("h1", {}, h("img", {src: iconUrl(level), alt: ""}), h("span", {id: "headline"}, headline)),
-    cluster?.hint && !doubt && failureHint(cluster),
     cluster &&
       h(
         "p",
@@ -62,17 +61,6 @@ function headerView(cluster, doubt, {level, headline}) {
         h("span", {class: "node", title: printable(cluster.node)}, `Seen from ${labelOf(cluster, cluster.node)} · `),
         source,
       ),
-  );
-}
-
-function failureHint({hint, main_failure, groupsById, now}) {
-  const failure = groupsById.get(main_failure);
-  return h(
-    "p",
-    {id: "hint"},
-    `${pluralize(failure.members.length, "member")} with `,
-    h("b", {}, printable(hint)),
-    ` failed ${formatOnset(failure, now)}`,
   );
 }
 

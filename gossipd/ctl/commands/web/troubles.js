@@ -70,6 +70,8 @@ function groupView(cluster, group) {
     ),
     group.shared_tags.length > 0 &&
       h("ul", {class: "shared"}, group.shared_tags.slice(0, isExpanded(id) ? undefined : 1).map(sharedTagView)),
+    group.outages !== "" &&
+      h("p", {class: "outages"}, printable(isExpanded(id) ? group.outages : group.outages_in_brief)),
     isExpanded(id) &&
       h(
         "div",

@@ -129,3 +129,14 @@ def test_escapes_count_towards_the_length_of_the_text(capsys):
     sys.stdout.reconfigure(encoding="ascii")
     write_line(OK, "é" * 201)
     assert capsys.readouterr().out == "OK: " + "\\xe9" * 200 + "...\n"
+
+
+def test_the_line_names_causes_before_their_consequences():
+    crashes = [trouble_record("crash", [f"db{number}"], 9) for number in range(4)]
+    caused = trouble_record("outage", ["db1"], 9, services=["db"])
+    assert describe(a_report(*outages(1), caused, *crashes, trouble_record("disk")), NOW).split("; ")[1:] == [
+        "this machine: disk",
+        "db0, db1, db2, db3: crash",
+        "1 service is down as a result: db",
+        "web1: s0 is down",
+    ]

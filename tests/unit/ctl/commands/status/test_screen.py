@@ -207,3 +207,21 @@ def test_any_troubles_fit_a_terminal_and_the_first_is_shown(seed):
     assert rows_needed(shown, columns) <= rows and max(map(display_width, shown)) <= columns
     assert all(line.isprintable() for line in shown)
     assert shown[:3] == status_text(cluster.report(), NOW, Room(columns)).splitlines()[:3]
+
+
+def rack_with_services(count):
+    cluster = Cluster()
+    cluster.fail("split", dict.fromkeys(RACK, 122))
+    for number in range(count):
+        cluster.add("outage", [host(175 + number), host(199)], 120, services=[f"db{number}"])
+    return cluster.report()
+
+
+def test_screen_of_a_rack_that_held_the_only_instances_of_services():
+    assert_screen("status/rack-with-services-80x24", status_text(rack_with_services(4), NOW, TERMINAL))
+
+
+@pytest.mark.parametrize(("count", "room", "shown"), [(8, TERMINAL, 8), (9, TERMINAL, 8), (9, Room(80), 9)])
+def test_a_terminal_shows_eight_of_the_services_that_a_group_took_down(count, room, shown):
+    text = status_text(rack_with_services(count), NOW, room)
+    assert (text.count("db"), CUT in text) == (shown, shown < count)

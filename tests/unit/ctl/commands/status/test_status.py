@@ -95,6 +95,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "advice": "on web2, run: systemctl start gossipd",
     }
     assert groups[0] == {
+        "services_down": [],
         "cause": "tcp",
         "members": ["web2", "web3"],
         "troubles": [1, 0],
@@ -194,3 +195,11 @@ def test_a_socket_without_permission_is_reported_as_unknown_to_monitoring(ctl, m
     monkeypatch.setattr("gossipd.ctl.connection.Client", refuse)
     code, out, _ = ctl("status", "--nagios")
     assert code == 3 and out.startswith("UNKNOWN: ")
+
+
+def test_the_json_keeps_an_outage_among_the_troubles_and_refers_to_it_from_the_group_of_its_cause(ctl, daemon):
+    daemon.backend.member_list.append(a_member("web2", 12, "failed"))
+    daemon.backend.troubles = [CRASHED, trouble_record("outage", ["web2"], services=["db"])]
+    document = json.loads(ctl("status", "--json")[1])
+    assert [trouble["cause"] for trouble in document["troubles"]] == ["outage", "crash"]
+    assert [(group["troubles"], group["services_down"]) for group in document["groups"]] == [([1, 0], ["db"])]

@@ -51,7 +51,6 @@ def test_the_summary_of_the_cluster():
         "suspects": 2,
         "doubt": {"reason": "why", "since": ms(-5)},
         "main_failure": None,
-        "hint": None,
     }
     assert sent(members)["live"] and sent(members)["doubt"] is None
 
@@ -59,7 +58,7 @@ def test_the_summary_of_the_cluster():
 def test_a_failed_rack_is_a_group_a_row_and_a_value_of_a_tag():
     found = sent(racks("abcd"), [trouble("crash", name, AdviceParts=RESTART, reason="dead") for name in "abcd"])
     group_id = f"crash-{NOW - 60:.0f}"
-    assert (found["main_failure"], found["hint"]) == (group_id, None)
+    assert found["main_failure"] == group_id
     assert found["groups"] == [
         {
             "id": group_id,
@@ -72,6 +71,8 @@ def test_a_failed_rack_is_a_group_a_row_and_a_value_of_a_tag():
             "shared_tags": [
                 {"tag": "rack=r0", "key": "rack", "around": ["all have ", "; no other live member has it"]}
             ],
+            "outages": "",
+            "outages_in_brief": "",
             "typical_tag": "rack=r0",
             "advice": [{"text": "on a, run:", "command": False}, {"text": "reboot", "command": True}],
         }
@@ -110,19 +111,12 @@ def test_a_tag_is_typical_of_a_group_if_most_members_have_it(names, typical):
     assert group["shared_tags"][0]["tag"] == "rack=r0" and group["typical_tag"] == typical
 
 
-@pytest.mark.parametrize(
-    ("names", "since", "hint"), [("abcd", -3600, "rack=r0"), ("abcd", -3601, None), ("abcde", -60, None)]
-)
-def test_the_header_points_to_a_recent_failed_rack_that_follows_an_outage(names, since, hint):
-    found = sent(racks(names, since), [trouble("outage", "a"), trouble("split", *names, since=since)])
-    assert (found["hint"], found["main_failure"]) == (hint, found["groups"][1]["id"])
-
-
-def test_the_hint_is_about_the_first_of_several_failures_and_lasts_while_that_one_grows():
-    troubles = [trouble("crash", "a", "b", since=-9000), trouble("crash", "c", "d"), trouble("key", "e", since=-9000)]
-    found = sent(racks("abcde"), [trouble("outage", "a"), *troubles])
-    _, crash, _ = found["groups"]
-    assert (found["hint"], found["main_failure"], crash["members"]) == ("rack=r0", crash["id"], list("abcd"))
+def test_a_failed_rack_comes_first_and_names_the_services_that_it_took_down():
+    outages = [trouble("outage", name, Services=[f"db-{name}"]) for name in "abcde"]
+    found = sent(racks("abcd"), [*outages, trouble("split", *"abcd")])
+    rack, other = found["groups"]
+    assert (found["main_failure"], other["members"], other["outages"]) == (rack["id"], ["e"], "")
+    assert rack["outages"].endswith(": db-a, db-b, db-c, db-d") and rack["outages_in_brief"].endswith("db-c and 1 more")
 
 
 def test_a_value_of_a_tag_counts_only_its_failed_members():
