@@ -45,6 +45,7 @@ class DaemonState:
         keeps_tags: True if changes of the tags survive a restart.
         query_timeout_s: The default timeout of a query, or None if it is not reported.
         seeds: The state of each seed, as text for people.
+        pending_seeds: The seeds that remain to be joined. Earlier versions of gossipd report none.
         counters: How often each counted thing has happened, such as "flaps" or "decrypt failed".
         handler_failures: The number of failed runs of each handler that has had any.
     """
@@ -82,6 +83,7 @@ class DaemonState:
         self.keeps_tags = "keeps_tags" in own
         self.query_timeout_s = float(own["query_timeout_s"]) if "query_timeout_s" in own else None
         self.seeds = section("seeds")
+        self.pending_seeds = set(section("pending_seeds"))
         self.counters = {key: number for key, number in numbers.items() if not key.endswith("_s")}
         self.handler_failures = _integers(section("handler_failures"))
 
@@ -89,11 +91,6 @@ class DaemonState:
     def live(self) -> int | None:
         """The number of members that have neither failed nor left, or None if it is not reported."""
         return None if self.members is None else self.members - self.failed - self.left
-
-    def has_joined(self, seed: str) -> bool:
-        """Return True if nothing remains to be joined at one of the `seeds`: it leads to members, or to this node."""
-        text = self.seeds[seed]
-        return text in ("member", "this node") or text.removesuffix(" members").isdecimal()
 
 
 def _integers(section: Mapping[str, str]) -> dict[str, int]:

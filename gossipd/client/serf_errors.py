@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
+from gossipd.model.forget_errors import still_alive_error, unknown_member_error
+
 
 class JoinFailure(Enum):
     """The reasons for a failed join for which gossipctl has advice."""
@@ -73,9 +75,9 @@ def is_query_unknown_to_serf(error: Exception) -> bool:
 
 def is_member_alive(error: Exception, name: str) -> bool:
     """Return True if gossipd refused to forget the member `name` because it is alive."""
-    return str(error).startswith(f"{name!r} is alive")
+    return str(error) == still_alive_error(name)
 
 
-def is_member_unknown(error: Exception) -> bool:
-    """Return True if gossipd refused to forget a member because it does not know the name."""
-    return str(error).startswith("no member is named")
+def is_member_unknown(error: Exception, name: str) -> bool:
+    """Return True if gossipd refused to forget the member `name` because it does not know it."""
+    return str(error) == unknown_member_error(name)

@@ -247,7 +247,7 @@ def _forget_singly(connect: Callable[[], Client], names: list[str], outcome: Out
             except ClientError as error:
                 if is_member_alive(error, name):
                     outcome.move([name], outcome.alive)
-                elif is_member_unknown(error):  # another client has forgotten it meanwhile
+                elif is_member_unknown(error, name):  # another client has forgotten it meanwhile
                     outcome.move([name], outcome.forgotten)
                 else:
                     outcome.move([name], outcome.uncertain if isinstance(error, _NO_REPLY) else outcome.remaining)

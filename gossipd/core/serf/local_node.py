@@ -22,6 +22,7 @@ from gossipd.core.swim.broadcasts import BroadcastDone
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
+from gossipd.model.forget_errors import still_alive_error
 from gossipd.model.services.tags import published_tags, with_states_from
 
 JOIN_DELAY_S = 0.25
@@ -38,11 +39,6 @@ SaveTags = Save[Mapping[str, str]]
 
 OnSent = Callable[[bool, float, list[Effect]], None]
 """Called with (sent, now, out) when the wait for a broadcast ends. `sent` is False if the wait timed out."""
-
-
-def still_alive_error(name: str) -> str:
-    """Return the error message for an attempt to prune or forget a member that is alive."""
-    return f"{name!r} is alive: stop it first"
 
 
 class LocalNode:

@@ -107,6 +107,11 @@ class Seeds:
         """Return a description of each seed's state, by seed."""
         return {text: self._describe(seed) for text, seed in self._seeds.items()}
 
+    def pending(self) -> dict[str, str]:
+        """Return "joining" or "failing" for each seed that remains to be joined."""
+        words = {SeedState.JOINING: "joining", SeedState.FAILING: "failing"}
+        return {text: words[state] for text, seed in self._seeds.items() if (state := self._state(seed)) in words}
+
     def other_nodes(self) -> list[str]:
         """Return "SEED (state)" for each seed that is not known to be this node itself."""
         return [

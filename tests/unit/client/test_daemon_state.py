@@ -31,6 +31,7 @@ NOTHING_REPORTED = {
     "keeps_tags": False,
     "query_timeout_s": None,
     "seeds": {},
+    "pending_seeds": set(),
     "counters": {},
     "handler_failures": {},
 }
@@ -84,8 +85,3 @@ def test_an_empty_section_of_its_own_identifies_gossipd():
 def test_live_members_have_neither_failed_nor_left():
     assert DaemonState({"serf": {"members": "10", "failed": "2", "left": "3"}}).live == 5
     assert DaemonState({}).live is None
-
-
-def test_a_seed_is_joined_if_it_leads_to_members_or_to_this_node():
-    seeds = {"a": "member", "b": "12 members", "c": "this node", "d": "joining", "e": "no members, next attempt now"}
-    assert list(filter(DaemonState({"seeds": seeds}).has_joined, seeds)) == ["a", "b", "c"]

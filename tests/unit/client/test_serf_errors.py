@@ -7,7 +7,7 @@ import pytest
 from gossipd.client import serf_errors
 from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, Unsupported, no_body, result
 from gossipd.client.serf_errors import JoinFailure
-from gossipd.core.serf.local_node import TAGS_NOT_SENT, still_alive_error
+from gossipd.core.serf.local_node import TAGS_NOT_SENT
 
 
 @pytest.mark.parametrize(("command", "text"), [("health", UNKNOWN_TO_SERF["health"]), ("new", "Unsupported command")])
@@ -27,9 +27,9 @@ def test_a_broadcast_timeout_with_details_means_that_nothing_was_changed():
 
 
 def test_the_refusals_to_forget_a_member_are_told_apart():
-    alive, unknown = ClientError(still_alive_error("it's")), ClientError("no member is named 'x is alive'")
-    assert serf_errors.is_member_alive(alive, "it's") and not serf_errors.is_member_unknown(alive)
-    assert serf_errors.is_member_unknown(unknown) and not serf_errors.is_member_alive(unknown, "x")
+    alive, unknown = ClientError('"it\'s" is alive: stop it first'), ClientError("no member is named 'x is alive'")
+    assert serf_errors.is_member_alive(alive, "it's") and not serf_errors.is_member_unknown(alive, "it's")
+    assert serf_errors.is_member_unknown(unknown, "x is alive") and not serf_errors.is_member_alive(unknown, "x")
     assert not serf_errors.is_member_alive(alive, "another")
 
 

@@ -36,7 +36,7 @@ from gossipd.core.commands import (
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import LamportClock
-from gossipd.core.serf.local_node import LocalNode, still_alive_error
+from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.members.packed_names import pack_names, unpack_names
 from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import PING, LeaveIntent, decode, decode_push_pull, encode_leave
@@ -49,6 +49,7 @@ from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
+from gossipd.model.forget_errors import still_alive_error, unknown_member_error
 from gossipd.text import to_bytes
 
 FORGOTTEN = b"\x01"
@@ -185,7 +186,7 @@ class Forgetter:
     def forget_one(self, command: Forget, id: int, now: float, out: list[Effect]) -> None:
         """Start the command, whose reply is a `ForgetOutcome`. Raise CommandError if the member is alive or unknown."""
         if command.name not in self._roster.table and command.name not in self._roster.departures:
-            raise CommandError(f"no member is named {command.name!r}")
+            raise CommandError(unknown_member_error(command.name))
         self._attempt(SingleForget(id, command.name, now), now, out)
 
     def retry(self, single: SingleForget, now: float, out: list[Effect]) -> None:

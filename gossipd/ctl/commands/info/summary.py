@@ -134,7 +134,7 @@ def _waiting(state: DaemonState) -> str:
 
 def _seeds(state: DaemonState) -> list[str]:
     """Return each seed with its state. Those that have not been joined come first."""
-    order = sorted(state.seeds, key=state.has_joined)
+    order = sorted(state.seeds, key=lambda seed: seed not in state.pending_seeds)
     return [f"{seed}: {state.seeds[seed]}" for seed in order]
 
 

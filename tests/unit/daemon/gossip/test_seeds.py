@@ -152,6 +152,7 @@ async def test_the_state_of_each_seed_is_shown_with_its_next_attempt():
     async with daemons(2, "127.0.0.1", "web", "127.0.0.9", "nosuch", "dns:all", network=network) as (one, _):
         await trio.sleep(100.0)
         shown = one.backend.seeds.report()
+        assert one.backend.stats()["pending_seeds"] == dict.fromkeys(["127.0.0.9", "nosuch", "dns:all"], "failing")
         assert shown["127.0.0.1"] == "this node" and shown["web"] == "member"
         assert shown["127.0.0.9"].startswith("connection refused, next attempt ")
         assert shown["nosuch"].startswith("no such host, next attempt ")
@@ -425,7 +426,7 @@ async def test_seeds_wait_for_an_address_and_show_the_error_of_their_source(monk
         one.engine.has_address = trio.Event()
         one.backend.seeds.replace(JoinSection(("file:/seeds",)))
         await trio.sleep(1.0)
-        assert one.backend.seeds.report() == {"file:/seeds": "joining"}
+        assert one.backend.seeds.report() == one.backend.seeds.pending() == {"file:/seeds": "joining"}
         one.engine.has_address.set()
         await trio.sleep(0.1)
         assert one.backend.seeds.failing() == ["file:/seeds (file:/seeds: no addresses)"]

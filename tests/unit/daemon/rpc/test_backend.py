@@ -31,7 +31,7 @@ def a_quiet_backend() -> Backend:
         "engine": engine,
         "settings": Fake(config=Config()),
         "health": Fake(status_line=lambda: "3 members"),
-        "seeds": Fake(report=dict),
+        "seeds": Fake(report=dict, pending=dict),
         "handler_failures": dict,
         "address": Fake(waiting_for="", origin="set by network.bind"),
         "readiness": Fake(not_ready_reason=str),

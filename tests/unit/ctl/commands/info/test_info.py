@@ -37,6 +37,7 @@ GOSSIPD = SERF | {
     "handler_failures": {"query:load": "3"},
     "runtime": {"goroutines": "1", "version": "gossipd 1.2"},
     "seeds": {"db1": "member", "db2": "joining"},
+    "pending_seeds": {"db2": "joining"},
     "serf": SERF["serf"]
     | {"cluster": "shop", "encrypted": "true", "event_queue": "4", "intent_queue": "2", "query_queue": "1"},
     "tags": {"rack": "r7", "role": "web"},
