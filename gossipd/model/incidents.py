@@ -1,7 +1,10 @@
-"""Decides which members failed together. The daemon, the commands and the web page all use this one definition.
+"""Decides which members are reported as having failed together, by the daemon, the commands and the web page.
 
 An incident is a series of failures, or of other changes, in which each follows the previous one within GAP_MAX_S and
 the first one within LENGTH_MAX_S. A later failure never changes the incidents before it.
+
+panic_threshold.py decides which members get traffic, and has a rule of its own. A report can afford a longer gap,
+because a failure that is counted in by mistake keeps no dead server in use.
 
 `gossipctl members` loads this module, which therefore imports nothing.
 """
