@@ -1,4 +1,4 @@
-"""Compiles the templates that a handler's script names, for `gossipd --check`. Nothing is run or rendered.
+"""Compiles a template and the files that it includes, for `gossipd --check`. Nothing is run or rendered.
 
 Only a template that does not compile is an error. One that is missing or unreadable is a warning, as a missing script
 is, because it may be installed later.
@@ -10,9 +10,7 @@ import os
 import stat
 from dataclasses import dataclass, field
 
-from gossipd.ctl.cli.arguments import Arguments, UsageError, parse
 from gossipd.render.jinja_install import jinja2_install_command
-from gossipd.render.shell_script import RenderCommand, needs_expansion, render_commands
 
 FILES_MAX = 100  # At most this many files are compiled for one template, counting those that it includes.
 
@@ -27,49 +25,10 @@ class TemplateFindings:
     skipped: list[str] = field(default_factory=list)  # Each entry says what could not be checked, and why.
 
 
-def validate_templates(script: str, directory: str) -> TemplateFindings:
-    """Compile the templates of the render commands in `script`, which runs in `directory`."""
-    findings = TemplateFindings()
-    for command in render_commands(script, directory):
-        arguments = _parse_render(command, findings)
-        if arguments and (path := _template_path(command, arguments, findings)):
-            _compile_with_includes(path, script, findings, has_service=bool(arguments.text("service")))
-    return findings
-
-
-def _parse_render(command: RenderCommand, findings: TemplateFindings) -> Arguments | None:
-    """Return the command's arguments, or None if it renders nothing or cannot be parsed. Record what is wrong."""
-    try:
-        arguments = parse(command.argv)
-    except UsageError as error:
-        if any(map(needs_expansion, command.argv)):
-            findings.skipped.append("a template, because the shell computes the arguments of gossipctl render")
-        else:
-            findings.warnings.append(f"gossipctl render: {error}")
-        return None
-    if arguments.name != "render" or not arguments.words:
-        return None
-    try:
-        if not needs_expansion(arguments.text("service")):
-            arguments.service()
-    except UsageError as error:
-        findings.warnings.append(f"gossipctl render: {error}")
-    return arguments
-
-
-def _template_path(command: RenderCommand, arguments: Arguments, findings: TemplateFindings) -> str:
-    """Return the path of the command's template. If it is unknown, record why and return ""."""
-    path = os.path.join(command.directory, arguments.words[0])
-    if needs_expansion(path):
-        findings.skipped.append(f"template {arguments.words[0]}, because the shell computes its path")
-        return ""
-    return path
-
-
-def _compile_with_includes(path: str, script: str, findings: TemplateFindings, has_service: bool) -> None:
+def compile_with_includes(path: str, script: str, findings: TemplateFindings, has_service: bool) -> None:
     """Compile the template at `path` and every file that it includes, imports or extends by a constant name.
 
-    `has_service` is True if the command has the option --service.
+    `script` is the handler's script. `has_service` is True if its render command has the option --service.
     """
     try:
         from gossipd.render.template import NEEDS_SERVICE, Template, TemplateBug

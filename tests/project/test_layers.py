@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
@@ -31,8 +31,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "core": ("errors", "text", "re2", "model"),
     "config": ("errors", "paths", "model", "core"),
     "client": ("cpython", "errors", "text", "paths", "msgpack_reader", "re2", "model"),
-    "render": ("errors", "text", "client", COMMAND_LINE),
-    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "model", "core", "config", "render"),
+    "render": ("errors", "text", "client"),
+    "daemon": ("errors", "text", "paths", "msgpack_reader", "re2", "model", "core", "config", "render", COMMAND_LINE),
     "ctl": ("cpython", "errors", "text", "paths", "re2", "model", "config", "client", "render"),
     "trioclient": ("client",),
     "serfcli": ("cpython", "errors", "text", "client", "config", "core", "daemon"),
@@ -167,35 +167,38 @@ def test_no_module_of_gossipd_imports_the_trio_client():
     assert importers == ["gossipd.trioclient"], "its older name"
 
 
-def test_no_two_modules_import_each_other():
-    graph = {
-        name: {target for _, target in imports(path) if target in MODULES and target != name}
+def test_only_the_check_of_templates_imports_gossipctl():
+    assert {
+        name
         for name, path in MODULES.items()
-    }
-    try:
-        TopologicalSorter(graph).prepare()
-    except CycleError as error:
-        pytest.fail(" -> ".join(error.args[1]))
+        if not within(name, ("ctl",)) and any(within(target, ("ctl",)) for _, target in imports(path))
+    } == {"gossipd.daemon.settings.check_templates"}
 
 
-def part_of_daemon(module: str) -> str:
-    """Return the folder or file of daemon/ that `module` belongs to, or the module itself if it is in a TOPIC."""
-    return module if within(module, TOPICS) else module.split(".")[2]
-
-
-def test_the_folders_and_files_of_the_daemon_import_each_other_in_one_direction():
+def assert_no_cycle(package: str, part_of: Callable[[str], str]) -> None:
+    """Fail if the parts of `package` import each other in a circle. `part_of` returns the part that has a module."""
+    inside = {name: path for name, path in MODULES.items() if name.startswith(f"{package}.")}
     graph: dict[str, set[str]] = {}
-    for name, path in MODULES.items():
-        if within(name, ("daemon",)) and name != "gossipd.daemon":
-            own = part_of_daemon(name)
-            graph.setdefault(own, set()).update(
-                part_of_daemon(target) for _, target in imports(path) if target.startswith("gossipd.daemon.")
-            )
-            graph[own].discard(own)
+    for name, path in inside.items():
+        imported = {part_of(target) for _, target in imports(path) if target in inside}
+        graph.setdefault(part_of(name), set()).update(imported - {part_of(name)})
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
         pytest.fail(" -> ".join(error.args[1]))
+
+
+def test_no_two_modules_import_each_other():
+    assert_no_cycle("gossipd", lambda module: module)
+
+
+@pytest.mark.parametrize("package", ["gossipd", "gossipd.daemon", "gossipd.ctl.commands"])
+def test_the_folders_and_files_of_a_package_import_each_other_in_one_direction(package):
+    def part_of(module: str) -> str:
+        is_topic = package == "gossipd.daemon" and within(module, TOPICS)
+        return module if is_topic else module.removeprefix(f"{package}.").partition(".")[0]
+
+    assert_no_cycle(package, part_of)
 
 
 def test_importing_a_package_imports_nothing_else():

@@ -7,8 +7,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gossipd.config.handlers import Handler
+from gossipd.ctl.cli.arguments import Arguments, UsageError, parse
 from gossipd.daemon.handlers.launch.user import HandlerError, User
-from gossipd.render.validation import TemplateFindings, validate_templates
+from gossipd.render.shell_script import RenderCommand, needs_expansion, render_commands
+from gossipd.render.validation import TemplateFindings, compile_with_includes
 
 
 class HandlerTemplates(TemplateFindings):
@@ -27,6 +29,45 @@ class HandlerTemplates(TemplateFindings):
             _add_new(self.errors, found.errors)
             _add_new(self.warnings, [*found.warnings, *_permission_warnings(found.compiled, user)])
             _add_new(self.skipped, found.skipped)
+
+
+def validate_templates(script: str, directory: str) -> TemplateFindings:
+    """Compile the templates of the render commands in `script`, which runs in `directory`."""
+    findings = TemplateFindings()
+    for command in render_commands(script, directory):
+        arguments = _parse_render(command, findings)
+        if arguments and (path := _template_path(command, arguments, findings)):
+            compile_with_includes(path, script, findings, has_service=bool(arguments.text("service")))
+    return findings
+
+
+def _parse_render(command: RenderCommand, findings: TemplateFindings) -> Arguments | None:
+    """Return the command's arguments, or None if it renders nothing or cannot be parsed. Record what is wrong."""
+    try:
+        arguments = parse(command.argv)
+    except UsageError as error:
+        if any(map(needs_expansion, command.argv)):
+            findings.skipped.append("a template, because the shell computes the arguments of gossipctl render")
+        else:
+            findings.warnings.append(f"gossipctl render: {error}")
+        return None
+    if arguments.name != "render" or not arguments.words:
+        return None
+    try:
+        if not needs_expansion(arguments.text("service")):
+            arguments.service()
+    except UsageError as error:
+        findings.warnings.append(f"gossipctl render: {error}")
+    return arguments
+
+
+def _template_path(command: RenderCommand, arguments: Arguments, findings: TemplateFindings) -> str:
+    """Return the path of the command's template. If it is unknown, record why and return ""."""
+    path = os.path.join(command.directory, arguments.words[0])
+    if needs_expansion(path):
+        findings.skipped.append(f"template {arguments.words[0]}, because the shell computes its path")
+        return ""
+    return path
 
 
 def _permission_warnings(paths: list[str], user: str) -> list[str]:

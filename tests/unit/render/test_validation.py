@@ -8,9 +8,10 @@ import tomllib
 
 import pytest
 
+from gossipd.daemon.settings.check_templates import validate_templates
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.shell_script import NESTING_MAX, render_commands
-from gossipd.render.validation import FILES_MAX, validate_templates
+from gossipd.render.validation import FILES_MAX
 from tests.support.paths import ROOT
 
 BROKEN = "fine\n{% for m in members %}\n{{ m.name }\n"

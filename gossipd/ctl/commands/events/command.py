@@ -11,9 +11,9 @@ from gossipd.client.blocking import Client, ClientError, ConnectionLost, Event, 
 from gossipd.client.operations.reconnection import reconnect
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
-from gossipd.ctl.commands.events.lines import KIND_WIDTH, Change, ChangeFormatter, journal_change
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.event_lines import KIND_WIDTH, Change, ChangeFormatter, journal_change
 from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors_wanted, json_line, rfc3339, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes

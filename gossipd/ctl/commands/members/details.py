@@ -6,8 +6,8 @@ from time import time
 
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.events.lines import history_lines, journal_change
 from gossipd.ctl.connection import is_local_daemon
+from gossipd.ctl.event_lines import history_lines, journal_change
 from gossipd.ctl.journal import change_line, daemon_match, read_events
 from gossipd.ctl.text.columns import GAP, align, table_width
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, fit_prose

@@ -15,10 +15,9 @@ import pytest
 
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.core.events import MemberEvent, UserEvent
-from gossipd.ctl import journal
+from gossipd.ctl import event_lines, journal
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.events import command as events
-from gossipd.ctl.commands.events import lines as event_lines
 from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
 from gossipd.model.incidents import GAP_MAX_S
