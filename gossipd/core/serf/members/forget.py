@@ -98,13 +98,14 @@ OnOutcome = Callable[[ForgetManyOutcome, float, list[Effect]], None]
 """Called with (outcome, now, out) when the members have been forgotten."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, eq=False)
 class SingleForget:
     """A `Forget` command in progress."""
 
     command_id: int
     name: str
     started: float
+    objectors: dict[str, None] = field(default_factory=dict)  # All attempts share this. See `Forgetting`.
 
 
 @dataclass(slots=True, eq=False)
@@ -117,6 +118,7 @@ class Forgetting:
     unsent: deque[bytes]  # The names of each request that is yet to be sent.
     requests: int  # The number of all requests.
     deadline: float  # The latest time for the outcome, or inf.
+    objectors: dict[str, None]  # The nodes that have reported a member as up, also in an earlier attempt.
     ended: int = 0  # The number of those that have ended.
     alive: dict[str, None] = field(default_factory=dict)  # The names that are up at some node.
     confirmations: Counter[str] = field(default_factory=Counter)  # For each node that has answered any request.
@@ -125,6 +127,12 @@ class Forgetting:
     reading: dict[str, None] = field(default_factory=dict)  # The nodes whose lists are being read.
     prune_ltime: int = 0  # All nodes get the same prunes if possible, so that each prune is rebroadcast only once.
     outcome: ForgetManyOutcome = field(default_factory=ForgetManyOutcome)
+
+    def note_up(self, node: str, names: list[str]) -> None:
+        """Spare the named members, which are up at `node`."""
+        if names:
+            self.alive |= dict.fromkeys(names)
+            self.objectors[node] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +187,7 @@ class Forgetter:
             raise CommandError(f"the name of a member has 1 to {NAME_MAX} bytes")
         if len(self._running) >= COMMANDS_MAX:
             raise CommandError("other members are being forgotten: try again when that has ended")
-        forgetting = self._prepare(id, command.names, inf, lambda outcome, now, out: out.append(Reply(id, outcome)))
+        forgetting = self._prepare(id, command.names, inf, {}, lambda outcome, now, out: out.append(Reply(id, outcome)))
         self._running.add(forgetting)
         self.send_request(forgetting, now, out)
 
@@ -205,7 +213,9 @@ class Forgetter:
             self._retry_later(single, now, out)
         else:
             on_outcome = partial(self._end_attempt, single)
-            forgetting = self._prepare(single.command_id, [single.name], single.started + SINGLE_MAX_S, on_outcome)
+            forgetting = self._prepare(
+                single.command_id, [single.name], single.started + SINGLE_MAX_S, single.objectors, on_outcome
+            )
             self.send_request(forgetting, now, out)
 
     def _end_attempt(self, single: SingleForget, outcome: ForgetManyOutcome, now: float, out: list[Effect]) -> None:
@@ -221,7 +231,9 @@ class Forgetter:
         else:
             out.append(Reply(single.command_id, error=still_alive_error(single.name)))
 
-    def _prepare(self, id: int, names: list[str], deadline: float, on_outcome: OnOutcome) -> Forgetting:
+    def _prepare(
+        self, id: int, names: list[str], deadline: float, objectors: dict[str, None], on_outcome: OnOutcome
+    ) -> Forgetting:
         """Pack the names into requests. Raise CommandError if one does not fit."""
         names = sorted(dict.fromkeys(names))
         query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
@@ -231,7 +243,7 @@ class Forgetter:
         if max(map(len, blocks)) > room:
             raise CommandError("a name does not fit a query: remove that member with force-leave --prune")
         alive = dict.fromkeys(filter(self._roster.is_active, names))
-        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), deadline, alive=alive)
+        return Forgetting(id, on_outcome, names, deque(blocks), len(blocks), deadline, objectors, alive=alive)
 
     # Sending requests
 
@@ -260,7 +272,7 @@ class Forgetter:
         forgetting.confirmations.setdefault(answer.source, 0)
         if not names or (not answer.ack and payload.startswith(FORGOTTEN)):
             forgetting.confirmations[answer.source] += 1
-            forgetting.alive |= dict.fromkeys(names[position] for position in payload[1:] if position < len(names))
+            forgetting.note_up(answer.source, [names[position] for position in payload[1:] if position < len(names)])
 
     def _on_request_end(self, forgetting: Forgetting, result: QueryOutcome, now: float, out: list[Effect]) -> None:
         """After the last request, start to read the lists of the nodes that have answered without confirming all."""
@@ -305,7 +317,7 @@ class Forgetter:
         if read.node not in forgetting.reading:  # The command has ended without this list.
             return
         member = self._roster.table.get(read.node)
-        ltimes = None if state is None else self._listed_departed(forgetting, state)
+        ltimes = None if state is None else self._listed_departed(forgetting, read.node, state)
         if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
             self._end_reading(read, now, out, is_confirmed=ltimes == {})
             return
@@ -328,7 +340,7 @@ class Forgetter:
         prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in names]
         self._memberlist.send_users(to, prunes, out)
 
-    def _listed_departed(self, forgetting: Forgetting, state: PushPull) -> dict[str, int] | None:
+    def _listed_departed(self, forgetting: Forgetting, node: str, state: PushPull) -> dict[str, int] | None:
         """Return the status times of the departed members that a peer still lists, or None if its state is invalid.
 
         The members that are up in that state are noted as alive.
@@ -338,7 +350,7 @@ class Forgetter:
         except WireError:
             return None
         up = {entry.name for entry in state.entries if entry.state <= SUSPECT}
-        forgetting.alive |= dict.fromkeys(name for name in forgetting.names if name in up)
+        forgetting.note_up(node, [name for name in forgetting.names if name in up])
         return {name: ltimes[name] for name in self._departed(forgetting) if name in ltimes}
 
     def _end_reading(self, read: ListRead, now: float, out: list[Effect], *, is_confirmed: bool) -> None:
@@ -363,6 +375,9 @@ class Forgetter:
         self._timers.cancel(SubjectTimer(Timer.FORGET_END, forgetting))
         forgetting.outcome.unconfirmed += [*forgetting.reading, *forgetting.unread]
         forgetting.reading.clear()
+        # A later attempt has less time, so a node's silence does not withdraw its objection to an earlier one.
+        if not forgetting.alive and forgetting.objectors.keys() - forgetting.outcome.confirmed:
+            forgetting.alive = dict.fromkeys(forgetting.names)
         departed = self._departed(forgetting)
         forgetting.outcome.alive = list(forgetting.alive)
         forgetting.on_outcome(forgetting.outcome, now, out)

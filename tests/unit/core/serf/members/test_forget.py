@@ -594,6 +594,20 @@ def test_one_member_takes_thirteen_seconds_at_most_and_late_lists_are_ignored(le
     assert (bench.replies(), lists.prunes, lists.waiting) == ([], [], [])
 
 
+@pytest.mark.parametrize("is_serf", [False, True])
+def test_a_member_is_kept_if_the_node_at_which_it_was_up_misses_the_later_attempts(is_serf):
+    bench = make_cluster("a")
+    lists = PeerLists(bench)
+    if is_serf:
+        forget_one_with_acks(bench, 7, ["a"])
+        lists.reply({"gone": 1}, gone=ALIVE)
+    else:
+        bench.run_command(Forget("gone"), 7)
+        responds(bench, request(bench), "a", FORGOTTEN + bytes([0]))
+    bench.run_until(bench.now + 13.0)
+    assert (bench.replies(), bench.status("gone")) == ([Reply(7, error="'gone' is alive: stop it first")], "failed")
+
+
 def test_a_request_after_a_stall_beyond_the_deadline_still_gets_a_second():
     bench = make_cluster("a")
     bench.run_command(Forget("gone"), 7)
