@@ -18,7 +18,7 @@ from math import inf
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from gossipd.model.advice import Advice, AdvicePart, advise, command
-from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, distinct_incidents, find_incidents
+from gossipd.model.incidents import LENGTH_MAX_S, NOTABLE_MEMBERS_MIN, distinct_incidents, find_incidents
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
@@ -153,10 +153,12 @@ def _attach_outages(groups: list[TroubleGroup[T]], failed_at: Mapping[str, float
     for index, group in enumerate(groups):
         if group.cause != TroubleCause.OUTAGE or not all(name in failure_of for name in group.members):
             continue
+        if all(group.since > failed_at[name] + LENGTH_MAX_S for name in group.members):
+            continue  # Something else has taken the last instance away, such as a drain.
         causes = [failure_of[name] for name in sorted(group.members, key=lambda name: failed_at[name])]
         services = group.troubles[0].services
         # An earlier daemon names no services, and a summary does not say which of its members had which service.
-        if causes and services and (len(services) == 1 or len(set(causes)) == 1):
+        if services and (len(services) == 1 or len(set(causes)) == 1):
             cause = remaining[causes[-1]]
             remaining[causes[-1]] = cause._replace(outages=[*cause.outages, *group.troubles])
             del remaining[index]
@@ -194,16 +196,16 @@ def _common_reason(trouble: TroubleLike) -> str:
 
 
 def _urgency(group: TroubleGroup[T], failed: Container[str], now: float) -> tuple[object, ...]:
-    """Return a sort key: this machine, members that failed together, outages, and the rest, each by size and age.
+    """Return a sort key: this machine, members that failed together or caused outages, other outages, and the rest.
 
-    Old groups follow all of those, unless they still keep a service down. Harmless ones come last.
+    Recent groups precede old ones, and an old incident counts among the rest unless it still keeps a service down.
     """
     is_own = not group.members
-    has_outage = group.cause == TroubleCause.OUTAGE or bool(group.outages)
-    is_old = not (is_own or has_outage) and (now - group.latest > RECENT_S or group.cause == TroubleCause.MISSING)
+    is_old = now - group.latest > RECENT_S or group.cause == TroubleCause.MISSING
     has_split = any(trouble.cause == TroubleCause.SPLIT for trouble in group.troubles)
-    failed_together = not is_old and (has_split or (group.is_incident and _is_failure(group, failed)))
-    rank = group.is_harmless, not is_own, not failed_together, not has_outage, is_old
+    is_recent_incident = not is_old and (has_split or (group.is_incident and _is_failure(group, failed)))
+    is_critical = is_recent_incident or bool(group.outages) or group.cause == TroubleCause.OUTAGE
+    rank = group.is_harmless, not is_own, not is_critical, is_old, not is_recent_incident, not group.outages
     return *rank, -len(group.members), -group.latest, group.reason
 
 

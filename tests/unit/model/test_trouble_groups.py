@@ -309,8 +309,8 @@ def test_forgetting_is_not_advised_for_members_that_run_or_that_the_command_woul
     assert forgetting(cluster) == ["", ""]
 
 
-def add_outage(cluster, numbers, *services):
-    cluster.add("outage", map(host, numbers), 5, f"{services} down", services=services)
+def add_outage(cluster, numbers, *services, ago_s=600):
+    cluster.add("outage", map(host, numbers), ago_s, f"{services} down", services=services)
 
 
 def consequences(cluster):
@@ -326,19 +326,29 @@ def test_this_machine_comes_first_then_members_that_failed_together_and_then_out
     assert [group.cause for group in groups(cluster)] == ["own firewall", cause, "outage", "tcp"]
 
 
-def test_an_old_incident_precedes_an_outage_only_while_it_keeps_a_service_down(cluster):
+def test_a_failure_that_keeps_a_service_down_precedes_other_outages_unless_only_they_are_recent(cluster):
     cluster.fail("split", dict.fromkeys(RACK, 2 * HOUR))
-    add_outage(cluster, range(40), "web")
-    assert consequences(cluster) == [("outage", 40, []), ("split", 25, [])]
-    add_outage(cluster, [175], "db")
-    assert consequences(cluster) == [("split", 25, ["db"]), ("outage", 40, [])]
+    add_outage(cluster, range(40), "old", ago_s=2 * HOUR)
+    assert sizes(cluster) == [40, 25]
+    add_outage(cluster, [175], "db", ago_s=2 * HOUR)
+    add_outage(cluster, range(4), "web")
+    cluster.fail("crash", {99: 600})
+    add_outage(cluster, [99], "cache")
+    assert sizes(cluster) == [1, 4, 25, 40]
+
+
+@pytest.mark.parametrize(("later_s", "services"), [(120, ["db"]), (121, [])])
+def test_an_outage_that_began_long_after_a_failure_is_not_blamed_on_it(cluster, later_s, services):
+    cluster.fail("split", dict.fromkeys(RACK, 600))
+    add_outage(cluster, [175], "db", ago_s=600 - later_s)
+    assert groups(cluster)[0].services_down == services
 
 
 def test_an_outage_belongs_to_the_members_that_failed_last(cluster):
     cluster.fail("split", dict.fromkeys(RACK, 600))
     cluster.fail("crash", {1: 5})
     cluster.add("handler", [host(1)])
-    add_outage(cluster, [1, 175], "db")
+    add_outage(cluster, [1, 175], "db", ago_s=5)
     add_outage(cluster, [175, 176], "s10", "s9")
     assert consequences(cluster) == [("split", 25, ["s9", "s10"]), ("crash", 1, ["db"]), ("handler", 1, [])]
 

@@ -10,7 +10,7 @@ from socket import socket
 
 import pytest
 
-from gossipd.client.blocking import Unreachable
+from gossipd.client.blocking import Client, Unreachable
 from gossipd.model.advice import advise, command
 from tests.unit.client.troubles import NOW, outages, trouble_record
 from tests.unit.daemon.rpc.fakes import a_member
@@ -199,7 +199,10 @@ def test_a_socket_without_permission_is_reported_as_unknown_to_monitoring(ctl, m
 
 def test_the_json_keeps_an_outage_among_the_troubles_and_refers_to_it_from_the_group_of_its_cause(ctl, daemon):
     daemon.backend.member_list.append(a_member("web2", 12, "failed"))
-    daemon.backend.troubles = [CRASHED, trouble_record("outage", ["web2"], services=["db"])]
+    with Client(daemon.path) as client:
+        (failed,) = client.members(name="web2")
+    outage = trouble_record("outage", ["web2"], NOW - failed.since, services=["db"])
+    daemon.backend.troubles = [CRASHED, outage]
     document = json.loads(ctl("status", "--json")[1])
     assert [trouble["cause"] for trouble in document["troubles"]] == ["outage", "crash"]
     assert [(group["troubles"], group["services_down"]) for group in document["groups"]] == [([1, 0], ["db"])]
