@@ -284,6 +284,15 @@ def test_nothing_is_installed_for_a_python_that_cannot_run_the_programs(tmp_path
     assert not (tmp_path / "root").exists()
 
 
+def test_make_install_leaves_a_source_tree_alone(tmp_path):
+    (sources := tmp_path / "opt/gossipd").mkdir(parents=True)
+    for name in ("pyproject.toml", "setup.py"):
+        (sources / name).touch()
+    done = make("install", f"PYTHON={sys.executable}", f"DESTDIR={tmp_path}", "PYTHONDIR=/opt")
+    assert done.returncode != 0 and f"{sources}, which is a source tree" in done.stderr
+    assert sorted(os.listdir(sources)) == ["pyproject.toml", "setup.py"]
+
+
 def test_make_install_warns_if_the_daemon_or_its_service_could_not_start():
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:
         python = make_venv(Path(directory, "venv"))
