@@ -15,7 +15,7 @@ from gossipd.client.operations import readiness
 from gossipd.ctl.main import main
 from tests.support.paths import ROOT
 from tests.support.processes import GOSSIPCTL, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
-from tests.support.require import need_program
+from tests.support.ssh_keys import make_keys
 
 
 def start_members(lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2")) -> list[Gossipd]:
@@ -58,8 +58,7 @@ def ctl(lab, capsys, monkeypatch):
 
 
 def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, ctl, monkeypatch):
-    key = lab.directory / "key"
-    subprocess.run([need_program("ssh-keygen", "signed queries"), "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    key = make_keys(lab.directory) / "one"
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     start_members(lab, f'on = ["query:exec"]\nrun = \'eval "$(cat)"\'\nsigners = "{key}.pub"')
     # On web1, the script breaks the service, and returns when the member itself knows.
@@ -105,8 +104,7 @@ def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
     ],
 )
 def test_a_run_outlasts_the_removal_of_its_own_program(lab, line, script, status, text):
-    key = lab.directory / "key"
-    subprocess.run([need_program("ssh-keygen", "signed queries"), "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    key = make_keys(lab.directory) / "one"
     handlers = f'on = ["query:exec"]\nrun = "sh"\nsigners = "{key}.pub"\n'
     handlers += '[[handler]]\non = ["query:upgrade"]\nrun = "sh"'
     lb, *_ = start_members(lab, handlers)

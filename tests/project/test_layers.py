@@ -108,6 +108,17 @@ def _imports(path: Path) -> Iterator[tuple[int, str]]:
                 yield node.lineno, qualified if qualified in MODULES else module
 
 
+def imports_in_functions(module: str) -> Iterator[tuple[str, str]]:
+    """Yield (function, imported module) for each import inside a function of `module`."""
+    for function in nodes(MODULES[module]):
+        if isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef)):
+            for node in ast.walk(function):
+                if isinstance(node, ast.Import):
+                    yield from ((function.name, alias.name) for alias in node.names)
+                elif isinstance(node, ast.ImportFrom):
+                    yield function.name, node.module or ""
+
+
 def within(module: str, parts: tuple[str, ...]) -> bool:
     """Return True if `module` is one of `parts` (given without "gossipd."), or is inside one."""
     inner = module.removeprefix("gossipd").removeprefix(".")

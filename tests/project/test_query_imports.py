@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import ast
 import subprocess
 import sys
 from importlib import import_module
 
 import pytest
 
-from tests.project.test_layers import MODULES, nodes
+from tests.project.test_layers import MODULES, imports_in_functions
 from tests.support.paths import ROOT
 
 QUERY = "gossipd.ctl.commands.query"
@@ -47,16 +46,6 @@ print(*sys.modules)
 """
 
 
-def imports_in_functions(module):
-    """Yield "MODULE:FUNCTION" and the imported module for each import inside a function."""
-    for function in nodes(MODULES[module]):
-        for node in ast.walk(function) if isinstance(function, ast.FunctionDef) else ():
-            if isinstance(node, ast.ImportFrom):
-                yield f"{module}:{function.name}", node.module
-            elif isinstance(node, ast.Import):
-                yield from ((f"{module}:{function.name}", alias.name) for alias in node.names)
-
-
 @pytest.mark.parametrize("view", ["views", "fold_view", "json_views", "directory_view", "member_lines"])
 @pytest.mark.parametrize(
     ("kind", "operations", "unused"),
@@ -71,12 +60,12 @@ def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(view, kin
     modules = [f"{QUERY}.exec", f"{QUERY}.{view}", *(f"gossipd.client.operations.{name}" for name in operations)]
     loaded = set(subprocess.check_output([sys.executable, "-IS", "-c", SCRIPT, kind, *modules], text=True).split())
     assert [
-        (place, imported)
+        (module, function, imported)
         for module in sorted(loaded & MODULES.keys())
-        for place, imported in imports_in_functions(module)
+        for function, imported in imports_in_functions(module)
         if (imported in MODULES or kind != "plain")
         and imported not in loaded
-        and not place.startswith(NEVER_AFTERWARDS + unused)
+        and not f"{module}:{function}".startswith(NEVER_AFTERWARDS + unused)
     ] == []
 
 

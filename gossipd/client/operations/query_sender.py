@@ -8,6 +8,7 @@ from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
+from gossipd.client.operations.outputs import Fetcher
 from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S, reconnect
 
 TYPE_CHECKING = False
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossipd.client.calls import T
-    from gossipd.client.operations.outputs import Fetcher
 
 # The exceptions that can end a query early without discarding the results so far.
 Interruption = KeyboardInterrupt | ClientError
@@ -182,7 +182,7 @@ class QuerySender:
             self.fetching.add(answer.node)
             try:
                 self._fetcher = self._fetcher or self._create_fetcher()
-            except KeyboardInterrupt:  # it arrived during the imports, and the summary will list this member
+            except KeyboardInterrupt:  # it arrived while the fetcher started, and the summary will list this member
                 arrival.omission = Omission.INTERRUPTED
                 self._deliver(arrival)
                 raise
@@ -194,8 +194,6 @@ class QuerySender:
             self._fetcher.add(arrival)
 
     def _create_fetcher(self) -> Fetcher:
-        from gossipd.client.operations.outputs import Fetcher
-
         return Fetcher(self._connect, lambda: self._restarted_at, self._receiver, self._deliver)
 
     def _deliver(self, arrival: Arrival) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 def preload(*, is_rolling: bool, is_signed: bool) -> None:
     """Import what any outcome of such a query needs. A plain query is spared the slow modules."""
-    import gossipd.client.operations.outputs
     import gossipd.client.serf_errors
     import gossipd.ctl.text.wrapping
 

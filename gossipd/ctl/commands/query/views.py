@@ -6,6 +6,7 @@ import sys
 
 from gossipd.client.blocking import Answer
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
+from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KEPT_BYTES_MAX, MIB
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
@@ -116,8 +117,6 @@ def describe_omission(arrival: Arrival) -> str:
     """Return why the beginning of an output is missing, or "" if there is no `omission`."""
     if not arrival.omission:
         return ""
-    from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KEPT_BYTES_MAX, MIB
-
     return {
         Omission.TOO_LONG: f"a member keeps only the last {KEPT_BYTES_MAX // MIB} MiB of an output",
         Omission.CUT_BY_MEMBER: (

@@ -429,11 +429,11 @@ def test_an_exception_in_the_receiver_is_raised_instead_of_hanging(caller, clust
         caller.run()
 
 
-def test_ctrl_c_during_the_import_of_the_fetcher_still_delivers_the_end_of_the_output(caller, cluster, monkeypatch):
+def test_ctrl_c_during_the_start_of_the_fetcher_still_delivers_the_end_of_the_output(caller, cluster, monkeypatch):
     def interrupt(*arguments):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(outputs, "Fetcher", interrupt)
+    monkeypatch.setattr("gossipd.client.operations.query_sender.Fetcher", interrupt)
     cluster.add("a", long_text("a"))
     assert isinstance(caller.run().interruption, KeyboardInterrupt)
     assert caller.arrivals["a"].omission == Omission.INTERRUPTED

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,7 +11,7 @@ import trio
 
 from gossipd.daemon.system import threads
 from gossipd.daemon.system.threads import CRYPTOGRAPHY_MODULES, IMPORT_RETRY_S, PRELOAD_DELAY_S, preload_cryptography
-from tests.project.test_layers import MODULES, within
+from tests.project.test_layers import MODULES, imports_in_functions, within
 from tests.support.paths import ROOT
 from tests.support.virtual import in_virtual_time
 
@@ -38,16 +37,10 @@ ALLOWED_LATE_IMPORTS = {
 
 def imported_in_functions() -> Iterator[tuple[str, str]]:
     """Yield (module, imported module) for each import inside a function, in all modules that a daemon consists of."""
-    for name, path in MODULES.items():
+    for name in MODULES:
         if within(name, OTHER_PROGRAMS) and not within(name, ("serfcli.agent",)):
             continue
-        for function in ast.walk(ast.parse(path.read_text())):
-            if isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef)):
-                for node in ast.walk(function):
-                    if isinstance(node, ast.Import):
-                        yield from ((name, alias.name) for alias in node.names)
-                    elif isinstance(node, ast.ImportFrom):
-                        yield name, node.module or ""
+        yield from ((name, imported) for _, imported in imports_in_functions(name))
 
 
 def modules_loaded_at_start() -> set[str]:
