@@ -108,6 +108,14 @@ def _shares_fixture(item: Any) -> bool:
 
 
 @pytest.fixture(autouse=True)
+def system_log(monkeypatch: Any) -> list[str]:
+    """Keep what gossipctl logs in this process out of the machine's journal, and return those messages."""
+    messages: list[str] = []
+    monkeypatch.setattr("syslog.syslog", lambda priority, message: messages.append(message))
+    return messages
+
+
+@pytest.fixture(autouse=True)
 def restore_signals() -> Iterator[None]:
     """Restore the SIGINT handler after each test, and fail a test that leaves an alarm set.
 

@@ -70,6 +70,8 @@ def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, c
     code, out, err = ctl("exec", *options, "--", script)
     assert (code, json.loads(out)["done"], json.loads(out)["not_asked"]) == (4, ["web1"], ["web2"]), err
     assert "stopped: web1 is not back after 2s: its service web is down (the check exited with status 1)" in err
+    (lab.directory / "web1.broken").unlink()
+    wait_until(lambda: is_up(lab.agents["lb"], "web1"), "web1 is back")
     code, out, err = ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
     assert (code, err, (lab.directory / "ran").read_text()) == (0, "", "web1\nweb2\n")
 

@@ -21,6 +21,7 @@ class Obstacle(Enum):
     NOT_LISTED = auto()
     NOT_ALIVE = auto()
     SERVICES_NOT_UP = auto()
+    LAST_INSTANCE = auto()  # it is in the next batch, outside of which one of its services is not up anywhere
     NO_ACK = auto()  # it is listed as ready, but does not acknowledge a ping
     NO_DAEMON = auto()  # the local daemon cannot be asked
     UNVERIFIED = auto()  # the run ended before the member had settled
@@ -35,6 +36,7 @@ class Unready(NamedTuple):
     not_up: tuple[tuple[str, Announcement | None], ...] = ()  # with SERVICES_NOT_UP; None if it is no longer announced
     pinged: tuple[str, ...] = ()  # with NO_ACK, the services that the ping required to be up
     error: str = ""  # with NO_DAEMON
+    needed: tuple[str, ...] = ()  # with LAST_INSTANCE, those services
 
 
 # --- steps ---
@@ -102,6 +104,24 @@ class OwnNodeLast(NamedTuple):
     name: str
 
 
+class OwnNodeEarly(NamedTuple):
+    """The daemon's own node is not in the last batch of a paced run. If the script shuts it down, the run ends."""
+
+    name: str
+
+
+class DownFirst(NamedTuple):
+    """Members go first because services are down on them that others have up. `members` has them for each service."""
+
+    members: dict[str, list[str]]
+
+
+class LastInstances(NamedTuple):
+    """The first batch has to wait, because its `members` have the obstacle LAST_INSTANCE."""
+
+    members: list[Unready]
+
+
 class MembersLeftOut(NamedTuple):
     """These targets of a paced run are not alive, and will not be queried."""
 
@@ -132,7 +152,17 @@ class SignatureAged(NamedTuple):
 
 
 Step = AskingAgent | Signing | AwaitingFirstChecks | Pausing | Waiting | Reconnecting | Rejoining
-Notice = OwnNodeLast | MembersLeftOut | ServicesIgnored | OtherRuns | TouchNeeded | SignatureAged
+Notice = (
+    OwnNodeLast
+    | OwnNodeEarly
+    | DownFirst
+    | LastInstances
+    | MembersLeftOut
+    | ServicesIgnored
+    | OtherRuns
+    | TouchNeeded
+    | SignatureAged
+)
 QueryEvent = Step | StepEnded | BatchStarted | Polled | Notice
 Report = Callable[[QueryEvent], None]
 

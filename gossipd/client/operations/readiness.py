@@ -17,6 +17,12 @@ for.
 
 Before each batch and at the end, all members of the run are polled once, because the next batch relies on them to
 carry the load. If one is not ready, the run waits and settles in the same way.
+
+A repeated run must not pass the damage of the last one and add to it. Unless the run is forced, two more rules apply:
+
+* A member that has run the script is not ready while a service is down on it that a member still to come has up.
+* A batch is not ready while it has all the instances of a service that are up, and there are others. This covers what
+  the first rule cannot see: instances that are drained, on a dead member, or left out of a resumed run.
 """
 
 from __future__ import annotations
@@ -25,8 +31,10 @@ from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.client.calls import PING_QUERY
+from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import (
     AwaitingFirstChecks,
+    DownFirst,
     Obstacle,
     Polled,
     Report,
@@ -36,6 +44,7 @@ from gossipd.client.operations.query_progress import (
     reporting,
 )
 from gossipd.client.operations.rolling_connection import RollingConnection
+from gossipd.client.operations.targets import left_long_ago
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, Announcement, ServiceState, announcements
 from gossipd.text import to_bytes
 
@@ -57,17 +66,21 @@ class Readiness:
     run out of time.
     """
 
-    def __init__(self, connection: RollingConnection, names: list[str], wait_s: float, report: Report) -> None:
+    def __init__(self, connection: RollingConnection, names: list[str], plan: Plan, report: Report) -> None:
+        assert plan.wait_s is not None
         self._connection = connection
-        self._wait_s = wait_s
+        self._plan = plan
+        self._wait_s = plan.wait_s
         self._report = report
         self._expected: dict[str, set[str]] = {name: set() for name in names}
+        self._to_come = set(names)  # the members whose batch has not begun
+        self._at_stake: set[str] = set()  # the services that those have up
         self._members: dict[str, Member] = {}  # the member list at the latest poll
         self.unready: list[Unready] = []
         self.has_timed_out = False
 
-    def record_start(self) -> None:
-        """Note which services are up at the start of the run, and report the others. Raises ClientError."""
+    def record_start(self) -> set[str]:
+        """Note which services are up, report the others, and return the members that go first. Raises ClientError."""
         deadline = monotonic() + SETTLE_S
         with reporting(self._report, AwaitingFirstChecks()):
             self._read_members(self._connection.client())
@@ -75,28 +88,72 @@ class Readiness:
             while monotonic() < deadline and any(service.reason == STARTING for _, service in self._services_not_up()):
                 sleep(POLL_INTERVAL_S)
                 self._read_members(self._connection.client())
-        self.expect_services_of(list(self._expected))
+        self._note_services_up(list(self._expected))
+        down: dict[str, list[str]] = {}
         ignored: dict[str, list[str]] = {}
         for name, service in self._services_not_up():
-            ignored.setdefault(service.service, []).append(name)
+            counts = service.state is ServiceState.DOWN and service.service in self._at_stake
+            (down if counts else ignored).setdefault(service.service, []).append(name)
+        if down:
+            self._report(DownFirst(down))
         if ignored:
             self._report(ServicesIgnored(ignored))
+        return {name for names in down.values() for name in names}
 
-    def expect_services_of(self, names: list[str]) -> None:
-        """From now on, also require the services of these members that were up at the latest poll."""
+    def begin_batch(self, names: list[str]) -> None:
+        """Note, from the latest poll, which services these members must have up after the script."""
+        self._to_come.difference_update(names)
+        self._note_services_up(names)
+        self._expect_services_at_stake(names)
+
+    def _note_services_up(self, names: list[str]) -> None:
+        """From now on, require the services that these members have up. Also note which ones are at stake."""
         for name in names:
-            up = (service.service for service in self._services(name) if service.state is ServiceState.UP)
-            self._expected[name].update(up)
+            self._expected[name] |= self._services_in(ServiceState.UP, name)
+        if not self._plan.is_forced:
+            self._at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
+
+    def _expect_services_at_stake(self, names: list[str]) -> None:
+        """From now on, require the services at stake that are down on these members, if their batch has begun."""
+        for name in set(names) - self._to_come:
+            self._expected[name] |= self._services_in(ServiceState.DOWN, name) & self._at_stake
+
+    def last_instances(self, batch: list[str]) -> list[Unready]:
+        """Return the members of `batch` on which a service depends, because all its other instances are out of use.
+
+        A service is exempt if one batch could hold all its instances, because the plan then accepts an interruption.
+        """
+        if self._plan.is_forced or not batch:
+            return []
+        providers: dict[str, set[str]] = {}
+        up_elsewhere: set[str] = set()
+        in_batch = set(batch)
+        for name, member in self._members.items():
+            if member.status == "alive" and name not in in_batch:
+                up_elsewhere |= self._services_in(ServiceState.UP, name)
+            if not left_long_ago(member):
+                for announced in self._services(name):
+                    providers.setdefault(announced.service, set()).add(name)
+        endangered = {
+            service
+            for service, names in providers.items()
+            if service not in up_elsewhere and names - in_batch and len(names) > self._plan.size_for(len(names))
+        }
+        return [
+            Unready(name, Obstacle.LAST_INSTANCE, needed=tuple(sorted(services)))
+            for name in batch
+            if (services := self._services_in(ServiceState.UP, name) & endangered)
+        ]
 
     def wait_for_batch(self, names: list[str]) -> bool:
         """Wait until the members that have just run the script have settled. Return False if the time is up."""
-        return self._wait(names, is_batch=True)
+        return self._wait(names, is_batch=True, next_batch=[])
 
-    def wait_for_all(self) -> bool:
+    def wait_for_all(self, next_batch: list[str]) -> bool:
         """Wait until all members of the run are ready, which they usually are. Return False if the time is up."""
-        return self._wait(list(self._expected), is_batch=False)
+        return self._wait(list(self._expected), is_batch=False, next_batch=next_batch)
 
-    def _wait(self, names: list[str], is_batch: bool) -> bool:
+    def _wait(self, names: list[str], is_batch: bool, next_batch: list[str]) -> bool:
         deadline = monotonic() + self._wait_s
         settle_s = SETTLE_S if is_batch else 0.0
         next_ping = 0.0
@@ -109,7 +166,9 @@ class Readiness:
                 pings = is_last or ready_since is None or now >= next_ping
                 if pings:
                     next_ping = now + PING_INTERVAL_S
-                self.unready = self._poll(names, pings=pings, pings_services=is_batch)
+                self.unready = self._poll(names, pings=pings, pings_services=is_batch) or self.last_instances(
+                    next_batch
+                )
                 if self.unready:
                     if monotonic() >= deadline:
                         self.has_timed_out = True
@@ -128,6 +187,7 @@ class Readiness:
         try:
             client = self._connection.client(RECONNECT_S)
             self._read_members(client)
+            self._expect_services_at_stake(names)
             unready = [member for member in map(self._unready_in_list, names) if member]
             if unready or not pings:
                 return unready
@@ -142,6 +202,9 @@ class Readiness:
 
     def _services(self, name: str) -> list[Announcement]:
         return list(announcements(self._members[name].tags)) if name in self._members else []
+
+    def _services_in(self, state: ServiceState, name: str) -> set[str]:
+        return {service.service for service in self._services(name) if service.state is state}
 
     def _services_not_up(self) -> list[tuple[str, Announcement]]:
         return [
@@ -159,7 +222,7 @@ class Readiness:
         if member.shown_status != "alive":
             return Unready(name, Obstacle.NOT_ALIVE, status=member.shown_status)
         announced = {service.service: service for service in self._services(name)}
-        up = {service.service for service in announced.values() if service.state is ServiceState.UP}
+        up = self._services_in(ServiceState.UP, name)
         not_up = tuple((service, announced.get(service)) for service in sorted(self._expected[name] - up))
         return Unready(name, Obstacle.SERVICES_NOT_UP, not_up=not_up) if not_up else None
 

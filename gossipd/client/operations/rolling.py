@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from time import monotonic, sleep
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
 from gossipd.client.daemon_state import DaemonState
+from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import (
     BatchStarted,
+    LastInstances,
     MembersLeftOut,
     Obstacle,
+    OwnNodeEarly,
     OwnNodeLast,
     Pausing,
     Rejoining,
@@ -33,27 +36,6 @@ REJOIN_S = 10.0  # how long a restarted daemon gets to find the members of the n
 REJOIN_POLL_INTERVAL_S = 0.1
 
 
-class Plan(NamedTuple):
-    """How a rolling run proceeds. With `pause_s` or `wait_s`, even if it is 0, the run is paced."""
-
-    batch_size: int
-    is_percentage: bool = False  # whether `batch_size` is a percentage of the live targets, which is rounded up
-    pause_s: float | None = None  # the time after a batch, before the wait
-    wait_s: float | None = None  # how long the members of a batch may take to be ready again
-    requires_handler: bool = False  # whether a member without a handler stops the run
-
-    @property
-    def is_paced(self) -> bool:
-        return self.pause_s is not None or self.wait_s is not None
-
-    def batches(self, names: list[str], last: str | None = None) -> list[list[str]]:
-        """Divide the names into batches, in their order. If `last` is among them, it is the last batch, by itself."""
-        size = max((len(names) * self.batch_size + 99) // 100, 1) if self.is_percentage else self.batch_size
-        others = [name for name in names if name != last]
-        batches = [others[start : start + size] for start in range(0, len(others), size)]
-        return [*batches, [last]] if last is not None and last in names else batches
-
-
 def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> QuerySummary:
     """Query the live targets, and stop after a batch in which a member does not succeed, or does not come back.
 
@@ -66,20 +48,40 @@ def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Re
     return summary
 
 
+def _divide(
+    client: Client, targets: Targets, plan: Plan, readiness: Readiness | None, report: Report
+) -> list[list[str]]:
+    """Return the batches, and report what is unusual about them. Raises ClientError.
+
+    Members with a service down come first, because a bad script can do least harm there. In a paced run, the daemon's
+    own node comes as late as possible, because the run depends on it.
+    """
+    own_name = DaemonState(client.stats()).name
+    alive = set(targets.alive)
+    names = [name for name in targets.nodes if name in alive] if plan.keeps_order else targets.alive
+    first = readiness.record_start() if readiness else set()
+    batches = plan.batches(names, own_name if plan.is_paced and not plan.keeps_order else None, first)
+    if plan.is_paced and own_name in alive:
+        report(OwnNodeLast(own_name) if own_name in batches[-1] else OwnNodeEarly(own_name))
+    if readiness and (members := readiness.last_instances(batches[0])):
+        report(LastInstances(members))
+    return batches
+
+
 class _RollingRun:
     """The state of one run that has live targets."""
 
     def __init__(self, sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> None:
-        """Select the key, and divide the members into batches."""
+        """Select the key."""
         self._sender = sender
         self._targets = targets
         self._plan = plan
         self._report = report
         self._signer = self._create_signer() if sender.request.is_signed else None
-        self._batches = self._divide()
-        self._names = [name for batch in self._batches for name in batch]
+        self._batches: list[list[str]] = []
+        self._names = targets.alive  # in the order of the batches, once those are known
         self._connection = RollingConnection(sender, report)
-        self._readiness = None if plan.wait_s is None else Readiness(self._connection, self._names, plan.wait_s, report)
+        self._readiness = None if plan.wait_s is None else Readiness(self._connection, self._names, plan, report)
         self._summary = QuerySummary()
         self._sent_count = 0  # how many of the names have been sent the query
         self._unverified: list[str] = []  # the last batch, until it has settled
@@ -90,13 +92,6 @@ class _RollingRun:
         from gossipd.model.statement import VALID_MAX_S
 
         return Signer(self._sender.client, self._sender.request, self._targets.tags, VALID_MAX_S, self._report)
-
-    def _divide(self) -> list[list[str]]:
-        """Return the batches. In a paced run, the daemon's own node comes last, because the run depends on it."""
-        own_name = DaemonState(self._sender.client.stats()).name if self._plan.is_paced else None
-        if own_name is not None and own_name in self._targets.alive:
-            self._report(OwnNodeLast(own_name))
-        return self._plan.batches(self._targets.alive, last=own_name)
 
     def run(self) -> QuerySummary:
         summary = self._summary
@@ -116,13 +111,13 @@ class _RollingRun:
         return summary
 
     def _prepare(self) -> None:
-        """Announce the run and note the state of the services, so that all notices precede the first prompt."""
+        """Announce the run and divide its members into batches, so that all notices precede the first prompt."""
         self._connection.open()
         self._synced_client = self._sender.client
         if self._plan.is_paced and self._targets.expected_back:
             self._report(MembersLeftOut(self._targets.expected_back))
-        if self._readiness:
-            self._readiness.record_start()
+        self._batches = _divide(self._sender.client, self._targets, self._plan, self._readiness, self._report)
+        self._names = [name for batch in self._batches for name in batch]
 
     def _run_batches(self) -> None:
         readiness = self._readiness
@@ -135,20 +130,20 @@ class _RollingRun:
                 return
             self._unverified = []
         if readiness:
-            readiness.wait_for_all()
+            readiness.wait_for_all(next_batch=[])
 
     def _get_ready(self, batch: list[str]) -> bool:
         """Get a fresh signature, and wait until all members are ready. Return False if they are not in time."""
         # A prompt can last long enough for a member to fail, and a wait long enough for the signature to expire.
         for _ in range(2):
             self._renew_signature()
-            if self._readiness and not self._readiness.wait_for_all():
+            if self._readiness and not self._readiness.wait_for_all(batch):
                 return False
             if not (self._signer and self._signer.is_due()):
                 break
         self._renew_signature()
         if self._readiness:
-            self._readiness.expect_services_of(batch)
+            self._readiness.begin_batch(batch)
         client = self._connection.client()
         if client is not self._synced_client:
             self._adopt_restarted_daemon(client, batch)

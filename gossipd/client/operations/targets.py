@@ -51,7 +51,7 @@ class Targets:
         self.alive = sorted(member.name for member in members if member.status == "alive")
         absent = [member for member in members if member.status != "alive"]
         self.not_alive = [member.name for member in absent] + self.unknown_names
-        self.expected_back = [member.name for member in absent if not _left_long_ago(member)]
+        self.expected_back = [member.name for member in absent if not left_long_ago(member)]
 
     def require_known(self) -> None:
         """Raise UnknownTargets if there is a `filter_error`."""
@@ -59,7 +59,7 @@ class Targets:
             raise UnknownTargets(self.filter_error)
 
 
-def _left_long_ago(member: Member) -> bool:
+def left_long_ago(member: Member) -> bool:
     """Return True if the member left more than REBOOT_S ago."""
     return member.status == "left" and member.since is not None and time() - member.since > REBOOT_S
 

@@ -66,8 +66,10 @@ _QUERY_OPTIONS = (
         "--wait",
         "DURATION",
         "with --batch: after each batch and its pause, wait up to this long until its members are alive, with "
-        "every service up that was up before; stop if they are not",
+        "their services up; stop if they are not",
     ),
+    Option("--force", "", "with --wait: ignore services that are down already, even at the risk of an outage", FLAG),
+    Option("--keep-order", "", "with --batch: follow the order of the names in --node", FLAG),
     Option(
         "--key",
         "FILE",

@@ -59,7 +59,7 @@ def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: b
     if options.plan:
         from gossipd.ctl.commands.query.resume import StoppedRun
 
-        StoppedRun(arguments, options, summary).report(payload, targets.member_names)
+        StoppedRun(arguments, options, summary).report(payload, targets.member_names, targets.nodes)
     if isinstance(summary.interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
     if view.failed:

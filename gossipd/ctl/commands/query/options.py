@@ -9,7 +9,7 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # it is slow to import, and most queries are not sent in batches
-    from gossipd.client.operations.rolling import Plan
+    from gossipd.client.operations.plan import Plan
 
 BATCH_MAX = 65536  # the upper limit of --batch N
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
@@ -61,20 +61,26 @@ class QueryOptions:
 
 
 def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
-    """Return the values of --batch, --pause and --wait, or None if they are absent."""
+    """Return the values of --batch and the options that go with it, or None if they are absent."""
     pause_s = _read_pace(arguments, "pause")
     wait_s = _read_pace(arguments, "wait")
     batch = arguments.text("batch")
+    is_forced = arguments.flag("force")
+    keeps_order = arguments.flag("keep_order")
+    if is_forced and wait_s is None:
+        raise UsageError("option --force needs --wait, because it only changes which services the run waits for")
+    if keeps_order and not (batch and arguments.texts("node")):
+        raise UsageError("option --keep-order needs --batch, and --node with the names in their order")
     if not batch:
         return None
-    from gossipd.client.operations.rolling import Plan
+    from gossipd.client.operations.plan import Plan
 
     is_percentage = batch.endswith("%")
     number = batch.removesuffix("%")
     maximum = 100 if is_percentage else BATCH_MAX
     if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
         raise UsageError(f"option --batch: {batch!r} is not a number of members like 2, or a percentage like 25%")
-    return Plan(int(number), is_percentage, pause_s, wait_s, requires_handler)
+    return Plan(int(number), is_percentage, pause_s, wait_s, requires_handler, is_forced, keeps_order)
 
 
 def _read_pace(arguments: Arguments, key: str) -> float | None:

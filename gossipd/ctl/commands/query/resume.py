@@ -1,8 +1,14 @@
-"""Tells the user why a rolling run has stopped, and how to resume it."""
+"""Tells the user why a rolling run has stopped, and how to resume it.
+
+The gossipctl of c2ecb1ac imports this module after it has upgraded itself, so it may use only what the other modules
+had at that commit (docs/compatibility.md).
+"""
 
 from __future__ import annotations
 
 import sys
+import syslog
+from collections.abc import Sequence
 from shlex import quote
 
 from gossipd.client.operations.query_progress import Obstacle
@@ -23,6 +29,8 @@ SEPARATE_NODES_WIDTH_MAX = 40  # on a terminal, the command has ranges instead o
 CLAUSES_MAX = 8  # how many different obstacles of members the reason for a stop names
 # The options that the command repeats with their values. --rpc-auth is a secret.
 REPEATED_OPTIONS = ("rpc_socket", "rpc_addr", "batch", "pause", "wait", "timeout", "relay_factor", "key", "output_dir")
+REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order")
+FILTERS = ("tag", "service", "exclude")
 
 
 class StoppedRun:
@@ -35,15 +43,20 @@ class StoppedRun:
         self._summary = summary
         self._wait_s = options.plan.wait_s
 
-    def report(self, payload: bytes | None, member_names: set[str]) -> None:
+    def report(self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = ()) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
 
-        The command selects only members that are not known to have succeeded. It is the end of a line, so that it
-        can be copied.
+        The command selects only members that are not known to have succeeded, and by name alone, because the script
+        may have changed their tags. It is the end of a line, so that it can be copied.
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
+        if any(map(self._arguments.texts, FILTERS)):  # a name that is no member's has not passed them
+            remaining = [name for name in remaining if name in member_names]
+        if self._arguments.flag("keep_order"):
+            remaining = list(filter(set(remaining).__contains__, typed_order))
         if remaining:
+            self._log(remaining, payload, member_names)
             self._warn_before_resuming(set(remaining), payload)
             command = self._command(remaining, payload, member_names)
             warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
@@ -52,6 +65,16 @@ class StoppedRun:
                 warn_verbatim(f"stopped: {self._reason()}. The command above resumes the run")
         elif summary.not_back:
             warn_verbatim(f"stopped: {self._reason()}. No member is left to run the script, so do not repeat it")
+
+    def _log(self, nodes: list[str], payload: bytes | None, member_names: set[str]) -> None:
+        """Write the command to this machine's journal, which outlasts the terminal."""
+        # Members log the command of exec too, but the payload of a query is never logged.
+        if payload and not self._options.is_exec:
+            payload = b"-"
+        how = ", with the same payload on standard input" if payload and self._as_argument(payload) is None else ""
+        command = self._command(nodes, payload, member_names)
+        syslog.openlog("gossipctl", syslog.LOG_PID)
+        syslog.syslog(syslog.LOG_WARNING, f"stopped: {self._reason()}. To resume{how}: {command}")
 
     def _reason(self) -> str:
         """Return why the run is incomplete, such as "web3 failed", as printable text."""
@@ -103,11 +126,6 @@ class StoppedRun:
                 "the command below runs it there again"
             )
         not_back = [member.node for member in summary.not_back]
-        if self._wait_s is not None and (unwell := remaining.intersection(doubtful + not_back)):
-            warn(
-                f"note: check {names_in_sentence(unwell)} first, because the command below does not wait for "
-                "members or services that are down when it starts"
-            )
         if left_out := [name for name in not_back if name not in remaining]:
             warn(
                 "note: the command below does not repeat or verify the batches that are done; "
@@ -127,13 +145,11 @@ class StoppedRun:
                 words += ["--" + key.replace("_", "-"), arguments.text(key)]
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]
-        words += [f"--{key.replace('_', '-')}" for key in ("sign", "require_handler") if arguments.flag(key)]
-        # A signature holds each member to the tags. A name that is not a member's has not been tested against them.
-        if options.is_signed or not member_names.issuperset(nodes):
-            words += [f"--tag={text}" for text in arguments.texts("tag")]
+        words += [f"--{key.replace('_', '-')}" for key in REPEATED_FLAGS if arguments.flag(key)]
         is_long = sys.stderr.isatty() and len(", ".join(nodes)) > SEPARATE_NODES_WIDTH_MAX
         prefer_ranges = options.changes_members or is_long
-        words += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges)]
+        groups = [[name] for name in nodes] if arguments.flag("keep_order") else [nodes]  # a range would sort them
+        words += [f"--node={value}" for names in groups for value in node_values(names, member_names, prefer_ranges)]
         words += ["--"] if options.is_exec else ["--", arguments.words[0]]
         if payload:
             words.append(self._as_argument(payload) or "-")

@@ -6,10 +6,13 @@ from gossipd.client.operations.query_progress import (
     AskingAgent,
     AwaitingFirstChecks,
     BatchStarted,
+    DownFirst,
+    LastInstances,
     MembersLeftOut,
     Notice,
     Obstacle,
     OtherRuns,
+    OwnNodeEarly,
     OwnNodeLast,
     Pausing,
     Polled,
@@ -106,11 +109,26 @@ def describe_notice(notice: Notice) -> str:
                 f"note: {notice.name} comes last, because this command runs through it. If the script shuts it down, "
                 "this command cannot verify that it comes back"
             )
+        case OwnNodeEarly():
+            return (
+                f"note: this command runs through {notice.name}, which does not come last. If the script shuts it "
+                "down, the run ends there"
+            )
+        case DownFirst():
+            return (
+                f"note: members with a service down go first: {_list_instances(notice.members)}. The run goes on only "
+                "if that service comes up, unless you add --force"
+            )
+        case LastInstances():
+            needed = ", ".join(sorted({service for member in notice.members for service in member.needed}))
+            return (
+                f"warning: only {clause([member.node for member in notice.members], 'has', 'have')} {needed} up, "
+                "so the run waits for another instance before it starts, unless you add --force"
+            )
         case MembersLeftOut():
             return f"warning: {clause(notice.names, 'is', 'are')} not alive, and will be left out"
         case ServicesIgnored():
-            services = (f"{service} on {names_in_sentence(names)}" for service, names in sorted(notice.members.items()))
-            return f"warning: --wait ignores services that are not up now: {'; '.join(services)}"
+            return f"warning: --wait ignores services that are not up now: {_list_instances(notice.members)}"
         case OtherRuns():
             first, *later = notice.runs
             more = f", and {len(later)} more since then" if later else ""
@@ -125,11 +143,17 @@ def describe_notice(notice: Notice) -> str:
             return "the signature has expired, or nearly so, while it was being made"
 
 
+def _list_instances(members: dict[str, list[str]]) -> str:
+    return "; ".join(f"{service} on {names_in_sentence(names)}" for service, names in sorted(members.items()))
+
+
 def describe_unready(member: Unready) -> str:
     """Return why a member is not ready, such as "its service web is drained"."""
     match member.obstacle:
         case Obstacle.SERVICES_NOT_UP:
             return " and ".join(f"its service {name} is {_describe_state(state)}" for name, state in member.not_up)
+        case Obstacle.LAST_INSTANCE:
+            return f"no member outside its batch has {' or '.join(member.needed)} up, which only --force allows"
         case Obstacle.NOT_ALIVE:
             return _STATUS_PHRASES.get(member.status, f"it is {member.status}")
         case Obstacle.NOT_LISTED:

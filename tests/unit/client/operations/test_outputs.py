@@ -14,7 +14,7 @@ from gossipd.client.blocking import Client
 from gossipd.client.calls import UNKNOWN_TO_SERF
 from gossipd.client.operations import outputs, query_sender, reconnection
 from gossipd.client.operations.arrivals import Omission
-from gossipd.client.operations.rolling import Plan
+from gossipd.client.operations.plan import Plan
 from tests.unit.client.operations.queries import Caller
 from tests.unit.ctl.cluster import MIB, WAIT_S, FakeCluster, long_text
 

@@ -8,9 +8,9 @@ import pytest
 
 from gossipd.client.blocking import ClientError, ConnectionLost, Member, Query, TimedOut
 from gossipd.client.operations import query_sender, targets
+from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
-from gossipd.client.operations.rolling import Plan
 from gossipd.client.operations.targets import Targets, UnknownTargets
 from tests.support.virtual_cluster import ClusterClient, virtual_cluster
 from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups

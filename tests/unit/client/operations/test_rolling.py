@@ -7,10 +7,14 @@ import re
 import pytest
 
 from gossipd.client.blocking import ConnectionLost
+from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import (
+    DownFirst,
+    LastInstances,
     MembersLeftOut,
     Obstacle,
     OtherRuns,
+    OwnNodeEarly,
     OwnNodeLast,
     Polled,
     Reconnecting,
@@ -19,7 +23,6 @@ from gossipd.client.operations.query_progress import (
     Unready,
 )
 from gossipd.client.operations.readiness import SETTLE_S, UP_EXPRESSION
-from gossipd.client.operations.rolling import Plan
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import encode_filters
@@ -340,7 +343,7 @@ def test_services_that_were_not_up_before_do_not_count_but_are_reported(roll, ca
 @pytest.mark.parametrize("value", ["80:drained", "80:down:refused"])
 def test_only_a_service_that_has_not_been_checked_yet_delays_the_start(roll, caller, cluster, value):
     cluster.add("web2", {"role": "web", WEB: value})
-    assert groups(roll(wait_s=1)) == SUCCESS and cluster.sent[0].at == 0
+    assert groups(roll(wait_s=1, is_forced=True)) == SUCCESS and cluster.sent[0].at == 0
     assert caller.reported(ServicesIgnored) == [ServicesIgnored({"web": ["web2"]})]
 
 
@@ -361,7 +364,7 @@ def test_a_service_that_comes_up_before_its_batch_counts(roll, cluster, name, st
     cluster.add(name, {"role": "web", WEB: state})
     cluster.set_tag(name, WEB, "80", after_s=2)
     cluster.script = lambda node: cluster.set_tag(name, WEB, "80:down:refused") if node == name else None
-    assert obstacles(roll(wait_s=10)) == {name: Obstacle.SERVICES_NOT_UP}
+    assert obstacles(roll(wait_s=10, is_forced=True)) == {name: Obstacle.SERVICES_NOT_UP}
 
 
 def test_the_last_batch_is_verified_too_after_its_pause(roll, cluster):
@@ -422,3 +425,68 @@ def test_settling_ends_with_a_ping_even_if_none_is_due(roll, cluster, monkeypatc
     monkeypatch.setattr("gossipd.client.operations.readiness.PING_INTERVAL_S", 99.0)
     cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:timeout", after_s=SETTLE_S - 0.1, lag_s=999)
     assert (obstacles(roll(wait_s=0)), cluster.batches()) == ({"web1": Obstacle.NO_ACK}, ALL[:1])
+
+
+# --- the damage of an earlier run ---
+
+DOWN = {"role": "web", WEB: "80:down:refused"}
+DRAINED = {"role": "web", WEB: "80:drained"}
+
+
+@pytest.mark.parametrize("size", [1, 2, 3])
+@pytest.mark.parametrize("after", ["80:down:refused", "80:drained", None])
+def test_a_member_whose_service_is_down_goes_first_alone_and_must_come_back(caller, cluster, size, after):
+    cluster.add("web3", DOWN)
+    cluster.script = lambda name: cluster.set_tag(name, WEB, after, lag_s=0)
+    summary = caller.run(Plan(size, wait_s=10), tags=WEB_SERVERS)
+    assert (cluster.batches(), obstacles(summary)) == ([["web3"]], {"web3": Obstacle.SERVICES_NOT_UP})
+    assert (summary.not_asked, caller.reported(DownFirst)) == (["web1", "web2"], [DownFirst({"web": ["web3"]})])
+
+
+@pytest.mark.parametrize(("down", "order"), [("23", "231"), ("123", "123")])
+def test_a_run_that_repairs_the_service_reaches_all_members(roll, cluster, down, order):
+    for number in down:
+        cluster.add(f"web{number}", DOWN)
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80", after_s=2)
+    assert groups(roll(wait_s=10)) == {"done": [f"web{number}" for number in order]}
+
+
+@pytest.mark.parametrize("pace", [{"wait_s": 1, "is_forced": True}, {"pause_s": 0}])
+def test_a_run_that_is_forced_or_does_not_wait_passes_services_that_are_down(roll, cluster, pace):
+    cluster.add("web2", DOWN)
+    cluster.add("web3", DOWN)
+    assert groups(roll(**pace)) == SUCCESS
+
+
+def test_a_forced_run_still_stops_at_a_service_that_it_has_broken(roll, cluster):
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:refused")
+    assert roll(wait_s=1, is_forced=True).not_asked == ["web2", "web3"]
+
+
+def test_a_drained_member_keeps_its_place_and_stops_the_run_only_if_it_is_down_afterwards(roll, cluster):
+    cluster.add("web2", DRAINED)
+    assert groups(roll(wait_s=1)) == SUCCESS
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80:down:refused") if name == "web2" else None
+    assert roll(wait_s=1).not_asked == ["web3"]
+
+
+def test_the_own_node_with_a_service_down_precedes_the_healthy_members(caller, cluster):
+    cluster.add("lb", DOWN)
+    cluster.add("web3", DOWN)
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80")
+    caller.run(Plan(2, wait_s=5))
+    assert cluster.batches() == [["web3"], ["lb"], ["web1", "web2"]] and caller.reported(OwnNodeEarly)
+
+
+@pytest.mark.parametrize(("tags", "status"), [(DOWN, "alive"), (DRAINED, "alive"), ({WEB: "80"}, "failed")])
+def test_the_last_instances_get_no_script_until_another_one_is_up(caller, cluster, tags, status):
+    cluster.add("web1", tags)
+    cluster.machines["web1"].listed_status = status
+    names = ["web2", "web3"]
+    held = [Unready(name, Obstacle.LAST_INSTANCE, needed=("web",)) for name in names]
+    assert (caller.run(Plan(2, wait_s=5), nodes=names).not_back, cluster.sent) == (held, [])
+    assert caller.reported(LastInstances) == [LastInstances(held)]
+    for plan in (Plan(1, wait_s=5), Plan(3, wait_s=5), Plan(100, is_percentage=True, wait_s=5)):
+        assert groups(caller.run(plan, nodes=names)) == {"done": names}
+    cluster.after(3, lambda: cluster.add("web1", {WEB: "80"}))
+    assert groups(caller.run(Plan(2, wait_s=5), nodes=names)) == {"done": names}

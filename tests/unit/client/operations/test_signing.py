@@ -15,8 +15,8 @@ import pytest
 from gossipd.client.blocking import ClientError
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.client.operations import readiness, rolling, signing, signing_key
+from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import Polled, SignatureAged, Signing, TouchNeeded
-from gossipd.client.operations.rolling import Plan
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,

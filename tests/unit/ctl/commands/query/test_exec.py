@@ -268,13 +268,13 @@ def test_a_key_that_is_gone_at_the_renewal_stops_the_run_with_a_summary(ctl, clu
     assert code == 4 and "not asked      2  web[2-3]" in out and "cannot sign" in err and "To resume" in err
 
 
-def test_the_command_that_resumes_keeps_the_key_the_tags_and_the_pace(ctl, cluster, keys):
+def test_the_command_that_resumes_keeps_the_key_and_the_pace_and_is_logged(ctl, cluster, keys, system_log):
     cluster.machines["web2"].outcome = "failed"
-    options = ["--batch", "1", "--pause", "1s", "--wait", "1m", "--key", str(keys / "two"), "--tag=role=web"]
-    options.append("--tag=service:web=.*")
-    command = ctl("exec", *options, "--", "echo", "it's", "|", "wc")[2].partition("To resume: ")[2]
+    options = ["--batch", "1", "--pause", "1s", "--wait", "1m", "--key", str(keys / "two"), "--force"]
+    command = ctl("exec", *options, "--tag=role=web", "--", "echo", "it's", "|", "wc")[2].partition("To resume: ")[2]
     assert shlex.split(command) == ["gossipctl", "exec", *options, "--node=web[2-3]", "--", "echo it's | wc"]
-    assert " --sign --tag=role=web " in ctl("query", "--sign", "--batch=1", "--tag=role=web", "deploy")[2]
+    assert system_log == [f"stopped: web2 failed. To resume: {command.strip()}"]
+    assert " --sign '--node=web[2-3]' " in ctl("query", "--sign", "--batch=1", "--tag=role=web", "deploy")[2]
 
 
 @pytest.mark.parametrize("extra", [0, 1])

@@ -80,6 +80,14 @@ def leave_script_running(cluster):
     cluster.machines["web3"].outcome = "running"
 
 
+def find_service_down(cluster):
+    cluster.add("web3", {"role": "web", WEB: "80:down:refused"})
+
+
+def find_last_instances(cluster):
+    cluster.machines["web3"].listed_status = "failed"
+
+
 def press_ctrl_c(cluster):
     cluster.interrupt(after_s=3)
 
@@ -90,7 +98,17 @@ def lose_daemon(cluster):
 
 @pytest.mark.parametrize(
     "mishap",
-    [break_service, lose_last_member, lose_later_member, fail_script, leave_script_running, press_ctrl_c, lose_daemon],
+    [
+        break_service,
+        lose_last_member,
+        lose_later_member,
+        fail_script,
+        leave_script_running,
+        press_ctrl_c,
+        lose_daemon,
+        find_service_down,
+        find_last_instances,
+    ],
 )
 def test_the_screen_of_a_run_that_stops(ctl, cluster, mishap):
     mishap(cluster)
@@ -103,7 +121,7 @@ def test_the_screen_of_a_run_with_all_warnings(ctl, cluster):
     cluster.other_runs.append({"Node": "web3", "Label": "", "AgeS": 5.0})
     cluster.add("web1", {WEB: "80", "service:new": "1:down:starting", "service:db": "5432:down:refused"})
     cluster.machines["web2"].listed_status = "failed"
-    result = ctl("query", "--batch=2", "--wait=1m", "deploy")
+    result = ctl("query", "--batch=1", "--wait=1m", "deploy")
     assert result[0] == 4
     assert_screen("query/rolling-warnings", screen_of(result))
 
@@ -202,15 +220,31 @@ def test_the_command_that_resumes_selects_exactly_the_remaining_members(ctl, clu
     assert cluster.batches() == [remaining, remaining]
 
 
-@pytest.mark.parametrize("is_member_left", [False, True])
-def test_the_command_that_resumes_keeps_the_tags_for_a_name_that_is_not_a_member_yet(ctl, cluster, is_member_left):
-    if is_member_left:
-        cluster.machines["web3"].outcome = "failed"
-    err = ctl("query", "--batch=1", "--tag=role=web", "--node=web[3-4]", "x")[2]
-    cluster.add("web4", {"role": "db"})
-    ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
-    assert "--node=web4" in err and cluster.batches() == [["web3"]] * (1 + is_member_left)
-    assert " --tag=role=web " in err
+def test_the_command_that_resumes_omits_a_name_whose_tags_are_unknown(ctl, cluster):
+    words = ["query", "--batch=1", "--tag=role=web", "--node=web[3-4]", "x"]
+    assert ctl(*words)[::2] == (4, "")
+    cluster.machines["web3"].outcome = "failed"
+    assert ctl(*words)[2].endswith(" --batch 1 --node=web3 -- x\n")
+
+
+def test_the_typed_order_is_followed_and_resumed(ctl, cluster):
+    cluster.machines["lb"].outcome = "failed"
+    err = ctl("query", "--batch=1", "--wait=1", "--keep-order", "--node=web2,lb", "--node=web[3,1]", "x")[2]
+    cluster.machines["lb"].outcome = "ok"
+    assert ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))[0] == 0
+    assert cluster.batches() == [["web2"], ["lb"], ["lb"], ["web3"], ["web1"]]
+
+
+@pytest.mark.parametrize("line", ["--force --batch=1", "--keep-order --batch=1", "--keep-order --node=lb"])
+def test_an_option_that_would_have_no_effect_is_refused(ctl, cluster, line):
+    assert (ctl("query", *line.split(), "x")[0], cluster.sent) == (2, [])
+
+
+def test_the_journal_gets_the_command_that_resumes_without_the_payload_of_a_query(ctl, cluster, system_log):
+    cluster.machines["web3"].outcome = "failed"
+    ctl("query", "--batch=1", "deploy", "secret")
+    (message,) = system_log
+    assert message.endswith("on standard input: gossipctl query --batch 1 --node=web3 -- deploy -")
 
 
 def test_ranges_that_are_too_long_for_one_argument_become_several():

@@ -1,0 +1,39 @@
+"""The options of a rolling run, and how they divide its members into batches."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import NamedTuple
+
+
+class Plan(NamedTuple):
+    """How a rolling run proceeds. With `pause_s` or `wait_s`, even if it is 0, the run is paced."""
+
+    batch_size: int
+    is_percentage: bool = False  # whether `batch_size` is a percentage of the live targets, which is rounded up
+    pause_s: float | None = None  # the time after a batch, before the wait
+    wait_s: float | None = None  # how long the members of a batch may take to be ready again
+    requires_handler: bool = False  # whether a member without a handler stops the run
+    is_forced: bool = False  # whether the wait ignores all services that were not up before
+    keeps_order: bool = False  # whether the members come in the order in which they were named
+
+    @property
+    def is_paced(self) -> bool:
+        return self.pause_s is not None or self.wait_s is not None
+
+    def size_for(self, count: int) -> int:
+        """Return the size of a full batch in a run with `count` members."""
+        return max((count * self.batch_size + 99) // 100, 1) if self.is_percentage else self.batch_size
+
+    def batches(self, names: list[str], last: str | None = None, first: Container[str] = ()) -> list[list[str]]:
+        """Divide the names into batches, in their order.
+
+        Those in `first` precede the others, and share no batch with them. `last` ends its group, in a batch by itself.
+        """
+        size = self.size_for(len(names))
+        batches = []
+        for group in ([name for name in names if name in first], [name for name in names if name not in first]):
+            others = [name for name in group if name != last]
+            batches += [others[start : start + size] for start in range(0, len(others), size)]
+            batches += [[name] for name in group if name == last]
+        return batches
